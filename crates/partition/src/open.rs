@@ -38,7 +38,7 @@ pub struct Opening {
     /// Every log was closed cleanly when the broker last stopped.
     pub clean_stop: bool,
     pub now: Timestamp,
-    /// What the journals held when the broker died.
+    /// What the journals held when the broker died. At most one has batches of the partition.
     pub journals: Vec<Arc<JournalContent>>,
     /// Gives space back if the disk has none for what only the journals have.
     pub make_room: Box<dyn Fn()>,
@@ -121,10 +121,7 @@ fn restore(
     opening: &Opening,
 ) -> Result<usize, AppendError> {
     let mut restored = 0;
-    // If several have batches of the partition, the number of workers has changed. Those of older epochs were cut off.
-    let mut journals: Vec<_> = opening.journals.iter().filter(|_| recovery.damage.is_none()).collect();
-    journals.sort_by_key(|journal| std::cmp::Reverse(journal.last_epoch(partition)));
-    for journal in journals {
+    for journal in opening.journals.iter().filter(|_| recovery.damage.is_none()) {
         restored += journal.restore(partition, log, opening.now, &opening.make_room)?;
     }
     if restored > 0 {

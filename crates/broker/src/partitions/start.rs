@@ -91,11 +91,11 @@ impl Partitions {
     ) -> Result<(Partitions, RecoveryReport), StartError> {
         let checkpoints = Checkpoints::open(Arc::clone(&disk), &config.data_dir)?;
         let shared = Arc::new(make_shared(config, disk, checkpoints)?);
-        let found = find_journals(&shared, last_stop)?;
+        let found = journals::find(&shared, last_stop)?;
         let recovered = recover(&shared, last_stop, &found)?;
         // Checkpoints above the recovered log end must be lowered on disk before anything new is appended.
         shared.checkpoints.write()?;
-        let journal_is_damaged = found.values().any(|journal| journal.is_damaged());
+        let journal_is_damaged = found.is_damaged();
         let mut broken = Vec::new();
         let mut report = RecoveryReport::default();
         let mut taken = Taken::default();
@@ -153,13 +153,6 @@ impl Partitions {
             running: Arc::new(running),
         };
         Ok((partitions, report))
-    }
-}
-
-fn find_journals(shared: &Shared, last_stop: LastStop) -> Result<journals::Found, DiskError> {
-    match last_stop {
-        LastStop::Clean => journals::remove_surplus(shared).map(|()| journals::Found::new()),
-        LastStop::Unclean => journals::find(shared),
     }
 }
 
@@ -255,7 +248,7 @@ fn open_found(
         marks: shared.checkpoints.get(partition),
         clean_stop: last_stop == LastStop::Clean,
         now: wall(),
-        journals: found.values().cloned().collect(),
+        journals: found.contents(),
         make_room: Box::new({
             let shared = Arc::clone(shared);
             move || {
@@ -267,7 +260,7 @@ fn open_found(
     };
     let opened = klamm_partition::open(&shared.config.data_dir, (name, partition), opening).map_err(HostError::from);
     let opened = opened.and_then(|(mut log, opened)| {
-        journals::settle(shared, partition, &found, &mut log)?;
+        journals::sync_if_needed(shared, partition, &found, &mut log)?;
         Ok((log, opened))
     });
     match &opened {

@@ -13,11 +13,12 @@ impl Log {
     }
 
     /// The batches that are not durable yet, and their size. `None` if they must be flushed with the segments: they are
-    /// more than `bytes_max` or no longer in memory, or the files around them are not durable.
+    /// more than `bytes_max` or no longer in memory, the files around them are not durable, or they begin a segment.
     pub(super) fn for_journal(&self, bytes_max: usize, chunks: &mut Vec<Bytes>) -> Option<(usize, Journalled)> {
         let closed = self.segments.len().checked_sub(2).map(|last| &self.segments[last]);
         let has_closed = closed.is_some_and(|last| last.end > self.flushed || !last.are_indexes_durable());
-        if has_closed || self.failure().is_some() || self.shared.is_directory_dirty() {
+        if has_closed || !self.is_first_batch_flushed() || self.failure().is_some() || self.shared.is_directory_dirty()
+        {
             return None;
         }
         let bytes = self.tail.from(self.durable_offset(), bytes_max, chunks)?;
@@ -27,6 +28,12 @@ impl Log {
             generation: self.shared.generation(),
         };
         Some((bytes, done))
+    }
+
+    /// Whether the first batch of the open segment is flushed. A journal only continues such a segment: retention may delete
+    /// the older ones, and recovery needs the batch before to tell whether those in the journal were cut off.
+    pub(super) fn is_first_batch_flushed(&self) -> bool {
+        self.flushed > self.active().base
     }
 
     /// The round with these batches is on the disk. Ignored if the log was truncated meanwhile.

@@ -185,6 +185,24 @@ impl Journal {
         Ok(Journal::begin(file, header))
     }
 
+    /// Makes what the file holds void, durably. It keeps its room for [`Journal::create`], unless it is unreadable.
+    ///
+    /// # Errors
+    /// The disk failed. The next start may still find batches in it.
+    pub fn void(disk: &dyn Disk, path: &Path) -> Result<(), DiskError> {
+        let write = || {
+            let _locked = disk.open_direct(path)?;
+            let Ok(Some(mut header)) = FileHeader::read(disk, path) else {
+                disk.remove_file(path)?;
+                return path.parent().map_or(Ok(()), |parent| disk.sync_dir(parent));
+            };
+            header.life = header.life.saturating_add(1);
+            header.void_below = header.life;
+            header.write(disk, path)
+        };
+        write().map_err(DiskError::at("emptying", path))
+    }
+
     fn begin(file: Arc<dyn DiskFile>, header: FileHeader) -> Journal {
         Journal {
             file,

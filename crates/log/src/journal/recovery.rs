@@ -12,7 +12,7 @@ use klamm_types::{LeaderEpoch, Offset, Timestamp, TopicPartition};
 use super::format::{BLOCK, FileHeader, PartAt, ROUND_HEADER, RoundHeader, first_of, parts};
 use super::{Journal, ROUND_BYTES_MAX};
 use crate::disk::{Disk, DiskFile, OpenMode};
-use crate::error::{AppendError, DiskError};
+use crate::error::{AppendError, DiskError, FlushError};
 use crate::log::Log;
 
 /// The valid rounds of a journal that was not closed cleanly.
@@ -46,8 +46,6 @@ struct Piece {
     end: Offset,
     /// The leader epoch of the batch before these; `NONE` if that is not known.
     before: LeaderEpoch,
-    /// The leader epoch of the last batch.
-    epoch: LeaderEpoch,
 }
 
 impl JournalContent {
@@ -91,10 +89,9 @@ impl JournalContent {
         self.pieces.contains_key(&partition)
     }
 
-    /// The leader epoch of the newest batches of a partition; `NONE` if there are none.
-    pub fn last_epoch(&self, partition: TopicPartition) -> LeaderEpoch {
-        let newest = self.pieces.get(&partition).and_then(|pieces| pieces.last());
-        newest.map_or(LeaderEpoch::NONE, |piece| piece.epoch)
+    /// The partitions of which it has batches.
+    pub fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
+        self.pieces.keys().copied()
     }
 
     fn read_halves(&mut self) -> std::io::Result<()> {
@@ -144,7 +141,6 @@ impl JournalContent {
                 base: first.base_offset(),
                 end: next,
                 before: part.before,
-                epoch: last.leader_epoch(),
             });
             let held = self.held[half].entry(partition).or_insert(next);
             *held = next.max(*held);
@@ -152,8 +148,8 @@ impl JournalContent {
         Ok(())
     }
 
-    /// Appends to a log what the journal has and the log lacks, and returns the number of batches. They are not flushed,
-    /// but stay in the journal. If the disk is full, `make_room` is called once for each write.
+    /// Appends to a log what the journal has and the log lacks, and returns the number of batches. They need not be
+    /// flushed, since they stay in the journal. If the disk is full, `make_room` is called once for each write.
     ///
     /// # Errors
     /// The disk failed, or is full.
@@ -165,7 +161,7 @@ impl JournalContent {
         make_room: &dyn Fn(),
     ) -> Result<usize, AppendError> {
         let mut restored = 0;
-        if is_planted(Bug::IgnoreJournal) || log.failure().is_some() {
+        if is_planted(Bug::IgnoreJournal) || log.failure().is_some() || !self.has(partition) {
             return Ok(restored);
         }
         for piece in self.pieces.get(&partition).into_iter().flatten() {
@@ -176,16 +172,23 @@ impl JournalContent {
             let lacks = |batch: &Batch| batch.next_offset() <= piece.end && batch.base_offset() >= log.log_end_offset();
             let (missing, held): (Vec<Batch>, Vec<Batch>) = batches.into_iter().partition(lacks);
             let Some(first) = missing.first() else { continue };
-            // The log was cut after these batches: it ends before them, or has gone on with others.
+            // The log was cut after these batches: it ends before them, or has gone on with others, which retention may
+            // have deleted since.
             let before = held.iter().rfind(|batch| batch.next_offset() <= first.base_offset());
             let before = before.map_or(piece.before, Batch::leader_epoch);
             let last = log.last_epoch().unwrap_or(LeaderEpoch::NONE);
-            let has_others = before != last && before != LeaderEpoch::NONE && last != LeaderEpoch::NONE;
+            let has_others = before != last && before != LeaderEpoch::NONE;
             let is_cut_off = first.base_offset() > log.log_end_offset() || first.leader_epoch() < last || has_others;
             if !is_cut_off {
                 log.append_with_room(&missing, now, |_| make_room())?;
                 restored += missing.len();
             }
+        }
+        if !log.is_first_batch_flushed() {
+            log.flush().map_err(|error| match error {
+                FlushError::Disk(cause) => AppendError::Write(cause),
+                FlushError::Failed(failure) => AppendError::Failed(failure),
+            })?;
         }
         Ok(restored)
     }
@@ -205,13 +208,6 @@ impl JournalContent {
                 .map_err(std::io::Error::other)
         };
         read().map_err(DiskError::at("reading", Path::new("journal")))
-    }
-
-    /// The segments of the partitions for which `is_synced` returns true need the journal no more.
-    pub fn release(&mut self, is_synced: impl Fn(TopicPartition) -> bool) {
-        for held in &mut self.held {
-            held.retain(|partition, _| !is_synced(*partition));
-        }
     }
 
     /// Goes on with the journal. What it holds stays until the segments are synced.

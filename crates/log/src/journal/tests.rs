@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use klamm_record::Batch;
-use klamm_types::{Offset, PartitionId, TopicId, TopicPartition};
+use klamm_types::{HighWatermark, Offset, PartitionId, Timestamp, TopicId, TopicPartition};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -80,6 +80,13 @@ fn append(log: &mut Log, epoch: i32, size: usize) -> Batch {
     one
 }
 
+/// Lets retention delete every segment below `end`. Returns the new log start.
+fn delete_all_below(log: &mut Log, end: Offset) -> Offset {
+    log.delete_old_segments(Timestamp(i64::MAX), HighWatermark::from(end))
+        .unwrap();
+    log.log_start_offset()
+}
+
 #[test]
 fn what_the_segments_lose_comes_back_from_the_journal() {
     let disk = SimDisk::new();
@@ -119,6 +126,30 @@ fn what_the_segments_lose_comes_back_from_the_journal() {
         assert_eq!(again, 0);
     }
     assert!(!content.has(partition(LOGS)));
+}
+
+#[test]
+fn batches_that_were_cut_off_do_not_come_back_to_a_log_that_retention_has_emptied() {
+    let disk = SimDisk::new();
+    let mut journal = create(&disk);
+    let mut logs = vec![open(&disk, 0, Offset(0))];
+    for _ in 0..3 {
+        append(&mut logs[0], 1, 10);
+        assert!(journal_all(&mut journal, &mut logs));
+    }
+    logs[0].truncate_to(Offset(2)).unwrap();
+    append(&mut logs[0], 2, 10);
+    logs[0].flush().unwrap();
+    assert_eq!(delete_all_below(&mut logs[0], Offset(4)), Offset(4));
+    disk.crash(&mut |_| 0);
+
+    let content = JournalContent::read(&disk, &path()).unwrap().unwrap();
+    let mut log = open(&disk, 0, Offset(4));
+    assert_eq!(content.restore(partition(0), &mut log, NOW, &|| ()).unwrap(), 0);
+    Journal::void(&disk, &path()).unwrap();
+    disk.crash(&mut |_| 0);
+    let void = JournalContent::read(&disk, &path()).unwrap().unwrap();
+    assert_eq!((content.partitions().count(), void.partitions().count()), (1, 0));
 }
 
 #[test]
@@ -198,7 +229,7 @@ fn a_round_torn_where_a_half_is_used_again_is_not_damage() {
     }
 }
 
-/// Logs that are appended to, flushed, journalled and cut at random, and lose power again and again.
+/// Logs that are appended to, flushed, journalled, cut and shortened by retention at random, and lose power again and again.
 struct World {
     rng: StdRng,
     disk: SimDisk,
@@ -231,7 +262,8 @@ impl World {
                 self.expected[number].0.push(one);
             }
             50..80 => drop(journal_all(&mut self.journal, &mut self.logs)),
-            80..88 => {
+            80..84 => self.retain(number),
+            84..88 => {
                 self.logs[number].flush().unwrap();
                 self.journal.segments_synced(partition(number), &self.logs[number]);
             }
@@ -239,6 +271,12 @@ impl World {
             92..96 => self.cut(number),
             _ => self.lose_power(),
         }
+    }
+
+    fn retain(&mut self, number: usize) {
+        let log = &mut self.logs[number];
+        let start = delete_all_below(log, log.durable_offset());
+        self.expected[number].0.retain(|batch| batch.base_offset() >= start);
     }
 
     fn cut(&mut self, number: usize) {
@@ -263,7 +301,7 @@ impl World {
             let (batches, point) = &mut self.expected[number];
             let mut log = open(&self.disk, number, *point);
             content.restore(partition(number), &mut log, NOW, &|| ()).unwrap();
-            let held = read_all(&log, 0, 1 << 20);
+            let held = read_all(&log, log.log_start_offset().0, 1 << 20);
             let safe = batches
                 .iter()
                 .take_while(|batch| batch.next_offset() <= durable)

@@ -223,6 +223,8 @@ impl Broker {
         let place = (&*log_name(partition), journal::identity(partition));
         let (log, opened) = klamm_partition::open(Path::new("/"), place, opening)?;
         files.marks = files.marks.map(|marks| marks.found(log.log_end_offset()));
+        // Recovery flushes a log whose open segment has no flushed batch.
+        files.flushed = files.flushed.max(log.flushed_offset());
         Ok(Hosted {
             log,
             damaged_from: opened.damaged_from,

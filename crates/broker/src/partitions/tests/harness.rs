@@ -197,7 +197,7 @@ impl Node {
             space: SpaceConfig::SMALL,
             limits: Limits::default(),
             control_runtime: Handle::current(),
-            data_threads: DataThreads::new(Handle::current(), vec![Handle::current()]),
+            data_threads: DataThreads::new(Handle::current(), vec![Handle::current(); storage.data_threads - 1]),
             dialer: Dialer::default(),
         };
         let disk = Arc::clone(&storage.disk);
@@ -245,6 +245,7 @@ pub struct Storage {
     pub path: PathBuf,
     checkpoint_interval: Duration,
     journal_bytes: u64,
+    pub data_threads: usize,
     /// The directory is removed when this is dropped.
     _dir: Option<tempfile::TempDir>,
 }
@@ -257,6 +258,7 @@ impl Storage {
             path: dir.path().to_owned(),
             checkpoint_interval: Duration::from_millis(50),
             journal_bytes: 1 << 20,
+            data_threads: 2,
             _dir: Some(dir),
         }
     }
@@ -268,6 +270,7 @@ impl Storage {
             path: self.path.clone(),
             checkpoint_interval: self.checkpoint_interval,
             journal_bytes: self.journal_bytes,
+            data_threads: self.data_threads,
             _dir: None,
         }
     }
@@ -281,6 +284,7 @@ impl Storage {
             path,
             checkpoint_interval: Duration::from_millis(50),
             journal_bytes: 0,
+            data_threads: 2,
             _dir: None,
         }
     }

@@ -36,17 +36,18 @@ impl Cluster {
     }
 
     /// Cuts the power of all three brokers, and starts them again.
-    pub async fn lose_power(&mut self, disks: &[Arc<SimDisk>]) {
+    pub async fn lose_power(&mut self, disks: &[Arc<SimDisk>]) -> Vec<Arc<SimDisk>> {
         // The disks are copied while everything runs, so no log was closed.
         let states: Vec<_> = disks.iter().map(|disk| disk.state()).collect();
-        for (id, state) in states.into_iter().enumerate() {
+        let after: Vec<_> = states.into_iter().map(SimDisk::from_state).map(Arc::new).collect();
+        for (id, disk) in after.iter().enumerate() {
             self.take(id as i32).stop().await;
-            let disk = SimDisk::from_state(state);
             disk.crash(&mut |_| 0);
-            self.replace_disk(id, Arc::new(disk));
+            self.replace_disk(id, Arc::clone(disk));
         }
-        for id in 0..3 {
-            self.add(id, LastStop::Unclean).await;
+        for id in 0..after.len() {
+            self.add(id as i32, LastStop::Unclean).await;
         }
+        after
     }
 }

@@ -1,5 +1,8 @@
 //! The journal files of a data directory, one for each worker: finds what a run has left that did not end cleanly, and
 //! prepares them for this one.
+//!
+//! A partition never has batches in two journals, because recovery could not tell which of them are newer. So when a
+//! partition gets another worker, its old journal is made void before any journal is written.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,6 +14,7 @@ use klamm_log::{DiskError, FlushError, Journal, JournalContent, Log, OpenMode};
 use klamm_partition::chain;
 use klamm_types::TopicPartition;
 
+use crate::partitions::LastStop;
 use crate::partitions::state::command::Command;
 use crate::partitions::state::shared::Shared;
 
@@ -19,8 +23,37 @@ const FILE: &str = "journal.";
 const DISK_SHARE: u64 = 64;
 const BYTES_MIN: u64 = 1 << 20;
 
-/// The journals of a run that did not end cleanly, by the number of their worker.
-pub(crate) type Found = BTreeMap<usize, Arc<JournalContent>>;
+/// The journals that the last run has left.
+#[derive(Clone)]
+pub(crate) struct Found {
+    /// The numbers of all files.
+    files: Vec<usize>,
+    /// Those that count, by the number of their worker. None after a clean stop.
+    journals: BTreeMap<usize, Left>,
+}
+
+#[derive(Clone)]
+struct Left {
+    content: Arc<JournalContent>,
+    /// It has batches of partitions that another worker has now.
+    has_moved_partitions: bool,
+}
+
+impl Left {
+    fn can_go_on(&self, shared: &Shared, worker: usize) -> bool {
+        worker < count(shared) && !self.has_moved_partitions && !self.content.is_damaged()
+    }
+}
+
+impl Found {
+    pub fn contents(&self) -> Vec<Arc<JournalContent>> {
+        self.journals.values().map(|left| Arc::clone(&left.content)).collect()
+    }
+
+    pub fn is_damaged(&self) -> bool {
+        self.journals.values().any(|left| left.content.is_damaged())
+    }
+}
 
 fn path(shared: &Shared, worker: usize) -> PathBuf {
     shared.config.data_dir.join(format!("{FILE}{worker}"))
@@ -46,21 +79,12 @@ fn numbers(shared: &Shared) -> Result<Vec<usize>, DiskError> {
     Ok(entries.iter().filter_map(|entry| number(&entry.name)).collect())
 }
 
-/// Removes the journals that this run does not need. The last one has closed all logs, so all journals are void.
-pub(crate) fn remove_surplus(shared: &Shared) -> Result<(), DiskError> {
-    let surplus = numbers(shared)?.into_iter().filter(|worker| *worker >= count(shared));
-    surplus.for_each(|worker| remove(shared, worker));
-    Ok(())
-}
-
-/// Reads the journals of a run that did not end cleanly.
-pub(crate) fn find(shared: &Shared) -> Result<Found, DiskError> {
-    let mut found = Found::new();
-    for worker in numbers(shared)? {
+/// Looks for journals, and reads them unless the last run has closed all logs.
+pub(crate) fn find(shared: &Shared, last_stop: LastStop) -> Result<Found, DiskError> {
+    let files = numbers(shared)?;
+    let mut journals = BTreeMap::new();
+    for &worker in files.iter().filter(|_| last_stop == LastStop::Unclean) {
         let Some(content) = JournalContent::read(shared.disk.as_ref(), &path(shared, worker))? else {
-            if worker >= count(shared) {
-                remove(shared, worker);
-            }
             continue;
         };
         if content.is_damaged() {
@@ -69,31 +93,25 @@ pub(crate) fn find(shared: &Shared) -> Result<Found, DiskError> {
                 "the journal is damaged: replicas here may lack acknowledged records"
             );
         }
-        found.insert(worker, Arc::new(content));
+        let has_moved_partitions = content.partitions().any(|one| shared.workers.owner(one) != worker);
+        let left = Left {
+            content: Arc::new(content),
+            has_moved_partitions,
+        };
+        journals.insert(worker, left);
     }
-    Ok(found)
+    Ok(Found { files, journals })
 }
 
-fn remove(shared: &Shared, worker: usize) {
-    if let Err(error) = shared.disk.remove_file(&path(shared, worker)) {
-        tracing::warn!(worker, %error, "removing an old journal failed");
-    }
-}
-
-/// Syncs a log if its part of a journal cannot stay there: another worker has the partition, or the journal ends. Nobody
-/// knows which logs have a part in a damaged one.
-pub(crate) fn settle(
+/// Syncs a log that has batches in a journal which cannot go on. Nobody knows which logs have some in a damaged one.
+pub(crate) fn sync_if_needed(
     shared: &Shared,
     partition: TopicPartition,
     found: &Found,
     log: &mut Log,
 ) -> Result<(), FlushError> {
-    let owner = shared.workers.owner(partition);
-    let stays = |worker: usize| worker == owner && worker < count(shared);
-    let must_go = found
-        .iter()
-        .any(|(&worker, content)| content.is_damaged() || (!stays(worker) && content.has(partition)));
-    if must_go {
+    let ends = |(&worker, left): (&usize, &Left)| left.content.has(partition) && !left.can_go_on(shared, worker);
+    if found.is_damaged() || found.journals.iter().any(ends) {
         log.flush()?;
     }
     Ok(())
@@ -103,22 +121,42 @@ pub(crate) fn settle(
 /// partition which could not be opened is left alone: only it has them, perhaps. So is a damaged one: if this run
 /// dies before it has reported that, the next one must find it.
 pub(crate) fn start(shared: &Arc<Shared>, mut found: Found, broken: &[TopicPartition]) {
-    let is_needed =
-        |content: &Arc<JournalContent>| content.is_damaged() || broken.iter().any(|partition| content.has(*partition));
-    let needed: Vec<usize> = found
-        .iter()
-        .filter_map(|(worker, content)| is_needed(content).then_some(*worker))
-        .collect();
-    for worker in (0..count(shared)).filter(|worker| !needed.contains(worker)) {
-        let mut content = found.remove(&worker).and_then(Arc::into_inner);
-        if let Some(content) = &mut content {
-            content.release(|partition| shared.workers.owner(partition) != worker);
+    let (mut kept, mut resumed, mut may_write) = (Vec::new(), BTreeMap::new(), true);
+    for worker in found.files {
+        match found.journals.remove(&worker) {
+            Some(left) if left.content.is_damaged() || broken.iter().any(|one| left.content.has(*one)) => {
+                may_write &= !left.has_moved_partitions;
+                kept.push(worker);
+            }
+            Some(left) if left.can_go_on(shared, worker) => {
+                let content = Arc::into_inner(left.content).expect("recovery has ended");
+                resumed.insert(worker, content);
+            }
+            _ => may_write &= end(shared, worker),
         }
-        prepare(shared, worker, content);
     }
-    for worker in found.into_keys().filter(|worker| !needed.contains(worker)) {
-        remove(shared, worker);
+    if !may_write {
+        tracing::warn!("an old journal must stay: in this run every batch is synced with its segment");
+        return;
     }
+    for worker in (0..count(shared)).filter(|worker| !kept.contains(worker)) {
+        prepare(shared, worker, resumed.remove(&worker));
+    }
+}
+
+/// Makes a journal void, and removes it if no worker has its number. Returns whether it is void.
+fn end(shared: &Shared, worker: usize) -> bool {
+    let (path, disk) = (path(shared, worker), shared.disk.as_ref());
+    if let Err(error) = Journal::void(disk, &path) {
+        tracing::warn!(worker, error = chain(&error), "emptying an old journal failed");
+        return false;
+    }
+    if worker >= count(shared)
+        && let Err(error) = remove_if_present(disk, &path)
+    {
+        tracing::warn!(worker, %error, "removing an old journal failed");
+    }
+    true
 }
 
 /// Opens or creates the journal of a worker, on a thread that nobody waits for.
