@@ -25,6 +25,8 @@ class Cluster:
     klamm: str
     bootstrap: str
     pids: list[str]
+    # Where Klamm's nodes keep their data.
+    folder: str
     # Set if the brokers use TLS.
     certificates: Certificates | None = None
 
@@ -62,7 +64,7 @@ class System:
             certificates = Certificates.make(self.klamm, folder) if self.tls else None
             start = self._start_klamm if self.program else self._start_kafka
             with start(folder, certificates) as (bootstrap, pids):
-                cluster = Cluster(self.klamm, bootstrap, pids, certificates)
+                cluster = Cluster(self.klamm, bootstrap, pids, folder, certificates)
                 cluster.wait_for_brokers()
                 if self.durability:
                     # For the log of the transactions, too.

@@ -55,12 +55,7 @@ func tail(ctx context.Context, o options) (report, error) {
 
 // read reads the same records again and again until the time is over. The first time warms up.
 func read(ctx context.Context, o options) (report, error) {
-	m := newMeter()
-	p, err := startProducer(o, m, o.records)
-	if err == nil {
-		_, err = p.finish()
-	}
-	if err != nil {
+	if _, err := fill(ctx, o); err != nil {
 		return report{}, err
 	}
 	if err := o.readOnce(ctx); err != nil {

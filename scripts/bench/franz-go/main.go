@@ -4,6 +4,7 @@
 //	franz-bench produce   one idempotent producer, acks=all, records spread over the partitions in turn
 //	franz-bench tail      the same, and a consumer that reads the records as they come; the topic must be new
 //	franz-bench read      fills the new topic with records and reads them from its start, again and again
+//	franz-bench fill      only sends a number of records
 //	franz-bench idle      only watches the processes of the brokers
 //
 // What is not a flag has franz-go's default, such as the 50,000 records that its producer holds at most.
@@ -34,6 +35,7 @@ type options struct {
 	bytes   int
 	rate    float64
 	records int
+	keys    int
 	linger  time.Duration
 	warmUp  time.Duration
 	time    time.Duration
@@ -49,10 +51,11 @@ func parse(arguments []string) (options, error) {
 	flags.StringVar(&o.topic, "topic", "franz-bench", "the topic, which must exist")
 	flags.IntVar(&o.bytes, "bytes", 1024, "the size of a record's value")
 	flags.Float64Var(&o.rate, "rate", 0, "records per second; 0 is full speed")
-	flags.IntVar(&o.records, "records", 1_000_000, "for read: how many records the topic gets")
+	flags.IntVar(&o.records, "records", 1_000_000, "for read and fill: how many records the topic gets")
+	flags.IntVar(&o.keys, "keys", 0, "each record gets one of so many keys, at random; 0 is no key")
 	flags.DurationVar(&o.linger, "linger", 5*time.Millisecond, "how long the producer waits for more records of a batch")
 	flags.DurationVar(&o.warmUp, "warm-up", 3*time.Second, "the time under load before the measurement")
-	flags.DurationVar(&o.time, "time", 15*time.Second, "the time of the measurement")
+	flags.DurationVar(&o.time, "time", 15*time.Second, "the time of the measurement; SIGINT ends it earlier")
 	flags.StringVar(&pids, "pids", "", "the processes of the brokers, separated by commas")
 	flags.StringVar(&ca, "ca", "", "a PEM file with the CAs of the brokers; with it, connections use TLS")
 	if err := flags.Parse(arguments); err != nil {
@@ -108,10 +111,10 @@ func idle(_ context.Context, o options) (report, error) {
 
 func main() {
 	measurements := map[string]func(context.Context, options) (report, error){
-		"produce": produce, "tail": tail, "read": read, "idle": idle,
+		"produce": produce, "tail": tail, "read": read, "fill": fill, "idle": idle,
 	}
 	if len(os.Args) < 2 || measurements[os.Args[1]] == nil {
-		fmt.Fprintln(os.Stderr, "usage: franz-bench produce|tail|read|idle [-help] [FLAG…]")
+		fmt.Fprintln(os.Stderr, "usage: franz-bench produce|tail|read|fill|idle [-help] [FLAG…]")
 		os.Exit(2)
 	}
 	o, err := parse(os.Args[2:])

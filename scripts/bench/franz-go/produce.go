@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -42,9 +43,13 @@ type producer struct {
 }
 
 func startProducer(o options, m *meter, records int) (*producer, error) {
+	partitioner := kgo.RoundRobinPartitioner()
+	if o.keys > 0 {
+		partitioner = kgo.StickyKeyPartitioner(nil)
+	}
 	client, err := o.client(
 		kgo.DefaultProduceTopic(o.topic),
-		kgo.RecordPartitioner(kgo.RoundRobinPartitioner()),
+		kgo.RecordPartitioner(partitioner),
 		kgo.ProducerBatchCompression(kgo.NoCompression()),
 		kgo.ProducerLinger(o.linger),
 		kgo.WithHooks(m),
@@ -83,7 +88,11 @@ func (p *producer) send(records int) {
 		}
 		value := p.spare.Get().([]byte)
 		stamp(value)
-		p.client.Produce(context.Background(), &kgo.Record{Value: value}, p.acknowledged)
+		record := &kgo.Record{Value: value}
+		if p.keys > 0 {
+			record.Key = binary.BigEndian.AppendUint64(nil, uint64(rand.IntN(p.keys)))
+		}
+		p.client.Produce(context.Background(), record, p.acknowledged)
 	}
 	p.sent <- count
 }
@@ -98,7 +107,11 @@ func (p *producer) acknowledged(record *kgo.Record, err error) {
 	}
 	p.once.Do(func() { close(p.first) })
 	p.acks.Add(1)
-	p.meter.count(func() { p.meter.acknowledged.add(sinceStamp(record.Value)) })
+	p.meter.count(func() {
+		elapsed := sinceStamp(record.Value)
+		p.meter.acknowledged.add(elapsed)
+		p.meter.inPeriod.add(elapsed)
+	})
 	p.spare.Put(record.Value)
 }
 
@@ -128,6 +141,15 @@ func (p *producer) finish() (int, error) {
 			before = p.acks.Load()
 		}
 	}
+}
+
+func fill(_ context.Context, o options) (report, error) {
+	began := time.Now()
+	p, err := startProducer(o, newMeter(), o.records)
+	if err == nil {
+		_, err = p.finish()
+	}
+	return report{Seconds: time.Since(began).Seconds()}, err
 }
 
 func produce(_ context.Context, o options) (report, error) {
