@@ -171,7 +171,12 @@ pub fn principal(certificate: &CertificateDer<'_>) -> Option<Principal> {
     reason = "it lacks post-quantum key exchange; the one that has it is a large C library"
 )]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    let mut provider = ring::default_provider();
+    // Clients offer this one first, as browsers do: it takes a fifth less CPU than AES-256.
+    let is_later =
+        |suite: &rustls::SupportedCipherSuite| suite.suite() != rustls::CipherSuite::TLS13_AES_128_GCM_SHA256;
+    provider.cipher_suites.sort_by_key(is_later);
+    Arc::new(provider)
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {

@@ -19,6 +19,10 @@ const PART_BYTES: usize = 128 << 10;
 /// and can say so. Otherwise the leader would consider the follower late while a batch waits for its turn.
 const FIRST_PART_BYTES: usize = 1 << 10;
 
+/// The follower's buffer grows by at most this many times what has arrived. Each step copies it; so a batch of a megabyte
+/// gets its whole size with the second part.
+const GROWTH: u64 = 16;
+
 /// The size of the records in a message, in bytes.
 pub fn size(batches: &PartitionBatches) -> usize {
     batches.records.iter().map(Bytes::len).sum()
@@ -154,7 +158,11 @@ impl Joiner {
         if bytes == 0 || !continues || in_all > MESSAGE_BYTES_MAX as u64 {
             return Err(MessageError::Part { partition });
         }
-        // The announced size allocates nothing: the buffer grows as parts arrive.
+        // The announced size alone allocates nothing: the buffer grows as parts arrive.
+        let received = begun.records.len() as u64 + bytes;
+        if received > begun.records.capacity() as u64 {
+            begun.records.reserve(expected.min(received * GROWTH) as usize);
+        }
         for piece in &batches.records {
             begun.records.extend_from_slice(piece);
         }

@@ -10,8 +10,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use klamm_security::Certificates;
 use klamm_security::node::{NodeTlsConfig, named_node};
+use klamm_security::{Certificates, ReadAhead};
 use klamm_types::NodeId;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
@@ -40,7 +40,7 @@ pub enum NodeStream<S> {
 /// A connection with TLS.
 #[derive(Debug)]
 pub struct Encrypted<S> {
-    stream: TlsStream<S>,
+    stream: TlsStream<ReadAhead<S>>,
     /// The node that this one has connected to, until something is read from it. With TLS 1.3 that is the first sign of
     /// whether it accepts this node's certificate.
     unheard: Option<Meant>,
@@ -108,7 +108,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let acceptor = TlsAcceptor::from(Arc::clone(&certificates.config().server));
-    match acceptor.accept(stream).into_fallible().await {
+    match acceptor.accept(ReadAhead::new(stream)).into_fallible().await {
         Ok(stream) => Ok(NodeStream::Tls(Box::new(Encrypted {
             stream: stream.into(),
             unheard: None,
@@ -127,7 +127,7 @@ pub(super) async fn connect<S>(certificates: &NodeCertificates, stream: S, meant
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    match shake_hands(certificates, stream, &meant).await {
+    match shake_hands(certificates, ReadAhead::new(stream), &meant).await {
         Ok(stream) => Ok(NodeStream::Tls(Box::new(Encrypted {
             stream: stream.into(),
             unheard: Some(meant),
@@ -191,7 +191,7 @@ impl<S: Connected<ConnectInfo = Arc<Traffic>>> Connected for NodeStream<S> {
     fn connect_info(&self) -> ConnectionInfo {
         let traffic = match self {
             NodeStream::Plain(stream) => stream.connect_info(),
-            NodeStream::Tls(tls) => tls.stream.get_ref().0.connect_info(),
+            NodeStream::Tls(tls) => tls.stream.get_ref().0.get_ref().connect_info(),
         };
         ConnectionInfo {
             traffic,

@@ -193,12 +193,13 @@ impl FrameReader {
 
     async fn make_room(&mut self) -> Result<(), ReadError> {
         let have = self.buffer.len();
+        // Slightly more than the last frame, because the sizes of a producer's frames vary a little.
+        let usual = (self.last_frame_bytes + self.last_frame_bytes / 8).clamp(FREE_BYTES, START_BYTES_MAX);
         let wanted = match self.announced()? {
-            // Slightly more than the last frame, because the sizes of a producer's frames vary a little.
-            None => (self.last_frame_bytes + self.last_frame_bytes / 8).clamp(FREE_BYTES, START_BYTES_MAX),
+            None => usual,
             Some(length) => {
                 let missing = (LENGTH_BYTES + length).saturating_sub(have).max(1);
-                missing.min(FREE_BYTES.max(have * GROWTH))
+                missing.min(usual.max(have * GROWTH))
             }
         };
         if self.buffer.capacity() - have >= wanted.min(ROOM_BYTES_MIN) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use klamm_broker::closing;
 use klamm_broker::grpc::kafka::ByteStream;
-use klamm_security::{Principal, tls};
+use klamm_security::{Principal, ReadAhead, tls};
 use tokio::io::{AsyncRead, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -35,7 +35,7 @@ pub(crate) enum HandshakeError {
 /// An open connection.
 pub(crate) enum Transport {
     Plain(TcpStream),
-    Tls(Box<TlsStream<TcpStream>>),
+    Tls(Box<TlsStream<ReadAhead<TcpStream>>>),
     /// From a node, on somebody's behalf.
     Node(Box<dyn ByteStream>),
 }
@@ -43,12 +43,12 @@ pub(crate) enum Transport {
 impl Transport {
     /// Sets up TLS.
     pub async fn accept(stream: TcpStream, config: Arc<ServerConfig>) -> Result<Transport, HandshakeError> {
-        let accepted = TlsAcceptor::from(config).accept(stream).into_fallible();
+        let accepted = TlsAcceptor::from(config).accept(ReadAhead::new(stream)).into_fallible();
         match timeout(HANDSHAKE_MAX, accepted).await {
             Ok(Ok(stream)) => Ok(Transport::Tls(Box::new(stream))),
             Ok(Err((error, stream))) => {
                 // The client is told why, and can read it.
-                closing::close(stream).await;
+                closing::close(stream.into_inner()).await;
                 Err(HandshakeError::Tls(error))
             }
             Err(_) => Err(HandshakeError::TimedOut),
@@ -69,7 +69,7 @@ impl Transport {
             Transport::Plain(stream) => stream,
             Transport::Tls(mut stream) => {
                 let _ = timeout(FAREWELL_MAX, stream.shutdown()).await;
-                stream.into_inner().0
+                stream.into_inner().0.into_inner()
             }
             Transport::Node(mut stream) => {
                 let _ = timeout(FAREWELL_MAX, stream.shutdown()).await;
