@@ -202,12 +202,8 @@ impl Parser<'_> {
 
     fn object(&mut self, depth: usize) -> Result<Value, JsonError> {
         let mut object = Object::new();
-        self.at += 1;
-        self.skip_space()?;
-        if self.take(b'}') {
-            return Ok(Value::Object(object));
-        }
-        loop {
+        let mut ended = self.open(b'}')?;
+        while !ended {
             self.skip_space()?;
             if self.next() != Some(b'"') {
                 return Err(self.error("a name in quotes is expected"));
@@ -217,36 +213,38 @@ impl Parser<'_> {
             if !self.take(b':') {
                 return Err(self.error("a colon is expected"));
             }
-            let value = self.value(depth + 1)?;
             // The last one of a name counts, as in Java.
-            object.insert(name, value);
-            self.skip_space()?;
-            if self.take(b'}') {
-                return Ok(Value::Object(object));
-            }
-            if !self.take(b',') {
-                return Err(self.error("a comma or } is expected"));
-            }
+            object.insert(name, self.value(depth + 1)?);
+            ended = self.separator(b'}', "a comma or } is expected")?;
         }
+        Ok(Value::Object(object))
     }
 
     fn array(&mut self, depth: usize) -> Result<Value, JsonError> {
         let mut items = Vec::new();
+        let mut ended = self.open(b']')?;
+        while !ended {
+            items.push(self.value(depth + 1)?);
+            ended = self.separator(b']', "a comma or ] is expected")?;
+        }
+        Ok(Value::Array(items))
+    }
+
+    /// Passes an opening bracket. True if `close` follows at once.
+    fn open(&mut self, close: u8) -> Result<bool, JsonError> {
         self.at += 1;
         self.skip_space()?;
-        if self.take(b']') {
-            return Ok(Value::Array(items));
+        Ok(self.take(close))
+    }
+
+    /// Passes a comma or `close`. True if it is `close`.
+    fn separator(&mut self, close: u8, otherwise: &'static str) -> Result<bool, JsonError> {
+        self.skip_space()?;
+        let ended = self.take(close);
+        if !ended && !self.take(b',') {
+            return Err(self.error(otherwise));
         }
-        loop {
-            items.push(self.value(depth + 1)?);
-            self.skip_space()?;
-            if self.take(b']') {
-                return Ok(Value::Array(items));
-            }
-            if !self.take(b',') {
-                return Err(self.error("a comma or ] is expected"));
-            }
-        }
+        Ok(ended)
     }
 
     fn string(&mut self) -> Result<String, JsonError> {

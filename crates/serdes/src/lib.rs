@@ -16,6 +16,7 @@ pub mod prefix;
 mod protobuf;
 #[cfg(test)]
 mod table;
+mod varint;
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,14 +1,28 @@
 //! How a record names its schema: with bytes before the payload, or with a header.
 
+use std::fmt::Write;
+
 /// The header of a record that names the schema of its key.
 pub const KEY_HEADER: &str = "__key_schema_id";
 /// The header of a record that names the schema of its value.
 pub const VALUE_HEADER: &str = "__value_schema_id";
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SchemaId {
     Id(u32),
     Guid([u8; 16]),
+}
+
+/// A GUID or UUID as people write it: 32 hexadecimal digits in five groups.
+pub fn uuid_text(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for (index, byte) in bytes.iter().enumerate() {
+        if matches!(index, 4 | 6 | 8 | 10) {
+            text.push('-');
+        }
+        let _ = write!(text, "{byte:02x}");
+    }
+    text
 }
 
 /// The id of the schema, and the payload. With Protobuf, this still begins with the indexes of the message, which

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hyper::Method;
+use klamm_serdes::prefix::{SchemaId, uuid_text};
 use klamm_serdes::{Reference, Schema, SchemaType};
 use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -66,13 +67,7 @@ pub struct SchemaRegistry {
 
 struct Inner {
     http: Http,
-    known: Mutex<BTreeMap<Id, Known>>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Id {
-    Number(u32),
-    Guid([u8; 16]),
+    known: Mutex<BTreeMap<SchemaId, Known>>,
 }
 
 #[derive(Clone)]
@@ -275,10 +270,10 @@ impl SchemaRegistry {
     /// # Errors
     /// There is no such schema, or the registry can't be reached.
     pub async fn schema(&self, id: u32) -> Result<Schema, RegistryError> {
-        self.known(Id::Number(id)).await
+        self.known(SchemaId::Id(id)).await
     }
 
-    pub(super) async fn known(&self, id: Id) -> Result<Schema, RegistryError> {
+    pub(super) async fn known(&self, id: SchemaId) -> Result<Schema, RegistryError> {
         match self.inner.known.lock().get(&id) {
             Some(Known::Schema(schema)) => return Ok(schema.clone()),
             Some(Known::Unknown(message, since)) if since.elapsed() < UNKNOWN_FOR => {
@@ -291,8 +286,8 @@ impl SchemaRegistry {
             Some(Known::Unknown(..)) | None => {}
         }
         let (name, path) = match &id {
-            Id::Number(number) => (number.to_string(), format!("/schemas/ids/{number}")),
-            Id::Guid(bytes) => (guid(bytes), format!("/schemas/guids/{}", guid(bytes))),
+            SchemaId::Id(number) => (number.to_string(), format!("/schemas/ids/{number}")),
+            SchemaId::Guid(bytes) => (uuid_text(bytes), format!("/schemas/guids/{}", uuid_text(bytes))),
         };
         let found = match self.ask::<Found>(&Method::GET, &path, "").await {
             Ok(found) => found,
@@ -311,7 +306,7 @@ impl SchemaRegistry {
         Ok(schema)
     }
 
-    fn remember(&self, id: Id, known: Known) {
+    fn remember(&self, id: SchemaId, known: Known) {
         let mut all = self.inner.known.lock();
         if all.len() >= SCHEMAS_MAX {
             all.clear();
@@ -393,18 +388,6 @@ impl SchemaRegistry {
 
 fn encoded(part: &str) -> String {
     utf8_percent_encode(part, ENCODED).to_string()
-}
-
-fn guid(bytes: &[u8; 16]) -> String {
-    let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    let parts = [
-        &digits[..8],
-        &digits[8..12],
-        &digits[12..16],
-        &digits[16..20],
-        &digits[20..],
-    ];
-    parts.join("-")
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::error::{DecodeError, EncodeError};
-use super::registry::{Id, RegisteredSchema, SchemaRegistry};
+use super::registry::{RegisteredSchema, SchemaRegistry};
 use crate::consumer::ConsumerRecord;
 
 impl RegisteredSchema {
@@ -40,15 +40,11 @@ pub enum RecordPart {
 }
 
 /// Where a record names the schema of a part, and the payload without it.
-pub(super) fn split(part: Option<&Bytes>, headers: &[Header], name: &str) -> Option<(Id, Bytes)> {
+pub(super) fn split(part: Option<&Bytes>, headers: &[Header], name: &str) -> Option<(SchemaId, Bytes)> {
     let part = part?;
     let header = headers.iter().rev().find(|header| header.key == name.as_bytes());
     let header = header.and_then(|header| header.value.as_deref());
     if let Some((id, value)) = header.and_then(|value| Some((prefix::from_header(value)?, value))) {
-        let id = match id {
-            SchemaId::Id(number) => Id::Number(number),
-            SchemaId::Guid(guid) => Id::Guid(guid),
-        };
         let payload = match prefix::message_indexes(value) {
             [] => part.clone(),
             indexes => [indexes, &part[..]].concat().into(),
@@ -56,7 +52,7 @@ pub(super) fn split(part: Option<&Bytes>, headers: &[Header], name: &str) -> Opt
         return Some((id, payload));
     }
     let (number, payload) = prefix::read(part)?;
-    Some((Id::Number(number), part.slice_ref(payload)))
+    Some((SchemaId::Id(number), part.slice_ref(payload)))
 }
 
 impl SchemaRegistry {
@@ -108,11 +104,11 @@ mod tests {
     fn a_schema_is_named_before_the_payload_or_in_a_header() {
         let payload = Bytes::from_static(b"\0\0\0\0\x07abc");
         let plain = split(Some(&payload), &[], "__value_schema_id");
-        assert_eq!(plain, Some((Id::Number(7), Bytes::from_static(b"abc"))));
+        assert_eq!(plain, Some((SchemaId::Id(7), Bytes::from_static(b"abc"))));
         let named = |value: &'static [u8]| vec![Header::new("__value_schema_id", value)];
         let guid = named(b"\x010123456789abcdef");
         let found = split(Some(&payload), &guid, "__value_schema_id");
-        assert_eq!(found, Some((Id::Guid(*b"0123456789abcdef"), payload.clone())));
+        assert_eq!(found, Some((SchemaId::Guid(*b"0123456789abcdef"), payload.clone())));
         assert_eq!(split(Some(&payload), &guid, "__key_schema_id"), plain);
         let message = named(b"\x010123456789abcdef\x02");
         let found = split(Some(&payload), &message, "__value_schema_id").unwrap();

@@ -6,8 +6,9 @@ use std::fmt::Write;
 use super::logical::{Logical, show_decimal};
 use super::trouble::Trouble;
 use super::{DEPTH_MAX, Kind, Type, TypeId, Types};
-use crate::PayloadError;
 use crate::json::write_string;
+use crate::prefix::uuid_text;
+use crate::{PayloadError, varint};
 
 /// A few bytes may stand for arrays of any length, if their items need none.
 const JSON_BYTES_MAX: usize = if cfg!(test) { 1 << 20 } else { 64 << 20 };
@@ -135,51 +136,46 @@ impl<'a> Reader<'a> {
     }
 
     fn items(&mut self, items: TypeId) -> Result<(), Trouble> {
-        let mut index = 0;
-        self.out.push('[');
-        loop {
-            let count = self.block()?;
-            if count == 0 {
-                break;
+        self.blocks(['[', ']'], |reader, index| {
+            if index > 0 {
+                reader.out.push(',');
             }
-            for _ in 0..count {
-                if index > 0 {
-                    self.out.push(',');
-                }
-                self.value(items).map_err(|trouble| trouble.in_item(index))?;
-                index += 1;
-            }
-        }
-        self.out.push(']');
-        Ok(())
+            reader.value(items).map_err(|trouble| trouble.in_item(index as u64))
+        })
     }
 
     fn entries(&mut self, values: TypeId) -> Result<(), Trouble> {
+        self.blocks(['{', '}'], |reader, index| {
+            let name = String::from_utf8_lossy(reader.bytes()?);
+            reader.name(index, &name);
+            reader.value(values).map_err(|trouble| trouble.in_field(&name))
+        })
+    }
+
+    /// Reads each value of an array or a map. They come in blocks, each after its count; a negative count is followed by
+    /// the length of the block in bytes.
+    fn blocks(
+        &mut self,
+        [open, close]: [char; 2],
+        read: impl Fn(&mut Self, usize) -> Result<(), Trouble>,
+    ) -> Result<(), Trouble> {
         let mut index = 0;
-        self.out.push('{');
+        self.out.push(open);
         loop {
-            let count = self.block()?;
+            let count = self.long()?;
             if count == 0 {
                 break;
             }
-            for _ in 0..count {
-                let name = String::from_utf8_lossy(self.bytes()?);
-                self.name(index, &name);
-                self.value(values).map_err(|trouble| trouble.in_field(&name))?;
+            if count < 0 {
+                self.long()?;
+            }
+            for _ in 0..count.unsigned_abs() {
+                read(self, index)?;
                 index += 1;
             }
         }
-        self.out.push('}');
+        self.out.push(close);
         Ok(())
-    }
-
-    /// How many values follow. A negative number stands before the length of the block in bytes.
-    fn block(&mut self) -> Result<u64, Trouble> {
-        let count = self.long()?;
-        if count < 0 {
-            self.long()?;
-        }
-        Ok(count.unsigned_abs())
     }
 
     fn name(&mut self, index: usize, name: &str) {
@@ -212,7 +208,7 @@ impl<'a> Reader<'a> {
     fn binary(&mut self, bytes: &[u8], logical: Option<Logical>) {
         let decimal = match logical {
             Some(Logical::Decimal { scale, .. }) => show_decimal(bytes, scale),
-            Some(Logical::Uuid) => Some(show_uuid(bytes)),
+            Some(Logical::Uuid) => Some(format!("\"{}\"", uuid_text(bytes))),
             _ => None,
         };
         match decimal {
@@ -230,15 +226,11 @@ impl<'a> Reader<'a> {
     }
 
     fn long(&mut self) -> Result<i64, Trouble> {
-        let mut number = 0;
-        for shift in (0..64).step_by(7) {
-            let [byte] = self.array()?;
-            number |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Ok((number >> 1) as i64 ^ -((number & 1) as i64));
-            }
-        }
-        Err(Trouble::new("a number has more than 10 bytes"))
+        let left = self.payload.len();
+        varint::read(&mut self.payload).map_err(|_| match left < varint::BYTES_MAX {
+            true => too_short(1, 0),
+            false => Trouble::new("a number has more than 10 bytes"),
+        })
     }
 
     fn bytes(&mut self) -> Result<&'a [u8], Trouble> {
@@ -254,25 +246,13 @@ impl<'a> Reader<'a> {
     }
 
     fn take(&mut self, length: usize) -> Result<&'a [u8], Trouble> {
-        let Some((taken, rest)) = self.payload.split_at_checked(length) else {
-            let left = self.payload.len();
-            return Err(Trouble::new(format!(
-                "{length} bytes should follow, but only {left} are left"
-            )));
-        };
+        let parts = self.payload.split_at_checked(length);
+        let (taken, rest) = parts.ok_or_else(|| too_short(length, self.payload.len()))?;
         self.payload = rest;
         Ok(taken)
     }
 }
 
-fn show_uuid(bytes: &[u8]) -> String {
-    let mut text = String::from("\"");
-    for (index, byte) in bytes.iter().enumerate() {
-        if matches!(index, 4 | 6 | 8 | 10) {
-            text.push('-');
-        }
-        let _ = write!(text, "{byte:02x}");
-    }
-    text.push('"');
-    text
+fn too_short(length: usize, left: usize) -> Trouble {
+    Trouble::new(format!("{length} bytes should follow, but only {left} are left"))
 }

@@ -4,8 +4,8 @@
 use super::logical::{Logical, read_decimal};
 use super::trouble::Trouble;
 use super::{DEPTH_MAX, Field, Fixed, Kind, Record, Type, TypeId, Types, Union};
-use crate::PayloadError;
 use crate::json::{self, Dialect, Value, quoted};
+use crate::{PayloadError, varint};
 
 /// Defaults stand for many values, and each branch of a union is tried.
 const STEPS_MAX: usize = 3_000_000;
@@ -55,11 +55,11 @@ impl Writer<'_> {
                 if i32::try_from(number).is_err() {
                     return Err(Trouble::new(format!("{number} is too large for an int")));
                 }
-                self.long(number);
+                varint::write(number, &mut self.out);
             }
             (Kind::Long, _) => {
                 let number = integer(found, json)?;
-                self.long(number);
+                varint::write(number, &mut self.out);
             }
             (Kind::Float, _) => self.out.extend((fraction(json)? as f32).to_le_bytes()),
             (Kind::Double, _) => self.out.extend(fraction(json)?.to_le_bytes()),
@@ -73,7 +73,7 @@ impl Writer<'_> {
             }
             (Kind::String, Value::String(text)) => self.bytes(text.as_bytes()),
             (Kind::Enum(symbols), Value::String(symbol)) => match symbols.symbols.get_index_of(symbol) {
-                Some(index) => self.long(index as i64),
+                Some(index) => varint::write(index as i64, &mut self.out),
                 None => return Err(Trouble::new(format!("the enum has no symbol {}", quoted(symbol)))),
             },
             (Kind::Array(items), Value::Array(list)) => {
@@ -164,7 +164,7 @@ impl Writer<'_> {
 
     fn branch(&mut self, union: &Union, index: usize, json: &Value) -> Result<(), Trouble> {
         let start = self.out.len();
-        self.long(index as i64);
+        varint::write(index as i64, &mut self.out);
         let result = self.value(union.branches[index], json);
         if result.is_err() {
             self.out.truncate(start);
@@ -174,27 +174,18 @@ impl Writer<'_> {
 
     /// Each block of values begins with their number; one without any is the end.
     fn block(&mut self, length: usize) {
-        self.long(length as i64);
+        varint::write(length as i64, &mut self.out);
     }
 
     fn block_end(&mut self, length: usize) {
         if length > 0 {
-            self.long(0);
+            varint::write(0, &mut self.out);
         }
     }
 
     fn bytes(&mut self, bytes: &[u8]) {
-        self.long(bytes.len() as i64);
+        varint::write(bytes.len() as i64, &mut self.out);
         self.out.extend(bytes);
-    }
-
-    fn long(&mut self, number: i64) {
-        let mut rest = ((number << 1) ^ (number >> 63)) as u64;
-        while rest >= 0x80 {
-            self.out.push(rest as u8 | 0x80);
-            rest >>= 7;
-        }
-        self.out.push(rest as u8);
     }
 }
 

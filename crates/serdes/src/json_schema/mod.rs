@@ -141,8 +141,7 @@ struct Objects {
     properties: IndexMap<String, Property>,
     required: HashSet<String>,
     patterns: Vec<(String, NodeId)>,
-    additional: Additional,
-    unevaluated: Option<NodeId>,
+    rest: Rest,
     /// Names that must be there if another one is.
     dependent_names: IndexMap<String, BTreeSet<String>>,
     dependent_schemas: IndexMap<String, NodeId>,
@@ -160,11 +159,17 @@ struct Arrays {
     items: Option<NodeId>,
     /// Schemas for the first items.
     first: Vec<NodeId>,
-    additional: Additional,
-    unevaluated: Option<NodeId>,
+    rest: Rest,
     unique: bool,
     count: Limits,
     contains: Limits,
+}
+
+/// What an object or array allows besides what its schema names.
+#[derive(Debug, Clone, Copy)]
+struct Rest {
+    additional: Additional,
+    unevaluated: Option<NodeId>,
 }
 
 /// What else an object or array may contain.

@@ -6,7 +6,9 @@ use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use indexmap::IndexMap;
 
 use super::addresses::{Addresses, Place};
-use super::{Additional, Arrays, Criterion, Limits, Node, NodeId, Nodes, Numbers, Objects, Property, Shape, Strings};
+use super::{
+    Additional, Arrays, Criterion, Limits, Node, NodeId, Nodes, Numbers, Objects, Property, Rest, Shape, Strings,
+};
 use crate::SchemaError;
 use crate::json::{Object, Order, Value, quoted};
 
@@ -328,8 +330,10 @@ impl<'a> Parser<'a> {
             properties,
             required: required.into_iter().map(str::to_owned).collect(),
             patterns,
-            additional: self.additional(object.get("additionalProperties"), place)?,
-            unevaluated: self.optional(object.get("unevaluatedProperties").filter(|_| modern), place)?,
+            rest: Rest {
+                additional: self.additional(object.get("additionalProperties"), place)?,
+                unevaluated: self.optional(object.get("unevaluatedProperties").filter(|_| modern), place)?,
+            },
             dependent_names,
             dependent_schemas,
             count: limits(object, "minProperties", "maxProperties")?,
@@ -367,8 +371,10 @@ impl<'a> Parser<'a> {
         Ok(Shape::Array(Box::new(Arrays {
             items: self.optional(items, place)?,
             first,
-            additional: self.additional(additional, place)?,
-            unevaluated: self.optional(object.get("unevaluatedItems").filter(|_| modern), place)?,
+            rest: Rest {
+                additional: self.additional(additional, place)?,
+                unevaluated: self.optional(object.get("unevaluatedItems").filter(|_| modern), place)?,
+            },
             unique: object.get("uniqueItems") == Some(&Value::Bool(true)),
             count: limits(object, "minItems", "maxItems")?,
             contains,

@@ -214,6 +214,7 @@ mod tests {
     use super::*;
     use crate::Reference;
     use crate::protobuf::link::link;
+    use crate::table::rows;
 
     fn compare(older: &str, newer: &str) -> Vec<String> {
         let link = |text: &str| {
@@ -229,140 +230,68 @@ mod tests {
         incompatibilities(&link(older), &link(newer))
     }
 
-    /// Pairs of schemas, and what the second can't read of the first: "" if it can read everything.
-    const CASES: &[(&str, &str, &str)] = &[
-        // Names, order and additions.
-        (
-            "message A { int32 a = 1; }",
-            "message A { int32 b = 1; string c = 2; }",
-            "",
-        ),
-        ("message A { int32 a = 1; }", "message B {} message A {}", ""),
-        ("message A {} enum E { X = 0; }", "message A {}", ""),
-        (
-            "message A {} message B {}",
-            "message A {}",
-            "The message B was removed.",
-        ),
-        (
-            "message A { message B {} }",
-            "message A {} message B {}",
-            "The message A.B was removed.",
-        ),
-        (
-            "package a; message A {}",
-            "package b; message A {}",
-            "The package changed from \"a\" to \"b\".",
-        ),
-        // Types.
-        ("message A { int32 a = 1; }", "message A { uint64 a = 1; }", ""),
-        (
-            "message A { int32 a = 1; }",
-            "enum E { X = 0; } message A { E a = 1; }",
-            "",
-        ),
-        ("message A { string a = 1; }", "message A { bytes a = 1; }", ""),
-        ("message A { fixed32 a = 1; }", "message A { sfixed32 a = 1; }", ""),
-        (
-            "message A { int32 a = 1; }",
-            "message A { sint32 a = 1; }",
-            "The type of A.a changed from int32 to sint32.",
-        ),
-        (
-            "message A { float a = 1; }",
-            "message A { double a = 1; }",
-            "The type of A.a changed from float to double.",
-        ),
-        (
-            "message A { B b = 1; } message B {} message C {}",
-            "message A { C b = 1; } message B {} message C {}",
-            "The type of A.b changed from B to C.",
-        ),
-        (
-            "message A { map<string, int32> m = 1; }",
-            "message A { map<string, int64> m = 1; }",
-            "",
-        ),
-        (
-            "message A { map<string, int32> m = 1; }",
-            "message A { map<string, string> m = 1; }",
-            "The type of A.m changed from int32 to string.",
-        ),
-        (
-            "message A { map<string, int32> m = 1; }",
-            "message A { string m = 1; }",
-            "The field A.m was a map.",
-        ),
-        // Labels.
-        ("message A { int32 a = 1; }", "message A { repeated int32 a = 1; }", ""),
-        (
-            "message A { optional string a = 1; }",
-            "message A { repeated string a = 1; }",
-            "",
-        ),
-        (
-            "message A { optional int32 a = 1; }",
-            "message A { repeated int32 a = 1; }",
-            "The field A.a changed from optional to repeated.",
-        ),
-        (
-            "message A { required int32 a = 1; }",
-            "message A { required int32 a = 1; required int32 b = 2; }",
-            "The required field A.b was added.",
-        ),
-        (
-            "message A { required int32 a = 1; required int32 b = 2; }",
-            "message A { required int32 a = 1; }",
-            "The required field A.b was removed.",
-        ),
-        // Oneofs.
-        (
-            "message A { int32 a = 1; int32 b = 2; }",
-            "message A { int32 a = 1; oneof o { int32 b = 2; int32 c = 3; } }",
-            "",
-        ),
-        (
-            "message A { int32 a = 1; int32 b = 2; }",
-            "message A { oneof o { int32 a = 1; int32 b = 2; } }",
-            "Only one of a, b can be set now, in A.o.",
-        ),
-        (
-            "message A { int32 a = 1; oneof o { int32 b = 2; } }",
-            "message A { oneof p { int32 a = 1; int32 b = 2; } }",
-            "Only one of a, b can be set now, in A.p.",
-        ),
-        (
-            "message A { oneof o { int32 a = 1; } oneof p { int32 b = 2; } }",
-            "message A { oneof o { int32 a = 1; int32 b = 2; } }",
-            "Only one of a, b can be set now, in A.o.",
-        ),
-        (
-            "message A { oneof o { int32 a = 1; int32 b = 2; } }",
-            "message A { oneof o { int32 a = 1; } int32 b = 2; }",
-            "",
-        ),
-        (
-            "message A { oneof o { int32 a = 1; int32 b = 2; } }",
-            "message A { oneof p { int32 a = 1; } }",
-            "The field b was removed from A.o.",
-        ),
-        (
-            "message A { oneof o { int32 a = 1; int32 b = 2; } }",
-            "message A {}",
-            "",
-        ),
-        (
-            "message A { oneof o { int32 a = 1; } }",
-            "message A { oneof p { string a = 1; } }",
-            "The type of A.a changed from int32 to string.",
-        ),
-    ];
+    /// Each row has an older schema, a newer one, and what the newer one can't read of the older.
+    fn check(table: &str) {
+        for [older, newer, expected] in rows(table) {
+            assert_eq!(compare(older, newer).join(" "), expected, "{older} -> {newer}");
+        }
+    }
 
     #[test]
-    fn newer_schemas_are_judged_by_what_they_can_read() {
-        for (older, newer, expected) in CASES {
-            assert_eq!(compare(older, newer).join(" "), *expected, "{older} -> {newer}");
-        }
+    fn names_and_order_may_change_and_fields_be_added() {
+        let table = r#"
+            message A { int32 a = 1; } | message A { int32 b = 1; string c = 2; } |
+            message A { int32 a = 1; } | message B {} message A {} |
+            message A {} enum E { X = 0; } | message A {} |
+            message A {} message B {} | message A {} | The message B was removed.
+            message A { message B {} } | message A {} message B {} | The message A.B was removed.
+            package a; message A {} | package b; message A {} | The package changed from "a" to "b".
+        "#;
+        check(table);
+    }
+
+    #[test]
+    fn types_may_change_if_their_bytes_are_the_same() {
+        let table = "
+            message A { int32 a = 1; } | message A { uint64 a = 1; } |
+            message A { int32 a = 1; } | enum E { X = 0; } message A { E a = 1; } |
+            message A { string a = 1; } | message A { bytes a = 1; } |
+            message A { fixed32 a = 1; } | message A { sfixed32 a = 1; } |
+            message A { int32 a = 1; } | message A { sint32 a = 1; } | The type of A.a changed from int32 to sint32.
+            message A { float a = 1; } | message A { double a = 1; } | The type of A.a changed from float to double.
+            message A { B b = 1; } message B {} message C {} | message A { C b = 1; } message B {} message C {} | The type of A.b changed from B to C.
+            message A { map<string, int32> m = 1; } | message A { map<string, int64> m = 1; } |
+            message A { map<string, int32> m = 1; } | message A { map<string, string> m = 1; } | The type of A.m changed from int32 to string.
+            message A { map<string, int32> m = 1; } | message A { string m = 1; } | The field A.m was a map.
+        ";
+        check(table);
+    }
+
+    #[test]
+    fn labels_may_change_if_old_messages_stay_readable() {
+        let table = "
+            message A { int32 a = 1; } | message A { repeated int32 a = 1; } |
+            message A { optional string a = 1; } | message A { repeated string a = 1; } |
+            message A { optional int32 a = 1; } | message A { repeated int32 a = 1; } | The field A.a changed from optional to repeated.
+            message A { required int32 a = 1; } | message A { required int32 a = 1; required int32 b = 2; } | The required field A.b was added.
+            message A { required int32 a = 1; required int32 b = 2; } | message A { required int32 a = 1; } | The required field A.b was removed.
+        ";
+        check(table);
+    }
+
+    #[test]
+    fn oneofs_must_not_join_fields_that_were_set_together() {
+        let table = "
+            message A { int32 a = 1; int32 b = 2; } | message A { int32 a = 1; oneof o { int32 b = 2; int32 c = 3; } } |
+            message A { int32 a = 1; int32 b = 2; } | message A { oneof o { int32 a = 1; int32 b = 2; } } | Only one of a, b can be set now, in A.o.
+            message A { int32 a = 1; oneof o { int32 b = 2; } } | message A { oneof p { int32 a = 1; int32 b = 2; } } | Only one of a, b can be set now, in A.p.
+            message A { oneof o { int32 a = 1; } oneof p { int32 b = 2; } } | message A { oneof o { int32 a = 1; int32 b = 2; } } | Only one of a, b can be set now, in A.o.
+            message A { oneof o { int32 a = 1; int32 b = 2; } } | message A { oneof o { int32 a = 1; } int32 b = 2; } |
+            message A { oneof o { int32 a = 1; int32 b = 2; } } | message A { oneof p { int32 a = 1; } } | The field b was removed from A.o.
+            message A { oneof o { int32 a = 1; int32 b = 2; } } | message A {} |
+            message A { oneof o { int32 a = 1; } } | message A { oneof p { string a = 1; } } | The type of A.a changed from int32 to string.
+        ";
+        check(table);
     }
 
     #[test]

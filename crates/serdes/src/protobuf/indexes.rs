@@ -2,13 +2,12 @@
 //! bytes: how many indexes follow, then the index of the outermost message, that of the next one in it, and so on. A single
 //! 0 stands for the first message of the file.
 
-use prost::encoding::encode_varint;
 use prost_reflect::{FileDescriptor, MessageDescriptor};
 use prost_types::DescriptorProto;
 
 use super::names::join;
 use super::wire;
-use crate::PayloadError;
+use crate::{PayloadError, varint};
 
 /// Messages can't lie deeper in each other than this, see [`super::check`].
 const DEPTH_MAX: i64 = 64;
@@ -16,7 +15,7 @@ const DEPTH_MAX: i64 = 64;
 /// The indexes, and the bytes of the message.
 pub fn read(payload: &[u8]) -> Result<(Vec<usize>, &[u8]), PayloadError> {
     let mut rest = payload;
-    let count = wire::unzigzag(wire::varint(&mut rest)?);
+    let count = wire::signed(&mut rest)?;
     if count == 0 {
         return Ok((vec![0], rest));
     }
@@ -27,7 +26,7 @@ pub fn read(payload: &[u8]) -> Result<(Vec<usize>, &[u8]), PayloadError> {
     }
     let mut indexes = Vec::new();
     for _ in 0..count {
-        let index = wire::unzigzag(wire::varint(&mut rest)?);
+        let index = wire::signed(&mut rest)?;
         indexes.push(usize::try_from(index).map_err(|_| PayloadError::new("the index of the message is negative"))?);
     }
     Ok((indexes, rest))
@@ -39,7 +38,7 @@ pub fn write(indexes: &[usize]) -> Vec<u8> {
     }
     let mut bytes = Vec::new();
     for number in std::iter::once(indexes.len()).chain(indexes.iter().copied()) {
-        encode_varint((number as u64) << 1, &mut bytes);
+        varint::write(number as i64, &mut bytes);
     }
     bytes
 }

@@ -9,18 +9,19 @@ pub fn file(path: &str) -> Option<FileDescriptorProto> {
         let file = DescriptorPool::global().get_file_by_name(path)?;
         return Some(file.file_descriptor_proto().clone());
     }
-    let (_, package, body) = FILES.iter().find(|(known, _, _)| *known == path)?;
+    let (_, body) = FILES.iter().find(|(known, _)| *known == path)?;
+    let package = path.rsplit_once('/')?.0.replace('/', ".");
     let text = format!("syntax = \"proto3\"; package {package}; {body}");
     let mut file = protox_parse::parse(path, &text).ok()?;
     file.source_code_info = None;
     Some(file)
 }
 
-/// Path, package, and what defines the same fields as the file of that name. Comments and options are left out.
-const FILES: &[(&str, &str, &str)] = &[
+/// A path, and what defines the same fields as the file of that name. Its folder is its package. Comments and options are
+/// left out.
+const FILES: &[(&str, &str)] = &[
     (
         "confluent/meta.proto",
-        "confluent",
         r#"
         import "google/protobuf/descriptor.proto";
         message Meta {
@@ -39,29 +40,24 @@ const FILES: &[(&str, &str, &str)] = &[
     ),
     (
         "confluent/type/decimal.proto",
-        "confluent.type",
         "message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }",
     ),
     (
         "google/type/calendar_period.proto",
-        "google.type",
         "enum CalendarPeriod { CALENDAR_PERIOD_UNSPECIFIED = 0; DAY = 1; WEEK = 2; FORTNIGHT = 3; MONTH = 4; QUARTER = 5;
             HALF = 6; YEAR = 7; }",
     ),
     (
         "google/type/color.proto",
-        "google.type",
         r#"import "google/protobuf/wrappers.proto";
         message Color { float red = 1; float green = 2; float blue = 3; google.protobuf.FloatValue alpha = 4; }"#,
     ),
     (
         "google/type/date.proto",
-        "google.type",
         "message Date { int32 year = 1; int32 month = 2; int32 day = 3; }",
     ),
     (
         "google/type/datetime.proto",
-        "google.type",
         r#"import "google/protobuf/duration.proto";
         message DateTime {
             int32 year = 1; int32 month = 2; int32 day = 3;
@@ -72,55 +68,45 @@ const FILES: &[(&str, &str, &str)] = &[
     ),
     (
         "google/type/dayofweek.proto",
-        "google.type",
         "enum DayOfWeek { DAY_OF_WEEK_UNSPECIFIED = 0; MONDAY = 1; TUESDAY = 2; WEDNESDAY = 3; THURSDAY = 4; FRIDAY = 5;
             SATURDAY = 6; SUNDAY = 7; }",
     ),
     (
         "google/type/decimal.proto",
-        "google.type",
         "message Decimal { string value = 1; }",
     ),
     (
         "google/type/expr.proto",
-        "google.type",
         "message Expr { string expression = 1; string title = 2; string description = 3; string location = 4; }",
     ),
     (
         "google/type/fraction.proto",
-        "google.type",
         "message Fraction { int64 numerator = 1; int64 denominator = 2; }",
     ),
     (
         "google/type/interval.proto",
-        "google.type",
         r#"import "google/protobuf/timestamp.proto";
         message Interval { google.protobuf.Timestamp start_time = 1; google.protobuf.Timestamp end_time = 2; }"#,
     ),
     (
         "google/type/latlng.proto",
-        "google.type",
         "message LatLng { double latitude = 1; double longitude = 2; }",
     ),
     (
         "google/type/localized_text.proto",
-        "google.type",
         "message LocalizedText { string text = 1; string language_code = 2; }",
     ),
     (
         "google/type/money.proto",
-        "google.type",
         "message Money { string currency_code = 1; int64 units = 2; int32 nanos = 3; }",
     ),
     (
         "google/type/month.proto",
-        "google.type",
         "enum Month { MONTH_UNSPECIFIED = 0; JANUARY = 1; FEBRUARY = 2; MARCH = 3; APRIL = 4; MAY = 5; JUNE = 6; JULY = 7;
             AUGUST = 8; SEPTEMBER = 9; OCTOBER = 10; NOVEMBER = 11; DECEMBER = 12; }",
     ),
     (
         "google/type/phone_number.proto",
-        "google.type",
         "message PhoneNumber {
             message ShortCode { string region_code = 1; string number = 2; }
             oneof kind { string e164_number = 1; ShortCode short_code = 2; }
@@ -129,7 +115,6 @@ const FILES: &[(&str, &str, &str)] = &[
     ),
     (
         "google/type/postal_address.proto",
-        "google.type",
         "message PostalAddress {
             int32 revision = 1; string region_code = 2; string language_code = 3; string postal_code = 4;
             string sorting_code = 5; string administrative_area = 6; string locality = 7; string sublocality = 8;
@@ -138,12 +123,10 @@ const FILES: &[(&str, &str, &str)] = &[
     ),
     (
         "google/type/quaternion.proto",
-        "google.type",
         "message Quaternion { double x = 1; double y = 2; double z = 3; double w = 4; }",
     ),
     (
         "google/type/timeofday.proto",
-        "google.type",
         "message TimeOfDay { int32 hours = 1; int32 minutes = 2; int32 seconds = 3; int32 nanos = 4; }",
     ),
 ];
@@ -155,7 +138,7 @@ mod tests {
 
     #[test]
     fn every_known_file_can_be_imported() {
-        let own = FILES.iter().map(|(path, _, _)| *path);
+        let own = FILES.iter().map(|(path, _)| *path);
         let protobuf = [
             "any",
             "api",

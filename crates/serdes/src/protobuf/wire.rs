@@ -46,9 +46,8 @@ pub fn varint(rest: &mut &[u8]) -> Result<u64, PayloadError> {
     decode_varint(rest).map_err(broken)
 }
 
-/// Small numbers of either sign have a short varint if it is written like this.
-pub fn unzigzag(value: u64) -> i64 {
-    (value >> 1) as i64 ^ -((value & 1) as i64)
+pub fn signed(rest: &mut &[u8]) -> Result<i64, PayloadError> {
+    crate::varint::read(rest).map_err(broken)
 }
 
 fn ungrouped<'a>(rest: &mut &'a [u8], wire_type: WireType) -> Result<Value<'a>, PayloadError> {
@@ -145,10 +144,5 @@ mod tests {
         for bytes in cases {
             assert!(fields(bytes).is_err(), "{bytes:x?}");
         }
-    }
-
-    #[test]
-    fn small_numbers_of_both_signs_are_short() {
-        assert_eq!([0, 1, 2, 3, u64::MAX].map(unzigzag), [0, -1, 1, -2, i64::MIN]);
     }
 }

@@ -1,10 +1,9 @@
 //! Arrays: schemas for all items, for the first ones, and for the rest.
 
 use super::limits::compare_limits;
-use super::objects::Rest;
 use super::{Differences, Judgement, NodeId};
 use crate::comparison::Difference;
-use crate::json_schema::Arrays;
+use crate::json_schema::{Arrays, Rest};
 
 impl Judgement<'_> {
     pub fn compare_arrays(&mut self, old: &Arrays, new: &Arrays) -> Differences {
@@ -21,27 +20,19 @@ impl Judgement<'_> {
             ));
         }
         self.compare_optional("/items", old.items, new.items, &mut differences);
-        let old_rest = Rest {
-            additional: old.additional,
-            unevaluated: old.unevaluated,
-        };
-        let new_rest = Rest {
-            additional: new.additional,
-            unevaluated: new.unevaluated,
-        };
         for index in 0..old.first.len().max(new.first.len()) {
             let place = format!("/items/{index}");
             match (old.first.get(index), new.first.get(index)) {
                 (Some(old), Some(new)) => self.compare_inner(&place, *old, *new, &mut differences),
-                (Some(old), None) => self.compare_removed_item(&place, *old, new_rest, &mut differences),
-                (None, Some(new)) => self.compare_added_item(&place, old_rest, *new, &mut differences),
+                (Some(item), None) => self.compare_removed_item(&place, *item, new.rest, &mut differences),
+                (None, Some(item)) => self.compare_added_item(&place, old.rest, *item, &mut differences),
                 (None, None) => {}
             }
         }
         self.compare_rest(
             ["/additionalItems", "/unevaluatedItems"],
-            old_rest,
-            new_rest,
+            old.rest,
+            new.rest,
             &mut differences,
         );
         differences

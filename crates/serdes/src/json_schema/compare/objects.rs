@@ -6,19 +6,12 @@ use super::limits::compare_limits;
 use super::{Differences, Judgement, NodeId, Part};
 use crate::comparison::Difference;
 use crate::json::quoted;
-use crate::json_schema::{Additional, Objects, Property};
+use crate::json_schema::{Additional, Objects, Property, Rest};
 
 /// Schemas of strangers may bring thousands of patterns that need much memory.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 /// Making a pattern usable takes as long as this many comparisons.
 const PATTERN_STEPS: usize = 5000;
-
-/// What an object or array allows besides what its schema names.
-#[derive(Debug, Clone, Copy)]
-pub struct Rest {
-    pub additional: Additional,
-    pub unevaluated: Option<NodeId>,
-}
 
 /// The schema for names that aren't listed: an open object has none.
 struct Unnamed {
@@ -48,16 +41,8 @@ impl Judgement<'_> {
             let old = old.dependent_schemas.get(name).copied();
             self.compare_optional(&place("dependencies", name), old, Some(*schema), &mut differences);
         }
-        let old_rest = Rest {
-            additional: old.additional,
-            unevaluated: old.unevaluated,
-        };
-        let new_rest = Rest {
-            additional: new.additional,
-            unevaluated: new.unevaluated,
-        };
         let places = ["/additionalProperties", "/unevaluatedProperties"];
-        self.compare_rest(places, old_rest, new_rest, &mut differences);
+        self.compare_rest(places, old.rest, new.rest, &mut differences);
         differences
     }
 
@@ -136,11 +121,7 @@ impl Judgement<'_> {
     }
 
     fn unnamed(&mut self, objects: &Objects, part: Part) -> Unnamed {
-        let rest = Rest {
-            additional: objects.additional,
-            unevaluated: objects.unevaluated,
-        };
-        let open = self.is_open(rest, part) && objects.patterns.is_empty();
+        let open = self.is_open(objects.rest, part) && objects.patterns.is_empty();
         let mut patterns = Vec::new();
         for (pattern, schema) in &objects.patterns {
             self.pairs.spend(PATTERN_STEPS);
@@ -155,7 +136,7 @@ impl Judgement<'_> {
         Unnamed {
             open,
             patterns,
-            rest: self.schema_of_rest(rest, part),
+            rest: self.schema_of_rest(objects.rest, part),
         }
     }
 

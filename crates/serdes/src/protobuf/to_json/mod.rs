@@ -14,8 +14,10 @@ use base64::engine::general_purpose::STANDARD;
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 
 use super::indexes;
-use super::wire::{self, Value, unzigzag};
+use super::wire::{self, Value};
 use crate::PayloadError;
+use crate::json::write_string;
+use crate::varint::unzigzag;
 use fields::Found;
 
 /// The name under which unknown fields are shown. No field can have it.
@@ -296,7 +298,7 @@ impl Writer {
     }
 
     fn text(&mut self, text: &str) {
-        self.out.push_str(&serde_json::Value::from(text).to_string());
+        write_string(text, &mut self.out);
     }
 }
 
