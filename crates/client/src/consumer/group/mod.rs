@@ -119,15 +119,11 @@ impl Group {
         let shared = client.config();
         let heartbeat_interval = config.heartbeat_interval.min(config.session_timeout / 3);
         let core = CoreConfig {
-            protocol: config.group_protocol,
-            instance_id: config.group_instance_id.clone(),
+            group: GroupConfig {
+                heartbeat_interval: heartbeat_interval.max(PAUSE_MIN),
+                ..config.clone()
+            },
             member_id: Uuid::from_u128(rand::random()).to_string(),
-            assignors: config.assignors.clone(),
-            remote_assignor: config.group_remote_assignor.clone(),
-            heartbeat_interval: heartbeat_interval.max(PAUSE_MIN),
-            max_poll_interval: config.max_poll_interval,
-            auto_commit_interval: config.auto_commit_interval,
-            rack: config.client_rack.clone(),
             retry_backoff: shared.retry_backoff.max(PAUSE_MIN),
             api_timeout: shared.api_timeout,
             metadata_max_age: shared.metadata_max_age,

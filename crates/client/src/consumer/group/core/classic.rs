@@ -90,14 +90,14 @@ impl Classic {
 
 impl Core {
     fn cooperative(&self) -> bool {
-        is_cooperative(&self.config.assignors)
+        is_cooperative(&self.config.group.assignors)
     }
 
     pub(super) fn classic_identity(&self) -> Identity {
         Identity {
             generation: self.classic.generation,
             member_id: self.classic.member_id.clone(),
-            instance_id: self.config.instance_id.clone(),
+            instance_id: self.config.group.group_instance_id.clone(),
         }
     }
 
@@ -220,10 +220,10 @@ impl Core {
             topics: topics.clone(),
             owned: self.owned.clone(),
             generation: self.classic.generation,
-            rack: self.config.rack.clone(),
+            rack: self.config.group.client_rack.clone(),
         };
         let offer = |&assignor: &Assignor| Ok((assignor.name(), write_subscription(assignor, &subscribed)?));
-        let protocols: Result<Vec<_>, EncodeError> = self.config.assignors.iter().map(offer).collect();
+        let protocols: Result<Vec<_>, EncodeError> = self.config.group.assignors.iter().map(offer).collect();
         let Ok(protocols) = protocols else {
             return self.fail(GroupError::BadSetting {
                 reason: "a topic's name or the rack is too long to be sent",
@@ -342,7 +342,7 @@ impl Core {
         let identity = self.classic_identity();
         let id = self.send(now, Some(node), Call::Heartbeat(identity.clone()));
         self.classic.heartbeat = Some((id, identity));
-        self.classic.heartbeat_at = now + self.config.heartbeat_interval;
+        self.classic.heartbeat_at = now + self.config.group.heartbeat_interval;
     }
 
     /// The leave request. A static member sends none, because it is expected to come back.

@@ -66,7 +66,7 @@ impl Core {
         // Stored even if joining fails below, because the leave request needs it.
         self.classic.member_id = answer.member_id.clone();
         let protocol = Assignor::from_name(&answer.protocol_name);
-        let protocol = protocol.filter(|chosen| self.config.assignors.contains(chosen));
+        let protocol = protocol.filter(|chosen| self.config.group.assignors.contains(chosen));
         let type_differs = answer
             .protocol_type
             .as_deref()
@@ -83,7 +83,7 @@ impl Core {
         self.classic.protocol = protocol;
         self.classic.rejoin = None;
         self.classic.heartbeat = None;
-        self.classic.heartbeat_at = now + self.config.heartbeat_interval;
+        self.classic.heartbeat_at = now + self.config.group.heartbeat_interval;
         tracing::debug!(generation = answer.generation, leads, "joined the group");
         if !leads {
             self.classic.state = State::Syncing {
@@ -176,7 +176,7 @@ impl Core {
     }
 
     pub(super) fn refuse(&mut self, code: ErrorCode) {
-        let instance = self.config.instance_id.clone();
+        let instance = self.config.group.group_instance_id.clone();
         self.fail(match (code, instance) {
             (ErrorCode::FencedInstanceId, Some(group_instance_id)) => GroupError::FencedInstance { group_instance_id },
             (code, _) => refused(code, ""),

@@ -92,7 +92,7 @@ impl Core {
         if let Some(failure) = &self.failure {
             return Err(CommitError::Group(failure.clone()));
         }
-        match self.config.protocol {
+        match self.config.group.group_protocol {
             _ if self.subscription.is_none() => Ok(Identity {
                 generation: -1,
                 ..Identity::default()
@@ -143,7 +143,7 @@ impl Core {
 
     /// Triggers an auto commit when it is due.
     pub(super) fn drive_auto_commit(&mut self, now: Moment) {
-        let Some(interval) = self.config.auto_commit_interval.filter(|_| !self.idle) else {
+        let Some(interval) = self.config.group.auto_commit_interval.filter(|_| !self.idle) else {
             return;
         };
         if self.auto_commit_at > now {
@@ -341,7 +341,7 @@ impl Core {
         if !current {
             return CommitError::RebalanceInProgress;
         }
-        match self.config.protocol {
+        match self.config.group.group_protocol {
             GroupProtocol::Classic => self.start_over(now, code),
             // The next heartbeat gets the same error and handles it.
             GroupProtocol::Consumer => self.reconciler.beat_soon(),

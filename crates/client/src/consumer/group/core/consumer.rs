@@ -94,7 +94,7 @@ impl Core {
         Identity {
             generation,
             member_id: self.config.member_id.clone(),
-            instance_id: self.config.instance_id.clone(),
+            instance_id: self.config.group.group_instance_id.clone(),
         }
     }
 
@@ -201,9 +201,9 @@ impl Core {
         after.owned = owned.clone().or(after.owned);
         let call = Call::ConsumerHeartbeat(ConsumerHeartbeatCall {
             identity: self.consumer_identity(self.reconciler.epoch),
-            rebalance_timeout: full.then_some(self.config.max_poll_interval),
-            rack: self.config.rack.clone().filter(|_| full),
-            assignor: self.config.remote_assignor.clone().filter(|_| full),
+            rebalance_timeout: full.then_some(self.config.group.max_poll_interval),
+            rack: self.config.group.client_rack.clone().filter(|_| full),
+            assignor: self.config.group.group_remote_assignor.clone().filter(|_| full),
             subscription,
             owned,
         });
@@ -216,7 +216,7 @@ impl Core {
         if self.reconciler.epoch == 0 && self.reconciler.asked.is_none() {
             return None;
         }
-        let epoch = if self.config.instance_id.is_some() {
+        let epoch = if self.config.group.group_instance_id.is_some() {
             LEAVE_STATIC
         } else {
             LEAVE

@@ -40,7 +40,7 @@ fn is_not_serving(code: ErrorCode) -> bool {
 impl Core {
     /// Queues a leave request for the current member. If there is no coordinator at the moment, it goes to the next one.
     pub(super) fn say_goodbye(&mut self, reason: String) {
-        let call = match self.config.protocol {
+        let call = match self.config.group.group_protocol {
             GroupProtocol::Classic => self.classic_goodbye(reason),
             GroupProtocol::Consumer => self.consumer_goodbye(),
         };

@@ -181,7 +181,7 @@ impl Core {
 
     /// Whether the owned partitions are already lost, even if the turn for that is still to come.
     pub fn has_lost(&self) -> bool {
-        let lost = match self.config.protocol {
+        let lost = match self.config.group.group_protocol {
             GroupProtocol::Classic => self.classic.lost || self.classic.generation < 0,
             GroupProtocol::Consumer => self.reconciler.is_out(),
         };
@@ -221,7 +221,7 @@ impl Core {
         // Leave requests go before joins, because a member that leaves and joins again may have the same member id.
         self.drive_goodbyes(now);
         self.match_pattern(now);
-        match self.config.protocol {
+        match self.config.group.group_protocol {
             GroupProtocol::Classic => self.drive_classic(now),
             GroupProtocol::Consumer => self.drive_consumer(now),
         }
@@ -237,7 +237,7 @@ impl Core {
             self.out.push(Effect::Want(topics.iter().cloned().collect()));
         }
         if self.subscription.is_none() {
-            self.auto_commit_at = now + self.config.auto_commit_interval.unwrap_or_default();
+            self.auto_commit_at = now + self.config.group.auto_commit_interval.unwrap_or_default();
         }
         self.matching = Matching::default();
         self.subscription = Some(subscription);
@@ -281,7 +281,7 @@ impl Core {
         if self.subscription.is_none() || self.polling || self.idle || self.failure.is_some() {
             return;
         }
-        let due = self.polled + self.config.max_poll_interval;
+        let due = self.polled + self.config.group.max_poll_interval;
         if due > now {
             return self.wake_at(due);
         }
@@ -291,7 +291,7 @@ impl Core {
         self.turns.clear();
         let reason = "the program did not poll within max_poll_interval".to_owned();
         self.say_goodbye(reason);
-        match self.config.protocol {
+        match self.config.group.group_protocol {
             GroupProtocol::Classic => {
                 self.classic = Classic {
                     lost: true,
@@ -341,7 +341,7 @@ impl Core {
     /// Looks up the topics that match the pattern.
     fn match_pattern(&mut self, now: Moment) {
         let pattern = matches!(self.subscription, Some(Subscription::Pattern { .. }));
-        let classic = self.config.protocol == GroupProtocol::Classic;
+        let classic = self.config.group.group_protocol == GroupProtocol::Classic;
         if !pattern || !classic || self.matching.asked.is_some() || self.idle || self.failure.is_some() {
             return;
         }

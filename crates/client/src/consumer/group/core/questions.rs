@@ -64,7 +64,7 @@ impl Core {
         self.drop_late_questions(now);
         let Some(node) = self.coordinator.node() else { return };
         // Only members of a KIP-848 group identify themselves when they fetch offsets.
-        let identity = match self.config.protocol {
+        let identity = match self.config.group.group_protocol {
             GroupProtocol::Consumer if self.reconciler.epoch > 0 => self.committing_consumer().unwrap_or_default(),
             _ => Identity {
                 generation: -1,

@@ -14,27 +14,38 @@ use std::time::Duration;
 use klamm_types::{ErrorCode, LeaderEpoch, Moment, NodeId, Offset, PartitionId, TopicId, Uuid};
 
 use super::*;
+use crate::consumer::config::GroupConfig;
 use crate::consumer::group::assignor::Assignor;
 use crate::consumer::group::listener::CommittedOffset;
 use crate::consumer::group::protocol::{read_assignment, read_subscription};
 use crate::error::RequestError;
 use crate::metadata::{Broker, Partition, Topic};
 
-fn config(protocol: GroupProtocol) -> CoreConfig {
+fn config(group_protocol: GroupProtocol) -> CoreConfig {
     CoreConfig {
-        protocol,
-        instance_id: None,
+        group: GroupConfig {
+            group_protocol,
+            auto_commit_interval: None,
+            ..GroupConfig::new("g")
+        },
         member_id: "me".to_owned(),
-        assignors: vec![Assignor::Range, Assignor::CooperativeSticky],
-        remote_assignor: None,
-        heartbeat_interval: Duration::from_secs(3),
-        max_poll_interval: Duration::from_secs(300),
-        auto_commit_interval: None,
-        rack: None,
         retry_backoff: Duration::from_millis(20),
         api_timeout: Duration::from_secs(60),
         metadata_max_age: Duration::from_secs(300),
     }
+}
+
+fn cooperative() -> CoreConfig {
+    let mut config = config(GroupProtocol::Classic);
+    config.group.assignors = vec![Assignor::CooperativeSticky];
+    config
+}
+
+/// The settings of the static member `i`.
+fn named(protocol: GroupProtocol) -> CoreConfig {
+    let mut config = config(protocol);
+    config.group.group_instance_id = Some("i".to_owned());
+    config
 }
 
 /// Cluster metadata with brokers 1 to 3 and these topics.

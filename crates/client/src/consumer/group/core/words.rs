@@ -8,7 +8,7 @@ use bytes::Bytes;
 use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicId};
 use regex::Regex;
 
-use crate::consumer::config::GroupProtocol;
+use crate::consumer::config::GroupConfig;
 use crate::consumer::error::{CommitError, GroupError};
 use crate::consumer::group::listener::CommittedOffset;
 use crate::consumer::record::TopicPartition;
@@ -18,16 +18,9 @@ use crate::metadata::Cluster;
 /// The settings that the core needs.
 #[derive(Clone, Debug)]
 pub(in crate::consumer) struct CoreConfig {
-    pub protocol: GroupProtocol,
-    pub instance_id: Option<String>,
-    /// This member's id with [`GroupProtocol::Consumer`], generated once.
+    pub group: GroupConfig,
+    /// This member's id with [`GroupProtocol::Consumer`](crate::GroupProtocol::Consumer), generated once.
     pub member_id: String,
-    pub assignors: Vec<crate::consumer::group::assignor::Assignor>,
-    pub remote_assignor: Option<String>,
-    pub heartbeat_interval: Duration,
-    pub max_poll_interval: Duration,
-    pub auto_commit_interval: Option<Duration>,
-    pub rack: Option<String>,
     pub retry_backoff: Duration,
     pub api_timeout: Duration,
     /// How often the topics that match a pattern are looked up.

@@ -54,13 +54,6 @@ pub(super) fn stable(config: CoreConfig) -> Bench {
     bench
 }
 
-fn cooperative() -> CoreConfig {
-    CoreConfig {
-        assignors: vec![Assignor::CooperativeSticky],
-        ..config(GroupProtocol::Classic)
-    }
-}
-
 fn by(name: &str, answer: Answer) -> Answer {
     match answer {
         Answer::Joined(answer) => Answer::Joined(JoinAnswer {
@@ -252,11 +245,7 @@ fn refusals_that_waiting_does_not_mend() {
 
 #[test]
 fn a_fenced_static_member_loses_everything_and_stays_out() {
-    let named = CoreConfig {
-        instance_id: Some("i".to_owned()),
-        ..config(GroupProtocol::Classic)
-    };
-    let mut bench = stable(named);
+    let mut bench = stable(named(GroupProtocol::Classic));
     assert_eq!(bench.later(HEARTBEAT), ["heartbeat m@1/i"]);
     bench.answer("heartbeat", Answer::Heartbeat(ErrorCode::FencedInstanceId));
     let nothing: Vec<String> = vec![];
@@ -289,12 +278,8 @@ fn leaving() {
     };
     assert_eq!(bench.step(leave(9)), ["leave m@1"]);
     assert_eq!(bench.answer("leave", Answer::Left(ErrorCode::None)), ["9 left"]);
-    let named = CoreConfig {
-        instance_id: Some("i".to_owned()),
-        ..config(GroupProtocol::Classic)
-    };
     assert_eq!(
-        stable(named).step(leave(9)),
+        stable(named(GroupProtocol::Classic)).step(leave(9)),
         ["9 left"],
         "a static member means to come back"
     );

@@ -130,10 +130,8 @@ fn a_member_that_is_none_any_more_commits_nothing() {
 
 #[test]
 fn auto_commit_asks_now_and_then_and_commits_what_is_owned() {
-    let often = CoreConfig {
-        auto_commit_interval: Some(Duration::from_secs(1)),
-        ..config(GroupProtocol::Consumer)
-    };
+    let mut often = config(GroupProtocol::Consumer);
+    often.group.auto_commit_interval = Some(Duration::from_secs(1));
     let mut bench = Bench::subscribed(often);
     bench.coordinator(1);
     bench.answer("beat", beat(2, &[0]));

@@ -174,11 +174,7 @@ fn leaving() {
     let mut bench = settled();
     assert_eq!(bench.step(leave()), ["beat me@-1"]);
     assert_eq!(bench.answer("beat", beat(ErrorCode::None, -1, None)), ["9 left"]);
-    let named = CoreConfig {
-        instance_id: Some("i".to_owned()),
-        ..config(GroupProtocol::Consumer)
-    };
-    let mut bench = Bench::subscribed(named);
+    let mut bench = Bench::subscribed(named(GroupProtocol::Consumer));
     bench.coordinator(1);
     bench.answer("beat", beat(ErrorCode::None, 2, Some(&[])));
     assert_eq!(bench.step(leave()), ["beat me@-2/i"], "it comes back");

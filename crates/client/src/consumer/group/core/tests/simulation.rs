@@ -46,16 +46,14 @@ struct World {
 impl World {
     fn new(seed: u64, settings: &CoreConfig) -> World {
         let program = |index: usize| {
-            let config = CoreConfig {
-                member_id: format!("m{index}"),
-                max_poll_interval: Duration::from_secs(20),
-                auto_commit_interval: Some(Duration::from_secs(1)),
-                ..settings.clone()
-            };
+            let mut config = settings.clone();
+            config.member_id = format!("m{index}");
+            config.group.max_poll_interval = Duration::from_secs(20);
+            config.group.auto_commit_interval = Some(Duration::from_secs(1));
             let mut bench = Bench::new(config);
             // A KIP-848 member may get partitions of a topic whose name it has yet to learn.
             let known = [("t", PARTITIONS)];
-            let count = usize::from(settings.protocol == GroupProtocol::Classic);
+            let count = usize::from(settings.group.group_protocol == GroupProtocol::Classic);
             bench.step(Event::Cluster(picture(&known[..count])));
             bench.step(Event::Subscribe(topics(&["t"])));
             Program {
@@ -71,7 +69,7 @@ impl World {
         World {
             random: StdRng::seed_from_u64(seed),
             programs: (0..MEMBERS).map(program).collect(),
-            group: Group::new(settings.protocol, PARTITIONS),
+            group: Group::new(settings.group.group_protocol, PARTITIONS),
             node: 1,
             committed: BTreeMap::new(),
             dealt: BTreeMap::new(),
@@ -427,10 +425,7 @@ fn eager_members() {
 
 #[test]
 fn cooperative_members() {
-    run(&CoreConfig {
-        assignors: vec![Assignor::CooperativeSticky],
-        ..config(GroupProtocol::Classic)
-    });
+    run(&cooperative());
 }
 
 #[test]
