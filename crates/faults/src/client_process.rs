@@ -20,6 +20,7 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::ledger::Ledger;
+use crate::record::Counts;
 
 /// Pauses must be longer than this.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -54,24 +55,16 @@ enum Line {
 /// A verdict, in the form that the child prints.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Told {
-    acknowledged: u64,
+    counts: Counts,
     read: u64,
-    lost: u64,
-    doubled: u64,
-    reordered: u64,
-    inconsistent: u64,
     examples: Vec<String>,
 }
 
 impl Told {
     fn new(verdict: &Verdict) -> Told {
         Told {
-            acknowledged: verdict.acknowledged,
+            counts: Counts::new(verdict, 0),
             read: verdict.read,
-            lost: verdict.lost,
-            doubled: verdict.doubled,
-            reordered: verdict.reordered,
-            inconsistent: verdict.inconsistent,
             examples: verdict.examples.iter().map(ToString::to_string).collect(),
         }
     }
@@ -81,9 +74,12 @@ impl Told {
     /// # Errors
     /// The client's own verdict is bad; the error describes what it saw.
     pub fn add_to(&self, verdict: &mut Verdict) -> anyhow::Result<()> {
-        let bad = self.lost + self.doubled + self.reordered + self.inconsistent;
-        ensure!(bad == 0, "the client's verdict is bad: {}", self.examples.join("; "));
-        verdict.acknowledged += self.acknowledged;
+        ensure!(
+            self.counts.is_good(),
+            "the client's verdict is bad: {}",
+            self.examples.join("; ")
+        );
+        verdict.acknowledged += self.counts.acknowledged;
         verdict.read += self.read;
         Ok(())
     }
@@ -255,6 +251,17 @@ fn tell(line: &Line) -> anyhow::Result<()> {
 mod tests {
     use super::*;
 
+    fn told(change: fn(&mut Counts)) -> Told {
+        let mut told = Told {
+            read: 4,
+            examples: vec!["1:7 at 3 and at 9".to_owned()],
+            ..Told::default()
+        };
+        told.counts.acknowledged = 3;
+        change(&mut told.counts);
+        told
+    }
+
     #[test]
     fn a_bad_verdict_is_no_good_run() {
         let mut verdict = Verdict {
@@ -262,35 +269,16 @@ mod tests {
             read: 5,
             ..Verdict::default()
         };
-        let good = Told {
-            acknowledged: 3,
-            read: 4,
-            ..Told::default()
-        };
-        good.add_to(&mut verdict).unwrap();
+        told(|_| {}).add_to(&mut verdict).unwrap();
         assert_eq!((verdict.acknowledged, verdict.read), (8, 9));
-        let examples = vec!["1:7 at 3 and at 9".to_owned()];
         for bad in [
-            Told {
-                doubled: 1,
-                examples,
-                ..good.clone()
-            },
-            Told {
-                lost: 1,
-                ..good.clone()
-            },
-            Told {
-                reordered: 1,
-                ..good.clone()
-            },
-            Told {
-                inconsistent: 1,
-                ..good
-            },
+            told(|counts| counts.doubled = 1),
+            told(|counts| counts.lost = 1),
+            told(|counts| counts.reordered = 1),
+            told(|counts| counts.inconsistent = 1),
         ] {
             let said = bad.add_to(&mut verdict).unwrap_err().to_string();
-            assert!(bad.doubled == 0 || said.contains("1:7 at 3 and at 9"), "{said}");
+            assert!(said.contains("1:7 at 3 and at 9"), "{said}");
         }
     }
 
@@ -300,13 +288,7 @@ mod tests {
             under_way: 2,
             acknowledged: 3,
         };
-        for line in [
-            now,
-            Line::End(Told {
-                doubled: 1,
-                ..Told::default()
-            }),
-        ] {
+        for line in [now, Line::End(told(|counts| counts.doubled = 1))] {
             let text = serde_json::to_string(&line).unwrap();
             assert_eq!(serde_json::from_str::<Line>(&text).unwrap(), line);
         }

@@ -41,6 +41,6 @@ pub use ground::{BEHIND_BYTES, Ground, Setup};
 pub use member_process::{MemberArgs, run_member};
 pub use node_disk::SmallDisk;
 pub use page::page;
-pub use record::{Line, Summary, summaries};
-pub use run::{RunResult, run};
+pub use record::{Counts, Line, Seen, Summary, summaries};
+pub use run::run;
 pub use slow_link::SlowLink;

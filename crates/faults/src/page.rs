@@ -91,7 +91,7 @@ fn row(one: &Summary) -> String {
         one.fault,
         one.system,
         one.runs,
-        one.acknowledged,
+        one.counts.acknowledged,
         wrong(one),
         one.write_gap.as_ref().map_or_else(String::new, three),
         besides(one)
@@ -100,19 +100,19 @@ fn row(one: &Summary) -> String {
 
 fn wrong(one: &Summary) -> String {
     let kinds = [
-        (one.lost, "lost"),
-        (one.doubled, "doubled"),
-        (one.reordered, "reordered"),
-        (one.torn, "torn"),
-        (one.inconsistent, "inconsistent"),
+        (one.counts.lost, "lost"),
+        (one.counts.doubled, "doubled"),
+        (one.counts.reordered, "reordered"),
+        (one.counts.torn, "torn"),
+        (one.counts.inconsistent, "inconsistent"),
     ];
     let found = kinds.iter().filter(|(count, _)| *count > 0);
     let mut found: Vec<String> = found.map(|(count, kind)| format!("**{count} {kind}**")).collect();
     if found.is_empty() {
         found.push("0".to_owned());
     }
-    if one.missing > 0 {
-        found.push(format!("{} missing, which this fault allows", one.missing));
+    if one.counts.missing > 0 {
+        found.push(format!("{} missing, which this fault allows", one.counts.missing));
     }
     found.join("; ")
 }
@@ -139,7 +139,7 @@ fn three(gap: &GapSummary) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::Seen;
+    use crate::record::{Counts, Seen};
 
     #[test]
     fn every_line_of_the_checklist_is_on_the_page() {
@@ -155,8 +155,11 @@ mod tests {
             failed: None,
             seen: Seen {
                 write_gaps_ms: vec![80.0, 420.0],
-                acknowledged: 1234,
-                missing: 7,
+                counts: Counts {
+                    acknowledged: 1234,
+                    missing: 7,
+                    ..Counts::default()
+                },
                 figures: [("worst second %".to_owned(), vec![91.0, 85.5])].into(),
                 ..Seen::default()
             },

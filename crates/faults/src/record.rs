@@ -8,11 +8,10 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
-use klamm_verify::{GapSummary, summarize};
+use klamm_verify::{GapSummary, Verdict, summarize};
 use serde::{Deserialize, Serialize};
 
 use crate::fault::Fault;
-use crate::run::RunResult;
 
 /// One run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -39,9 +38,23 @@ pub struct Line {
 pub struct Seen {
     pub victims: Vec<i32>,
     pub controller: i32,
+    /// Of every partition that a victim led, or of all partitions if it led none.
     pub write_gaps_ms: Vec<f64>,
     pub read_gaps_ms: Vec<f64>,
+    /// From a blow to the active controller until the next metadata change was made.
     pub metadata_gap_ms: Option<f64>,
+    #[serde(flatten)]
+    pub counts: Counts,
+    /// Other measurements, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub figures: BTreeMap<String, Vec<f64>>,
+    /// The first anomalies of each kind.
+    pub examples: Vec<String>,
+}
+
+/// What became of the records of one run, or of several.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counts {
     pub acknowledged: u64,
     pub lost: u64,
     pub doubled: u64,
@@ -53,37 +66,21 @@ pub struct Seen {
     /// Acknowledged records that are missing, where the fault allows loss.
     #[serde(default)]
     pub missing: u64,
-    /// Other measurements, by name.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub figures: BTreeMap<String, Vec<f64>>,
-    /// The first anomalies of each kind.
-    pub examples: Vec<String>,
 }
 
-impl From<&RunResult> for Seen {
-    fn from(result: &RunResult) -> Seen {
-        let all_ms = |gaps: &[Duration]| gaps.iter().copied().map(ms).collect();
-        let verdict = &result.verdict;
-        Seen {
-            victims: result.victims.clone(),
-            controller: result.controller,
-            write_gaps_ms: all_ms(&result.write_gaps),
-            read_gaps_ms: all_ms(&result.read_gaps),
-            metadata_gap_ms: result.metadata_gap.map(ms),
+impl Counts {
+    pub fn new(verdict: &Verdict, missing: u64) -> Counts {
+        Counts {
             acknowledged: verdict.acknowledged,
             lost: verdict.lost,
             doubled: verdict.doubled,
             reordered: verdict.reordered,
             torn: verdict.torn,
             inconsistent: verdict.inconsistent,
-            missing: result.missing,
-            figures: result.figures.clone(),
-            examples: verdict.examples.iter().map(ToString::to_string).collect(),
+            missing,
         }
     }
-}
 
-impl Seen {
     pub fn is_good(&self) -> bool {
         self.lost + self.doubled + self.reordered + self.torn + self.inconsistent == 0
     }
@@ -95,13 +92,7 @@ pub fn ms(duration: Duration) -> f64 {
 
 impl Line {
     /// For a run that has just ended.
-    pub fn new(
-        system: &str,
-        fault: &Fault,
-        round: usize,
-        begun: SystemTime,
-        outcome: &anyhow::Result<RunResult>,
-    ) -> Line {
+    pub fn new(system: &str, fault: &Fault, round: usize, begun: SystemTime, outcome: &anyhow::Result<Seen>) -> Line {
         Line {
             system: system.to_owned(),
             number: fault.number,
@@ -114,7 +105,7 @@ impl Line {
             load: load(),
             seconds: ms(begun.elapsed().unwrap_or_default()) / 1000.0,
             failed: outcome.as_ref().err().map(|error| format!("{error:#}")),
-            seen: outcome.as_ref().map(Seen::from).unwrap_or_default(),
+            seen: outcome.as_ref().cloned().unwrap_or_default(),
         }
     }
 
@@ -145,14 +136,18 @@ impl fmt::Display for Line {
         if let Some(gap) = self.seen.metadata_gap_ms {
             write!(f, "metadata after {gap:.0} ms, ")?;
         }
-        if self.seen.missing > 0 {
-            write!(f, "{} missing as they may, ", self.seen.missing)?;
+        if self.seen.counts.missing > 0 {
+            write!(f, "{} missing as they may, ", self.seen.counts.missing)?;
         }
         for (name, values) in &self.seen.figures {
             write!(f, "{name} {}, ", between(values))?;
         }
-        if self.seen.is_good() {
-            return write!(f, "verdict good, {} acknowledged and read", self.seen.acknowledged);
+        if self.seen.counts.is_good() {
+            return write!(
+                f,
+                "verdict good, {} acknowledged and read",
+                self.seen.counts.acknowledged
+            );
         }
         write!(f, "verdict BAD: {}", self.seen.examples.join("; "))
     }
@@ -196,13 +191,8 @@ pub struct Summary {
     pub fault: String,
     pub runs: usize,
     pub failed: usize,
-    pub acknowledged: u64,
-    pub lost: u64,
-    pub doubled: u64,
-    pub reordered: u64,
-    pub torn: u64,
-    pub inconsistent: u64,
-    pub missing: u64,
+    #[serde(flatten)]
+    pub counts: Counts,
     pub figures: BTreeMap<String, Vec<f64>>,
     pub write_gap: Option<GapSummary>,
     pub read_gap: Option<GapSummary>,
@@ -224,7 +214,7 @@ pub fn summaries(lines: &[Line]) -> Vec<Summary> {
 }
 
 fn summary(lines: &[&Line]) -> Summary {
-    let sum = |of: fn(&Seen) -> u64| lines.iter().map(|line| of(&line.seen)).sum();
+    let sum = |of: fn(&Counts) -> u64| lines.iter().map(|line| of(&line.seen.counts)).sum();
     let gaps = |of: fn(&Seen) -> Vec<f64>| {
         let all = lines.iter().flat_map(|line| of(&line.seen));
         summarize(&all.map(|ms| Duration::from_secs_f64(ms / 1000.0)).collect::<Vec<_>>())
@@ -236,13 +226,15 @@ fn summary(lines: &[&Line]) -> Summary {
         fault: first.map_or_else(String::new, |line| line.fault.clone()),
         runs: lines.len(),
         failed: lines.iter().filter(|line| line.failed.is_some()).count(),
-        acknowledged: sum(|seen| seen.acknowledged),
-        lost: sum(|seen| seen.lost),
-        doubled: sum(|seen| seen.doubled),
-        reordered: sum(|seen| seen.reordered),
-        torn: sum(|seen| seen.torn),
-        inconsistent: sum(|seen| seen.inconsistent),
-        missing: sum(|seen| seen.missing),
+        counts: Counts {
+            acknowledged: sum(|counts| counts.acknowledged),
+            lost: sum(|counts| counts.lost),
+            doubled: sum(|counts| counts.doubled),
+            reordered: sum(|counts| counts.reordered),
+            torn: sum(|counts| counts.torn),
+            inconsistent: sum(|counts| counts.inconsistent),
+            missing: sum(|counts| counts.missing),
+        },
         figures: figures(lines),
         write_gap: gaps(|seen| seen.write_gaps_ms.clone()),
         read_gap: gaps(|seen| seen.read_gaps_ms.clone()),
@@ -261,7 +253,7 @@ fn figures(lines: &[&Line]) -> BTreeMap<String, Vec<f64>> {
 impl Summary {
     /// Whether every run was completed and nothing was lost, duplicated, reordered or otherwise wrong.
     pub fn is_safe(&self) -> bool {
-        self.failed == 0 && self.lost + self.doubled + self.reordered + self.torn + self.inconsistent == 0
+        self.failed == 0 && self.counts.is_good()
     }
 
     /// Whether the p99 write gap met its target; `None` without a gap or a target.
@@ -276,12 +268,12 @@ impl Summary {
             self.fault,
             self.runs,
             self.failed,
-            self.acknowledged,
-            self.lost,
-            self.doubled,
-            self.reordered,
-            self.torn,
-            self.inconsistent
+            self.counts.acknowledged,
+            self.counts.lost,
+            self.counts.doubled,
+            self.counts.reordered,
+            self.counts.torn,
+            self.counts.inconsistent
         );
         if let Some(gap) = self.write_gap {
             let (p50, p99, max) = (ms(gap.p50), ms(gap.p99), ms(gap.max));
@@ -312,7 +304,10 @@ mod tests {
             failed: failed.map(str::to_owned),
             seen: Seen {
                 write_gaps_ms: vec![gap],
-                lost,
+                counts: Counts {
+                    lost,
+                    ..Counts::default()
+                },
                 ..Seen::default()
             },
         }

@@ -1,9 +1,8 @@
 //! One run of one fault: chooses the victims and the replicas, starts the load, carries out the steps, reads everything
 //! back and returns the verdict.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use klamm_client::admin::Admin;
@@ -17,6 +16,7 @@ use crate::ground::Ground;
 use crate::ledger::Ledger;
 use crate::loss::allowed;
 use crate::others::Others;
+use crate::record::{Counts, Seen, ms};
 use crate::steps::{Hit, Steps, in_sync, steady};
 
 /// Acknowledgements of each partition before faults that damage closed segments, so that there are enough such
@@ -25,31 +25,12 @@ const STEADY_WITH_SEGMENTS: u64 = 1300;
 /// How often a member of the group leaves and rejoins.
 const REJOIN: Duration = Duration::from_secs(2);
 
-/// The results of a run.
-#[derive(Clone, Debug)]
-pub struct RunResult {
-    pub victims: Vec<i32>,
-    pub controller: i32,
-    /// Of every partition that a victim led, or of all partitions if it led none.
-    pub write_gaps: Vec<Duration>,
-    pub read_gaps: Vec<Duration>,
-    /// From a blow to the active controller until the next metadata change was made.
-    pub metadata_gap: Option<Duration>,
-    pub verdict: Verdict,
-    /// Acknowledged records that are missing, where the fault allows loss.
-    pub missing: u64,
-    /// Other measurements, by name.
-    pub figures: BTreeMap<String, Vec<f64>>,
-    pub length: Duration,
-}
-
 /// Runs a fault once against a healthy cluster, and leaves it healthy.
 ///
 /// # Errors
 /// A step failed, or something did not happen in time: writes resuming, replicas getting back in sync, a request taking
 /// effect. The cluster may then be in any state.
-pub async fn run(fault: &Fault, ground: &mut Ground, round: usize) -> anyhow::Result<RunResult> {
-    let begin = Instant::now();
+pub async fn run(fault: &Fault, ground: &mut Ground, round: usize) -> anyhow::Result<Seen> {
     let topic = format!("{}-{round}-{:08x}", fault.name, rand::random::<u32>());
     let mut load = load(fault, ground, &topic);
     let cast = cast(&load, fault.shape).await?;
@@ -104,16 +85,15 @@ pub async fn run(fault: &Fault, ground: &mut Ground, round: usize) -> anyhow::Re
     admin.delete_topic(&topic).await.context("deleting the run's topic")?;
     hold_to(fault, &ledger, (steady_from, over), run.load())?;
     let gaps: Vec<_> = done.gaps(&ledger);
-    Ok(RunResult {
+    Ok(Seen {
         victims,
         controller,
-        write_gaps: gaps.iter().filter_map(|gaps| gaps.write).collect(),
-        read_gaps: gaps.iter().filter_map(|gaps| gaps.read).collect(),
-        metadata_gap: done.metadata_gap,
-        verdict,
-        missing,
+        write_gaps_ms: gaps.iter().filter_map(|gaps| gaps.write).map(ms).collect(),
+        read_gaps_ms: gaps.iter().filter_map(|gaps| gaps.read).map(ms).collect(),
+        metadata_gap_ms: done.metadata_gap.map(ms),
+        counts: Counts::new(&verdict, missing),
         figures,
-        length: begin.elapsed(),
+        examples: verdict.examples.iter().map(ToString::to_string).collect(),
     })
 }
 

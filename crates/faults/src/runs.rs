@@ -9,8 +9,8 @@ use std::time::SystemTime;
 
 use anyhow::{Context, bail, ensure};
 use klamm_faults::{
-    BEHIND_BYTES, Cluster, Fault, Foreign, Ground, Line, Loss, Need, Peer, Program, RunResult, Setup, Shape, Step,
-    chosen, faults as all_faults, network, summaries,
+    BEHIND_BYTES, Cluster, Fault, Foreign, Ground, Line, Loss, Need, Peer, Program, Seen, Setup, Shape, Step, chosen,
+    faults as all_faults, network, summaries,
 };
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
@@ -248,7 +248,7 @@ impl Runs {
             if let Some(path) = &self.args.record {
                 line.append(path)?;
             }
-            if line.failed.is_some() || !line.seen.is_good() {
+            if line.failed.is_some() || !line.seen.counts.is_good() {
                 let number = self.failed.fetch_add(1, Ordering::Relaxed) + 1;
                 failed_run.get_or_insert(number);
             }
@@ -301,7 +301,7 @@ impl Runs {
         folder: &Path,
         round: usize,
         ground: &mut Option<Ground>,
-    ) -> anyhow::Result<RunResult> {
+    ) -> anyhow::Result<Seen> {
         let ground = match ground {
             Some(ground) => ground,
             None => ground.insert(self.new_ground(fault, folder).await?),
