@@ -31,6 +31,8 @@ mod producer;
 #[cfg(feature = "schemas")]
 pub mod schemas;
 mod security;
+#[cfg(test)]
+mod test_broker;
 
 use std::panic::{RefUnwindSafe, UnwindSafe};
 

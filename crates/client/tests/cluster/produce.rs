@@ -11,6 +11,13 @@ use klamm_client::{
 
 use crate::support::{client, fresh_name, fresh_topic, read_all};
 
+/// A client and a fresh topic.
+async fn set_up(name: &str, partitions: i32) -> (Client, String) {
+    let client = client().await;
+    let topic = fresh_topic(&client, name, partitions).await;
+    (client, topic)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn every_codec_and_guarantee() {
     let client = client().await;
@@ -82,8 +89,7 @@ async fn round_trip(client: &Client, config: ProducerConfig) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn four_producers_at_once_keep_their_order() {
-    let client = client().await;
-    let topic = fresh_topic(&client, "four", 6).await;
+    let (client, topic) = set_up("four", 6).await;
     let produce = async |name: usize| {
         let producer = client.producer(ProducerConfig::default()).unwrap();
         let mut deliveries = Vec::new();
@@ -118,8 +124,7 @@ async fn four_producers_at_once_keep_their_order() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_and_spreading() {
-    let client = client().await;
-    let topic = fresh_topic(&client, "keys", 6).await;
+    let (client, topic) = set_up("keys", 6).await;
     let producer = client
         .producer(ProducerConfig {
             batch_size: 500,
@@ -146,8 +151,7 @@ async fn keys_and_spreading() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_acknowledgement() {
-    let client = client().await;
-    let topic = fresh_topic(&client, "acks0", 1).await;
+    let (client, topic) = set_up("acks0", 1).await;
     let config = ProducerConfig {
         acks: Acks::NoneUnsafe,
         guarantee: Guarantee::AtMostOnce,
@@ -171,8 +175,7 @@ async fn without_acknowledgement() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_producer_refuses() {
-    let client = client().await;
-    let topic = fresh_topic(&client, "refuse", 1).await;
+    let (client, topic) = set_up("refuse", 1).await;
     let bad = ProducerConfig {
         acks: Acks::Leader,
         ..ProducerConfig::default()
@@ -209,8 +212,7 @@ async fn what_a_producer_refuses() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_small_buffer_holds_the_sender_back() {
-    let client = client().await;
-    let topic = fresh_topic(&client, "buffer", 3).await;
+    let (client, topic) = set_up("buffer", 3).await;
     let config = ProducerConfig {
         buffer_memory: 64 * 1024,
         request_size_max: 32 * 1024,
@@ -252,8 +254,7 @@ async fn a_topic_that_is_created_by_naming_it() {
 /// Regression test: the record had been added when the call made room for other tasks.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cancelled_call_sends_nothing() {
-    let client = client().await;
-    let topic = fresh_topic(&client, "cancelled", 1).await;
+    let (client, topic) = set_up("cancelled", 1).await;
     let producer = client.producer(ProducerConfig::default()).unwrap();
     let record = |value: &'static str| ProducerRecord::to(topic.as_str()).value(value);
     // From here on the first call that gives way to other tasks is suspended.

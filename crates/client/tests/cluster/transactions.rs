@@ -12,6 +12,13 @@ use klamm_client::{
 
 use crate::support::{client, fresh_name, fresh_topic};
 
+/// A client, a fresh topic of three partitions, and a fresh transactional id.
+async fn set_up(name: &str) -> (Client, String, String) {
+    let client = client().await;
+    let topic = fresh_topic(&client, name, 3).await;
+    (client, topic, fresh_name(name))
+}
+
 async fn producer(client: &Client, id: &str) -> TransactionalProducer {
     let config = TransactionalProducerConfig::new(id);
     client
@@ -92,9 +99,7 @@ async fn committed(client: &Client, topic: &str) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_is_visible_as_a_whole_or_not_at_all() {
-    let client = client().await;
-    let topic = fresh_topic(&client, "atomic", 3).await;
-    let id = fresh_name("atomic");
+    let (client, topic, id) = set_up("atomic").await;
     let mut producer = producer(&client, &id).await;
 
     commit(&mut producer, &topic, "a").await;
@@ -128,9 +133,8 @@ async fn a_transaction_is_visible_as_a_whole_or_not_at_all() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_transaction_after_the_other() {
-    let client = client().await;
-    let topic = fresh_topic(&client, "chain", 3).await;
-    let mut producer = producer(&client, &fresh_name("chain")).await;
+    let (client, topic, id) = set_up("chain").await;
+    let mut producer = producer(&client, &id).await;
     for number in 0..50 {
         commit(&mut producer, &topic, &format!("{number:02}")).await;
     }
@@ -141,9 +145,7 @@ async fn one_transaction_after_the_other() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_next_producer_fences_the_one_before() {
-    let client = client().await;
-    let topic = fresh_topic(&client, "fence", 3).await;
-    let id = fresh_name("fence");
+    let (client, topic, id) = set_up("fence").await;
     let mut old = producer(&client, &id).await;
     let transaction = old.begin().await.unwrap();
     send(&transaction, &topic, "old").await;
@@ -166,9 +168,8 @@ async fn the_next_producer_fences_the_one_before() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_record_prevents_the_commit_and_the_next_transaction_succeeds() {
-    let client = client().await;
-    let topic = fresh_topic(&client, "lost", 3).await;
-    let mut config = TransactionalProducerConfig::new(fresh_name("lost"));
+    let (client, topic, id) = set_up("lost").await;
+    let mut config = TransactionalProducerConfig::new(id);
     config.producer.request_size_max = 4 << 20;
     config.producer.batch_size = 4 << 20;
     let mut producer = client.transactional_producer(config).await.unwrap();
@@ -191,10 +192,9 @@ async fn a_lost_record_prevents_the_commit_and_the_next_transaction_succeeds() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn positions_are_committed_with_the_records() {
-    let client = client().await;
+    let (client, target, id) = set_up("target").await;
     let source = fresh_topic(&client, "source", 1).await;
-    let target = fresh_topic(&client, "target", 3).await;
-    let mut producer = producer(&client, &fresh_name("copy")).await;
+    let mut producer = producer(&client, &id).await;
     let transaction = producer.begin().await.unwrap();
     for value in ["1", "2", "3"] {
         let record = ProducerRecord::to(source.as_str()).value(value);
@@ -231,9 +231,8 @@ async fn positions_are_committed_with_the_records() {
 /// The new owner of the partitions repeats the records, so their results must not be committed.
 #[tokio::test(flavor = "multi_thread")]
 async fn records_of_revoked_partitions_prevent_the_commit() {
-    let client = client().await;
+    let (client, target, id) = set_up("results").await;
     let source = fresh_topic(&client, "shared", 2).await;
-    let target = fresh_topic(&client, "results", 3).await;
     let sender = client.producer(ProducerConfig::default()).unwrap();
     for partition in [0, 1] {
         let record = ProducerRecord::to(source.as_str()).partition(partition).value("1");
@@ -245,7 +244,7 @@ async fn records_of_revoked_partitions_prevent_the_commit() {
     for _ in 0..2 {
         first.recv().await.unwrap();
     }
-    let mut producer = producer(&client, &fresh_name("sharer")).await;
+    let mut producer = producer(&client, &id).await;
     let transaction = producer.begin().await.unwrap();
     send(&transaction, &target, "repeated").await;
 
@@ -265,9 +264,7 @@ async fn records_of_revoked_partitions_prevent_the_commit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn after_a_time_out_the_next_transaction_succeeds() {
-    let client = client().await;
-    let topic = fresh_topic(&client, "late", 3).await;
-    let id = fresh_name("late");
+    let (client, topic, id) = set_up("late").await;
     let config = TransactionalProducerConfig {
         transaction_timeout: Duration::from_millis(100),
         ..TransactionalProducerConfig::new(&id)
@@ -317,10 +314,8 @@ async fn after_a_time_out_the_next_transaction_succeeds() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_open_transaction_is_described_and_aborted_in_its_partition() {
-    let client = client().await;
+    let (client, topic, id) = set_up("described").await;
     let admin = client.admin();
-    let topic = fresh_topic(&client, "described", 3).await;
-    let id = fresh_name("described");
     let mut producer = producer(&client, &id).await;
     let transaction = producer.begin().await.unwrap();
     let record = ProducerRecord::to(topic.as_str()).partition(2).value("open");

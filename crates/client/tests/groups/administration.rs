@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use klamm_client::admin::{GroupListing, GroupState, GroupType};
 use klamm_client::{Client, ErrorCode, GroupProtocol, Offset, TopicPartition};
 
-use crate::member::{Troupe, WAIT, config, fill, offset, protocols, read, subscribed};
+use crate::member::{Scene, Troupe, WAIT, offset, read};
 use crate::support::{client, fresh_name, fresh_topic};
 
 async fn listing(client: &Client, group: &str) -> Option<GroupListing> {
@@ -23,28 +23,26 @@ fn kind(protocol: GroupProtocol) -> GroupType {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_is_listed_described_and_deleted() {
-    let client = client().await;
-    let admin = client.admin();
-    for protocol in protocols(&client).await {
-        let (topic, group) = (fresh_topic(&client, "describe", 4).await, fresh_name("group"));
-        let missing = admin.describe_group(&group).await.unwrap_err();
+    for scene in Scene::all("describe", 4, 0).await {
+        let admin = scene.client.admin();
+        let missing = admin.describe_group(&scene.group).await.unwrap_err();
         assert_eq!(missing.code(), Some(ErrorCode::GroupIdNotFound));
-        let missing = admin.delete_group(&group).await.unwrap_err();
+        let missing = admin.delete_group(&scene.group).await.unwrap_err();
         assert_eq!(missing.code(), Some(ErrorCode::GroupIdNotFound));
-        let troupe = Troupe::new(&client, &topic);
-        let (one, two) = (
-            troupe.join("one", config(&group, protocol)),
-            troupe.join("two", config(&group, protocol)),
-        );
+        let troupe = Troupe::new(&scene);
+        let (one, two) = (troupe.join("one", scene.config()), troupe.join("two", scene.config()));
         troupe.book.until_shared("two share", &[2, 2]).await;
         let described = loop {
             // The last member's word may still be on its way.
-            let described = admin.describe_group(&group).await.unwrap();
+            let described = admin.describe_group(&scene.group).await.unwrap();
             if described.state == GroupState::Stable {
                 break described;
             }
         };
-        assert_eq!((&described.group_type, described.members.len()), (&kind(protocol), 2));
+        assert_eq!(
+            (&described.group_type, described.members.len()),
+            (&kind(scene.protocol), 2)
+        );
         let ids: BTreeSet<String> = described
             .members
             .iter()
@@ -57,45 +55,48 @@ async fn a_group_is_listed_described_and_deleted() {
         assert_eq!(ids, BTreeSet::from(known));
         for member in &described.members {
             assert_eq!((member.assignment.len(), member.client_id.as_str()), (2, "klamm"));
-            assert_eq!(member.topics, BTreeSet::from([topic.as_str().into()]));
+            assert_eq!(member.topics, BTreeSet::from([scene.topic.as_str().into()]));
         }
-        let listed = listing(&client, &group).await.unwrap();
-        assert_eq!((listed.group_type, listed.state), (kind(protocol), GroupState::Stable));
-        let refused = admin.delete_group(&group).await.unwrap_err();
+        let listed = listing(&scene.client, &scene.group).await.unwrap();
+        assert_eq!(
+            (listed.group_type, listed.state),
+            (kind(scene.protocol), GroupState::Stable)
+        );
+        let refused = admin.delete_group(&scene.group).await.unwrap_err();
         assert_eq!(refused.code(), Some(ErrorCode::NonEmptyGroup));
         one.close().await.unwrap();
         two.close().await.unwrap();
-        assert_eq!(admin.describe_group(&group).await.unwrap().state, GroupState::Empty);
-        let outcome = admin.delete_groups(&[&group]).await;
-        assert!(outcome[&group].is_ok(), "{outcome:?}");
-        assert_eq!(listing(&client, &group).await, None);
+        assert_eq!(
+            admin.describe_group(&scene.group).await.unwrap().state,
+            GroupState::Empty
+        );
+        let outcome = admin.delete_groups(&[&scene.group]).await;
+        assert!(outcome[&scene.group].is_ok(), "{outcome:?}");
+        assert_eq!(listing(&scene.client, &scene.group).await, None);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn offsets_are_read_set_and_deleted() {
-    let client = client().await;
-    let admin = client.admin();
-    for protocol in protocols(&client).await {
-        let (topic, group) = (fresh_topic(&client, "offsets", 2).await, fresh_name("group"));
-        let keys = [0, 1].map(|number| TopicPartition::new(topic.as_str(), number));
-        fill(&client, &topic, 2, 10).await;
-        assert_eq!(admin.list_group_offsets(&group).await.unwrap(), BTreeMap::new());
+    for scene in Scene::all("offsets", 2, 10).await {
+        let admin = scene.client.admin();
+        let keys = [0, 1].map(|number| scene.partition(number));
+        assert_eq!(admin.list_group_offsets(&scene.group).await.unwrap(), BTreeMap::new());
         let wanted = BTreeMap::from([(keys[0].clone(), offset(4)), (keys[1].clone(), offset(7))]);
         assert_eq!(
-            admin.alter_group_offsets(&group, &wanted).await.unwrap(),
+            admin.alter_group_offsets(&scene.group, &wanted).await.unwrap(),
             BTreeMap::new()
         );
-        assert_eq!(admin.list_group_offsets(&group).await.unwrap(), wanted);
-        let nowhere = TopicPartition::new(topic.as_str(), 9);
+        assert_eq!(admin.list_group_offsets(&scene.group).await.unwrap(), wanted);
+        let nowhere = scene.partition(9);
         let refused = admin
-            .alter_group_offsets(&group, &BTreeMap::from([(nowhere.clone(), offset(1))]))
+            .alter_group_offsets(&scene.group, &BTreeMap::from([(nowhere.clone(), offset(1))]))
             .await
             .unwrap();
         assert_eq!(refused, BTreeMap::from([(nowhere, ErrorCode::UnknownTopicOrPartition)]));
 
         // A member begins where it was told to.
-        let mut consumer = subscribed(&client, config(&group, protocol), &topic);
+        let mut consumer = scene.subscribed(scene.config());
         let records = read(&mut consumer, 9).await;
         let first = |number: i32| {
             records
@@ -104,20 +105,25 @@ async fn offsets_are_read_set_and_deleted() {
                 .map(|record| record.offset)
         };
         assert_eq!((first(0), first(1)), (Some(Offset(4)), Some(Offset(7))));
-        let refused = admin.alter_group_offsets(&group, &wanted).await.unwrap_err();
+        let refused = admin.alter_group_offsets(&scene.group, &wanted).await.unwrap_err();
         assert_eq!(refused.code(), Some(ErrorCode::UnknownMemberId));
         let refused = admin
-            .delete_group_offsets(&group, &BTreeSet::from(keys.clone()))
+            .delete_group_offsets(&scene.group, &BTreeSet::from(keys.clone()))
             .await
             .unwrap();
         assert_eq!(refused.get(&keys[0]), Some(&ErrorCode::GroupSubscribedToTopic));
         consumer.close().await.unwrap();
         let none = admin
-            .delete_group_offsets(&group, &BTreeSet::from([keys[0].clone()]))
+            .delete_group_offsets(&scene.group, &BTreeSet::from([keys[0].clone()]))
             .await
             .unwrap();
         assert_eq!(none, BTreeMap::new());
-        let left: Vec<_> = admin.list_group_offsets(&group).await.unwrap().into_keys().collect();
+        let left: Vec<_> = admin
+            .list_group_offsets(&scene.group)
+            .await
+            .unwrap()
+            .into_keys()
+            .collect();
         assert_eq!(left, [keys[1].clone()]);
     }
 }

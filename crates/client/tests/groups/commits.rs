@@ -7,19 +7,17 @@ use klamm_client::{
     Client, ClientConfig, CommitError, ConsumeError, ErrorCode, Offset, OffsetReset, Start, TopicPartition,
 };
 
-use crate::member::{WAIT, config, fill, filled, offset, protocols, read, subscribed, with};
+use crate::member::{Scene, WAIT, config, fill, offset, protocols, read, with};
 use crate::support::{client, fresh_name, fresh_topic};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_next_consumer_goes_on_after_the_last_commit() {
-    let client = client().await;
-    for protocol in protocols(&client).await {
-        let (topic, group) = filled(&client, "resume", 1, 100).await;
-        let key = TopicPartition::new(topic.as_str(), 0);
-        let by_hand = with(config(&group, protocol), |group| group.auto_commit_interval = None);
+    for scene in Scene::all("resume", 1, 100).await {
+        let key = scene.partition(0);
+        let by_hand = scene.config_with(|group| group.auto_commit_interval = None);
         let mut by_hand_ten = by_hand.clone();
         by_hand_ten.poll_records_max = 10;
-        let mut consumer = subscribed(&client, by_hand_ten, &topic);
+        let mut consumer = scene.subscribed(by_hand_ten);
         read(&mut consumer, 40).await;
         consumer.commit().await.unwrap();
         let committed = consumer.committed([key.clone()]).await.unwrap();
@@ -29,7 +27,7 @@ async fn the_next_consumer_goes_on_after_the_last_commit() {
         // Without a commit, the ten are not dealt with.
         consumer.close().await.unwrap();
 
-        let mut consumer = subscribed(&client, by_hand.clone(), &topic);
+        let mut consumer = scene.subscribed(by_hand.clone());
         assert_eq!(read(&mut consumer, 60).await[0].offset, Offset(40));
         let metadata = klamm_client::CommittedOffset {
             metadata: "so far".to_owned(),
@@ -41,7 +39,7 @@ async fn the_next_consumer_goes_on_after_the_last_commit() {
         consumer.close().await.unwrap();
 
         // A commit that nobody waits for is made all the same, and in order.
-        let mut consumer = subscribed(&client, by_hand, &topic);
+        let mut consumer = scene.subscribed(by_hand);
         assert_eq!(read(&mut consumer, 30).await[0].offset, Offset(70));
         for at in 71..=90 {
             drop(consumer.commit_offsets_async(BTreeMap::from([(key.clone(), offset(at))])));
@@ -57,15 +55,13 @@ async fn the_next_consumer_goes_on_after_the_last_commit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn auto_commit_commits_only_what_was_dealt_with() {
-    let client = client().await;
-    for protocol in protocols(&client).await {
-        let (topic, group) = filled(&client, "auto", 1, 50).await;
-        let key = TopicPartition::new(topic.as_str(), 0);
-        let mut often = with(config(&group, protocol), |group| {
+    for scene in Scene::all("auto", 1, 50).await {
+        let key = scene.partition(0);
+        let mut often = scene.config_with(|group| {
             group.auto_commit_interval = Some(Duration::from_millis(100));
         });
         often.poll_records_max = 10;
-        let mut consumer = subscribed(&client, often.clone(), &topic);
+        let mut consumer = scene.subscribed(often.clone());
         read(&mut consumer, 10).await;
         // The ten are in the program's hands now: not committed, however often auto commit comes by.
         let end = tokio::time::Instant::now() + Duration::from_millis(600);
@@ -92,7 +88,7 @@ async fn auto_commit_commits_only_what_was_dealt_with() {
         };
         tokio::time::timeout(WAIT, committed).await.unwrap();
         consumer.close().await.unwrap();
-        let mut consumer = subscribed(&client, often, &topic);
+        let mut consumer = scene.subscribed(often);
         assert_eq!(read(&mut consumer, 10).await[0].offset, Offset(20), "closing commits");
         consumer.close().await.unwrap();
     }
@@ -100,13 +96,11 @@ async fn auto_commit_commits_only_what_was_dealt_with() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_committed_offset_the_program_decides() {
-    let client = client().await;
-    for protocol in protocols(&client).await {
-        let (topic, group) = filled(&client, "nothing", 1, 10).await;
-        let key = TopicPartition::new(topic.as_str(), 0);
-        let mut careful = config(&group, protocol);
+    for scene in Scene::all("nothing", 1, 10).await {
+        let key = scene.partition(0);
+        let mut careful = scene.config();
         careful.offset_reset = OffsetReset::Error;
-        let mut consumer = subscribed(&client, careful.clone(), &topic);
+        let mut consumer = scene.subscribed(careful.clone());
         let refused = async {
             loop {
                 if let Err(failure) = consumer.poll(WAIT).await {
@@ -125,14 +119,14 @@ async fn without_a_committed_offset_the_program_decides() {
         let mut late = careful;
         late.offset_reset = OffsetReset::Latest;
         late.group.as_mut().unwrap().group_id = fresh_name("group");
-        let mut consumer = subscribed(&client, late, &topic);
+        let mut consumer = scene.subscribed(late);
         let at_the_end = async {
             while consumer.position(&key) != Some(Offset(10)) {
                 consumer.poll(WAIT).await.unwrap();
             }
         };
         tokio::time::timeout(WAIT, at_the_end).await.unwrap();
-        fill(&client, &topic, 1, 1).await;
+        scene.fill(1).await;
         assert_eq!(read(&mut consumer, 1).await[0].offset, Offset(10));
         consumer.close().await.unwrap();
     }
@@ -140,17 +134,15 @@ async fn without_a_committed_offset_the_program_decides() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn offsets_without_a_subscription_and_from_outside() {
-    let client = client().await;
-    for protocol in protocols(&client).await {
-        let (topic, group) = filled(&client, "manual", 2, 10).await;
-        let key = TopicPartition::new(topic.as_str(), 0);
-        let mut alone = client.consumer(config(&group, protocol));
+    for scene in Scene::all("manual", 2, 10).await {
+        let key = scene.partition(0);
+        let mut alone = scene.client.consumer(scene.config());
         alone.assign([(key.clone(), Start::Earliest)]);
         read(&mut alone, 10).await;
         alone.commit().await.unwrap();
         assert_eq!(alone.committed([key.clone()]).await.unwrap()[&key].offset, Offset(10));
         // Once the group has members, others cannot commit for it.
-        let mut member = subscribed(&client, config(&group, protocol), &topic);
+        let mut member = scene.subscribed(scene.config());
         read(&mut member, 10).await;
         let refused = alone
             .commit_offsets(BTreeMap::from([(key.clone(), offset(0))]))
@@ -173,18 +165,16 @@ async fn offsets_without_a_subscription_and_from_outside() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn closing_waits_for_commits_that_nobody_waits_for() {
-    let client = client().await;
-    for protocol in protocols(&client).await {
-        let (topic, group) = filled(&client, "last", 1, 10).await;
-        let key = TopicPartition::new(topic.as_str(), 0);
-        let by_hand = with(config(&group, protocol), |group| group.auto_commit_interval = None);
-        let mut consumer = subscribed(&client, by_hand, &topic);
+    for scene in Scene::all("last", 1, 10).await {
+        let key = scene.partition(0);
+        let by_hand = scene.config_with(|group| group.auto_commit_interval = None);
+        let mut consumer = scene.subscribed(by_hand);
         read(&mut consumer, 10).await;
         for at in 1..=10 {
             drop(consumer.commit_offsets_async(BTreeMap::from([(key.clone(), offset(at))])));
         }
         consumer.close().await.unwrap();
-        let stored = client.admin().list_group_offsets(&group).await.unwrap();
+        let stored = scene.client.admin().list_group_offsets(&scene.group).await.unwrap();
         assert_eq!(stored, BTreeMap::from([(key, offset(10))]));
     }
 }

@@ -5,10 +5,10 @@ use std::future::pending;
 use std::time::Duration;
 
 use klamm_client::admin::{AlterConfig, ConfigResource, NewTopic};
-use klamm_client::{Client, ConsumerConfig, ConsumerRecord, DeadLetter, Failure, GroupProtocol, RetryConfig};
+use klamm_client::{Client, ConsumerRecord, DeadLetter, Failure, GroupProtocol, RetryConfig};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::member::{WAIT, config, filled, with};
+use crate::member::{Scene, WAIT};
 use crate::support::{client, read_all};
 
 const COUNT: i64 = 10;
@@ -44,13 +44,15 @@ async fn until_committed(client: &Client, group: &str, expected: [i64; 2]) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_record_is_not_lost_while_its_dead_letter_cant_be_written() {
     let client = client().await;
-    let (topic, group) = filled(&client, "fails", 2, COUNT).await;
+    let scene = Scene::new(&client, GroupProtocol::Classic, "fails", 2).await;
+    scene.fill(COUNT).await;
+    let (topic, group) = (scene.topic.clone(), scene.group.clone());
     let letters = format!("{topic}-dlt");
     let tight = NewTopic::new(&letters).partitions(1).config("max.message.bytes", "1");
     client.admin().create_topic(tight).await.unwrap();
 
     // As a static member, the successor of a killed one gets its partitions at once.
-    let config: ConsumerConfig = with(config(&group, GroupProtocol::Classic), |group| {
+    let config = scene.config_with(|group| {
         group.auto_commit_interval = Some(Duration::from_millis(50));
         group.group_instance_id = Some("worker".to_owned());
     });

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
-use crate::support::{fresh_name, fresh_topic};
+use crate::support::{client, fresh_name, fresh_topic};
 
 pub const WAIT: Duration = Duration::from_secs(60);
 
@@ -68,18 +68,59 @@ pub async fn fill(client: &Client, topic: &str, partitions: i32, count: i64) {
     producer.close().await;
 }
 
-/// A fresh topic with `count` records in each partition, and a fresh group id.
-pub async fn filled(client: &Client, name: &str, partitions: i32, count: i64) -> (String, String) {
-    let topic = fresh_topic(client, name, partitions).await;
-    fill(client, &topic, partitions, count).await;
-    (topic, fresh_name("group"))
+/// A fresh topic and a fresh group that speaks one protocol.
+pub struct Scene {
+    pub client: Client,
+    pub protocol: GroupProtocol,
+    pub topic: String,
+    pub group: String,
+    partitions: i32,
 }
 
-/// A consumer that subscribes to the topic.
-pub fn subscribed(client: &Client, config: ConsumerConfig, topic: &str) -> Consumer {
-    let mut consumer = client.consumer(config);
-    consumer.subscribe([topic]).unwrap();
-    consumer
+impl Scene {
+    pub async fn new(client: &Client, protocol: GroupProtocol, name: &str, partitions: i32) -> Scene {
+        Scene {
+            client: client.clone(),
+            protocol,
+            topic: fresh_topic(client, name, partitions).await,
+            group: fresh_name("group"),
+            partitions,
+        }
+    }
+
+    /// One for each protocol that the cluster speaks, with `count` records in each partition.
+    pub async fn all(name: &str, partitions: i32, count: i64) -> Vec<Scene> {
+        let (client, mut scenes) = (client().await, Vec::new());
+        for protocol in protocols(&client).await {
+            let scene = Scene::new(&client, protocol, name, partitions).await;
+            scene.fill(count).await;
+            scenes.push(scene);
+        }
+        scenes
+    }
+
+    pub fn config(&self) -> ConsumerConfig {
+        config(&self.group, self.protocol)
+    }
+
+    pub fn config_with(&self, change: impl FnOnce(&mut GroupConfig)) -> ConsumerConfig {
+        with(self.config(), change)
+    }
+
+    pub async fn fill(&self, count: i64) {
+        fill(&self.client, &self.topic, self.partitions, count).await;
+    }
+
+    pub fn partition(&self, number: i32) -> TopicPartition {
+        TopicPartition::new(self.topic.as_str(), number)
+    }
+
+    /// A consumer that subscribes to the topic.
+    pub fn subscribed(&self, config: ConsumerConfig) -> Consumer {
+        let mut consumer = self.client.consumer(config);
+        consumer.subscribe([self.topic.as_str()]).unwrap();
+        consumer
+    }
 }
 
 /// Records of a consumer until there are `count`.
@@ -217,19 +258,19 @@ pub type Sightings = mpsc::UnboundedReceiver<(String, ConsumerRecord)>;
 
 /// Several members of one group, the book, and what they read.
 pub struct Troupe {
-    pub client: Client,
-    pub topic: String,
+    client: Client,
+    topic: String,
     pub book: Book,
     seen: mpsc::UnboundedSender<(String, ConsumerRecord)>,
     pub sightings: Sightings,
 }
 
 impl Troupe {
-    pub fn new(client: &Client, topic: &str) -> Troupe {
+    pub fn new(scene: &Scene) -> Troupe {
         let (seen, sightings) = mpsc::unbounded_channel();
         Troupe {
-            client: client.clone(),
-            topic: topic.to_owned(),
+            client: scene.client.clone(),
+            topic: scene.topic.clone(),
             book: Book::default(),
             seen,
             sightings,

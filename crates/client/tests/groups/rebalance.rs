@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use klamm_client::{Assignor, Client, ConsumeError, GroupError, GroupProtocol, Start, TopicPartition};
+use klamm_client::{Assignor, Client, ConsumeError, GroupError, GroupProtocol, Start};
 
-use crate::member::{Member, Seen, Troupe, WAIT, config, fill, filled, protocols, read, subscribed, with};
+use crate::member::{Member, Scene, Seen, Troupe, WAIT, config, fill, protocols, read};
 use crate::support::{client, fresh_name, fresh_topic, read_all};
 
 const PARTITIONS: i32 = 6;
@@ -12,18 +12,18 @@ const PARTITIONS: i32 = 6;
 /// Three come one after another, one goes in order, one dies; all is read, nothing is left out.
 async fn come_and_go(protocol: GroupProtocol, assignors: &[Assignor]) {
     let client = client().await;
-    let (topic, group) = (fresh_topic(&client, "comego", PARTITIONS).await, fresh_name("group"));
-    let settings = with(config(&group, protocol), |group| group.assignors = assignors.to_vec());
-    let mut troupe = Troupe::new(&client, &topic);
+    let scene = Scene::new(&client, protocol, "comego", PARTITIONS).await;
+    let settings = scene.config_with(|group| group.assignors = assignors.to_vec());
+    let mut troupe = Troupe::new(&scene);
     let (mut seen, book) = (Seen::default(), troupe.book.clone());
-    fill(&client, &topic, PARTITIONS, 50).await;
+    scene.fill(50).await;
     let one = troupe.join("one", settings.clone());
     book.until_shared("one has all", &[6]).await;
     let two = troupe.join("two", settings.clone());
     book.until_shared("two share", &[3, 3]).await;
     let three = troupe.join("three", settings);
     book.until_shared("three share", &[2, 2, 2]).await;
-    fill(&client, &topic, PARTITIONS, 50).await;
+    scene.fill(50).await;
     troupe.until_read(&mut seen, PARTITIONS, 100).await;
     assert_eq!(
         seen.repeated,
@@ -33,16 +33,16 @@ async fn come_and_go(protocol: GroupProtocol, assignors: &[Assignor]) {
     );
     two.close().await.unwrap();
     book.until_shared("two go on", &[3, 3]).await;
-    fill(&client, &topic, PARTITIONS, 50).await;
+    scene.fill(50).await;
     troupe.until_read(&mut seen, PARTITIONS, 150).await;
     assert_eq!(seen.repeated, 0, "closing commits");
     one.die().await;
     book.until_shared("one is left", &[6]).await;
-    fill(&client, &topic, PARTITIONS, 50).await;
+    scene.fill(50).await;
     troupe.until_read(&mut seen, PARTITIONS, 200).await;
     three.close().await.unwrap();
     assert_eq!(book.loads().len(), 0);
-    let stored: Vec<usize> = read_all(&client, &topic).await.values().map(Vec::len).collect();
+    let stored: Vec<usize> = read_all(&client, &scene.topic).await.values().map(Vec::len).collect();
     assert_eq!(
         stored, [200; PARTITIONS as usize],
         "so nothing was written that was not read"
@@ -66,13 +66,9 @@ async fn members_come_and_go_by_other_assignors() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_member_keeps_is_never_taken_from_it() {
-    let client = client().await;
-    for protocol in protocols(&client).await {
-        let (topic, group) = (fresh_topic(&client, "keep", 4).await, fresh_name("group"));
-        let sticky = with(config(&group, protocol), |group| {
-            group.assignors = vec![Assignor::CooperativeSticky]
-        });
-        let troupe = Troupe::new(&client, &topic);
+    for scene in Scene::all("keep", 4, 0).await {
+        let sticky = scene.config_with(|group| group.assignors = vec![Assignor::CooperativeSticky]);
+        let troupe = Troupe::new(&scene);
         let one = troupe.join("one", sticky.clone());
         troupe.book.until("one has all", |book| book.owners().len() == 4).await;
         let two = troupe.join("two", sticky);
@@ -92,13 +88,9 @@ async fn what_a_member_keeps_is_never_taken_from_it() {
 }
 
 /// Member one has read ten records of two partitions each, and rests until member two has both.
-async fn one_rests_too_long(client: &Client, protocol: GroupProtocol) -> (Troupe, Seen, Member, Member) {
-    let (topic, group) = (fresh_topic(client, "rest", 2).await, fresh_name("group"));
-    let hasty = with(config(&group, protocol), |group| {
-        group.max_poll_interval = Duration::from_secs(2)
-    });
-    fill(client, &topic, 2, 10).await;
-    let (mut troupe, mut seen) = (Troupe::new(client, &topic), Seen::default());
+async fn one_rests_too_long(scene: &Scene) -> (Troupe, Seen, Member, Member) {
+    let hasty = scene.config_with(|group| group.max_poll_interval = Duration::from_secs(2));
+    let (mut troupe, mut seen) = (Troupe::new(scene), Seen::default());
     let one = troupe.join("one", hasty.clone());
     troupe.until_read(&mut seen, 2, 10).await;
     one.rest().await;
@@ -111,11 +103,9 @@ async fn one_rests_too_long(client: &Client, protocol: GroupProtocol) -> (Troupe
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_program_that_rests_too_long_loses_its_partitions_and_comes_back() {
-    let client = client().await;
-    for protocol in protocols(&client).await {
-        let (mut troupe, mut seen, one, two) = one_rests_too_long(&client, protocol).await;
-        let topic = troupe.topic.clone();
-        fill(&client, &topic, 2, 10).await;
+    for scene in Scene::all("rest", 2, 10).await {
+        let (mut troupe, mut seen, one, two) = one_rests_too_long(&scene).await;
+        scene.fill(10).await;
         troupe.until_read(&mut seen, 2, 20).await;
         one.wake();
         troupe.book.until_shared("both share", &[1, 1]).await;
@@ -132,10 +122,9 @@ async fn a_program_that_rests_too_long_loses_its_partitions_and_comes_back() {
 /// Others read on long ago: nothing is revoked, and nothing is left to commit.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_program_that_rests_too_long_and_ends_is_told_that_its_partitions_are_lost() {
-    let client = client().await;
-    for protocol in protocols(&client).await {
-        let (troupe, _, one, two) = one_rests_too_long(&client, protocol).await;
-        let topic = &troupe.topic;
+    for scene in Scene::all("rest", 2, 10).await {
+        let (troupe, _, one, two) = one_rests_too_long(&scene).await;
+        let topic = &scene.topic;
         troupe.book.forget_lines();
         one.close().await.unwrap();
         assert_eq!(troupe.book.lines(), [format!("one ! {topic}-0 {topic}-1")]);
@@ -145,16 +134,14 @@ async fn a_program_that_rests_too_long_and_ends_is_told_that_its_partitions_are_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn paused_partitions_stay_paused_over_a_rebalance() {
-    let client = client().await;
-    for protocol in protocols(&client).await {
-        let (topic, group) = filled(&client, "paused", 2, 10).await;
-        let mut consumer = subscribed(&client, config(&group, protocol), &topic);
+    for scene in Scene::all("paused", 2, 10).await {
+        let mut consumer = scene.subscribed(scene.config());
         read(&mut consumer, 20).await;
-        let keys = [0, 1].map(|number| TopicPartition::new(topic.as_str(), number));
+        let keys = [0, 1].map(|number| scene.partition(number));
         keys.iter().for_each(|key| consumer.pause(key).unwrap());
         // Another comes: one of the two is given up, the other stays, or goes and comes back.
-        let troupe = Troupe::new(&client, &topic);
-        let other = troupe.join("other", config(&group, protocol));
+        let troupe = Troupe::new(&scene);
+        let other = troupe.join("other", scene.config());
         let shared = async {
             while consumer.assignment().len() != 1 || troupe.book.owners().len() != 1 {
                 assert!(consumer.poll(Duration::from_millis(50)).await.unwrap().is_empty());
@@ -163,7 +150,7 @@ async fn paused_partitions_stay_paused_over_a_rebalance() {
         tokio::time::timeout(WAIT, shared).await.unwrap();
         assert_eq!(consumer.paused(), consumer.assignment());
         consumer.resume(&consumer.assignment()[0]).unwrap();
-        fill(&client, &topic, 2, 10).await;
+        scene.fill(10).await;
         assert_eq!(read(&mut consumer, 10).await[0].offset.0, 10);
         other.close().await.unwrap();
         consumer.close().await.unwrap();
@@ -207,14 +194,13 @@ async fn a_pattern_finds_topics_that_come_later() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn partitions_that_are_added_are_read() {
-    let client = client().await;
-    for protocol in protocols(&client).await {
-        let (topic, group) = (fresh_topic(&client, "grow", 1).await, fresh_name("group"));
-        let watchful = watchful(&client).await;
-        let mut consumer = subscribed(&watchful, config(&group, protocol), &topic);
-        fill(&client, &topic, 1, 5).await;
+    for mut scene in Scene::all("grow", 1, 0).await {
+        let admin = scene.client.admin();
+        scene.client = watchful(&scene.client).await;
+        let mut consumer = scene.subscribed(scene.config());
+        scene.fill(5).await;
         read(&mut consumer, 5).await;
-        client.admin().create_partitions(&topic, 2).await.unwrap();
+        admin.create_partitions(&scene.topic, 2).await.unwrap();
         let grown = async {
             while consumer.assignment().len() < 2 {
                 consumer.poll(Duration::from_millis(50)).await.unwrap();
@@ -222,7 +208,7 @@ async fn partitions_that_are_added_are_read() {
         };
         tokio::time::timeout(WAIT, grown).await.unwrap();
         // The other kind of start: where the program says.
-        let key = TopicPartition::new(topic.as_str(), 0);
+        let key = scene.partition(0);
         consumer.seek(&key, Start::Earliest).unwrap();
         assert_eq!(read(&mut consumer, 5).await[0].offset.0, 0);
         consumer.close().await.unwrap();
@@ -231,16 +217,14 @@ async fn partitions_that_are_added_are_read() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_static_member_comes_back_without_a_rebalance() {
-    let client = client().await;
-    for protocol in protocols(&client).await {
-        let (topic, group) = (fresh_topic(&client, "static", 4).await, fresh_name("group"));
+    for scene in Scene::all("static", 4, 0).await {
         let named = |name: &str| {
-            with(config(&group, protocol), |group| {
+            scene.config_with(|group| {
                 group.group_instance_id = Some(name.to_owned());
                 group.session_timeout = Duration::from_secs(20);
             })
         };
-        let troupe = Troupe::new(&client, &topic);
+        let troupe = Troupe::new(&scene);
         let one = troupe.join("one", named("one"));
         let two = troupe.join("two", named("two"));
         troupe.book.until_shared("two share", &[2, 2]).await;
@@ -266,30 +250,26 @@ async fn a_static_member_comes_back_without_a_rebalance() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_second_under_a_name_fences_the_first_or_is_refused() {
-    let client = client().await;
-    for protocol in protocols(&client).await {
-        let (topic, group) = (fresh_topic(&client, "fence", 1).await, fresh_name("group"));
-        let named = with(config(&group, protocol), |group| {
-            group.group_instance_id = Some("me".to_owned())
-        });
-        let troupe = Troupe::new(&client, &topic);
+    for scene in Scene::all("fence", 1, 0).await {
+        let named = scene.config_with(|group| group.group_instance_id = Some("me".to_owned()));
+        let troupe = Troupe::new(&scene);
         let one = troupe.join("one", named.clone());
         troupe
             .book
             .until("it is a member", |book| book.owners().len() == 1)
             .await;
-        let second = Troupe::new(&client, &topic);
+        let second = Troupe::new(&scene);
         let two = second.join("two", named);
         // A classic group lets the newcomer in, KIP-848 lets nobody in while the name is in use.
-        let (failure, left) = match protocol {
+        let (failure, left) = match scene.protocol {
             GroupProtocol::Classic => (one.failure().await, two),
             GroupProtocol::Consumer => (two.failure().await, one),
         };
-        match (protocol, failure) {
+        match (scene.protocol, failure) {
             (GroupProtocol::Classic, ConsumeError::Group(GroupError::FencedInstance { group_instance_id })) => {
                 assert_eq!(group_instance_id, "me");
                 assert!(
-                    troupe.book.lines().contains(&format!("one ! {topic}-0")),
+                    troupe.book.lines().contains(&format!("one ! {}", scene.partition(0))),
                     "{:?}",
                     troupe.book.lines()
                 );

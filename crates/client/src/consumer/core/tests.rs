@@ -159,6 +159,14 @@ impl Bench {
         (bench, order)
     }
 
+    /// Holds offsets 0 to 4 of a partition that ends at 9; the fetch of the rest is under way.
+    fn holding_five() -> (Bench, FetchOrder) {
+        let (mut bench, first) = Bench::reading(config(), 0);
+        bench.answer(first.id, vec![part(0, 9, batch(0, 5, 5))]);
+        let second = bench.fetch();
+        (bench, second)
+    }
+
     fn after(&mut self, milliseconds: u64) -> &mut Bench {
         self.now = self.now + Duration::from_millis(milliseconds);
         self

@@ -10,23 +10,21 @@ use klamm_security::sasl::{oauthbearer, plain};
 use klamm_security::tls::{ClientAuth, ServerFiles, server_config};
 use klamm_security::{Secret, SecurityProtocol};
 use klamm_types::ErrorCode;
-use klamm_wire::api_versions_response::ApiVersion;
-use klamm_wire::metadata_response::MetadataResponseBroker;
 use klamm_wire::{
-    ApiKey, ApiVersionsResponse, Decode, MetadataResponse, Reader, RequestHeader, Response, SaslAuthenticateRequest,
-    SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse, encode_response,
+    ApiKey, Decode, Reader, RequestHeader, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+    SaslHandshakeResponse,
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tempfile::TempDir;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-const NAME: &str = "127.0.0.1";
+use crate::test_broker::{HOST, frame, metadata, next_request, versions};
+
 pub const USER: &str = "alice";
 pub const PASSWORD: &str = "a long password";
 pub const TOKEN: &str = "a.good.token";
-const REQUEST_BYTES_MAX: usize = 1 << 20;
 const APIS: [ApiKey; 4] = [
     ApiKey::ApiVersions,
     ApiKey::Metadata,
@@ -76,7 +74,7 @@ impl Fake {
             .protocol
             .has_tls()
             .then(|| TlsAcceptor::from(server_config(&files).unwrap()));
-        let listener = TcpListener::bind((NAME, 0)).await.unwrap();
+        let listener = TcpListener::bind((HOST, 0)).await.unwrap();
         let shared = Arc::new(Shared {
             settings,
             port: listener.local_addr().unwrap().port(),
@@ -102,7 +100,7 @@ impl Fake {
     }
 
     pub fn address(&self) -> String {
-        format!("{NAME}:{}", self.shared.port)
+        format!("{HOST}:{}", self.shared.port)
     }
 
     pub fn file(&self, name: &str) -> PathBuf {
@@ -128,7 +126,7 @@ fn write_certificates(folder: &TempDir) {
     write("ca.pem", ours.pem());
     write("stranger.pem", authority().pem());
     for (file, name) in [
-        ("node.pem", NAME),
+        ("node.pem", HOST),
         ("other.pem", "other.example"),
         ("client.pem", "client"),
     ] {
@@ -153,15 +151,8 @@ impl Shared {
             true => Login::None,
             false => Login::Done,
         };
-        while let Ok(length) = stream.read_i32().await {
-            let Ok(length @ ..=REQUEST_BYTES_MAX) = usize::try_from(length) else {
-                return;
-            };
-            let mut frame = vec![0; length];
-            if stream.read_exact(&mut frame).await.is_err() {
-                return;
-            }
-            let Some(answer) = self.answer(&Bytes::from(frame), &mut login) else {
+        while let Some(request) = next_request(&mut stream).await {
+            let Some(answer) = self.answer(&request, &mut login) else {
                 return;
             };
             if stream.write_all(&answer).await.is_err() || stream.flush().await.is_err() {
@@ -174,7 +165,7 @@ impl Shared {
         let mut reader = Reader::new(request);
         let header = RequestHeader::decode(&mut reader).unwrap();
         match (header.api_key, &login) {
-            (ApiKey::ApiVersions, _) => Some(frame(&header, &versions())),
+            (ApiKey::ApiVersions, _) => Some(frame(&header, &versions(&APIS))),
             (ApiKey::SaslHandshake, Login::None | Login::Done) => {
                 let asked = SaslHandshakeRequest::decode(&mut reader, header.api_version).unwrap();
                 let mechanisms = vec!["PLAIN", "SCRAM-SHA-256", "OAUTHBEARER"];
@@ -206,7 +197,7 @@ impl Shared {
                 };
                 Some(frame(&header, &answer))
             }
-            (ApiKey::Metadata, Login::Done) => Some(frame(&header, &self.metadata())),
+            (ApiKey::Metadata, Login::Done) => Some(frame(&header, &metadata(self.port))),
             _ => None,
         }
     }
@@ -237,34 +228,5 @@ impl Shared {
         };
         *login = next;
         Some(said)
-    }
-
-    fn metadata(&self) -> MetadataResponse<'static> {
-        MetadataResponse {
-            brokers: vec![MetadataResponseBroker {
-                node_id: 1,
-                host: NAME,
-                port: self.port.into(),
-                ..Default::default()
-            }],
-            ..Default::default()
-        }
-    }
-}
-
-fn frame<R: Response>(header: &RequestHeader<'_>, response: &R) -> Bytes {
-    let frame = encode_response(response, header.api_version, header.correlation_id);
-    frame.unwrap().into_bytes()
-}
-
-fn versions() -> ApiVersionsResponse<'static> {
-    let listed = |key: &ApiKey| ApiVersion {
-        api_key: key.code(),
-        min_version: key.advertised().min,
-        max_version: key.advertised().max,
-    };
-    ApiVersionsResponse {
-        api_keys: APIS.iter().map(listed).collect(),
-        ..Default::default()
     }
 }

@@ -134,9 +134,7 @@ fn those_served_longest_ago_come_first() {
 
 #[test]
 fn a_seek_makes_what_is_under_way_worthless() {
-    let (mut bench, first) = Bench::reading(config(), 0);
-    bench.answer(first.id, vec![part(0, 9, batch(0, 5, 5))]);
-    let second = bench.fetch();
+    let (mut bench, second) = Bench::holding_five();
     let lease = bench.core.lease().unwrap();
     assert!(bench.core.seek(&tp(0), Start::Offset(Offset(100))));
     // A batch leased before the seek does not move the new position, and its records are not returned.
@@ -156,9 +154,7 @@ fn a_seek_makes_what_is_under_way_worthless() {
 
 #[test]
 fn a_paused_partition_holds_nothing_and_keeps_its_position() {
-    let (mut bench, order) = Bench::reading(config(), 0);
-    bench.answer(order.id, vec![part(0, 9, batch(0, 5, 5))]);
-    let second = bench.fetch();
+    let (mut bench, second) = Bench::holding_five();
     assert_eq!(bench.take(2), offsets(0, 0..2));
     bench.core.pause(&tp(0));
     assert_eq!(bench.poll(), [Effect::Abandon(second.id)]);
@@ -176,9 +172,7 @@ fn a_paused_partition_holds_nothing_and_keeps_its_position() {
 
 #[test]
 fn an_offset_out_of_range_is_reported_after_what_was_fetched() {
-    let (mut bench, order) = Bench::reading(config(), 0);
-    bench.answer(order.id, vec![part(0, 9, batch(0, 5, 5))]);
-    let second = bench.fetch();
+    let (mut bench, second) = Bench::holding_five();
     bench.answer(second.id, vec![refusal(0, ErrorCode::OffsetOutOfRange)]);
     assert_eq!((bench.poll(), bench.failure()), (vec![], String::new()));
     assert_eq!(bench.take_all(), offsets(0, 0..5));
@@ -223,9 +217,7 @@ fn an_offset_out_of_range_is_reset_after_what_was_fetched() {
 
 #[test]
 fn a_damaged_batch_is_reported_and_fetched_again() {
-    let (mut bench, order) = Bench::reading(config(), 0);
-    bench.answer(order.id, vec![part(0, 9, batch(0, 5, 5))]);
-    let second = bench.fetch();
+    let (mut bench, second) = Bench::holding_five();
     let lease = bench.core.lease().unwrap();
     let now = bench.now;
     let cause = klamm_record::BatchError::BadCrc { stored: 1, computed: 2 };

@@ -81,9 +81,7 @@ fn what_was_fetched_ahead_of_an_old_leader_is_dropped() {
 /// Regression test: these batches were kept, so a truncation below them went unnoticed.
 #[test]
 fn so_is_what_was_fetched_before_anything_was_handed_out() {
-    let (mut bench, order) = Bench::reading(config(), 0);
-    bench.answer(order.id, vec![part(0, 9, batch(0, 5, 5))]);
-    let order = bench.fetch();
+    let (mut bench, order) = Bench::holding_five();
     bench.handle(moved(6));
     assert_eq!(bench.take_all(), []);
     let effects = bench.poll();

@@ -6,19 +6,20 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_types::ErrorCode;
-use klamm_wire::api_versions_response::{ApiVersion, ApiVersionsResponse, FinalizedFeatureKey};
+use klamm_wire::api_versions_response::{ApiVersionsResponse, FinalizedFeatureKey};
 use klamm_wire::end_txn_response::EndTxnResponse;
 use klamm_wire::find_coordinator_response::FindCoordinatorResponse;
 use klamm_wire::init_producer_id_response::InitProducerIdResponse;
-use klamm_wire::metadata_response::{MetadataResponse, MetadataResponseBroker};
 use klamm_wire::txn_offset_commit_response::{
     TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
-use klamm_wire::{ApiKey, Reader, RequestHeader, Response, encode_response};
+use klamm_wire::{ApiKey, Reader, RequestHeader};
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
+
+use crate::test_broker::{self, HOST, frame, metadata, next_request};
 
 /// The newest version that names a single coordinator.
 const FIND_COORDINATOR_VERSION: i16 = 3;
@@ -50,7 +51,7 @@ pub struct Fake {
 
 impl Fake {
     pub async fn start(script: impl IntoIterator<Item = Reaction>) -> Arc<Fake> {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = TcpListener::bind((HOST, 0)).await.unwrap();
         let fake = Arc::new(Fake {
             port: listener.local_addr().unwrap().port(),
             script: Mutex::new(script.into_iter().collect()),
@@ -67,7 +68,7 @@ impl Fake {
     }
 
     pub fn bootstrap(&self) -> String {
-        format!("127.0.0.1:{}", self.port)
+        format!("{HOST}:{}", self.port)
     }
 
     /// Returns when a request waits for `go_on`.
@@ -80,11 +81,8 @@ impl Fake {
     }
 
     async fn serve(self: Arc<Self>, mut stream: TcpStream) {
-        while let Ok(length) = stream.read_i32().await {
-            let mut frame = vec![0; usize::try_from(length).unwrap()];
-            stream.read_exact(&mut frame).await.unwrap();
-            let frame = Bytes::from(frame);
-            let header = RequestHeader::decode(&mut Reader::new(&frame)).unwrap();
+        while let Some(request) = next_request(&mut stream).await {
+            let header = RequestHeader::decode(&mut Reader::new(&request)).unwrap();
             let Some(answer) = self.answer(&header).await else {
                 return;
             };
@@ -98,18 +96,7 @@ impl Fake {
         let (producer_id, producer_epoch) = (7, 1);
         Some(match header.api_key {
             ApiKey::ApiVersions => frame(header, &versions()),
-            ApiKey::Metadata => frame(
-                header,
-                &MetadataResponse {
-                    brokers: vec![MetadataResponseBroker {
-                        node_id: 1,
-                        host: "127.0.0.1",
-                        port: self.port.into(),
-                        ..Default::default()
-                    }],
-                    ..Default::default()
-                },
-            ),
+            ApiKey::Metadata => frame(header, &metadata(self.port)),
             ApiKey::FindCoordinator => frame(
                 header,
                 &FindCoordinatorResponse {
@@ -153,29 +140,19 @@ impl Fake {
     }
 }
 
-fn frame<R: Response>(header: &RequestHeader<'_>, response: &R) -> Bytes {
-    let frame = encode_response(response, header.api_version, header.correlation_id);
-    frame.unwrap().into_bytes()
-}
-
 fn versions() -> ApiVersionsResponse<'static> {
-    let listed = |key: &ApiKey| ApiVersion {
-        api_key: key.code(),
-        min_version: key.advertised().min,
-        max_version: match key {
-            ApiKey::FindCoordinator => FIND_COORDINATOR_VERSION,
-            _ => key.advertised().max,
-        },
-    };
-    ApiVersionsResponse {
-        api_keys: APIS.iter().map(listed).collect(),
-        finalized_features: vec![FinalizedFeatureKey {
-            name: "transaction.version",
-            max_version_level: 2,
-            min_version_level: 2,
-        }],
-        ..Default::default()
+    let mut versions = test_broker::versions(&APIS);
+    for api in &mut versions.api_keys {
+        if api.api_key == ApiKey::FindCoordinator.code() {
+            api.max_version = FIND_COORDINATOR_VERSION;
+        }
     }
+    versions.finalized_features.push(FinalizedFeatureKey {
+        name: "transaction.version",
+        max_version_level: 2,
+        min_version_level: 2,
+    });
+    versions
 }
 
 fn offsets_answer(code: ErrorCode) -> TxnOffsetCommitResponse<'static> {
