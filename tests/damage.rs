@@ -22,6 +22,15 @@ fn number(name: &str) -> Option<u64> {
     )
 }
 
+/// The valid inputs that the package in this folder keeps in `tests/corpus`, in the order of their names.
+pub fn corpus(package: &str) -> Vec<Vec<u8>> {
+    let entries = std::fs::read_dir(format!("{package}/tests/corpus")).expect("the package has a corpus");
+    let mut paths: Vec<_> = entries.map(|entry| entry.expect("it can be listed").path()).collect();
+    paths.sort();
+    let read = |path| std::fs::read(path).expect("its files can be read");
+    paths.iter().map(read).collect()
+}
+
 /// Changes, inserts or removes some bytes.
 pub fn mutate(random: &mut StdRng, bytes: &mut Vec<u8>) {
     for _ in 0..random.random_range(1..6) {

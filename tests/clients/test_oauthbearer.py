@@ -31,6 +31,14 @@ class Issuer:
     def openssl(self, *words: str, content: bytes = b"") -> bytes:
         return subprocess.run(["openssl", *words], input=content, capture_output=True, check=True).stdout
 
+    def settings(self, *mechanisms: str) -> dict[str, str]:
+        """Those of a node that offers these mechanisms and accepts this issuer's tokens."""
+        return {
+            "sasl_enabled_mechanisms": ",".join(mechanisms),
+            "sasl_oauthbearer_jwks_endpoint_url": f"file://{self.keys}",
+            "sasl_oauthbearer_expected_audience": AUDIENCE,
+        }
+
     def token(self, audience: str = AUDIENCE, lifetime: float = 3600, **claims: object) -> str:
         claims |= {"sub": USER, "aud": audience, "exp": int(time.time() + lifetime)}
         message = ".".join(encoded(json.dumps(part).encode()) for part in ({"alg": "RS256", "kid": "1"}, claims))
@@ -45,12 +53,7 @@ def issuer(tmp_path_factory: pytest.TempPathFactory) -> Issuer:
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory, issuer: Issuer) -> Iterator[Node]:
-    node = Node(
-        tmp_path_factory.mktemp("tokens"),
-        sasl_enabled_mechanisms="OAUTHBEARER,SCRAM-SHA-512",
-        sasl_oauthbearer_jwks_endpoint_url=f"file://{issuer.keys}",
-        sasl_oauthbearer_expected_audience=AUDIENCE,
-    )
+    node = Node(tmp_path_factory.mktemp("tokens"), **issuer.settings("OAUTHBEARER", "SCRAM-SHA-512"))
     yield node
     node.stop()
 

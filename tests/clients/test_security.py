@@ -5,24 +5,14 @@ from collections.abc import Iterator
 import pytest
 from kafka_clients import CLIENTS, LINES
 from secured import MECHANISMS, WAYS, Node, Way
-from test_oauthbearer import AUDIENCE, Issuer
+from test_oauthbearer import Issuer, issuer  # noqa: F401 (a fixture)
 
 CLIENT = CLIENTS[os.environ["CLIENT"]]
 
 
 @pytest.fixture(scope="module")
-def issuer(tmp_path_factory: pytest.TempPathFactory) -> Issuer:
-    return Issuer(tmp_path_factory.mktemp("issuer"))
-
-
-@pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory, issuer: Issuer) -> Iterator[Node]:
-    node = Node(
-        tmp_path_factory.mktemp("secured"),
-        sasl_enabled_mechanisms=",".join([*MECHANISMS, "OAUTHBEARER"]),
-        sasl_oauthbearer_jwks_endpoint_url=f"file://{issuer.keys}",
-        sasl_oauthbearer_expected_audience=AUDIENCE,
-    )
+    node = Node(tmp_path_factory.mktemp("secured"), **issuer.settings(*MECHANISMS, "OAUTHBEARER"))
     yield node
     node.stop()
 

@@ -3,181 +3,56 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
-/// Each crate with those of ours that it may use. A row may only name crates of the rows above it.
-pub const ALLOWED: &[(&str, &[&str])] = &[
-    ("klamm-types", &[]),
-    ("klamm-record", &["klamm-types"]),
-    ("klamm-wire", &["klamm-types"]),
-    ("klamm-schema", &["klamm-types"]),
-    ("klamm-invariants", &["klamm-types"]),
-    ("klamm-security", &[]),
-    ("klamm-proto", &["klamm-schema"]),
-    ("klamm-trace", &["klamm-proto"]),
-    ("klamm-metadata", &["klamm-types", "klamm-schema"]),
-    (
-        "klamm-replication",
-        &["klamm-types", "klamm-record", "klamm-invariants"],
-    ),
-    (
-        "klamm-coordinator",
-        &[
-            "klamm-types",
-            "klamm-record",
-            "klamm-wire",
-            "klamm-schema",
-            "klamm-metadata",
-        ],
-    ),
-    ("klamm-log", &["klamm-types", "klamm-record"]),
-    (
-        "klamm-partition",
-        &[
-            "klamm-types",
-            "klamm-record",
-            "klamm-log",
-            "klamm-replication",
-            "klamm-metadata",
-        ],
-    ),
-    (
-        "klamm-controller",
-        &[
-            "klamm-types",
-            "klamm-schema",
-            "klamm-metadata",
-            "klamm-proto",
-            "klamm-security",
-            "klamm-trace",
-        ],
-    ),
+/// Each crate with those of ours that it may use, without `klamm-`. A row may only name crates of the rows above it.
+const ALLOWED: &[(&str, &str)] = &[
+    ("klamm-types", ""),
+    ("klamm-record", "types"),
+    ("klamm-wire", "types"),
+    ("klamm-schema", "types"),
+    ("klamm-invariants", "types"),
+    ("klamm-security", ""),
+    ("klamm-proto", "schema"),
+    ("klamm-trace", "proto"),
+    ("klamm-metadata", "types schema"),
+    ("klamm-replication", "types record invariants"),
+    ("klamm-coordinator", "types record wire schema metadata"),
+    ("klamm-log", "types record"),
+    ("klamm-partition", "types record log replication metadata"),
+    ("klamm-controller", "types schema metadata proto security trace"),
     (
         "klamm-broker",
-        &[
-            "klamm-types",
-            "klamm-record",
-            "klamm-wire",
-            "klamm-schema",
-            "klamm-proto",
-            "klamm-metadata",
-            "klamm-replication",
-            "klamm-coordinator",
-            "klamm-log",
-            "klamm-partition",
-            "klamm-controller",
-            "klamm-security",
-            "klamm-trace",
-        ],
+        "types record wire schema proto metadata replication coordinator log partition controller security trace",
     ),
-    (
-        "klamm-kafka",
-        &[
-            "klamm-types",
-            "klamm-record",
-            "klamm-wire",
-            "klamm-security",
-            "klamm-broker",
-            "klamm-trace",
-        ],
-    ),
-    ("klamm-serdes", &[]),
-    (
-        "klamm-client",
-        &[
-            "klamm-types",
-            "klamm-record",
-            "klamm-wire",
-            "klamm-security",
-            "klamm-serdes",
-        ],
-    ),
-    ("klamm-registry", &["klamm-types", "klamm-client", "klamm-serdes"]),
-    (
-        "klamm-console",
-        &["klamm-types", "klamm-client", "klamm-serdes", "klamm-registry"],
-    ),
-    (
-        "klamm-http",
-        &[
-            "klamm-types",
-            "klamm-security",
-            "klamm-broker",
-            "klamm-kafka",
-            "klamm-client",
-            "klamm-registry",
-            "klamm-console",
-        ],
-    ),
-    ("klamm-http-client", &[]),
-    ("klamm-verify", &["klamm-client", "klamm-invariants", "klamm-types"]),
-    ("klamm-beside-kafka", &["klamm-types", "klamm-record", "klamm-wire"]),
-    (
-        "klamm-testkit",
-        &[
-            "klamm-security",
-            "klamm-broker",
-            "klamm-controller",
-            "klamm-kafka",
-            "klamm-client",
-        ],
-    ),
+    ("klamm-kafka", "types record wire security broker trace"),
+    ("klamm-serdes", ""),
+    ("klamm-client", "types record wire security serdes"),
+    ("klamm-registry", "types client serdes"),
+    ("klamm-console", "types client serdes registry"),
+    ("klamm-http", "types security broker kafka client registry console"),
+    ("klamm-http-client", ""),
+    ("klamm-verify", "client invariants types"),
+    ("klamm-beside-kafka", "types record wire"),
+    ("klamm-testkit", "security broker controller kafka client"),
     (
         "klamm-sim",
-        &[
-            "klamm-types",
-            "klamm-record",
-            "klamm-wire",
-            "klamm-schema",
-            "klamm-metadata",
-            "klamm-replication",
-            "klamm-coordinator",
-            "klamm-log",
-            "klamm-partition",
-            "klamm-invariants",
-        ],
+        "types record wire schema metadata replication coordinator log partition invariants",
     ),
-    (
-        "klamm-faults",
-        &[
-            "klamm-client",
-            "klamm-http-client",
-            "klamm-verify",
-            "klamm-invariants",
-            "klamm-types",
-        ],
-    ),
+    ("klamm-faults", "client http-client verify invariants types"),
     (
         "klamm",
-        &[
-            "klamm-types",
-            "klamm-record",
-            "klamm-wire",
-            "klamm-schema",
-            "klamm-security",
-            "klamm-proto",
-            "klamm-trace",
-            "klamm-metadata",
-            "klamm-replication",
-            "klamm-coordinator",
-            "klamm-log",
-            "klamm-partition",
-            "klamm-controller",
-            "klamm-broker",
-            "klamm-kafka",
-            "klamm-http",
-            "klamm-serdes",
-            "klamm-client",
-            "klamm-registry",
-            "klamm-console",
-            "klamm-http-client",
-            "klamm-verify",
-            "klamm-faults",
-            "klamm-testkit",
-        ],
+        "types record wire schema security proto trace metadata replication coordinator log partition controller \
+         broker kafka http serdes client registry console http-client verify faults testkit",
     ),
-    ("klamm-tests", &[]),
+    ("klamm-tests", ""),
     // Takes the place of a dependency of openraft.
-    ("base2histogram", &[]),
+    ("base2histogram", ""),
 ];
+
+/// The rows of the import table, with the full names of the packages.
+pub fn table() -> impl Iterator<Item = (&'static str, Vec<String>)> {
+    let full = |names: &str| names.split_whitespace().map(|name| format!("klamm-{name}")).collect();
+    ALLOWED.iter().map(move |(name, allowed)| (*name, full(allowed)))
+}
 
 /// Foreign crates that only some of our crates may use.
 const FOREIGN: &[(&str, &[&str])] = &[
@@ -228,7 +103,7 @@ fn workspace() -> BTreeMap<String, Vec<Dependency>> {
 
 /// The forbidden dependencies of a crate.
 fn forbidden(name: &str, dependencies: &[Dependency]) -> Vec<String> {
-    let Some((_, allowed)) = ALLOWED.iter().find(|(row, _)| *row == name) else {
+    let Some((_, allowed)) = table().find(|(row, _)| *row == name) else {
         return vec![format!("{name} has no row in the import table")];
     };
     let mut wrong = Vec::new();
@@ -236,7 +111,7 @@ fn forbidden(name: &str, dependencies: &[Dependency]) -> Vec<String> {
         let to = dependency.name.as_str();
         let ours = to == "klamm" || to.starts_with("klamm-");
         let exempt = dependency.dev && !PURE.contains(&name);
-        if ours && !exempt && !allowed.contains(&to) {
+        if ours && !exempt && !allowed.contains(&dependency.name) {
             wrong.push(format!("{name} may not use {to}"));
         }
         if PURE.contains(&name) && IMPURE.contains(&to) {
@@ -268,12 +143,12 @@ fn every_arrow_is_in_the_table() {
 #[test]
 fn rows_only_name_rows_above() {
     let mut above = BTreeSet::new();
-    for (name, allowed) in ALLOWED {
+    for (name, allowed) in table() {
         assert!(
-            *name == "klamm" || allowed.iter().all(|one| above.contains(one)),
+            name == "klamm" || allowed.iter().all(|one| above.contains(one.as_str())),
             "{name} names a row below it"
         );
-        above.insert(*name);
+        above.insert(name);
     }
 }
 

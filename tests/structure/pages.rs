@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use klamm_invariants::Invariant;
 
-use crate::arrows::ALLOWED;
+use crate::arrows::table;
 use crate::files::{read, root, tracked};
 
 fn architecture() -> String {
@@ -56,7 +56,7 @@ fn the_page_says_which_crate_may_use_which() {
     };
     let told = crates_of_the_page(&architecture());
     let mut wrong = Vec::new();
-    for (name, allowed) in ALLOWED.iter().filter(|(name, _)| *name != "klamm-tests") {
+    for (name, allowed) in table().filter(|(name, _)| *name != "klamm-tests") {
         let allowed: BTreeSet<String> = allowed.iter().map(|name| short(name)).collect();
         let row = told.iter().find(|(told, _)| *told == short(name));
         if row.is_none_or(|(_, uses)| *uses != allowed) {

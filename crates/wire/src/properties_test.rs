@@ -2,9 +2,8 @@
 //!
 //! Each test prints its seed; `KLAMM_SEED=N` repeats or varies a run.
 
-use std::path::PathBuf;
-
 use bytes::Bytes;
+use klamm_tests::damage::corpus;
 
 use crate::testing::{MESSAGES, Source, TestedMessage, corpus_entry, fuzz_one, parse_corpus_entry};
 
@@ -102,20 +101,10 @@ fn random_bytes_do_not_panic() {
     }
 }
 
-fn corpus() -> Vec<Vec<u8>> {
-    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/corpus");
-    let mut paths: Vec<PathBuf> = std::fs::read_dir(folder)
-        .unwrap()
-        .map(|entry| entry.unwrap().path())
-        .collect();
-    paths.sort();
-    paths.iter().map(|path| std::fs::read(path).unwrap()).collect()
-}
-
 #[test]
 fn the_corpus_decodes() {
     let mut seen = Vec::new();
-    for entry in corpus() {
+    for entry in corpus(env!("CARGO_MANIFEST_DIR")) {
         let (message, version, bytes) = parse_corpus_entry(&entry).unwrap();
         assert_eq!((message.decode)(&bytes, version), Ok(0), "{} v{version}", message.name);
         assert_eq!(corpus_entry(message, version, &bytes), entry);
@@ -130,7 +119,7 @@ fn the_corpus_decodes() {
 fn mutated_corpus_does_not_panic() {
     let mut source = Source::new(seed());
     let rounds = std::env::var("KLAMM_ROUNDS").ok().and_then(|text| text.parse().ok());
-    let corpus = corpus();
+    let corpus = corpus(env!("CARGO_MANIFEST_DIR"));
     let each = rounds.map_or(500, |rounds: usize| rounds.div_ceil(corpus.len()));
     println!("{} entries of the corpus, {each} mutations of each", corpus.len());
     for entry in corpus {

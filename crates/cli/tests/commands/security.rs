@@ -121,6 +121,14 @@ impl Secured {
     }
 }
 
+const ALLOW_ALICE: [&str; 6] = [
+    "acl",
+    "create",
+    "--allow-principal",
+    "User:alice",
+    "--producer",
+    "--consumer",
+];
 const PREFIXED: [&str; 4] = ["--topic", "ord", "--resource-pattern-type", "prefixed"];
 
 #[tokio::test]
@@ -147,16 +155,8 @@ async fn a_certificate_is_enough_to_make_users_and_rules() {
     assert_eq!(listed, json!([{"user": "alice", "credentials": credentials}]));
 
     let count = |done: Done| done.json().as_array().unwrap().len();
-    let create = [
-        "acl",
-        "create",
-        "--allow-principal",
-        "User:alice",
-        "--producer",
-        "--consumer",
-    ];
     assert_eq!(
-        count(admin.run(&[&create[..], &PREFIXED, &["--group", "ord"]].concat())),
+        count(admin.run(&[&ALLOW_ALICE[..], &PREFIXED, &["--group", "ord"]].concat())),
         5
     );
     assert_eq!(count(admin.run(&["acl", "list", "--topic", "orders"])), 4);
@@ -191,15 +191,7 @@ async fn a_user_does_what_the_rules_allow() {
     admin.run(&["topic", "create", "orders"]).good();
     admin.run(&["topic", "create", "secrets"]).good();
     admin.with(PASSWORD, &["user", "create", "alice"]).good();
-    let create = [
-        "acl",
-        "create",
-        "--allow-principal",
-        "User:alice",
-        "--producer",
-        "--consumer",
-    ];
-    admin.run(&[&create[..], &PREFIXED].concat()).good();
+    admin.run(&[&ALLOW_ALICE[..], &PREFIXED].concat()).good();
 
     let alice = secured.alice(PASSWORD);
     alice.with("one apple\n", &["produce", "orders"]).good();

@@ -15,6 +15,7 @@ use tokio::time::sleep;
 use super::report::Timeline;
 use super::{below, number};
 use crate::tests::harness::registration;
+use crate::tests::members::voters;
 use crate::{ControllerClient, Dialer, NodeIdentity, VoterAction, VoterChange};
 
 /// No broker has this id.
@@ -81,12 +82,7 @@ impl Client {
             let Ok(quorum) = client.describe_quorum(Duration::from_secs(1)).await else {
                 continue;
             };
-            let voters: Vec<NodeId> = quorum
-                .members
-                .iter()
-                .filter(|member| member.is_voter)
-                .map(|member| member.node_id)
-                .collect();
+            let voters = voters(&quorum);
             let staying = voters.iter().filter(|id| !removed_perhaps.contains(*id)).count();
             let node_id = nodes[below(nodes.len() as u64) as usize];
             let action = match voters.contains(&node_id) {

@@ -31,11 +31,25 @@ pub fn joins_again(cluster: &mut Cluster, id: NodeId, old: u64, index: u64) {
     cluster.wait_for_applied(id, index);
 }
 
+/// Node 1 leads. Node 3 is stopped, and a copy of its disk is kept.
+fn with_copy_of_follower() -> (Cluster, NodeId, TempDir) {
+    let (mut cluster, id) = (Cluster::started(3), NodeId(3));
+    cluster.make_leader(NodeId(1));
+    cluster.stop(id);
+    let kept = cluster.keep(id);
+    (cluster, id, kept)
+}
+
+/// Starts the node, and returns its Raft id once it runs.
+fn started(cluster: &mut Cluster, id: NodeId) -> u64 {
+    cluster.start(id, None);
+    cluster.running(id).raft_id
+}
+
 /// Lets the node run on, kills it, and starts it again on the copy. Returns its old Raft id, and the index of an entry
 /// that it had applied.
 fn goes_back(cluster: &mut Cluster, id: NodeId, kept: TempDir) -> (u64, u64) {
-    cluster.start(id, None);
-    let old = cluster.running(id).raft_id;
+    let old = started(cluster, id);
     let index = cluster.write(10);
     cluster.wait_for_applied(id, index);
     cluster.kill(id);
@@ -45,11 +59,7 @@ fn goes_back(cluster: &mut Cluster, id: NodeId, kept: TempDir) -> (u64, u64) {
 
 #[test]
 fn a_follower_on_an_old_copy_joins_again() {
-    let mut cluster = Cluster::started(3);
-    let id = NodeId(3);
-    cluster.make_leader(NodeId(1));
-    cluster.stop(id);
-    let kept = cluster.keep(id);
+    let (mut cluster, id, kept) = with_copy_of_follower();
     let (old, index) = goes_back(&mut cluster, id, kept);
     joins_again(&mut cluster, id, old, index);
 }
@@ -60,8 +70,7 @@ fn a_former_leader_on_an_old_copy_joins_again() {
     let id = NodeId(1);
     cluster.stop(id);
     let kept = cluster.keep(id);
-    cluster.start(id, None);
-    let old = cluster.running(id).raft_id;
+    let old = started(&mut cluster, id);
     cluster.make_leader(id);
     let index = cluster.write(10);
     cluster.kill(id);
@@ -74,16 +83,11 @@ fn a_former_leader_on_an_old_copy_joins_again() {
 /// entries that the store had acknowledged.
 #[test]
 fn a_copy_of_the_same_age_is_known_by_the_entries_it_lacks() {
-    let mut cluster = Cluster::started(3);
-    let id = NodeId(3);
-    cluster.make_leader(NodeId(1));
-    cluster.stop(id);
-    let kept = cluster.keep(id);
+    let (mut cluster, id, kept) = with_copy_of_follower();
     let mut identity = Identity::read(kept.path()).unwrap().unwrap();
     identity.age += 1_000;
     identity.write(kept.path()).unwrap();
-    cluster.start(id, None);
-    let old = cluster.running(id).raft_id;
+    let old = started(&mut cluster, id);
     let index = cluster.write(10);
     cluster.wait_for_metrics(NodeId(1), "the entry is acknowledged", |metrics| {
         matched(metrics, old).is_some_and(|id| id.index >= index)
@@ -100,8 +104,7 @@ fn an_old_copy_is_no_majority_with_a_voter_that_lacks_the_entry() {
     let (holder, behind, id) = (NodeId(1), NodeId(2), NodeId(3));
     cluster.stop(id);
     let kept = cluster.keep(id);
-    cluster.start(id, None);
-    let old = cluster.running(id).raft_id;
+    let old = started(&mut cluster, id);
     cluster.make_leader(holder);
     let start = cluster.write(9);
     cluster.wait_for_applied(id, start);
@@ -168,16 +171,14 @@ fn an_old_copy_ends_when_somebody_comes_who_knows() {
     cluster.stop(id);
     let kept = cluster.keep(id);
     for _ in 0..2 {
-        cluster.start(id, None);
-        cluster.running(id);
+        started(&mut cluster, id);
         cluster.kill(id);
     }
     let old = Identity::read(kept.path()).unwrap().unwrap().raft_id.unwrap();
     cluster.kill(knows);
     cluster.restore(id, kept);
     cluster.start(ignorant, None);
-    cluster.start(id, None);
-    assert_eq!(cluster.running(id).raft_id, old);
+    assert_eq!(started(&mut cluster, id), old);
     cluster.wait_for_leader();
     cluster.start(knows, None);
     let failed = cluster.controller(id).failed();
@@ -211,6 +212,5 @@ fn a_stranger_cannot_tell_of_a_stores_age() {
         assert_eq!(reply.is_ok(), cluster_id.is_empty(), "{reply:?}");
     }
     cluster.stop(id);
-    cluster.start(id, None);
-    assert_eq!(cluster.running(id).raft_id, old);
+    assert_eq!(started(&mut cluster, id), old);
 }

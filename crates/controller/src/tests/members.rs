@@ -170,6 +170,12 @@ fn begin_change(cluster: &Cluster, leader: NodeId, new: BTreeSet<RaftId>) -> Own
     })
 }
 
+/// Begins to make node 4 a voter. Returns the leader, the new voters, and the guard of [`begin_change`].
+fn begin_addition(cluster: &Cluster) -> (NodeId, BTreeSet<RaftId>, OwnedMutexGuard<()>) {
+    let (leader, new) = (cluster.wait_for_leader(), raft_ids(cluster, &[1, 2, 3, 4]));
+    (leader, new.clone(), begin_change(cluster, leader, new))
+}
+
 fn wait_for_voters(cluster: &Cluster, voters: &BTreeSet<RaftId>) -> NodeId {
     let leader = cluster.wait_for_leader();
     cluster.wait_for_metrics(leader, "the change is ended", |metrics| {
@@ -181,9 +187,7 @@ fn wait_for_voters(cluster: &Cluster, voters: &BTreeSet<RaftId>) -> NodeId {
 #[test]
 fn the_next_leader_finishes_an_addition() {
     let mut cluster = with_a_follower();
-    let leader = cluster.wait_for_leader();
-    let new = raft_ids(&cluster, &[1, 2, 3, 4]);
-    let turn = begin_change(&cluster, leader, new.clone());
+    let (leader, new, turn) = begin_addition(&cluster);
     let description = describe(&cluster);
     assert_eq!(voters(&description), [1, 2, 3].map(NodeId), "it is not complete");
     cluster.kill(leader);
@@ -217,22 +221,19 @@ fn the_next_leader_finishes_the_removal_of_the_dead_one() {
 #[test]
 fn a_leader_finishes_what_its_caller_gave_up() {
     let cluster = with_a_follower();
-    let leader = cluster.wait_for_leader();
-    let turn = begin_change(&cluster, leader, raft_ids(&cluster, &[1, 2, 3, 4]));
+    let (_, new, turn) = begin_addition(&cluster);
     drop(turn);
     // The second call waits until the outcome of the first is known.
     let again = change(&cluster, NodeId(4), VoterAction::Add);
     assert_eq!(again, Err(ErrorCode::DuplicateVoter));
-    wait_for_voters(&cluster, &raft_ids(&cluster, &[1, 2, 3, 4]));
+    wait_for_voters(&cluster, &new);
 }
 
 /// While two of four voters answer, which is no majority, the change cannot be finished.
 #[test]
 fn an_addition_is_finished_when_enough_voters_are_back() {
     let mut cluster = with_a_follower();
-    let leader = cluster.wait_for_leader();
-    let new = raft_ids(&cluster, &[1, 2, 3, 4]);
-    let turn = begin_change(&cluster, leader, new.clone());
+    let (leader, new, turn) = begin_addition(&cluster);
     let follower = cluster.other_than(&[leader, NodeId(4)]);
     cluster.kill(follower);
     cluster.kill(NodeId(4));

@@ -5,5 +5,5 @@ mod brokers;
 mod copies;
 pub mod harness;
 mod levels;
-mod members;
+pub mod members;
 mod quorum;

@@ -6,15 +6,13 @@ use std::time::Duration;
 use klamm_types::ErrorCode;
 
 use super::queries::CommitScope;
-use super::test_world::{GROUP, current, group, heartbeat, join, partitions, refused, settings, told, topic_id};
+use super::test_world::{
+    GROUP, after_second_join, current, group, heartbeat, join, partitions, refused, settings, told, topic_id, world,
+};
 use crate::call::{Call, ConsumerHeartbeat, PartitionsByTopic};
 use crate::reply::{DescribedConsumerGroup, DescribedConsumerMember, MemberKind, Reply};
 use crate::settings::Settings;
 use crate::testing::{Bench, client, topics};
-
-fn world() -> Bench {
-    Bench::new(settings(), topics(&[("t", 1, 4), ("u", 2, 2)]))
-}
 
 #[test]
 fn most_votes_choose_the_assignor() {
@@ -95,7 +93,7 @@ fn topics_that_changed_unseen_are_noticed_after_a_reload() {
     let mut world = world();
     world.beat(&join("a", &["t"]));
     world.topics = std::sync::Arc::new(topics(&[("t", 1, 5)]));
-    world.reload_compacted(&mut super::test_world::Dice(1));
+    world.reload_compacted(&mut super::test_world::Dice::new(1));
     assert_eq!(
         world.beat(&heartbeat("a", 2)),
         told("a", 3, 5000, Some(partitions(&[(1, &[0, 1, 2, 3, 4])])))
@@ -107,7 +105,7 @@ fn a_reload_goes_on_with_everybody() {
     let mut world = world();
     world.beat(&join("a", &["t"]));
     let written = world.log.len();
-    world.reload_compacted(&mut super::test_world::Dice(1));
+    world.reload_compacted(&mut super::test_world::Dice::new(1));
     assert_eq!(world.beat(&heartbeat("a", 2)), told("a", 2, 5000, None));
     assert_eq!(world.log.len(), written);
     world.pass(Duration::from_secs(45));
@@ -164,10 +162,7 @@ fn epoch(world: &Bench, member: usize) -> i32 {
 
 #[test]
 fn a_commit_with_an_older_epoch_counts_for_what_the_member_had_then() {
-    let mut world = world();
-    world.beat(&join("a", &["t"]));
-    world.beat(&join("b", &["u"]));
-    world.beat(&heartbeat("a", 2));
+    let mut world = after_second_join("u");
     let group = world.group().unwrap();
     assert_eq!(group.validate_commit("a", 3, 9), Ok(CommitScope::All));
     assert_eq!(group.validate_commit("a", 4, 9), Err(ErrorCode::StaleMemberEpoch));
@@ -203,10 +198,7 @@ fn who_may_commit_to_an_empty_group_and_who_may_fetch() {
 
 #[test]
 fn described_with_what_a_member_holds_and_should_hold() {
-    let mut world = world();
-    world.beat(&join("a", &["t"]));
-    world.beat(&join("b", &["t"]));
-    world.beat(&heartbeat("a", 2));
+    let mut world = after_second_join("t");
     let all: Vec<i32> = (0..4).collect();
     let member = |id: &str, epoch, assignment: &[i32], target: &[i32]| DescribedConsumerMember {
         member: id.to_owned(),

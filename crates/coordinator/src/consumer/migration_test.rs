@@ -170,7 +170,7 @@ fn the_group_is_a_classic_one_again_when_the_last_consumer_member_is_gone() {
     };
     assert_eq!(group.state_name(), "PreparingRebalance");
     assert_eq!(beat(&mut world, "old", 3), ErrorCode::RebalanceInProgress);
-    world.reload_compacted(&mut Dice(3));
+    world.reload_compacted(&mut Dice::new(3));
     // The new coordinator loads the generation from the log, and the member continues in it.
     assert_eq!(beat(&mut world, "old", 3), ErrorCode::None);
 }
@@ -246,6 +246,6 @@ fn an_empty_group_of_the_other_kind_is_removed() {
         world.beat(&join("a", &["t"])),
         told("a", 2, 5000, Some(partitions(&[(1, &[0, 1, 2, 3])])))
     );
-    world.reload_compacted(&mut Dice(1));
+    world.reload_compacted(&mut Dice::new(1));
     assert_eq!(world.beat(&heartbeat("a", 2)), told("a", 2, 5000, None));
 }

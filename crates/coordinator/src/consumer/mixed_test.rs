@@ -60,7 +60,7 @@ impl Scene {
         };
         Scene {
             world: Bench::new(settings, topics(&[("t", 1, PARTITIONS)])),
-            dice: Dice(seed),
+            dice: Dice::new(seed),
             modern: Vec::new(),
             classic: Vec::new(),
             born: 0,
@@ -317,8 +317,7 @@ fn assign(joined: &Joined, world: &Bench) -> Vec<(String, Bytes)> {
 
 #[test]
 fn members_of_both_protocols_share_a_group() {
-    with_seeds(60, |seed| {
-        let mut scene = Scene::new(seed);
+    with_seeds(Scene::new, |mut scene| {
         for _ in 0..250 {
             scene.step();
         }

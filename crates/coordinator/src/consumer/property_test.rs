@@ -35,7 +35,7 @@ impl Scene {
         let partitions = [5, 4, 3];
         Scene {
             world: Bench::new(settings(), cluster(partitions)),
-            dice: Dice(seed),
+            dice: Dice::new(seed),
             clients: Vec::new(),
             born: 0,
             partitions,
@@ -209,18 +209,17 @@ fn cluster(partitions: [usize; 3]) -> Topics {
     ])
 }
 
-/// Runs all seeds, and names the one that failed.
-pub(super) fn with_seeds(count: u64, run: impl Fn(u64)) {
-    for seed in 0..count {
-        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| run(seed)));
+/// Runs the scenes of 60 seeds, and names the one that failed.
+pub(super) fn with_seeds<S>(scene: fn(u64) -> S, run: impl Fn(S)) {
+    for seed in 0..60 {
+        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| run(scene(seed))));
         assert!(outcome.is_ok(), "seed {seed} failed");
     }
 }
 
 #[test]
 fn a_partition_has_one_owner_and_all_get_their_targets_at_last() {
-    with_seeds(60, |seed| {
-        let mut scene = Scene::new(seed);
+    with_seeds(Scene::new, |mut scene| {
         for _ in 0..250 {
             scene.step();
         }
@@ -231,8 +230,7 @@ fn a_partition_has_one_owner_and_all_get_their_targets_at_last() {
 /// Time stands still, so no session ends, and no member may be fenced however many answers are lost.
 #[test]
 fn loss_and_repetition_never_fence_a_member() {
-    with_seeds(60, |seed| {
-        let mut scene = Scene::new(seed);
+    with_seeds(Scene::new, |mut scene| {
         for _ in 0..4 {
             scene.born();
         }
@@ -259,8 +257,7 @@ fn loss_and_repetition_never_fence_a_member() {
 /// make it assign a partition twice, remove a member, or fail.
 #[test]
 fn requests_out_of_order_break_nothing() {
-    with_seeds(60, |seed| {
-        let mut scene = Scene::new(seed);
+    with_seeds(Scene::new, |mut scene| {
         let mut old = Vec::new();
         for _ in 0..5 {
             scene.born();

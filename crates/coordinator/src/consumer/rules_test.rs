@@ -6,17 +6,28 @@ use std::time::Duration;
 use klamm_types::ErrorCode;
 
 use super::test_world::{
-    GROUP, current, described_member, epoch, heartbeat, join, partitions, records, refused, settings, since,
-    subscription, target, target_epoch, told,
+    GROUP, after_second_join, current, described_member, epoch, heartbeat, join, partitions, records, refused,
+    settings, since, subscription, target, target_epoch, told, world,
 };
 use crate::call::{ConsumerHeartbeat, MemberIdChoice, PartitionsByTopic};
 use crate::history::{Happened, Removal};
-use crate::record::{AssignedPartitions, ConsumerCurrent};
+use crate::record::{AssignedPartitions, ConsumerCurrent, Record};
 use crate::settings::Settings;
 use crate::testing::{Bench, topics};
 
-fn world() -> Bench {
-    Bench::new(settings(), topics(&[("t", 1, 4), ("u", 2, 2)]))
+const STABLE: i8 = 0;
+const UNRELEASED_PARTITIONS: i8 = 2;
+
+/// The record of the state in which a member begins.
+fn first_state(member: &str, epoch: i32, state: i8, assigned: AssignedPartitions) -> Record {
+    let value = ConsumerCurrent {
+        epoch,
+        previous_epoch: 0,
+        state,
+        assigned,
+        pending_revocation: AssignedPartitions::new(),
+    };
+    current(member, Some(value))
 }
 
 #[test]
@@ -64,16 +75,7 @@ fn the_first_member_of_a_group_is_at_epoch_2_and_has_everything() {
             epoch(&world, 2),
             target("a", Some(all.clone())),
             target_epoch(&world, 2),
-            current(
-                "a",
-                Some(ConsumerCurrent {
-                    epoch: 2,
-                    previous_epoch: 0,
-                    state: 0,
-                    assigned: since(&[(1, &[(0, 2), (1, 2), (2, 2), (3, 2)])]),
-                    pending_revocation: AssignedPartitions::new(),
-                })
-            ),
+            first_state("a", 2, STABLE, since(&[(1, &[(0, 2), (1, 2), (2, 2), (3, 2)])])),
         ]
     );
     assert_eq!(world.beat(&join("a", &["t"])), told("a", 2, 5000, Some(all)));
@@ -150,16 +152,7 @@ fn a_second_member_gets_its_part_when_the_first_has_given_it_up() {
             target("a", Some(half.clone())),
             target("b", Some(other_half.clone())),
             target_epoch(&world, 3),
-            current(
-                "b",
-                Some(ConsumerCurrent {
-                    epoch: 3,
-                    previous_epoch: 0,
-                    state: 2,
-                    assigned: AssignedPartitions::new(),
-                    pending_revocation: AssignedPartitions::new(),
-                })
-            ),
+            first_state("b", 3, UNRELEASED_PARTITIONS, AssignedPartitions::new()),
         ]
     );
     assert_eq!(world.beat(&heartbeat("b", 3)), told("b", 3, 5000, None));
@@ -308,10 +301,7 @@ fn a_group_may_have_settings_of_its_own() {
 
 #[test]
 fn who_does_not_give_up_in_time_is_removed() {
-    let mut world = world();
-    world.beat(&join("a", &["t"]));
-    world.beat(&join("b", &["t"]));
-    world.beat(&heartbeat("a", 2));
+    let mut world = after_second_join("t");
     world.pass(Duration::from_millis(4999));
     world.beat(&heartbeat("a", 2));
     assert_eq!(world.group().unwrap().members.len(), 2);

@@ -8,6 +8,8 @@
 use std::collections::BTreeMap;
 
 use klamm_types::{ErrorCode, TopicId};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 
 use super::group::Group;
 use crate::call::{Call, Client as Caller, ConsumerHeartbeat, MemberIdChoice, PartitionsByTopic};
@@ -19,25 +21,35 @@ use crate::reply::{ConsumerHeartbeatReply, Reply};
 use crate::settings::Settings;
 use crate::testing::{self, Bench};
 
-/// Random numbers from splitmix64, which is good enough for tests.
-pub struct Dice(pub u64);
+/// Random numbers from a seed.
+pub struct Dice(StdRng);
 
 impl Dice {
-    pub fn draw(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+    pub fn new(seed: u64) -> Dice {
+        Dice(StdRng::seed_from_u64(seed))
     }
 
     pub fn below(&mut self, end: u64) -> u64 {
-        self.draw() % end
+        self.0.random_range(0..end)
     }
 
     pub fn chance(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }
+}
+
+/// No group yet; topic `t` has four partitions, `u` two.
+pub fn world() -> Bench {
+    Bench::new(settings(), testing::topics(&[("t", 1, 4), ("u", 2, 2)]))
+}
+
+/// Member `a` reads `t`, and its heartbeat has told it that `b` has joined to read `topic`.
+pub fn after_second_join(topic: &str) -> Bench {
+    let mut world = world();
+    world.beat(&join("a", &["t"]));
+    world.beat(&join("b", &[topic]));
+    world.beat(&heartbeat("a", 2));
+    world
 }
 
 pub fn topic_id(number: u128) -> TopicId {

@@ -10,7 +10,7 @@ use klamm_wire::{ApiVersionsRequest, FetchRequest, MetadataRequest, ProduceReque
 
 use crate::client::{Client, Front, no_topics, settings};
 use crate::fake::{Fake, FakeBackend};
-use crate::fetch::fetch_of;
+use crate::fetch::{fetch_of, waiting_fetch};
 use crate::produce::{batch, produce_of};
 use crate::world::{Part, World};
 
@@ -18,6 +18,13 @@ fn world() -> World {
     let mut world = World::three();
     world.topic("t", 1, &[Part::of(&[1]), Part::of(&[1])]);
     world
+}
+
+/// A broker whose produces wait until the test acknowledges them.
+fn manual() -> Arc<Fake> {
+    let fake = Fake::new(world());
+    fake.with(|state| state.manual = true);
+    fake
 }
 
 /// More data than the server reads while the next request cannot start.
@@ -28,8 +35,7 @@ fn many_requests() -> Vec<u8> {
 
 #[tokio::test]
 async fn produces_are_appended_at_once_and_answered_in_order() {
-    let front = Front::start(Fake::new(world())).await;
-    front.fake.with(|state| state.manual = true);
+    let front = Front::start(manual()).await;
     let mut client = front.client().await;
     let (one, two) = (batch(b"one"), batch(b"two"));
     let first = client.send(&produce_of("t", 0, one.clone(), -1), 9).await;
@@ -55,9 +61,7 @@ async fn produces_are_appended_at_once_and_answered_in_order() {
 async fn a_waiting_fetch_blocks_what_is_behind_it() {
     let front = Front::start(Fake::new(world())).await;
     let mut client = front.client().await;
-    let mut fetch = fetch_of("t", 0, 0);
-    fetch.max_wait_ms = 60_000;
-    let first = client.send(&fetch, 11).await;
+    let first = client.send(&waiting_fetch(0, 60_000), 11).await;
     let second = client.send(&no_topics(), 9).await;
     let third = client.send(&produce_of("t", 1, batch(b"behind"), -1), 9).await;
     front.fake.until(|state| state.fetches.len() == 1).await;
@@ -74,8 +78,7 @@ async fn a_waiting_fetch_blocks_what_is_behind_it() {
 
 #[tokio::test]
 async fn other_requests_wait_for_produces_before_them() {
-    let front = Front::start(Fake::new(world())).await;
-    front.fake.with(|state| state.manual = true);
+    let front = Front::start(manual()).await;
     let mut client = front.client().await;
     let first = client.send(&produce_of("t", 0, batch(b"one"), -1), 9).await;
     let second = client.send(&fetch_of("t", 0, 0), 11).await;
@@ -95,8 +98,7 @@ async fn other_requests_wait_for_produces_before_them() {
 
 #[tokio::test]
 async fn produces_in_flight_are_bounded() {
-    let front = Front::start_with(Fake::new(world()), |settings| settings.produce_in_flight_max = 2).await;
-    front.fake.with(|state| state.manual = true);
+    let front = Front::start_with(manual(), |settings| settings.produce_in_flight_max = 2).await;
     let mut client = front.client().await;
     for _ in 0..3 {
         client.send(&produce_of("t", 0, batch(b"x"), -1), 9).await;
@@ -127,8 +129,7 @@ async fn what_is_not_served_closes_the_connection() {
 
 #[tokio::test]
 async fn what_cannot_be_read_closes_the_connection_after_earlier_answers() {
-    let front = Front::start(Fake::new(world())).await;
-    front.fake.with(|state| state.manual = true);
+    let front = Front::start(manual()).await;
     let mut client = front.client().await;
     let first = client.send(&produce_of("t", 0, batch(b"one"), -1), 9).await;
     // A Metadata request that ends before the topic that it announces.
@@ -234,8 +235,7 @@ async fn requests_beyond_the_memory_wait_and_are_given_up() {
         settings.request_memory_bytes_max = 1 << 20;
         settings.request_memory_wait_max = Duration::from_secs(3);
     };
-    let front = Front::start_with(Fake::new(world()), little_memory).await;
-    front.fake.with(|state| state.manual = true);
+    let front = Front::start_with(manual(), little_memory).await;
     let mut holder = front.client().await;
     let large = batch(&vec![1; 900_000]);
     holder.send(&produce_of("t", 0, large.clone(), -1), 9).await;
@@ -255,8 +255,7 @@ async fn requests_beyond_the_memory_wait_and_are_given_up() {
 
 #[tokio::test]
 async fn a_stop_answers_what_is_under_way() {
-    let front = Front::start(Fake::new(world())).await;
-    front.fake.with(|state| state.manual = true);
+    let front = Front::start(manual()).await;
     let (mut busy, mut idle) = (front.client().await, front.client().await);
     let sent = busy.send(&produce_of("t", 0, batch(b"one"), -1), 9).await;
     busy.send_bytes(&many_requests()).await;
@@ -276,9 +275,7 @@ async fn a_stop_answers_what_is_under_way() {
 async fn a_peer_that_leaves_ends_its_fetch_but_not_its_produce() {
     let front = Front::start(Fake::new(world())).await;
     let mut client = front.client().await;
-    let mut fetch = fetch_of("t", 0, 0);
-    fetch.max_wait_ms = 600_000;
-    client.send(&fetch, 11).await;
+    client.send(&waiting_fetch(0, 600_000), 11).await;
     client.send(&produce_of("t", 1, batch(b"last words"), 0), 9).await;
     front.fake.until(|state| state.fetches.len() == 1).await;
     drop(client);

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use klamm_broker::api::DeleteRecordsRequest as Deletion;
 use klamm_broker::metadata::feature::TRANSACTIONS_LEVEL;
-use klamm_types::{ErrorCode, LogStartOffset, Offset, TopicId, TopicPartition};
+use klamm_types::{ErrorCode, LogStartOffset, Offset};
 use klamm_wire::DeleteRecordsRequest;
 use klamm_wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 
 use crate::client::{Front, Reply};
 use crate::fake::Fake;
-use crate::world::{Part, World};
+use crate::world::{Part, World, partition};
 
 async fn front() -> Front {
     let mut world = World::three();
@@ -20,10 +20,6 @@ async fn front() -> Front {
     world.set("compacted", "cleanup.policy", "compact");
     world.topic("__consumer_offsets", 3, &[Part::of(&[1])]);
     Front::start(Fake::new(world)).await
-}
-
-fn partition(number: i32) -> TopicPartition {
-    klamm_broker::api::topic_partition(TopicId::from_u128(1), number)
 }
 
 fn delete<'a>(topics: &[(&'a str, &[(i32, i64)])]) -> DeleteRecordsRequest<'a> {

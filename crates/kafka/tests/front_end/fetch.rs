@@ -1,7 +1,7 @@
 //! Fetch: limits, topic ids, codes for old clients, leader hints.
 
-use klamm_broker::api::{FollowerReads, Isolation, LeaderHint, PartitionError};
-use klamm_types::{ErrorCode, LeaderEpoch, NodeId, TopicId, TopicPartition, Uuid};
+use klamm_broker::api::{FollowerReads, Isolation, PartitionError};
+use klamm_types::{ErrorCode, Uuid};
 use klamm_wire::FetchRequest;
 use klamm_wire::fetch_request::{FetchPartition, FetchTopic};
 use klamm_wire::fetch_response::{EpochEndOffset, LeaderIdAndEpoch, PartitionData};
@@ -9,7 +9,7 @@ use klamm_wire::fetch_response::{EpochEndOffset, LeaderIdAndEpoch, PartitionData
 use crate::client::{Front, Reply};
 use crate::fake::Fake;
 use crate::produce::{batch, produce_of};
-use crate::world::{Part, World};
+use crate::world::{Part, World, hint, partition};
 
 /// Version-neutral: by name, with the limits of a common client. Version 13 and above need [`by_id`].
 pub fn fetch_of(topic: &str, partition: i32, offset: i64) -> FetchRequest<'_> {
@@ -23,6 +23,14 @@ pub fn fetch_of(topic: &str, partition: i32, offset: i64) -> FetchRequest<'_> {
             partitions: vec![asked(partition, offset)],
         }],
         ..Default::default()
+    }
+}
+
+/// A fetch of partition 0 of topic `t` that may wait this long.
+pub fn waiting_fetch(offset: i64, max_wait_ms: i32) -> FetchRequest<'static> {
+    FetchRequest {
+        max_wait_ms,
+        ..fetch_of("t", 0, offset)
     }
 }
 
@@ -47,10 +55,6 @@ async fn front() -> Front {
     let front = Front::start(Fake::new(world)).await;
     front.call(&produce_of("t", 0, batch(b"v"), -1), 9).await;
     front
-}
-
-fn partition(number: i32) -> TopicPartition {
-    klamm_broker::api::topic_partition(TopicId::from_u128(1), number)
 }
 
 fn codes(reply: &Reply) -> Vec<(i32, i16)> {
@@ -116,8 +120,7 @@ async fn aborted_transactions_are_null_or_empty_by_isolation() {
 #[tokio::test]
 async fn errors_are_answered_at_once_with_empty_records() {
     let front = front().await;
-    let mut request = fetch_of("t", 0, 1);
-    request.max_wait_ms = 60_000;
+    let mut request = waiting_fetch(1, 60_000);
     request.topics[0].partitions.push(asked(9, 0));
     request.topics.push(FetchTopic {
         topic: "nope",
@@ -233,17 +236,14 @@ async fn old_versions_get_the_codes_they_know() {
 #[tokio::test]
 async fn leaders_are_named_from_version_16_on() {
     let front = front().await;
-    let hint = Some(LeaderHint {
-        leader: Some(NodeId(3)),
-        leader_epoch: LeaderEpoch(9),
-    });
+    let told = Some(hint(3, 9));
     for (code, named) in [
         (ErrorCode::NotLeaderOrFollower, true),
         (ErrorCode::FencedLeaderEpoch, true),
         (ErrorCode::UnknownLeaderEpoch, false),
     ] {
         let error = PartitionError {
-            leader: hint,
+            leader: told,
             ..code.into()
         };
         front.fake.with(|state| state.errors.insert(partition(0), error));
@@ -285,8 +285,7 @@ async fn no_divergence_is_reported_unless_there_is_one() {
 async fn a_long_poll_ends_when_records_arrive() {
     let front = front().await;
     let mut client = front.client().await;
-    let mut request = fetch_of("t", 0, 1);
-    request.max_wait_ms = 600_000;
+    let request = waiting_fetch(1, 600_000);
     client.send(&request, 11).await;
     front.fake.until(|state| state.fetches.len() == 1).await;
     front.call(&produce_of("t", 0, batch(b"new"), -1), 9).await;

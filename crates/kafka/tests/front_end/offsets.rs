@@ -1,7 +1,7 @@
 //! ListOffsets and OffsetForLeaderEpoch.
 
 use klamm_broker::api::{EpochEnd, FollowerReads, Isolation, ListedOffset, OffsetSpec};
-use klamm_types::{ErrorCode, LeaderEpoch, Offset, Timestamp, TopicId, TopicPartition};
+use klamm_types::{ErrorCode, LeaderEpoch, Offset, Timestamp};
 use klamm_wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use klamm_wire::list_offsets_response::ListOffsetsPartitionResponse;
 use klamm_wire::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
@@ -10,16 +10,12 @@ use klamm_wire::{ListOffsetsRequest, OffsetForLeaderEpochRequest};
 
 use crate::client::{Front, Reply};
 use crate::fake::Fake;
-use crate::world::{Part, World};
+use crate::world::{Part, World, partition};
 
 async fn front() -> Front {
     let mut world = World::three();
     world.topic("t", 1, &[Part::of(&[1]), Part::of(&[1])]);
     Front::start(Fake::new(world)).await
-}
-
-fn partition(number: i32) -> TopicPartition {
-    klamm_broker::api::topic_partition(TopicId::from_u128(1), number)
 }
 
 fn list<'a>(topic: &'a str, asked: &[(i32, i64)]) -> ListOffsetsRequest<'a> {

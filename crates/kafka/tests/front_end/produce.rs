@@ -1,18 +1,16 @@
 //! Produce: checks of the request, acknowledgements, leader hints. InitProducerId: who gets an id.
 
 use bytes::Bytes;
-use klamm_broker::api::{Acks, LeaderHint, PartitionError, ProduceError};
+use klamm_broker::api::{Acks, PartitionError, ProduceError};
 use klamm_record::{BatchBuilder, BatchOptions};
-use klamm_types::{
-    ErrorCode, LeaderEpoch, LogStartOffset, NodeId, Offset, ProducerId, Timestamp, TopicId, TopicPartition, Uuid,
-};
+use klamm_types::{ErrorCode, LogStartOffset, Offset, ProducerId, Timestamp, Uuid};
 use klamm_wire::produce_request::{PartitionProduceData, TopicProduceData};
 use klamm_wire::produce_response::{BatchIndexAndErrorMessage, LeaderIdAndEpoch, PartitionProduceResponse};
 use klamm_wire::{ApiVersionsRequest, InitProducerIdRequest, ProduceRequest};
 
 use crate::client::{Front, Reply};
 use crate::fake::Fake;
-use crate::world::{Part, World};
+use crate::world::{Part, World, hint, partition};
 
 /// One batch of one record.
 pub fn batch(value: &[u8]) -> Bytes {
@@ -49,10 +47,6 @@ async fn front() -> Front {
     world.topic("t", 1, &[Part::of(&[1, 2, 3]), Part::of(&[2, 3, 1])]);
     world.topic("__consumer_offsets", 2, &[Part::of(&[1])]);
     Front::start(Fake::new(world)).await
-}
-
-fn partition(topic: u128, number: i32) -> TopicPartition {
-    klamm_broker::api::topic_partition(TopicId::from_u128(topic), number)
 }
 
 /// (partition, error) in the order of the answer.
@@ -173,7 +167,7 @@ async fn a_partition_listed_twice_is_appended_once() {
         .push(data("t", &[(1, Some(first)), (0, Some(last.clone()))]));
     request.topic_data.push(data("t", &[]));
     assert_eq!(codes(&front.call(&request, 9).await), [(1, 0), (0, 0)]);
-    let appended = front.fake.with(|state| state.logs[&partition(1, 0)].clone());
+    let appended = front.fake.with(|state| state.logs[&partition(0)].clone());
     assert_eq!(appended.len(), 1);
     assert!(appended[0].ends_with(&last[61..]));
 }
@@ -187,7 +181,7 @@ async fn errors_carry_their_text_and_records() {
         record_errors: vec![(3, "a day late".to_owned())],
         leader: None,
     };
-    front.fake.with(|state| state.errors.insert(partition(1, 0), error));
+    front.fake.with(|state| state.errors.insert(partition(0), error));
     for version in [7, 8] {
         let reply = front.call(&produce_of("t", 0, batch(b"v"), -1), version).await;
         let told = version >= 8;
@@ -243,15 +237,9 @@ async fn out_of_time_names_the_offset() {
 async fn not_the_leader_names_the_leader() {
     let front = front().await;
     // The leader from the metadata, unless the partition itself reports a newer one.
-    let told = LeaderHint {
-        leader: Some(NodeId(3)),
-        leader_epoch: LeaderEpoch(6),
-    };
+    let told = hint(3, 6);
     // Its leader epoch has ended, and it does not know of the next one.
-    let ended = LeaderHint {
-        leader: Some(NodeId(1)),
-        leader_epoch: LeaderEpoch(4),
-    };
+    let ended = hint(1, 4);
     for (hint, leader, epoch, rack) in [
         (None, 2, 5, None),
         (Some(told), 3, 6, Some("r3")),
@@ -261,7 +249,7 @@ async fn not_the_leader_names_the_leader() {
             leader: hint,
             ..ErrorCode::NotLeaderOrFollower.into()
         };
-        front.fake.with(|state| state.errors.insert(partition(1, 1), error));
+        front.fake.with(|state| state.errors.insert(partition(1), error));
         let reply = front.call(&produce_of("t", 1, batch(b"v"), -1), 10).await;
         let response = reply.read::<ProduceRequest<'_>>();
         let answer = &response.responses[0].partition_responses[0];
@@ -293,18 +281,15 @@ async fn not_the_leader_names_the_leader() {
 async fn a_refusal_waits_until_the_next_leader_is_known() {
     let front = front().await;
     let mut client = front.client().await;
-    let ended = LeaderHint {
-        leader: Some(NodeId(1)),
-        leader_epoch: LeaderEpoch(5),
-    };
+    let ended = hint(1, 5);
     let error = PartitionError {
         leader: Some(ended),
         ..ErrorCode::NotLeaderOrFollower.into()
     };
-    front.fake.with(|state| state.errors.insert(partition(1, 0), error));
+    front.fake.with(|state| state.errors.insert(partition(0), error));
     client.send(&produce_of("t", 0, batch(b"v"), -1), 10).await;
     front.fake.until(|state| state.image_awaited).await;
-    front.fake.with(|state| state.world.elect(partition(1, 0), 3));
+    front.fake.with(|state| state.world.elect(partition(0), 3));
     let reply = client.receive(10).await.unwrap();
     let response = reply.read::<ProduceRequest<'_>>();
     let next = &response.responses[0].partition_responses[0].current_leader;
@@ -315,15 +300,12 @@ async fn a_refusal_waits_until_the_next_leader_is_known() {
 #[tokio::test]
 async fn the_answer_of_version_10_byte_by_byte() {
     let front = front().await;
-    let told = LeaderHint {
-        leader: Some(NodeId(2)),
-        leader_epoch: LeaderEpoch(5),
-    };
+    let told = hint(2, 5);
     let error = PartitionError {
         leader: Some(told),
         ..ErrorCode::NotLeaderOrFollower.into()
     };
-    front.fake.with(|state| state.errors.insert(partition(1, 0), error));
+    front.fake.with(|state| state.errors.insert(partition(0), error));
     let reply = front.call(&produce_of("t", 0, batch(b"v"), -1), 10).await;
     let mut expected = vec![0, 0, 0, 1, 0, 2, 2, b't', 2, 0, 0, 0, 0, 0, 6];
     expected.extend_from_slice(&[0xff; 24]);

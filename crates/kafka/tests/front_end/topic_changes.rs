@@ -233,13 +233,17 @@ async fn a_request_without_time_is_out_of_time_and_does_nothing() {
     assert!(front.fake.with(|state| state.submitted.is_empty()));
 }
 
-#[tokio::test]
-async fn topics_are_deleted_by_name() {
-    let deleted = requests::DeletableTopicResult {
+/// The controller has deleted topic `t`.
+fn deleted() -> requests::DeletableTopicResult {
+    requests::DeletableTopicResult {
         name: Some("t".into()),
         topic_id: id_bytes(&[1; 16]),
         ..Default::default()
-    };
+    }
+}
+
+#[tokio::test]
+async fn topics_are_deleted_by_name() {
     let refused = requests::DeletableTopicResult {
         name: Some("u".into()),
         topic_id: id_bytes(&[0; 16]),
@@ -247,7 +251,7 @@ async fn topics_are_deleted_by_name() {
         error_message: "deletion is off".into(),
     };
     let answered = requests::DeleteTopicsReply {
-        topics: vec![deleted, refused],
+        topics: vec![deleted(), refused],
     };
     for version in 1..=5 {
         let front = front(vec![Ok(reply::Reply::DeleteTopics(answered.clone()))]).await;
@@ -287,18 +291,13 @@ async fn topics_are_deleted_by_name() {
 
 #[tokio::test]
 async fn topics_are_deleted_by_name_or_id_but_not_both() {
-    let deleted = requests::DeletableTopicResult {
-        name: Some("t".into()),
-        topic_id: id_bytes(&[1; 16]),
-        ..Default::default()
-    };
     let unknown = requests::DeletableTopicResult {
         topic_id: id_bytes(&[2; 16]),
         error_code: 100,
         ..Default::default()
     };
     let answered = requests::DeleteTopicsReply {
-        topics: vec![deleted, unknown],
+        topics: vec![deleted(), unknown],
     };
     let front = front(vec![Ok(reply::Reply::DeleteTopics(answered))]).await;
     let state = |name, id: u8| DeleteTopicState {

@@ -1,5 +1,6 @@
 //! Builds metadata images by applying records, as a broker would.
 
+use klamm_broker::api::{LeaderHint, topic_partition};
 use klamm_broker::metadata::Image;
 use klamm_broker::metadata::access::{Operation, PatternType, Permission, ResourceType};
 use klamm_broker::metadata::feature::{METADATA_LEVEL, RECORD_VERSION};
@@ -9,17 +10,31 @@ use klamm_broker::schema::metadata::{
     AccessRule, Config, FeatureLevel, Leadership, Listener, MetadataBatch, MetadataRecord, Partition, PartitionChange,
     RegisterBroker, Topic,
 };
-use klamm_types::{TopicId, TopicPartition};
+use klamm_types::{LeaderEpoch, NodeId, TopicId, TopicPartition};
 
 /// The name of the listener that the tests connect to.
 pub const LISTENER: &str = "HOST";
 pub const ANY_DIRECTORY: u128 = 7;
+/// The leader epoch in which every partition is created.
+const LEADER_EPOCH: i32 = 5;
+
+/// A partition of the topic with the id 1.
+pub fn partition(number: i32) -> TopicPartition {
+    topic_partition(TopicId::from_u128(1), number)
+}
+
+/// What a partition says about its leader.
+pub fn hint(leader: i32, epoch: i32) -> LeaderHint {
+    LeaderHint {
+        leader: Some(NodeId(leader)),
+        leader_epoch: LeaderEpoch(epoch),
+    }
+}
 
 /// One partition to be created.
 #[derive(Clone)]
 pub struct Part {
     pub leader: i32,
-    pub epoch: i32,
     pub replicas: Vec<i32>,
     pub isr: Vec<i32>,
     pub elr: Vec<i32>,
@@ -30,7 +45,6 @@ impl Part {
     pub fn of(replicas: &[i32]) -> Self {
         Self {
             leader: replicas[0],
-            epoch: 5,
             replicas: replicas.to_vec(),
             isr: replicas.to_vec(),
             elr: Vec::new(),
@@ -115,7 +129,7 @@ impl World {
                     leader: part.leader,
                     isr: part.isr.clone(),
                     elr: part.elr.clone(),
-                    leader_epoch: part.epoch,
+                    leader_epoch: LEADER_EPOCH,
                     ..Default::default()
                 }),
                 decision: None,

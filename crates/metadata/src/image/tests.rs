@@ -275,20 +275,16 @@ fn what_is_no_change_of_a_partition_does_not_fit_either() {
 fn users_and_rules_are_changed_as_the_records_say() {
     let mut image = World::new().image;
     let records = security_records();
-    let before = image.clone();
-    image.apply(&records[0]).unwrap();
-    let only_users = Delta {
-        users_changed: true,
-        ..Delta::default()
-    };
-    assert_eq!(image.changes_since(&before), only_users);
-    let before = image.clone();
-    image.apply(&records[1]).unwrap();
-    let only_rules = Delta {
-        access_changed: true,
-        ..Delta::default()
-    };
-    assert_eq!(image.changes_since(&before), only_rules);
+    for (record, users_changed) in [(&records[0], true), (&records[1], false)] {
+        let before = image.clone();
+        image.apply(record).unwrap();
+        let only_one = Delta {
+            users_changed,
+            access_changed: !users_changed,
+            ..Delta::default()
+        };
+        assert_eq!(image.changes_since(&before), only_one);
+    }
 
     let Some(Record::AccessRule(rule)) = records[1].record.clone() else {
         panic!("{records:?}")

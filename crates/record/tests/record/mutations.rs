@@ -3,27 +3,15 @@
 //! It uses the same files (`tests/corpus`) and the same entry function as the fuzz target, but needs no nightly
 //! compiler. A failure prints its seed. Set `KLAMM_SEED` to repeat it and `KLAMM_ROUNDS` to run for longer.
 
-use std::path::Path;
-
 use bytes::Bytes;
 use klamm_record::{HEADER_SIZE, LOG_OVERHEAD, crc32c};
-use klamm_tests::damage::{begin, mutate};
+use klamm_tests::damage::{begin, corpus, mutate};
 use rand::RngExt;
 
 use crate::exercise::exercise;
 
 /// The number of mutations, unless `KLAMM_ROUNDS` is set.
 const ROUNDS: u64 = 20_000;
-
-fn corpus() -> Vec<Vec<u8>> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/corpus");
-    let mut files: Vec<_> = std::fs::read_dir(folder)
-        .unwrap()
-        .map(|entry| entry.unwrap().path())
-        .collect();
-    files.sort();
-    files.iter().map(|file| std::fs::read(file).unwrap()).collect()
-}
 
 /// Corrects length and checksum, so that the damage is found only later.
 fn heal(bytes: &mut [u8]) {
@@ -39,7 +27,7 @@ fn heal(bytes: &mut [u8]) {
 #[test]
 fn mutated_batches_are_refused_or_read() {
     let (mut random, rounds) = begin(ROUNDS);
-    let corpus = corpus();
+    let corpus = corpus(env!("CARGO_MANIFEST_DIR"));
     assert!(corpus.len() >= 8, "the corpus is in the tree");
     for original in &corpus {
         exercise(&Bytes::from(original.clone()));
@@ -56,7 +44,7 @@ fn mutated_batches_are_refused_or_read() {
 
 #[test]
 fn every_prefix_is_refused_or_read() {
-    for original in corpus() {
+    for original in corpus(env!("CARGO_MANIFEST_DIR")) {
         let original = Bytes::from(original);
         for end in 0..original.len().min(2000) {
             exercise(&original.slice(..end));

@@ -6,7 +6,7 @@ use klamm_wire::{ApiKey, DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsR
 use super::commit::{fetched, of};
 use super::living::{
     self, COMMIT, HEARTBEAT, JOIN, Member, NOBODY, SYNC, alone, close, describe, described, enter, heartbeat, join,
-    joined, knock, sync, to_coordinator, topic_and_group, two_joined,
+    joined, knock, sync, to_coordinator, topic_and_group,
 };
 use crate::cases::{ALL, Cases, from};
 use crate::session::Session;
@@ -33,8 +33,7 @@ fn describe_groups(cases: &mut Cases) {
         });
     }
     cases.add("the states of a group", ALL, |session, version| {
-        let group = living::group(session, version)?;
-        let [first, second] = two_joined(session, &group, &["t"])?;
+        let (group, [first, second]) = living::of_two_joined(session, version)?;
         ask_described(session, "before the leader syncs", version, &group)?;
         session.ask_as("the leader syncs", SYNC, &sync(&group, &first, &[&first, &second]))?;
         ask_described(session, "stable", version, &group)?;
@@ -76,8 +75,7 @@ fn describe_several(cases: &mut Cases) {
         "several groups, with authorized operations",
         from(3),
         |session, version| {
-            let group = living::group(session, version)?;
-            let member = alone(session, &group, &["t"])?;
+            let (group, member) = living::of_one(session, version)?;
             let request = DescribeGroupsRequest {
                 groups: vec![&group, &group],
                 include_authorized_operations: true,
@@ -152,8 +150,7 @@ fn list_groups(cases: &mut Cases) {
         ask_listed(session, "", version, &group, &ListGroupsRequest::default())
     });
     cases.add("by states and types", from(4), |session, version| {
-        let group = living::group(session, version)?;
-        let member = alone(session, &group, &["t"])?;
+        let (group, member) = living::of_one(session, version)?;
         for states in [&["Stable"][..], &["sTABLE", "Empty"], &["Empty"], &["Assigning"], &[""]] {
             let request = ListGroupsRequest {
                 states_filter: states.to_vec(),

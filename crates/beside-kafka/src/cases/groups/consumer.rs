@@ -3,7 +3,7 @@
 use klamm_wire::{ApiKey, ConsumerGroupHeartbeatRequest, Tree};
 
 use super::heartbeat::{
-    BEAT, CONSUMER_DESCRIBE, beat, consumer_described, describe, epoch, full, leave, owning, pair, settled,
+    BEAT, CONSUMER_DESCRIBE, beat, consumer_described, describe, dissolve, epoch, full, leave, owning, pair, settled,
 };
 use super::living::{self, Member, topic_and_group};
 use crate::cases::{ALL, Cases, from, until};
@@ -204,8 +204,7 @@ fn epochs(cases: &mut Cases) {
             session.ask_as(&format!("{what}, saying what it owns"), version, &request)?;
         }
         session.ask_as("the right one goes on", version, &beat(&group, &one))?;
-        leave(session, &group, "one")?;
-        leave(session, &group, "two")
+        dissolve(session, &group)
     });
     cases.add("the previous epoch", ALL, |session, version| {
         let (topic, group) = topic_and_group(session, version)?;
@@ -215,16 +214,14 @@ fn epochs(cases: &mut Cases) {
         session.ask_as("owning what it has", version, &owning(&group, &before, &kept))?;
         let more = [(topic.id, vec![0, 1, 2])];
         session.ask_as("owning more", version, &owning(&group, &before, &more))?;
-        leave(session, &group, "one")?;
-        leave(session, &group, "two")
+        dissolve(session, &group)
     });
     cases.add("a previous epoch without what is owned", ALL, |session, version| {
         let (topic, group) = topic_and_group(session, version)?;
         let [(one, _), _] = pair(session, &group, &topic.name)?;
         let before = one.with(one.generation - 1);
         session.ask(version, &beat(&group, &before))?;
-        leave(session, &group, "one")?;
-        leave(session, &group, "two")
+        dissolve(session, &group)
     });
     cases.add("a member joins again under its id", ALL, |session, version| {
         let (topic, group) = topic_and_group(session, version)?;

@@ -113,8 +113,7 @@ fn consumer_describe(cases: &mut Cases) {
         });
     }
     cases.add("a classic group", ALL, |session, version| {
-        let group = living::group(session, version)?;
-        let member = living::alone(session, &group, &["t"])?;
+        let (group, member) = living::of_one(session, version)?;
         session.ask_as("stable", version, &consumer_described(&group))?;
         living::close(session, &group, &[&member])?;
         session.ask_as("empty", version, &consumer_described(&group))

@@ -8,8 +8,7 @@ use klamm_wire::{ApiKey, JoinGroupRequest};
 
 use super::heartbeat::{self as beats, BEAT, CONSUMER_DESCRIBE, beat, full, owning};
 use super::living::{
-    self, HEARTBEAT, JOIN, Member, SYNC, alone, await_state, close, describe, enter, heartbeat, join, joined, knock,
-    sync,
+    self, HEARTBEAT, JOIN, Member, SYNC, await_state, close, describe, enter, heartbeat, join, joined, knock, sync,
 };
 use crate::cases::Cases;
 use crate::cluster::{list, number, text};
@@ -156,8 +155,7 @@ fn rebalances(cases: &mut Cases) {
 
 fn full_classic(cases: &mut Cases) {
     cases.add("a group that is full", NEWEST_JOIN, |session, version| {
-        let group = living::group(session, version)?;
-        let first = alone(session, &group, &["t"])?;
+        let (group, first) = living::of_one(session, version)?;
         let instances: Vec<String> = (1..MEMBERS_MAX).map(|number| format!("instance-{number}")).collect();
         let lanes = ["a", "b", "c", "d", "e", "f", "g"];
         for (lane, instance) in lanes.into_iter().zip(&instances) {

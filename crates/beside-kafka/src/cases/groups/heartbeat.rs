@@ -107,6 +107,12 @@ pub fn pair(session: &mut Session<'_>, group: &str, topic: &str) -> Result<[(Mem
     Ok([(one, kept), (two, owned)])
 }
 
+/// Both members of a [`pair`] leave.
+pub fn dissolve(session: &mut Session<'_>, group: &str) -> Result<()> {
+    leave(session, group, "one")?;
+    leave(session, group, "two")
+}
+
 /// A member leaves permanently.
 pub fn leave(session: &mut Session<'_>, group: &str, member: &str) -> Result<()> {
     let gone = Member::named(member, -1);

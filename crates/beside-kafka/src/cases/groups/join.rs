@@ -4,8 +4,8 @@ use anyhow::Result;
 use klamm_wire::{ApiKey, JoinGroupRequest};
 
 use super::living::{
-    self, DESCRIBE, HEARTBEAT, Member, SYNC, alone, await_state, close, describe, described, enter, heartbeat, join,
-    joined, knock, protocol, sync, two, two_joined,
+    self, DESCRIBE, HEARTBEAT, Member, SYNC, await_state, close, describe, described, enter, heartbeat, join, joined,
+    knock, protocol, sync,
 };
 use crate::cases::{ALL, Cases, from};
 use crate::session::Session;
@@ -72,8 +72,7 @@ fn refused(cases: &mut Cases) {
         session.ask_as("which it does not create", DESCRIBE, &described(&group))
     });
     cases.add("an unknown member id in a living group", ALL, |session, version| {
-        let group = living::group(session, version)?;
-        let member = alone(session, &group, &["t"])?;
+        let (group, member) = living::of_one(session, version)?;
         session.ask(version, &join(&group, "nobody", &["t"]))?;
         session.ask_as("the member goes on", HEARTBEAT, &heartbeat(&group, &member))?;
         close(session, &group, &[&member])?;
@@ -108,8 +107,7 @@ fn entering(cases: &mut Cases) {
         describe(session, "has left", &group)
     });
     cases.add("a group that was empty", ALL, |session, version| {
-        let group = living::group(session, version)?;
-        let member = alone(session, &group, &["t"])?;
+        let (group, member) = living::of_one(session, version)?;
         close(session, &group, &[&member])?;
         let mut request = join(&group, "", &["t"]);
         request.protocol_type = "another";
@@ -141,8 +139,7 @@ fn entering(cases: &mut Cases) {
         close(session, &group, &[&member])
     });
     cases.add("a second member", ALL, |session, version| {
-        let group = living::group(session, version)?;
-        let first = alone(session, &group, &["t"])?;
+        let (group, first) = living::of_one(session, version)?;
         if version >= 4 {
             session.ask_as("the second gets an id", version, &join(&group, "", &["t"]))?;
             let second = joined(session, "second")?;
@@ -163,8 +160,7 @@ fn entering(cases: &mut Cases) {
 
 fn again(cases: &mut Cases) {
     cases.add("the leader of a stable group", ALL, |session, version| {
-        let group = living::group(session, version)?;
-        let [first, second] = two(session, &group, &["t"])?;
+        let (group, [first, second]) = living::of_two(session, version)?;
         session.begin("the leader", version, &join(&group, &first.id, &["t"]))?;
         await_state(session, &group, "PreparingRebalance")?;
         session.ask_as("the follower", version, &join(&group, &second.id, &["t"]))?;
@@ -172,15 +168,13 @@ fn again(cases: &mut Cases) {
         close(session, &group, &[&first, &second])
     });
     cases.add("a follower of a stable group, unchanged", ALL, |session, version| {
-        let group = living::group(session, version)?;
-        let [first, second] = two(session, &group, &["t"])?;
+        let (group, [first, second]) = living::of_two(session, version)?;
         session.ask(version, &join(&group, &second.id, &["t"]))?;
         session.ask_as("nobody else need join", HEARTBEAT, &heartbeat(&group, &first))?;
         close(session, &group, &[&first, &second])
     });
     cases.add("a follower with another subscription", ALL, |session, version| {
-        let group = living::group(session, version)?;
-        let [first, second] = two(session, &group, &["t"])?;
+        let (group, [first, second]) = living::of_two(session, version)?;
         session.begin("the follower", version, &join(&group, &second.id, &["other"]))?;
         await_state(session, &group, "PreparingRebalance")?;
         session.ask_as("the leader hears of it", HEARTBEAT, &heartbeat(&group, &first))?;
@@ -189,8 +183,7 @@ fn again(cases: &mut Cases) {
         close(session, &group, &[&first, &second])
     });
     cases.add("before the leader has synced, unchanged", ALL, |session, version| {
-        let group = living::group(session, version)?;
-        let [first, second] = two_joined(session, &group, &["t"])?;
+        let (group, [first, second]) = living::of_two_joined(session, version)?;
         session.ask_as("the follower", version, &join(&group, &second.id, &["t"]))?;
         session.ask_as("the leader", version, &join(&group, &first.id, &["t"]))?;
         close(session, &group, &[&first, &second])
@@ -199,8 +192,7 @@ fn again(cases: &mut Cases) {
         "before the leader has synced, with another subscription",
         ALL,
         |session, version| {
-            let group = living::group(session, version)?;
-            let [first, second] = two_joined(session, &group, &["t"])?;
+            let (group, [first, second]) = living::of_two_joined(session, version)?;
             session.begin("the follower", version, &join(&group, &second.id, &["other"]))?;
             await_state(session, &group, "PreparingRebalance")?;
             session.ask_as("the leader", version, &join(&group, &first.id, &["t"]))?;
@@ -209,8 +201,7 @@ fn again(cases: &mut Cases) {
         },
     );
     cases.add("a member leaves while another waits", ALL, |session, version| {
-        let group = living::group(session, version)?;
-        let first = alone(session, &group, &["t"])?;
+        let (group, first) = living::of_one(session, version)?;
         let second = knock(session, &group, &["t"], "second")?;
         close(session, &group, &[&first])?;
         session.end("second")?;
@@ -221,8 +212,7 @@ fn again(cases: &mut Cases) {
 
 fn protocols(cases: &mut Cases) {
     cases.add("another protocol type than the group's", ALL, |session, version| {
-        let group = living::group(session, version)?;
-        let member = alone(session, &group, &["t"])?;
+        let (group, member) = living::of_one(session, version)?;
         let mut request = join(&group, "", &["t"]);
         request.protocol_type = "connect";
         session.ask_as("a new member", version, &request)?;
@@ -231,8 +221,7 @@ fn protocols(cases: &mut Cases) {
         close(session, &group, &[&member])
     });
     cases.add("no protocol that all members know", ALL, |session, version| {
-        let group = living::group(session, version)?;
-        let [first, second] = two(session, &group, &["t"])?;
+        let (group, [first, second]) = living::of_two(session, version)?;
         let mut request = join(&group, "", &["t"]);
         request.protocols = vec![protocol("sticky", &["t"]), protocol("roundrobin", &["t"])];
         session.ask_as("a new member", version, &request)?;
@@ -242,8 +231,7 @@ fn protocols(cases: &mut Cases) {
         close(session, &group, &[&first, &second])
     });
     cases.add("the only member changes its protocol", ALL, |session, version| {
-        let group = living::group(session, version)?;
-        let first = alone(session, &group, &["t"])?;
+        let (group, first) = living::of_one(session, version)?;
         let mut request = join(&group, &first.id, &["t"]);
         request.protocols = vec![protocol("sticky", &["t"])];
         session.ask(version, &request)?;

@@ -29,12 +29,13 @@ fn static_join<'a>(group: &'a str, member: &'a str) -> JoinGroupRequest<'a> {
 }
 
 /// A stable group whose only member is static.
-fn settled(session: &mut Session<'_>, group: &str, version: i16) -> Result<Member> {
-    session.ask_as("the static member joins", version, &static_join(group, ""))?;
+fn settled(session: &mut Session<'_>, version: i16) -> Result<(String, Member)> {
+    let group = living::group(session, version)?;
+    session.ask_as("the static member joins", version, &static_join(&group, ""))?;
     let member = joined(session, "static")?;
-    session.ask_as("it syncs", SYNC, &sync(group, &member, &[&member]))?;
+    session.ask_as("it syncs", SYNC, &sync(&group, &member, &[&member]))?;
     good(session)?;
-    Ok(member)
+    Ok((group, member))
 }
 
 /// The static member after it has joined again as if it had been restarted.
@@ -45,8 +46,7 @@ fn returned(session: &mut Session<'_>, version: i16, request: &JoinGroupRequest<
 
 fn returning(cases: &mut Cases) {
     cases.add("a static member returns without an id", from(5), |session, version| {
-        let group = living::group(session, version)?;
-        let old = settled(session, &group, version)?;
+        let (group, old) = settled(session, version)?;
         let new = returned(session, version, &static_join(&group, ""))?;
         describe(session, "the group", &group)?;
         session.ask_as("it syncs again", SYNC, &sync(&group, &new, &[]))?;
@@ -54,16 +54,14 @@ fn returning(cases: &mut Cases) {
         close(session, &group, &[&new])
     });
     cases.add("a static member joins with its id", from(5), |session, version| {
-        let group = living::group(session, version)?;
-        let member = settled(session, &group, version)?;
+        let (group, member) = settled(session, version)?;
         session.ask_as("it joins again", version, &static_join(&group, &member.id))?;
         let member = joined(session, "static")?;
         describe(session, "the group", &group)?;
         close(session, &group, &[&member])
     });
     cases.add("a static follower returns", from(5), |session, version| {
-        let group = living::group(session, version)?;
-        let leader = living::alone(session, &group, &["t"])?;
+        let (group, leader) = living::of_one(session, version)?;
         session.begin("the static member", version, &static_join(&group, ""))?;
         await_state(session, &group, "PreparingRebalance")?;
         session.ask_as("the leader joins", version, &join(&group, &leader.id, &["t"]))?;
@@ -94,8 +92,7 @@ fn changed(cases: &mut Cases) {
         "a static member returns with another subscription",
         from(5),
         |session, version| {
-            let group = living::group(session, version)?;
-            settled(session, &group, version)?;
+            let (group, _) = settled(session, version)?;
             let mut request = static_join(&group, "");
             request.protocols = vec![protocol("range", &["u"])];
             let new = returned(session, version, &request)?;
@@ -107,8 +104,7 @@ fn changed(cases: &mut Cases) {
         "a static member returns with another protocol",
         from(5),
         |session, version| {
-            let group = living::group(session, version)?;
-            settled(session, &group, version)?;
+            let (group, _) = settled(session, version)?;
             let mut request = static_join(&group, "");
             request.protocols = vec![protocol("sticky", &["t"])];
             let new = returned(session, version, &request)?;
@@ -144,8 +140,7 @@ fn instances(cases: &mut Cases) {
         });
     }
     cases.add("an unknown instance with a member id", from(5), |session, version| {
-        let group = living::group(session, version)?;
-        let member = living::alone(session, &group, &["t"])?;
+        let (group, member) = living::of_one(session, version)?;
         session.ask_as("an unknown id", version, &static_join(&group, "nobody"))?;
         session.ask_as("a dynamic member's id", version, &static_join(&group, &member.id))?;
         close(session, &group, &[&member])
@@ -155,8 +150,7 @@ fn instances(cases: &mut Cases) {
 fn replaced(cases: &mut Cases) {
     cases.add("what a replaced static member hears", from(5), |session, version| {
         let topic = living::topic(session)?.name;
-        let group = living::group(session, version)?;
-        let old = settled(session, &group, version)?;
+        let (group, old) = settled(session, version)?;
         let new = returned(session, version, &static_join(&group, ""))?;
         session.ask_as("joins with the old id", version, &static_join(&group, &old.id))?;
         session.ask_as("joins with an unknown id", version, &static_join(&group, "nobody"))?;

@@ -239,14 +239,25 @@ pub fn two_joined(session: &mut Session<'_>, group: &str, topics: &[&str]) -> Re
     Ok([first, second])
 }
 
-/// Like [`two_joined`], but in the state Stable.
-pub fn two(session: &mut Session<'_>, group: &str, topics: &[&str]) -> Result<[Member; 2]> {
-    let both = two_joined(session, group, topics)?;
-    let [first, second] = &both;
-    session.ask_as("the leader syncs", SYNC, &sync(group, first, &[first, second]))?;
-    session.ask_as("the follower syncs", SYNC, &sync(group, second, &[]))?;
+/// A new [`group`] that is stable with one member.
+pub fn of_one(session: &mut Session<'_>, version: i16) -> Result<(String, Member)> {
+    let group = group(session, version)?;
+    alone(session, &group, &["t"]).map(|member| (group, member))
+}
+
+/// A new [`group`] after [`two_joined`].
+pub fn of_two_joined(session: &mut Session<'_>, version: i16) -> Result<(String, [Member; 2])> {
+    let group = group(session, version)?;
+    two_joined(session, &group, &["t"]).map(|both| (group, both))
+}
+
+/// Like [`of_two_joined`], but in the state Stable.
+pub fn of_two(session: &mut Session<'_>, version: i16) -> Result<(String, [Member; 2])> {
+    let (group, [first, second]) = of_two_joined(session, version)?;
+    session.ask_as("the leader syncs", SYNC, &sync(&group, &first, &[&first, &second]))?;
+    session.ask_as("the follower syncs", SYNC, &sync(&group, &second, &[]))?;
     good(session)?;
-    Ok(both)
+    Ok((group, [first, second]))
 }
 
 /// Removes the members from a group, so that no later request has to wait for them.

@@ -4,9 +4,7 @@ use anyhow::Result;
 use klamm_wire::leave_group_request::MemberIdentity;
 use klamm_wire::{ApiKey, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest};
 
-use super::living::{
-    self, HEARTBEAT, JOIN, Member, alone, close, describe, enter, heartbeat, join, joined, knock, two, two_joined,
-};
+use super::living::{self, HEARTBEAT, JOIN, Member, alone, close, describe, enter, heartbeat, join, joined, knock};
 use crate::cases::{ALL, Cases, from, until};
 use crate::session::Session;
 
@@ -25,8 +23,7 @@ fn unknown_groups(cases: &mut Cases) {
 
 fn heartbeats(cases: &mut Cases) {
     cases.add("right and wrong members and generations", ALL, |session, version| {
-        let group = living::group(session, version)?;
-        let member = alone(session, &group, &["t"])?;
+        let (group, member) = living::of_one(session, version)?;
         for (what, caller) in [
             ("the member", member.clone()),
             ("an unknown member", Member::named("nobody", member.generation)),
@@ -41,8 +38,7 @@ fn heartbeats(cases: &mut Cases) {
         session.ask_as("in the empty group", version, &heartbeat(&group, &member))
     });
     cases.add("before the leader has synced", ALL, |session, version| {
-        let group = living::group(session, version)?;
-        let [first, second] = two_joined(session, &group, &["t"])?;
+        let (group, [first, second]) = living::of_two_joined(session, version)?;
         session.ask_as("the leader", version, &heartbeat(&group, &first))?;
         session.ask_as("the follower", version, &heartbeat(&group, &second))?;
         let wrong = second.with(second.generation - 1);
@@ -50,8 +46,7 @@ fn heartbeats(cases: &mut Cases) {
         close(session, &group, &[&first, &second])
     });
     cases.add("while the group rebalances", ALL, |session, version| {
-        let group = living::group(session, version)?;
-        let first = alone(session, &group, &["t"])?;
+        let (group, first) = living::of_one(session, version)?;
         let second = knock(session, &group, &["t"], "second")?;
         session.ask_as("the member", version, &heartbeat(&group, &first))?;
         let wrong = first.with(first.generation + 1);
@@ -128,8 +123,7 @@ fn leave_one(cases: &mut Cases) {
         session.ask(version, &leave(version, group, member))
     });
     cases.add("the only member, twice", ALL, |session, version| {
-        let group = living::group(session, version)?;
-        let member = alone(session, &group, &["t"])?;
+        let (group, member) = living::of_one(session, version)?;
         session.ask_as("an unknown member", version, &leave(version, &group, "nobody"))?;
         session.ask_as("no member id", version, &leave(version, &group, ""))?;
         session.ask_as("the member", version, &leave(version, &group, &member.id))?;
@@ -137,8 +131,7 @@ fn leave_one(cases: &mut Cases) {
         session.ask_as("once more", version, &leave(version, &group, &member.id))
     });
     cases.add("one of two", ALL, |session, version| {
-        let group = living::group(session, version)?;
-        let [first, second] = two(session, &group, &["t"])?;
+        let (group, [first, second]) = living::of_two(session, version)?;
         session.ask_as("the leader", version, &leave(version, &group, &first.id))?;
         session.ask_as("the other hears of it", HEARTBEAT, &heartbeat(&group, &second))?;
         session.ask_as("joins again", JOIN, &join(&group, &second.id, &["t"]))?;
@@ -184,8 +177,7 @@ fn leave_many(cases: &mut Cases) {
         "known and unknown members in one request",
         from(3),
         |session, version| {
-            let group = living::group(session, version)?;
-            let [first, second] = two(session, &group, &["t"])?;
+            let (group, [first, second]) = living::of_two(session, version)?;
             let request = LeaveGroupRequest {
                 group_id: &group,
                 members: vec![

@@ -3,7 +3,7 @@
 use klamm_wire::sync_group_request::SyncGroupRequestAssignment;
 use klamm_wire::{ApiKey, SyncGroupRequest};
 
-use super::living::{self, JOIN, Member, alone, close, describe, enter, join, joined, knock, sync, two, two_joined};
+use super::living::{self, JOIN, Member, alone, close, describe, enter, join, joined, knock, sync};
 use crate::cases::{ALL, Cases, from};
 
 pub fn cases(cases: &mut Cases) {
@@ -17,8 +17,7 @@ fn refused(cases: &mut Cases) {
         session.ask(version, &sync(group, &Member::named(member, 1), &[]))
     });
     cases.add("wrong members and generations", ALL, |session, version| {
-        let group = living::group(session, version)?;
-        let member = alone(session, &group, &["t"])?;
+        let (group, member) = living::of_one(session, version)?;
         for (what, caller) in [
             ("an unknown member", Member::named("nobody", member.generation)),
             ("an empty member id", Member::named("", member.generation)),
@@ -41,8 +40,7 @@ fn refused(cases: &mut Cases) {
         close(session, &group, &[&first, &member])
     });
     cases.add("an instance id", from(3), |session, version| {
-        let group = living::group(session, version)?;
-        let member = alone(session, &group, &["t"])?;
+        let (group, member) = living::of_one(session, version)?;
         let mut request = sync(&group, &member, &[]);
         request.group_instance_id = Some("instance");
         session.ask_as("that nobody has", version, &request)?;
@@ -86,8 +84,7 @@ fn assigned(cases: &mut Cases) {
         close(session, &group, &[&member])
     });
     cases.add("a follower waits for the leader", ALL, |session, version| {
-        let group = living::group(session, version)?;
-        let [first, second] = two_joined(session, &group, &["t"])?;
+        let (group, [first, second]) = living::of_two_joined(session, version)?;
         session.begin("the follower", version, &sync(&group, &second, &[]))?;
         session.ask_as("the leader", version, &sync(&group, &first, &[&first, &second]))?;
         session.end("the follower")?;
@@ -95,8 +92,7 @@ fn assigned(cases: &mut Cases) {
         close(session, &group, &[&first, &second])
     });
     cases.add("a follower brings assignments", ALL, |session, version| {
-        let group = living::group(session, version)?;
-        let [first, second] = two_joined(session, &group, &["t"])?;
+        let (group, [first, second]) = living::of_two_joined(session, version)?;
         session.begin("the follower", version, &sync(&group, &second, &[&first, &second]))?;
         session.ask_as("the leader", version, &sync(&group, &first, &[]))?;
         session.end("the follower")?;
@@ -106,8 +102,7 @@ fn assigned(cases: &mut Cases) {
         "a leader forgets its follower and names a stranger",
         ALL,
         |session, version| {
-            let group = living::group(session, version)?;
-            let [first, second] = two_joined(session, &group, &["t"])?;
+            let (group, [first, second]) = living::of_two_joined(session, version)?;
             let mut request = sync(&group, &first, &[&first]);
             request.assignments.push(SyncGroupRequestAssignment {
                 member_id: "stranger",
@@ -131,8 +126,7 @@ fn assigned(cases: &mut Cases) {
 
 fn rebalances(cases: &mut Cases) {
     cases.add("while the group rebalances", ALL, |session, version| {
-        let group = living::group(session, version)?;
-        let [first, second] = two(session, &group, &["t"])?;
+        let (group, [first, second]) = living::of_two(session, version)?;
         let third = knock(session, &group, &["t"], "third")?;
         session.ask_as("a member of the last generation", version, &sync(&group, &second, &[]))?;
         describe(session, "the group", &group)?;
@@ -141,8 +135,7 @@ fn rebalances(cases: &mut Cases) {
         close(session, &group, &[&third])
     });
     cases.add("a waiting follower hears of a rebalance", ALL, |session, version| {
-        let group = living::group(session, version)?;
-        let [first, second] = two_joined(session, &group, &["t"])?;
+        let (group, [first, second]) = living::of_two_joined(session, version)?;
         session.begin("the follower", version, &sync(&group, &second, &[]))?;
         // The response comes once the leader has left, whichever of the two requests is handled first.
         close(session, &group, &[&first])?;

@@ -257,15 +257,20 @@ mod tests {
         ("consumer", GroupProtocol::Consumer),
     ];
 
-    /// A topic with five records in each partition.
-    async fn topic(client: &Client, name: &str, partitions: i32) {
-        let topic = NewTopic::new(name).partitions(partitions);
-        client.admin().create_topic(topic).await.unwrap();
+    /// A cluster that has a topic for each of the protocols, with five records in each partition.
+    async fn cluster(partitions: i32) -> (Cluster, Client) {
+        let cluster = Cluster::start().await.unwrap();
+        let client = Client::connect(ClientConfig::new(cluster.bootstrap())).await.unwrap();
         let producer = client.producer(ProducerConfig::default()).unwrap();
-        for number in 0..5 * partitions {
-            let record = ProducerRecord::to(name).partition(number % partitions).value("v");
-            producer.send(record).await.unwrap().await.unwrap();
+        for (name, _) in PROTOCOLS {
+            let topic = NewTopic::new(name).partitions(partitions);
+            client.admin().create_topic(topic).await.unwrap();
+            for number in 0..5 * partitions {
+                let record = ProducerRecord::to(name).partition(number % partitions).value("v");
+                producer.send(record).await.unwrap().await.unwrap();
+            }
         }
+        (cluster, client)
     }
 
     /// A member that keeps its partitions as far as possible in a rebalance.
@@ -293,10 +298,8 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn what_is_revoked_takes_its_progress_along() {
-        let cluster = Cluster::start().await.unwrap();
-        let client = Client::connect(ClientConfig::new(cluster.bootstrap())).await.unwrap();
+        let (cluster, client) = cluster(2).await;
         for (name, protocol) in PROTOCOLS {
-            topic(&client, name, 2).await;
             let mut reading = Reading::in_group(member(&client, name, protocol));
             // Everything is printed but nothing is committed.
             reading.committed_at = Instant::now() + WAIT;
@@ -349,10 +352,8 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_member_without_partitions_stops_when_the_others_are_at_the_end() {
-        let cluster = Cluster::start().await.unwrap();
-        let client = Client::connect(ClientConfig::new(cluster.bootstrap())).await.unwrap();
+        let (cluster, client) = cluster(1).await;
         for (name, protocol) in PROTOCOLS {
-            topic(&client, name, 1).await;
             let ends = BTreeMap::from([(TopicPartition::new(name, 0), Offset(5))]);
             let mut busy = Reading::in_group(member(&client, name, protocol));
             busy.pump(None, Some(5), &SILENT).await.unwrap();

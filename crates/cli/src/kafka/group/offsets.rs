@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::anyhow;
 use klamm_client::admin::{Admin, OffsetSpec};
 use klamm_client::{Client, CommittedOffset, TopicPartition};
-use klamm_types::{ErrorCode, LeaderEpoch, Offset, Timestamp};
+use klamm_types::{ErrorCode, Offset, Timestamp};
 use serde_json::{Value, json};
 
 use crate::Common;
@@ -222,14 +222,8 @@ pub async fn reset(common: &Common, client: &Client, args: ResetArgs) -> Result<
         }
     }
     if args.execute {
-        let set = changes.iter().map(|change| {
-            let offset = CommittedOffset {
-                leader_epoch: LeaderEpoch::NONE,
-                ..CommittedOffset::new(Offset(change.after))
-            };
-            (change.partition.clone(), offset)
-        });
-        let set: BTreeMap<TopicPartition, CommittedOffset> = set.collect();
+        let entry = |change: &Change| (change.partition.clone(), CommittedOffset::new(Offset(change.after)));
+        let set = changes.iter().map(entry).collect();
         let refused = admin.alter_group_offsets(&args.group, &set).await?;
         all_done("setting offsets", &refused)?;
     }

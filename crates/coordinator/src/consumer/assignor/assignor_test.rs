@@ -234,7 +234,7 @@ fn uniform_prefers_the_rack_of_a_replica() {
 #[test]
 fn uniform_is_even_and_moves_no_more_than_it_must() {
     for seed in 0..300 {
-        let mut dice = Dice(seed);
+        let mut dice = Dice::new(seed);
         let mut scene = Scene::default()
             .topic(1, 1 + usize::try_from(dice.below(12)).unwrap())
             .topic(2, 7);
@@ -284,7 +284,7 @@ fn uniform_is_even_and_moves_no_more_than_it_must() {
 #[test]
 fn different_subscriptions_are_as_even_as_can_be_and_nothing_moves_without_need() {
     for seed in 0..300 {
-        let mut dice = Dice(seed);
+        let mut dice = Dice::new(seed);
         let mut scene = Scene::default();
         for number in 1..=4 {
             scene = scene.topic(number, usize::try_from(dice.below(9)).unwrap());
@@ -352,7 +352,7 @@ fn the_search_ends_at_its_limit() {
 #[test]
 fn range_is_complete_for_any_subscriptions() {
     for seed in 0..200 {
-        let mut dice = Dice(seed);
+        let mut dice = Dice::new(seed);
         let mut scene = Scene::default().topic(1, 5).topic(2, 0).topic(3, 11);
         for member in 0..dice.below(6) {
             let wants: Vec<u128> = (1..=3).filter(|_| dice.chance(60)).collect();

@@ -47,6 +47,10 @@ fn with(change: impl FnOnce(&mut CreatableTopic)) -> CreatableTopic {
     asked
 }
 
+fn counts(partitions: i32, replicas: i32) -> CreatableTopic {
+    with(|t| (t.num_partitions, t.replication_factor) = (partitions, replicas))
+}
+
 fn lists(lists: &[(i32, &[i32])]) -> Vec<ReplicaAssignment> {
     let assignments = lists.iter().map(|&(partition, replicas)| ReplicaAssignment {
         partition,
@@ -63,6 +67,11 @@ fn setting(name: &str, value: Option<&str>) -> TopicSetting {
 }
 
 type Case = (&'static str, CreatableTopic, &'static str);
+
+const BAD_PARTITIONS: &str =
+    "INVALID_PARTITIONS Number of partitions was set to an invalid non-positive value. -1 means the default value.";
+const BAD_FACTOR: &str =
+    "INVALID_REPLICATION_FACTOR Replication factor must be larger than 0, or -1 to use the default value.";
 
 /// The messages begin with Kafka's complete text. Where that says too little, Klamm adds more.
 fn names_and_counts() -> Vec<Case> {
@@ -99,38 +108,18 @@ fn names_and_counts() -> Vec<Case> {
             topic("__cluster_metadata"),
             "INVALID_REQUEST Creation of internal topic __cluster_metadata is prohibited.",
         ),
-        (
-            "no partitions",
-            with(|t| t.num_partitions = 0),
-            "INVALID_PARTITIONS Number of partitions was set to an invalid non-positive value. -1 means the default value.",
-        ),
-        (
-            "negative partitions",
-            with(|t| t.num_partitions = -2),
-            "INVALID_PARTITIONS Number of partitions was set to an invalid non-positive value. -1 means the default value.",
-        ),
-        (
-            "no replicas",
-            with(|t| t.replication_factor = 0),
-            "INVALID_REPLICATION_FACTOR Replication factor must be larger than 0, or -1 to use the default value.",
-        ),
-        (
-            "negative replicas",
-            with(|t| t.replication_factor = -2),
-            "INVALID_REPLICATION_FACTOR Replication factor must be larger than 0, or -1 to use the default value.",
-        ),
+        ("no partitions", counts(0, -1), BAD_PARTITIONS),
+        ("negative partitions", counts(-2, -1), BAD_PARTITIONS),
+        ("no replicas", counts(-1, 0), BAD_FACTOR),
+        ("negative replicas", counts(-1, -2), BAD_FACTOR),
         (
             "too many replicas",
-            with(|t| t.replication_factor = 4),
+            counts(-1, 4),
             "INVALID_REPLICATION_FACTOR Unable to replicate the partition 4 time(s): The target replication factor of 4 \
              cannot be reached because only 3 broker(s) are registered.",
         ),
-        (
-            "the factor is looked at first",
-            with(|t| (t.num_partitions, t.replication_factor) = (0, 0)),
-            "INVALID_REPLICATION_FACTOR Replication factor must be larger than 0, or -1 to use the default value.",
-        ),
-        ("fenced brokers count", with(|t| t.replication_factor = 3), "NONE "),
+        ("the factor is looked at first", counts(0, 0), BAD_FACTOR),
+        ("fenced brokers count", counts(-1, 3), "NONE "),
     ]
 }
 
@@ -138,7 +127,7 @@ fn replica_lists() -> Vec<Case> {
     vec![
         (
             "too many partitions",
-            with(|t| t.num_partitions = 10_001),
+            counts(10_001, -1),
             "POLICY_VIOLATION Excessively large number of partitions per request. At most 10000 are allowed.",
         ),
         (

@@ -17,6 +17,13 @@ fn register(world: &World, request: &RegisterBrokerRequest, claim: Claim) -> (Re
     }
 }
 
+/// A registration of broker 2 whose disk has seen this epoch.
+fn with_stored_epoch(world: &mut World, epoch: i64) -> RegisterBrokerRequest {
+    let mut request = world.registration(2, &Arguments::parse("register"));
+    request.directories[0].stored_broker_epoch = epoch;
+    request
+}
+
 #[test]
 fn who_is_refused() {
     let mut world = World::with_brokers(2);
@@ -65,8 +72,7 @@ fn who_is_refused() {
 #[test]
 fn a_held_id_is_not_given_away() {
     let mut world = World::with_brokers(2);
-    let mut other = world.registration(2, &Arguments::parse("register"));
-    other.directories[0].stored_broker_epoch = 2;
+    let other = with_stored_epoch(&mut world, 2);
     let (reply, records) = register(&world, &other, Claim::Held);
     assert_eq!(
         reply.error_code,
@@ -93,8 +99,7 @@ fn a_repeat_by_the_same_process_answers_the_same_epoch() {
 #[test]
 fn epochs_lie_above_what_any_disk_has_seen() {
     let mut world = World::with_brokers(1);
-    let mut request = world.registration(2, &Arguments::parse("register"));
-    request.directories[0].stored_broker_epoch = 40;
+    let request = with_stored_epoch(&mut world, 40);
     let (reply, _) = register(&world, &request, Claim::Free);
     assert_eq!(
         reply.broker_epoch, 41,

@@ -116,12 +116,18 @@ fn the_replicated_level_counts_what_is_written_and_flushes_when_told() {
     assert_eq!(stage.step(Event::FlushDue), [], "one at a time");
 }
 
-#[test]
-fn a_stricter_level_counts_only_once_everything_is_flushed() {
+/// The leader and broker 2 have written two records, which nobody has to flush.
+fn written_by_two() -> Stage {
     let mut stage = Stage::marked().leading_replicated();
     stage.produce(1, plain(2), Acks::All);
     stage.written_and_pushed(1, 2);
     stage.acknowledge(2, 1, 2, 0);
+    stage
+}
+
+#[test]
+fn a_stricter_level_counts_only_once_everything_is_flushed() {
+    let mut stage = written_by_two();
     let effects = stage.image(|view| view.settings.durability = Durability::Fsync);
     assert_eq!(effects, [flush(1, 2)]);
     assert_eq!(completions(&stage.acknowledge(3, 1, 2, 0)), []);
@@ -132,10 +138,7 @@ fn a_stricter_level_counts_only_once_everything_is_flushed() {
 
 #[test]
 fn a_stricter_level_takes_nothing_back_and_gives_time_to_flush() {
-    let mut stage = Stage::marked().leading_replicated();
-    stage.produce(1, plain(2), Acks::All);
-    stage.written_and_pushed(1, 2);
-    stage.acknowledge(2, 1, 2, 0);
+    let mut stage = written_by_two();
     assert_eq!(completions(&stage.acknowledge(3, 1, 2, 0)).len(), 1);
     // Even much later nothing is flushed, because nothing requires it.
     stage.pass_ticking(10_000);

@@ -55,6 +55,14 @@ fn two_in_sync() -> Stage {
     stage
 }
 
+/// Broker 3 has caught up, and the leader has proposed it as a member.
+fn third_proposed() -> Stage {
+    let mut stage = two_in_sync();
+    stage.subscribe(3, 1, 0, -1);
+    stage.acknowledge(3, 1, 0, 0);
+    stage
+}
+
 /// All replicas are in sync, but only broker 2 acknowledges the record.
 fn with_a_late_follower() -> Stage {
     let mut stage = Stage::with_followers();
@@ -200,9 +208,7 @@ fn a_fenced_follower_or_one_that_lacks_the_epochs_start_does_not_join() {
 
 #[test]
 fn an_unknown_outcome_counts_the_union_until_the_stream_settles_it() {
-    let mut stage = two_in_sync();
-    stage.subscribe(3, 1, 0, -1);
-    stage.acknowledge(3, 1, 0, 0);
+    let mut stage = third_proposed();
     assert_eq!(stage.step(answered(1, AlterOutcome::Unknown)), []);
     // Now the follower dies and is fenced; a second attempt is refused.
     stage.step(third_stream_ended());
@@ -229,9 +235,7 @@ fn an_unknown_outcome_counts_the_union_until_the_stream_settles_it() {
 
 #[test]
 fn a_certain_refusal_drops_the_proposal() {
-    let mut stage = two_in_sync();
-    stage.subscribe(3, 1, 0, -1);
-    stage.acknowledge(3, 1, 0, 0);
+    let mut stage = third_proposed();
     stage.step(answered(1, AlterOutcome::Ineligible));
     stage.produce(1, plain(1), Acks::All);
     stage.written(1);
@@ -247,9 +251,7 @@ fn a_certain_refusal_drops_the_proposal() {
 
 #[test]
 fn a_fencing_answer_ends_the_leadership() {
-    let mut stage = two_in_sync();
-    stage.subscribe(3, 1, 0, -1);
-    stage.acknowledge(3, 1, 0, 0);
+    let mut stage = third_proposed();
     stage.produce(1, plain(1), Acks::All);
     let effects = stage.step(answered(1, AlterOutcome::Fenced));
     assert_eq!(completions(&effects).len(), 1);

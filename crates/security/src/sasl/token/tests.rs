@@ -200,41 +200,21 @@ fn other_tokens_are_refused() {
         let token = issuer.token(ES256, &claims(changes.clone()));
         assert_eq!(checked(&token, &keys), Err(error), "{changes}");
     }
-    let twice = claims(json!({})).replacen('{', r#"{"sub":"admin","#, 1);
-    for (header, claims, error) in [
-        (r#"{"alg":"none"}"#, claims(json!({})), TokenError::Algorithm),
-        (
-            r#"{"alg":"HS256","kid":"rsa"}"#,
-            claims(json!({})),
-            TokenError::Algorithm,
-        ),
-        (
-            r#"{"alg":"ES256","kid":"new"}"#,
-            claims(json!({})),
-            TokenError::UnknownKey,
-        ),
-        (
-            r#"{"alg":"ES256","kid":"rsa"}"#,
-            claims(json!({})),
-            TokenError::UnknownKey,
-        ),
-        (
-            r#"{"alg":"ES256","crit":["b64"]}"#,
-            claims(json!({})),
-            TokenError::Malformed,
-        ),
-        (
-            r#"{"alg":"none","alg":"ES256"}"#,
-            claims(json!({})),
-            TokenError::Malformed,
-        ),
-        (ES256, twice, TokenError::Malformed),
-        (ES256, "[]".to_owned(), TokenError::Malformed),
-        (ES256, "[".repeat(10_000), TokenError::Malformed),
-        (ES256, " ".repeat(TOKEN_BYTES_MAX), TokenError::Malformed),
+    let usual = claims(json!({}));
+    for (header, error) in [
+        (r#"{"alg":"none"}"#, TokenError::Algorithm),
+        (r#"{"alg":"HS256","kid":"rsa"}"#, TokenError::Algorithm),
+        (r#"{"alg":"ES256","kid":"new"}"#, TokenError::UnknownKey),
+        (r#"{"alg":"ES256","kid":"rsa"}"#, TokenError::UnknownKey),
+        (r#"{"alg":"ES256","crit":["b64"]}"#, TokenError::Malformed),
+        (r#"{"alg":"none","alg":"ES256"}"#, TokenError::Malformed),
     ] {
-        let token = issuer.token(header, &claims);
-        assert_eq!(checked(&token, &keys), Err(error), "{header}");
+        assert_eq!(checked(&issuer.token(header, &usual), &keys), Err(error), "{header}");
+    }
+    let twice = usual.replacen('{', r#"{"sub":"admin","#, 1);
+    for claims in [twice, "[]".to_owned(), "[".repeat(10_000), " ".repeat(TOKEN_BYTES_MAX)] {
+        let token = issuer.token(ES256, &claims);
+        assert_eq!(checked(&token, &keys), Err(TokenError::Malformed), "{claims:.40}");
     }
     let good = issuer.token(ES256, &claims(json!({})));
     for end in 0..good.len() {
