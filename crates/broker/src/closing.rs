@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use klamm_controller::cut::Cuttable;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::Sleep;
@@ -29,7 +30,7 @@ pub async fn close(stream: TcpStream) {
 /// A connection whose `shutdown` ends when the peer has had time to read everything.
 #[derive(Debug)]
 pub struct OrderlyStream {
-    stream: TcpStream,
+    stream: Cuttable,
     ending: Option<Ending>,
 }
 
@@ -42,13 +43,16 @@ struct Ending {
 
 impl From<TcpStream> for OrderlyStream {
     fn from(stream: TcpStream) -> Self {
-        Self { stream, ending: None }
+        Self {
+            stream: stream.into(),
+            ending: None,
+        }
     }
 }
 
 impl OrderlyStream {
     /// Reads and discards data. Ready when no more comes, or a limit is reached.
-    fn poll_discard(stream: &mut TcpStream, ending: &mut Ending, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll_discard(stream: &mut Cuttable, ending: &mut Ending, cx: &mut Context<'_>) -> Poll<()> {
         let mut piece = [0; PIECE_BYTES];
         while ending.bytes_left > 0 && ending.deadline.as_mut().poll(cx).is_pending() {
             let mut read = ReadBuf::new(&mut piece);
@@ -107,7 +111,7 @@ impl Connected for OrderlyStream {
     type ConnectInfo = TcpConnectInfo;
 
     fn connect_info(&self) -> TcpConnectInfo {
-        self.stream.connect_info()
+        self.stream.socket().connect_info()
     }
 }
 

@@ -21,6 +21,7 @@ pub mod replica;
 pub mod space;
 pub mod transactional;
 
+pub use klamm_controller::cut;
 pub use klamm_coordinator as group;
 pub use klamm_metadata as metadata;
 pub use klamm_schema as schema;

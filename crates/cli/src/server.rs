@@ -50,6 +50,9 @@ pub struct Args {
     /// Exit when the parent process ends, for whatever reason.
     #[arg(long, hide = true)]
     end_with_parent: bool,
+    /// Simulate the faults that `klamm dev` names on standard input.
+    #[arg(long, hide = true, requires = "end_with_parent")]
+    dev_faults: bool,
 }
 
 pub fn run(args: Args) -> Result<ExitCode, Failure> {
@@ -58,6 +61,9 @@ pub fn run(args: Args) -> Result<ExitCode, Failure> {
     }
     let config = load(&args)?;
     start_log(&config.log_level, &config.log_format)?;
+    if args.dev_faults {
+        crate::dev::obey()?;
+    }
     raise_open_files();
     // Sessions, Raft and the metadata stream must never wait for data traffic, so they have their own runtime and
     // threads.

@@ -28,7 +28,7 @@ pub use controller::{Controller, StartError, VoterChangeError};
 pub use identity::{IdentityService, NodeIdentity, OtherCluster};
 pub use network::channel::{BadAddress, FRAME_BYTES_MAX, MESSAGE_BYTES_MAX, endpoint, plain_cause, tcp};
 pub use network::dialer::Dialer;
-pub use network::{tls, traffic};
+pub use network::{cut, tls, traffic};
 pub use quorum::describe::{DescribeError, MemberDescription, QuorumDescription};
 pub use quorum::levels::Program;
 pub use quorum::voters::{VoterAction, VoterChange};

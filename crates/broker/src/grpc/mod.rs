@@ -146,6 +146,7 @@ pub async fn serve(listener: TcpListener, services: Services, stop: watch::Recei
         };
         match accepted {
             Ok((stream, peer)) => {
+                crate::cut::connected().await;
                 tokio::spawn(Arc::clone(&acceptor).sort(stream, peer));
             }
             // Most likely the process is out of file descriptors: give it time to close some.

@@ -16,7 +16,7 @@ mod watch;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use klamm_log::Disk;
 use parking_lot::Mutex;
@@ -24,6 +24,14 @@ use parking_lot::Mutex;
 pub use marks::{Level, Marks};
 use reserve::Reserve;
 pub use watch::{INTERVAL, User, Watch, keep};
+
+/// Only `klamm dev` has it set.
+static SEEMS_FULL: AtomicBool = AtomicBool::new(false);
+
+/// Makes every measurement in this process find no free byte, or the truth again. The disk itself stays as it is.
+pub fn pretend_full(is_full: bool) {
+    SEEMS_FULL.store(is_full, Ordering::Relaxed);
+}
 
 /// How the free space is watched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,7 +112,10 @@ impl Space {
     /// enough.
     pub fn look(&self) -> io::Result<()> {
         let mut reserve = self.reserve.lock();
-        let found = self.disk.space(&self.data_dir)?;
+        let mut found = self.disk.space(&self.data_dir)?;
+        if SEEMS_FULL.load(Ordering::Relaxed) {
+            found.available = 0;
+        }
         // Space that the reserve still needs must not be used for anything else.
         let available = found.available.saturating_sub(reserve.missing());
         let level = self.config.marks.on(found.capacity).level(self.level(), available);

@@ -1,9 +1,10 @@
 //! `klamm dev`: runs a cluster of several nodes on this machine, each in its own process, for trying out failures.
 //!
 //! It starts the nodes and prefixes each log line with its node. It never restarts a node by itself, so that the effect
-//! of a failure stays visible. `klamm dev kill|stop|pause|resume|start N` stops and starts nodes from another terminal,
+//! of a failure stays visible. `klamm dev kill N` and the commands beside it break and mend nodes from another terminal,
 //! by signals and by requests to the program that runs them. So does its page in the browser, see `panel`.
 
+mod fault;
 mod layout;
 mod node;
 mod panel;
@@ -20,6 +21,8 @@ use rustix::process::{Signal, kill_process};
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 
+use fault::Fault;
+pub use fault::obey;
 pub use layout::{Cluster, Folder};
 pub use node::Echo;
 pub use run::start;
@@ -64,27 +67,52 @@ enum Action {
     Resume { node: i32 },
     /// Start node N again.
     Start { node: i32 },
+    /// Cut node N off from clients and other nodes: it runs on, and its connections fall silent.
+    Cut { node: i32 },
+    /// Reconnect node N after a cut.
+    Reconnect { node: i32 },
+    /// Make node N find its disk full. Nothing is written to fill it.
+    Fill { node: i32 },
+    /// Let node N find its free space again.
+    Free { node: i32 },
 }
 
 impl Action {
-    fn name(&self) -> &'static str {
-        match self {
-            Action::Kill { .. } => "kill",
-            Action::Stop { .. } => "stop",
-            Action::Pause { .. } => "pause",
-            Action::Resume { .. } => "resume",
-            Action::Start { .. } => "start",
+    /// The action of this name, as on the command line.
+    fn named(name: &str, node: i32) -> Option<Action> {
+        Some(match name {
+            "kill" => Action::Kill { node },
+            "stop" => Action::Stop { node },
+            "pause" => Action::Pause { node },
+            "resume" => Action::Resume { node },
+            "start" => Action::Start { node },
+            "cut" => Action::Cut { node },
+            "reconnect" => Action::Reconnect { node },
+            "fill" => Action::Fill { node },
+            "free" => Action::Free { node },
+            _ => return None,
+        })
+    }
+
+    /// The node, what is done to it, and its state afterwards.
+    fn words(&self) -> (i32, &'static str, &'static str) {
+        match *self {
+            Action::Kill { node } => (node, "kill", "killed"),
+            Action::Stop { node } => (node, "stop", "stopped"),
+            Action::Pause { node } => (node, "pause", "paused"),
+            Action::Resume { node } => (node, "resume", "running"),
+            Action::Start { node } => (node, "start", "running"),
+            Action::Cut { node } => (node, "cut off", "cut"),
+            Action::Reconnect { node } => (node, "reconnect", "running"),
+            Action::Fill { node } => (node, "fill the disk of", "full"),
+            Action::Free { node } => (node, "free the disk of", "running"),
         }
     }
 
-    /// The node, and its state after this action.
-    fn result(&self) -> (i32, &'static str) {
-        match *self {
-            Action::Kill { node } => (node, "killed"),
-            Action::Stop { node } => (node, "stopped"),
-            Action::Pause { node } => (node, "paused"),
-            Action::Resume { node } | Action::Start { node } => (node, "running"),
-        }
+    /// What it does, such as `kill node 2`.
+    fn told(&self) -> String {
+        let (node, verb, _) = self.words();
+        format!("{verb} node {node}")
     }
 }
 
@@ -100,11 +128,19 @@ pub fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
         return run::run(&folder, &wanted);
     };
     act(&folder, &action)?;
-    let (node, state) = action.result();
-    output::print(common.output, &json!({"node": node, "state": state}), |_| match state {
-        "running" => format!("node {node} runs again"),
-        _ => format!("{state} node {node}"),
-    })?;
+    let (node, _, state) = action.words();
+    output::print(
+        common.output,
+        &json!({"node": node, "state": state}),
+        |_| match action {
+            Action::Resume { .. } | Action::Start { .. } => format!("node {node} runs again"),
+            Action::Cut { .. } => format!("cut off node {node}"),
+            Action::Reconnect { .. } => format!("reconnected node {node}"),
+            Action::Fill { .. } => format!("node {node} finds its disk full"),
+            Action::Free { .. } => format!("node {node} finds free space again"),
+            _ => format!("{state} node {node}"),
+        },
+    )?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -121,13 +157,32 @@ pub enum Kind {
     Start,
     /// The node was signalled to stop; answered once it has ended.
     End,
+    /// The node, which has the first fault, is to have the second; answered once it has.
+    Simulate(Fault, Fault),
 }
 
 impl Kind {
+    const CUT: Kind = Kind::Simulate(Fault::None, Fault::Cut);
+    const RECONNECT: Kind = Kind::Simulate(Fault::Cut, Fault::None);
+    const FILL: Kind = Kind::Simulate(Fault::None, Fault::Full);
+    const FREE: Kind = Kind::Simulate(Fault::Full, Fault::None);
+    const ALL: [Kind; 6] = [
+        Kind::Start,
+        Kind::End,
+        Kind::CUT,
+        Kind::RECONNECT,
+        Kind::FILL,
+        Kind::FREE,
+    ];
+
     fn name(self) -> &'static str {
         match self {
             Kind::Start => "start",
             Kind::End => "end",
+            Kind::Simulate(_, Fault::Cut) => "cut",
+            Kind::Simulate(_, Fault::Full) => "fill",
+            Kind::Simulate(Fault::Cut, _) => "reconnect",
+            Kind::Simulate(..) => "free",
         }
     }
 }
@@ -137,7 +192,16 @@ const ANSWER_MAX: Duration = Duration::from_secs(60);
 
 /// Performs one action on the cluster of a folder.
 fn act(folder: &Folder, action: &Action) -> anyhow::Result<()> {
+    let simulate = |kind, node| match ask(folder, kind, node)?.trim() {
+        "ok" => Ok(()),
+        "" => bail!("cannot {}: `klamm dev` is no longer running", action.told()),
+        reason => bail!("cannot {}: {reason}", action.told()),
+    };
     match *action {
+        Action::Cut { node } => simulate(Kind::CUT, node),
+        Action::Reconnect { node } => simulate(Kind::RECONNECT, node),
+        Action::Fill { node } => simulate(Kind::FILL, node),
+        Action::Free { node } => simulate(Kind::FREE, node),
         Action::Pause { node } => signal(folder, node, Signal::STOP),
         Action::Resume { node } => signal(folder, node, Signal::CONT),
         Action::Start { node } => match ask(folder, Kind::Start, node)?.trim() {
@@ -242,12 +306,10 @@ fn serve(stream: &UnixStream, wishes: &mpsc::Sender<Wish>) -> anyhow::Result<Str
     let mut line = String::new();
     BufReader::new(stream).read_line(&mut line)?;
     let wish = line.trim().split_once(' ').and_then(|(kind, node)| {
-        let kind = [Kind::Start, Kind::End]
-            .into_iter()
-            .find(|known| known.name() == kind)?;
+        let kind = Kind::ALL.into_iter().find(|known| known.name() == kind)?;
         Some((kind, node.parse().ok()?))
     });
-    let (kind, node) = wish.context("expected `start N` or `end N`")?;
+    let (kind, node) = wish.context("expected a request such as `start N`")?;
     let (answer, answered) = oneshot::channel();
     wishes
         .blocking_send(Wish { node, kind, answer })

@@ -1,17 +1,24 @@
 //! Runs one node of a development cluster as a child process: its settings, log and process id.
 
-use std::io::Write;
+use std::io::{PipeWriter, Write};
 use std::path::Path;
 use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::Command;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
+use super::fault::Fault;
 use super::layout::{self, Cluster, Folder, Node};
+
+/// How long a node may take to confirm a fault.
+const CONFIRMATION_MAX: Duration = Duration::from_secs(5);
 
 /// Whether the node's log is also shown on standard error, besides being written to its file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +32,10 @@ pub enum Echo {
 #[serde(rename_all = "lowercase")]
 pub enum Standing {
     Running,
+    /// It runs, but is cut off from the network.
+    Cut,
+    /// It runs, but finds its disk full.
+    Full,
     Paused,
     Killed,
     Stopped,
@@ -36,6 +47,10 @@ pub struct Process {
     pub id: u32,
     /// The exit status and the final error message, once the process has ended.
     ended: watch::Receiver<Option<String>>,
+    /// Its standard input.
+    orders: Arc<PipeWriter>,
+    /// The fault that it has confirmed last.
+    fault: watch::Receiver<Fault>,
 }
 
 impl Process {
@@ -50,9 +65,42 @@ impl Process {
             Some(_) => Standing::Stopped,
             None => match std::fs::read_to_string(format!("/proc/{}/stat", self.id)) {
                 Ok(stat) if is_paused(&stat) => Standing::Paused,
-                _ => Standing::Running,
+                _ => match *self.fault.borrow() {
+                    Fault::None => Standing::Running,
+                    Fault::Cut => Standing::Cut,
+                    Fault::Full => Standing::Full,
+                },
             },
         }
+    }
+
+    /// Has the node simulate another fault, if it has the expected one now. Returns when it has confirmed that.
+    pub async fn simulate(&self, expected: Fault, wanted: Fault) -> anyhow::Result<()> {
+        match self.standing() {
+            Standing::Killed | Standing::Stopped => bail!("it is not running"),
+            Standing::Paused => bail!("it is paused"),
+            Standing::Running | Standing::Cut | Standing::Full => {}
+        }
+        let mut confirmed = self.fault.clone();
+        let present = *confirmed.borrow();
+        ensure!(present == expected, "it {}", present.told());
+        self.order(wanted);
+        let confirmed = timeout(CONFIRMATION_MAX, confirmed.wait_for(|fault| *fault == wanted)).await;
+        let confirmed = confirmed.with_context(|| format!("it did not answer within {CONFIRMATION_MAX:?}"))?;
+        confirmed.map(drop).context("it has ended")
+    }
+
+    /// Ends what keeps the node from stopping in order: a pause, a cut, or a full disk.
+    pub fn mend(&self) {
+        self.signal(Signal::CONT);
+        if *self.fault.borrow() != Fault::None {
+            self.order(Fault::None);
+        }
+    }
+
+    fn order(&self, fault: Fault) {
+        // An error means that the node has ended.
+        let _ = (&*self.orders).write_all(format!("{}\n", fault.name()).as_bytes());
     }
 
     /// Resolves when the process is gone, so that its ports and its data directory are free.
@@ -92,13 +140,14 @@ pub fn spawn(
     let data = std::fs::canonicalize(&data)?;
     let program = std::env::current_exe().context("finding the path of this program")?;
     let mut command = Command::new(program);
-    command.arg("server").arg("--end-with-parent");
+    command.args(["server", "--end-with-parent", "--dev-faults"]);
     for setting in own_settings(&data, cluster, node)?.iter().chain(settings) {
         command.arg("--set").arg(setting);
     }
+    let (input, orders) = std::io::pipe().context("making a pipe to the node")?;
     command
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
+        .stdin(input)
+        .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .kill_on_drop(true);
     // A process group of its own, so that Ctrl-C reaches only `klamm dev`, which then stops the nodes in order.
@@ -113,6 +162,9 @@ pub fn spawn(
     let log = log.with_context(|| format!("opening {}", folder.log(node.id).display()))?;
     let stderr = child.stderr.take().context("the node has no standard error")?;
     let last_words = tokio::spawn(copy_log(stderr, log, node.id, echo));
+    let stdout = child.stdout.take().context("the node has no standard output")?;
+    let (confirm, fault) = watch::channel(Fault::None);
+    tokio::spawn(read_confirmations(stdout, confirm));
     let (end, ended) = watch::channel(None);
     tokio::spawn(async move {
         let status = child.wait().await;
@@ -123,7 +175,21 @@ pub fn spawn(
             None => status,
         }));
     });
-    Ok(Process { id, ended })
+    Ok(Process {
+        id,
+        ended,
+        orders: Arc::new(orders),
+        fault,
+    })
+}
+
+async fn read_confirmations(stream: impl AsyncRead + Unpin, confirm: watch::Sender<Fault>) {
+    let mut lines = BufReader::new(stream).lines();
+    while let Ok(Some(line)) = lines.next_line().await {
+        if let Some(fault) = Fault::named(&line) {
+            confirm.send_replace(fault);
+        }
+    }
 }
 
 fn own_settings(data: &Path, cluster: &Cluster, node: &Node) -> anyhow::Result<Vec<String>> {

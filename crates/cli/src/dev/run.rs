@@ -114,9 +114,17 @@ impl DevCluster {
                 let started = self.restart(index).await;
                 let _ = wish.answer.send(started.map_err(|error| format!("{error:#}")));
             }
+            Kind::Simulate(before, after) => {
+                let done = match &self.slots[index].process {
+                    Some(process) => process.simulate(before, after).await,
+                    None => Err(anyhow::anyhow!("it is not running")),
+                };
+                let _ = wish.answer.send(done.map_err(|error| error.to_string()));
+            }
             Kind::End => {
                 let slot = &mut self.slots[index];
                 slot.ending = true;
+                slot.process.iter().for_each(Process::mend);
                 let end = slot.process.as_ref().map(Process::end);
                 // In a task of its own, so that other requests are handled meanwhile.
                 tokio::spawn(async move {
@@ -228,8 +236,7 @@ impl DevCluster {
     pub async fn stop(&mut self) {
         let processes = || self.slots.iter().filter_map(|slot| slot.process.as_ref());
         for process in processes() {
-            // A paused node cannot handle SIGTERM until it continues.
-            process.signal(Signal::CONT);
+            process.mend();
             process.signal(Signal::TERM);
         }
         let deadline = Instant::now() + STOP_TIMEOUT;

@@ -202,3 +202,54 @@ fn the_panel_kills_a_node_and_shows_that_no_record_is_lost() {
         assert_eq!(end["load"][wrong], 0, "{end}");
     }
 }
+
+/// Asks a node, by Kafka's protocol, for the versions that it knows.
+fn ask_for_versions(mut stream: &TcpStream) {
+    stream
+        .write_all(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 255, 255])
+        .unwrap();
+}
+
+#[test]
+fn a_node_that_is_cut_off_is_silent_until_it_is_reconnected() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let dev = Dev::start(folder);
+    let kafka = address(folder, 2, "kafka");
+    let before = TcpStream::connect(&kafka).unwrap();
+    assert_eq!(act(folder, "cut", "2").good(), "cut off node 2\n");
+    let streams = [before, TcpStream::connect(&kafka).unwrap()];
+    streams.iter().for_each(ask_for_versions);
+    for (action, node, reason) in [
+        ("fill", "2", "cannot fill the disk of node 2: it is cut off"),
+        ("reconnect", "1", "it is neither cut off nor full"),
+        ("cut", "9", "there is no node 9"),
+    ] {
+        let refused = act(folder, action, node);
+        assert!(refused.code == 1 && refused.stderr.contains(reason), "{refused:?}");
+    }
+    // The others find out by themselves.
+    follow(&dev, |_| {
+        answer(&dev, "GET /why/cluster", "").contains("broker 2 fenced")
+    });
+    for mut stream in &streams {
+        stream.set_nonblocking(true).unwrap();
+        let silence = stream.read(&mut [0]).unwrap_err();
+        assert_eq!(
+            silence.kind(),
+            std::io::ErrorKind::WouldBlock,
+            "neither an answer nor an end"
+        );
+        stream.set_nonblocking(false).unwrap();
+    }
+    assert_eq!(act(folder, "reconnect", "2").good(), "reconnected node 2\n");
+    for mut stream in &streams {
+        let mut head = [0; 8];
+        stream.read_exact(&mut head).unwrap();
+        assert_eq!(head[4..], [0, 0, 0, 7], "the answer to what was asked meanwhile");
+    }
+    // It can be stopped while it is cut off, and starts without the fault.
+    for action in ["cut", "stop", "start", "fill", "free"] {
+        act(folder, action, "2").good();
+    }
+}

@@ -9,6 +9,8 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
+use super::cut;
+
 /// A connection attempt that takes longer is given up, so that a dead peer delays nobody.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_millis(250);
 /// The largest HTTP/2 frame that is accepted. It is set on both sides, because the sender obeys the receiver.
@@ -66,10 +68,10 @@ pub fn lazy(address: &str) -> Result<Channel, BadAddress> {
         let connector = crate::test_simulation::connector(crate::test_simulation::SEND_BUFFER_BYTES);
         return Ok(endpoint.connect_with_connector_lazy(connector));
     }
-    Ok(endpoint.connect_lazy())
+    Ok(endpoint.connect_with_connector_lazy(cut::obeying(tcp(CONNECT_TIMEOUT))))
 }
 
-/// Makes TCP connections for other channels. If a name has several addresses, each gets a part of the time.
+/// Makes TCP connections. If a name has several addresses, each gets a part of the time.
 pub fn tcp(timeout: Duration) -> HttpConnector {
     let mut connector = HttpConnector::new();
     connector.enforce_http(false);
@@ -92,7 +94,9 @@ pub async fn connect(endpoint: &Endpoint) -> Result<Channel, tonic::transport::E
         let connector = crate::test_simulation::connector(crate::test_simulation::SEND_BUFFER_BYTES);
         return endpoint.connect_with_connector(connector).await;
     }
-    endpoint.connect().await
+    endpoint
+        .connect_with_connector(cut::obeying(tcp(CONNECT_TIMEOUT)))
+        .await
 }
 
 /// How a stream of messages from another node ended.

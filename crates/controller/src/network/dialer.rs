@@ -10,12 +10,12 @@ use hyper_util::rt::TokioIo;
 use klamm_types::NodeId;
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::{Service, ServiceExt};
 
 use super::channel::{self, BadAddress, endpoint};
+use super::cut::{self, Cuttable};
 use super::tls::{self, Meant, NodeAddresses, NodeCertificates, NodeStream};
 use super::traffic::{Traffic, Watched};
 
@@ -34,7 +34,7 @@ struct Secured {
 }
 
 /// A connection whose bytes are counted.
-pub type Dialled = TokioIo<NodeStream<Watched<TcpStream>>>;
+pub type Dialled = TokioIo<NodeStream<Watched<Cuttable>>>;
 
 impl fmt::Debug for Dialer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -113,7 +113,7 @@ impl Dialer {
         tower::service_fn(move |uri: Uri| {
             let (secured, traffic) = (secured.clone(), Arc::clone(&traffic));
             let host = uri.host().unwrap_or_default().to_owned();
-            let dialling = tcp.clone().oneshot(uri);
+            let dialling = cut::obeying(tcp.clone()).oneshot(uri);
             async move {
                 let mut stream = dialling.await.map_err(io::Error::other)?.into_inner();
                 stream.write_all(preface).await?;
@@ -130,12 +130,12 @@ impl Dialer {
 impl Secured {
     async fn connect(
         &self,
-        stream: TcpStream,
+        stream: Cuttable,
         traffic: Arc<Traffic>,
         node: NodeId,
         host: String,
-    ) -> io::Result<NodeStream<Watched<TcpStream>>> {
-        let address = stream.peer_addr()?.ip();
+    ) -> io::Result<NodeStream<Watched<Cuttable>>> {
+        let address = stream.socket().peer_addr()?.ip();
         let told = Arc::clone(&self.told);
         let meant = Meant { node, host, told };
         // This node only dials addresses from its settings and the metadata.

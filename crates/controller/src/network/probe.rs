@@ -19,6 +19,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, tim
 use tonic::transport::{Channel, Endpoint};
 
 use super::channel::endpoint;
+use super::cut;
 
 /// How often a connection is attempted while nothing is known.
 const INTERVAL: Duration = Duration::from_millis(20);
@@ -119,7 +120,7 @@ async fn connect(endpoint: &Endpoint, resolved: &[SocketAddr]) -> Result<Channel
     }));
     connector.enforce_http(false);
     connector.set_nodelay(true);
-    endpoint.connect_with_connector(connector).await
+    endpoint.connect_with_connector(cut::obeying(connector)).await
 }
 
 fn is_refused(error: &(dyn Error + 'static)) -> bool {

@@ -150,7 +150,9 @@ impl Connection {
             if self.reader.holds_memory() && timer.deadline() > self.deadline() {
                 timer.as_mut().reset(self.deadline());
             }
-            match self.wait(timer.as_mut(), stop.as_mut()).await {
+            let event = self.wait(timer.as_mut(), stop.as_mut()).await;
+            klamm_broker::cut::connected().await;
+            match event {
                 Event::Answered(answer) => self.send(answer).await?,
                 Event::Filled(Ok(Filled::More)) => self.filled()?,
                 Event::Filled(Ok(Filled::End)) => self.peer_ended(),

@@ -218,6 +218,7 @@ impl Acceptor {
                 () = self.stop.cancelled() => return,
                 accepted = socket.accept() => accepted,
             };
+            klamm_broker::cut::connected().await;
             match accepted {
                 Ok((stream, peer)) => self.begin(stream, peer),
                 Err(error) => {

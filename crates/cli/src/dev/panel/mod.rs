@@ -1,9 +1,9 @@
-//! The web console of `klamm dev`: the pages of a node, at an address that lives on when nodes die, and a panel that kills
+//! The web console of `klamm dev`: the pages of a node, at an address that lives on when nodes die, and a panel that breaks
 //! nodes and shows what becomes of the records.
 //!
 //! ```text
 //!   browser ─┬─ / and /assets ─► the pages, served here
-//!            ├─ /api/dev ──────► nodes are killed and started, the load runs
+//!            ├─ /api/dev ──────► nodes are broken and mended, the load runs
 //!            └─ the rest ──────► a node that lives
 //! ```
 //! Only this machine reaches it.
@@ -200,7 +200,8 @@ async fn others(State(panel): State<Arc<Panel>>, request: Request) -> Response {
 /// What a node says about the session, and that it can be broken. The page must also open while no node lives.
 async fn session(State(panel): State<Arc<Panel>>, request: Request) -> Response {
     let nobody = json!({
-        "user": null, "cluster": "", "version": env!("CARGO_PKG_VERSION"), "changes": true, "security": false
+        "user": null, "cluster": "", "version": env!("CARGO_PKG_VERSION"), "changes": true, "security": false,
+        "schemas": true
     });
     let (mut head, session) = match panel.pass_on(request).await {
         Some(answer) if answer.status() == StatusCode::OK => {
@@ -233,23 +234,14 @@ async fn state(State(panel): State<Arc<Panel>>) -> Response {
 }
 
 async fn change_node(State(panel): State<Arc<Panel>>, Path((node, action)): Path<(i32, String)>) -> Response {
-    let action = match action.as_str() {
-        "kill" => Action::Kill { node },
-        "stop" => Action::Stop { node },
-        "pause" => Action::Pause { node },
-        "resume" => Action::Resume { node },
-        "start" => Action::Start { node },
-        _ => {
-            return problem(
-                StatusCode::NOT_FOUND,
-                "a node can be killed, stopped, paused, resumed and started",
-            );
-        }
+    let Some(action) = Action::named(&action, node) else {
+        let known = "a node can be killed, stopped, paused, resumed, started, cut, reconnected, filled and freed";
+        return problem(StatusCode::NOT_FOUND, known);
     };
     if !panel.cluster.nodes.iter().any(|known| known.id == node) {
         return problem(StatusCode::NOT_FOUND, &format!("there is no node {node}"));
     }
-    panel.note(format!("{} node {node}", action.name()));
+    panel.note(action.told());
     let folder = panel.folder.clone();
     match tokio::task::spawn_blocking(move || act(&folder, &action)).await {
         Ok(Ok(())) => StatusCode::NO_CONTENT.into_response(),
@@ -317,7 +309,7 @@ impl Panel {
         let (standings, first) = (self.standings(), self.favourite.load(Ordering::Relaxed));
         let count = self.cluster.nodes.len();
         let in_turn = (0..count).map(|step| (first + step) % count);
-        let running = in_turn.filter(|&index| standings.get(index) == Some(&Standing::Running));
+        let running = in_turn.filter(|&index| matches!(standings.get(index), Some(Standing::Running | Standing::Full)));
         let running: Vec<usize> = running.collect();
         let addresses: Vec<String> = running
             .iter()
