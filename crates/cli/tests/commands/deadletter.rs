@@ -1,5 +1,6 @@
 //! Dead letters are listed, shown and replayed, each once unless somebody asks for more.
 
+use klamm_client::{Client, ClientConfig, ProducerConfig, ProducerRecord, Timestamp};
 use serde_json::{Value, json};
 
 use crate::support::{Dev, Done, klamm_with};
@@ -136,4 +137,38 @@ fn replay(dev: &Dev) {
         rest.code == 1 && rest.stdout.contains("\"offset\":4") && rest.stderr.contains("1 could not be sent"),
         "{rest:?}"
     );
+}
+
+/// One replay begins the cluster's notes anew, which once made it seem as if nothing older had been replayed.
+#[test]
+fn dead_letters_older_than_the_notes_are_replayed_only_on_request() {
+    let (_folder, dev) = Dev::with_orders();
+    dev.klamm(&[
+        "topic",
+        "create",
+        "old-dlt",
+        "--partitions",
+        "1",
+        "--config",
+        "retention.ms=-1",
+    ])
+    .good();
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let client = Client::connect(ClientConfig::new(&dev.bootstrap)).await.unwrap();
+        let producer = client.producer(ProducerConfig::default()).unwrap();
+        for value in ["one", "two"] {
+            let record = ProducerRecord::to("old-dlt").value(value).timestamp(Timestamp(1000));
+            producer.send(record).await.unwrap().await.unwrap();
+        }
+    });
+    let replay = |which: &[&str]| json(&dev, &[&["replay", "old-dlt", "--to", "orders"], which].concat());
+    assert_eq!(lines(replay(&["--partition", "0", "--offset", "0"])).len(), 1);
+    let refused = replay(&["--all"]);
+    assert!(
+        refused.code == 1 && refused.stderr.contains("older than a week"),
+        "{refused:?}"
+    );
+    let sent = lines(replay(&["--all", "--old"]));
+    assert_eq!((sent.len(), &sent[0]["offset"]), (1, &json!(1)));
+    assert_eq!(lines(replay(&["--all"])).len(), 0, "all are noted now");
 }

@@ -45,6 +45,9 @@ pub struct Args {
     /// Send those that were replayed before, or perhaps were, too.
     #[arg(long)]
     again: bool,
+    /// Send those older than a week, too, of which no replay is known: the cluster may have forgotten one.
+    #[arg(long, conflicts_with = "again")]
+    old: bool,
     /// Only show what would be sent.
     #[arg(long)]
     dry_run: bool,
@@ -203,22 +206,24 @@ impl Replay {
         }
     }
 
-    /// Refuses to repeat what was perhaps replayed before the cluster forgot it.
+    /// Refuses to repeat what was perhaps replayed before the cluster forgot it. Notes that exist prove nothing about
+    /// other dead letters: they may have been begun anew after the former ones expired.
     async fn check_notes(&self, partition: Option<PartitionId>) -> Result<(), Failure> {
-        if self.args.again || self.args.dry_run || !self.replays.is_empty() {
+        if self.args.again || self.args.old || self.args.dry_run {
             return Ok(());
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let forgotten = i64::try_from(now.saturating_sub(NOTED_FOR).as_millis()).unwrap_or(i64::MAX);
+        let replayed = |record: &ConsumerRecord| self.replays.contains(record.partition, record.offset);
         let is_doubtful = |record: &ConsumerRecord| {
-            record.timestamp.0 < forgotten && matches!(decide(&self.args, &|_| false, record), Decision::Send(_))
+            record.timestamp.0 < forgotten && matches!(decide(&self.args, &replayed, record), Decision::Send(_))
         };
         let mut scan = Scan::start(&self.client, &self.args.topic, partition).await?;
         while let Some(records) = scan.next().await? {
             if records.iter().any(is_doubtful) {
                 return Err(Failure::from(anyhow!(
-                    "some dead letters are older than a week, and the cluster does not know any more whether they were \
-                     replayed; --again sends them all"
+                    "some dead letters are older than a week, and the cluster may have forgotten that they were \
+                     replayed; --old sends them, and --again also those that are known to have been"
                 )));
             }
         }
