@@ -256,6 +256,18 @@ impl Record {
             _ => return Ok(None),
         }))
     }
+
+    /// What still counts of a record that can't be read, such as a schema of an unknown type: its id is taken, since
+    /// messages may name it.
+    pub fn remains(key: &[u8], value: &[u8]) -> Option<Record> {
+        let key: Key = serde_json::from_slice(key).ok()?;
+        let subject = key.subject.filter(|_| key.keytype == "SCHEMA")?;
+        let id = serde_json::from_slice::<Value>(value).ok()?.get("id")?.as_u64()?;
+        // Ids are Java's integers. A larger one is in no message, and would leave none for other schemas.
+        let id = i32::try_from(id).ok()?.cast_unsigned();
+        let highest_ids = [(crate::subject::split(&subject).0.to_owned(), id)].into();
+        Some(Record::Fence { highest_ids })
+    }
 }
 
 fn read_schema(value: &[u8]) -> Result<Registered, serde_json::Error> {

@@ -128,7 +128,8 @@ fn apply(known: &Mutex<Known>, records: Vec<ConsumerRecord>) {
     let Known { state, fence } = &mut *known;
     let state = Arc::make_mut(state);
     for record in records {
-        match Record::read(record.key.as_deref().unwrap_or_default(), record.value.as_deref()) {
+        let (key, value) = (record.key.as_deref().unwrap_or_default(), record.value.as_deref());
+        match Record::read(key, value) {
             Ok(Some(read)) => {
                 if matches!(read, Record::Fence { .. }) {
                     *fence = Some(record.offset);
@@ -136,7 +137,12 @@ fn apply(known: &Mutex<Known>, records: Vec<ConsumerRecord>) {
                 state.apply(read);
             }
             Ok(None) => {}
-            Err(error) => tracing::warn!(%error, "the record at offset {} of {TOPIC} is ignored", record.offset),
+            Err(error) => {
+                tracing::warn!(%error, "the record at offset {} of {TOPIC} is ignored", record.offset);
+                if let Some(remains) = value.and_then(|value| Record::remains(key, value)) {
+                    state.apply(remains);
+                }
+            }
         }
     }
 }

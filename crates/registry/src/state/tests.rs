@@ -272,3 +272,40 @@ fn an_id_never_means_two_schemas() {
     other.then(Ok(decided.clone())).unwrap();
     assert!(other.state.has(&decided.records), "applying them again changes nothing");
 }
+
+#[test]
+fn normalized_schemas_are_the_same_whatever_the_order_of_their_references() {
+    let mut story = Story::default();
+    let mut references = Vec::new();
+    for name in ["Shop", "Customer"] {
+        let text = format!(r#"{{"type":"record","name":"{name}","fields":[]}}"#);
+        let (version, _) = story.register(name, &avro(&text)).unwrap();
+        let (name, subject) = (name.to_owned(), name.to_owned());
+        references.push(crate::content::Reference { name, subject, version });
+    }
+    let fields = r#"[{"name":"by","type":"Customer"},{"name":"at","type":"Shop"}]"#;
+    let mut wanted = avro(&format!(r#"{{"type":"record","name":"Order","fields":{fields}}}"#));
+    wanted.normalize = true;
+    for _ in 0..2 {
+        wanted.references = Some(references.clone());
+        assert_eq!(story.register("orders", &wanted), Ok((1, 3)));
+        references.reverse();
+    }
+    let stored = story.state.version("orders", 1).unwrap();
+    assert_eq!(stored.version.content.references[0].subject, "Customer");
+}
+
+#[test]
+fn the_id_of_a_record_that_cannot_be_read_is_not_given_again() {
+    let mut story = Story::default();
+    let key = br#"{"keytype":"SCHEMA","subject":"forms","version":1,"magic":1}"#;
+    let value = br#"{"subject":"forms","version":1,"id":41,"schemaType":"XML","schema":"<a/>"}"#;
+    assert!(Record::read(key, Some(value)).is_err());
+    story.state.apply(Record::remains(key, value).unwrap());
+    assert_eq!(story.register("orders", &avro(ORDER)), Ok((1, 42)));
+    assert_eq!(Record::remains(key, br#"{"id":4294967295}"#), None);
+    assert_eq!(
+        Record::remains(br#"{"keytype":"CONFIG","subject":"forms"}"#, value),
+        None
+    );
+}

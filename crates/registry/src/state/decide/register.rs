@@ -85,10 +85,16 @@ impl Wanted {
         let schema = parse(state, subject, &content)?;
         let settings = state.settings(Some(subject));
         let by_default = settings.get("normalize").and_then(|value| value.as_bool());
-        content.schema = match self.normalize || by_default == Some(true) {
-            true => schema.normalized(),
-            false => schema.text().to_owned(),
-        };
+        if self.normalize || by_default == Some(true) {
+            content.schema = schema.normalized();
+            // The order is that of Confluent's registry, whose topic may have been taken over.
+            content
+                .references
+                .sort_by_cached_key(|one| (one.subject.clone(), one.version, one.name.clone()));
+            content.references.dedup();
+        } else {
+            schema.text().clone_into(&mut content.schema);
+        }
         Ok(Read { content, schema })
     }
 }
