@@ -1,20 +1,24 @@
 // A cluster of `klamm dev` in a temporary folder, filled with data.
 
 import { spawn, spawnSync } from "node:child_process";
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
+import { setTimeout } from "node:timers/promises";
 
 const klamm = process.env.KLAMM;
 
 /** Somebody could store this, hoping that a page runs it. */
 export const EVIL = '<img src=x onerror="window.isHacked = true">';
 export const RECORDS = 20_000;
+const IN_SYNC_MS = 30_000;
 
-export async function start() {
+/** `settings`: of every node, each as KEY=VALUE. */
+export async function start({ nodes = 3, settings = [] } = {}) {
   const folder = mkdtempSync(join(tmpdir(), "klamm-console-"));
-  const args = ["dev", "--port", "0", "--console-port", "0", "--in", join(folder, "cluster")];
+  const own = join(folder, "cluster");
+  const args = ["dev", "--nodes", nodes, "--port", "0", "--console-port", "0", "--in", own, ...settings.flatMap((one) => ["--set", one])];
   const process = spawn(klamm, args, { stdio: ["ignore", "pipe", "ignore"] });
   const ended = new Promise((resolve) => process.once("exit", resolve));
   const stop = async () => {
@@ -29,11 +33,23 @@ export async function start() {
     if (word === "console") {
       // What is not read would block it.
       process.stdout.resume();
-      return { bootstrap, address: told, stop };
+      const { nodes } = JSON.parse(readFileSync(join(own, "cluster.json"), "utf8"));
+      return { bootstrap, address: told, folder: own, nodes, stop };
     }
   }
   await stop();
   throw new Error("klamm dev did not start");
+}
+
+/** Waits until all replicas of all nodes are in sync. */
+export async function inSync({ nodes }) {
+  const until = Date.now() + IN_SYNC_MS;
+  for (const { id, http } of nodes) {
+    while (!(await fetch(`http://${http}/in-sync`)).ok) {
+      if (Date.now() > until) throw new Error(`node ${id} is not in sync`);
+      await setTimeout(50);
+    }
+  }
 }
 
 /** Runs a command of `klamm`, and returns what it prints. */
@@ -48,7 +64,7 @@ export async function post(cluster, path, body) {
   const headers = { "content-type": "application/json" };
   const answer = await fetch(`${cluster.address}/${path}`, { method: "POST", headers, body: JSON.stringify(body) });
   if (!answer.ok) throw new Error(`${path}: ${await answer.text()}`);
-  return answer.json();
+  return answer.status === 204 ? undefined : answer.json();
 }
 
 export async function fill(cluster) {

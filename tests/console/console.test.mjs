@@ -1,57 +1,20 @@
 // The console as its users see it: each page in a browser, with a cluster behind it.
 
 import assert from "node:assert/strict";
-import { accessSync, constants, readFileSync } from "node:fs";
-import { createRequire } from "node:module";
-import { delimiter, join } from "node:path";
+import { readFileSync } from "node:fs";
 import { after, before, test } from "node:test";
-import { EVIL, RECORDS, fill, run, start } from "./cluster.mjs";
-
-const require = createRequire(process.env.PACKAGES);
-const { chromium } = require("playwright-core");
-const axe = readFileSync(require.resolve("axe-core/axe.min.js"), "utf8");
-
-const FLAGS = [
-  "--disable-gpu",
-  "--disable-quic",
-  "--no-first-run",
-  "--disable-background-networking",
-  "--disable-component-update",
-  "--disable-sync",
-];
-const WAIT_MS = 15_000;
+import { checkAccessOf, launch, problems, visit, visitor } from "./browser.mjs";
+import { EVIL, RECORDS, fill, inSync, run, start } from "./cluster.mjs";
 
 let cluster;
 let browser;
 let page;
-const problems = [];
-
-function browserOnPath() {
-  const isThere = (path) => {
-    try {
-      accessSync(path, constants.X_OK);
-      return true;
-    } catch {
-      return false;
-    }
-  };
-  const names = ["chromium", "chromium-browser", "google-chrome"];
-  const paths = process.env.PATH.split(delimiter).flatMap((folder) => names.map((name) => join(folder, name)));
-  const found = process.env.CHROMIUM ?? paths.find(isThere);
-  assert.ok(found, "no Chromium on PATH: name one in CHROMIUM");
-  return found;
-}
 
 before(async () => {
   cluster = await start();
   await fill(cluster);
-  browser = await chromium.launch({ executablePath: browserOnPath(), args: FLAGS });
-  const context = await browser.newContext({ viewport: { width: 1280, height: 900 } });
-  context.setDefaultTimeout(WAIT_MS);
-  page = await context.newPage();
-  page.on("pageerror", (error) => problems.push(String(error)));
-  // A node that was killed answers nothing; that is no fault of the pages.
-  page.on("console", (message) => message.text().includes("Content Security Policy") && problems.push(message.text()));
+  browser = await launch();
+  page = await visitor(browser);
 });
 
 after(async () => {
@@ -59,24 +22,9 @@ after(async () => {
   await cluster?.stop();
 });
 
-async function open(hash) {
-  // From elsewhere, so that the page begins anew.
-  await page.goto("about:blank");
-  await page.goto(`${cluster.address}/#/${hash}`);
-}
-
-/** Looks for faults that keep people out, in light and in dark colours. */
-async function checkAccess() {
-  for (const colorScheme of ["light", "dark"]) {
-    await page.emulateMedia({ colorScheme });
-    // Run outside the page, whose policy forbids scripts from elsewhere.
-    const found = await page.evaluate(`${axe}; axe.run({ resultTypes: ["violations"] })`);
-    const serious = found.violations.filter(({ impact }) => impact === "serious" || impact === "critical");
-    const told = serious.map(({ id, nodes }) => `${id}: ${nodes.map(({ html, failureSummary }) => `${html} ${failureSummary}`).join("\n")}`);
-    assert.deepEqual(told, [], `${page.url()} in ${colorScheme}`);
-  }
-}
-
+const open = (hash) => visit(page, cluster.address, hash);
+const checkAccess = () => checkAccessOf(page);
+const press = (name) => page.getByRole("button", { name, exact: true }).click();
 const row = (text) => page.getByRole("row").filter({ hasText: text });
 
 test("a topic is created, found, and deleted once its name is typed", async () => {
@@ -101,6 +49,66 @@ test("a topic is created, found, and deleted once its name is typed", async () =
   await page.keyboard.press("/");
   await page.keyboard.type("short");
   await page.getByText("No topic has such a name").waitFor();
+});
+
+/** Types what a dialog wants to be sure of, and deletes. */
+async function confirm(text) {
+  await page.getByRole("dialog").getByRole("textbox").fill(text);
+  await page.getByRole("dialog").getByRole("button", { name: "Delete", exact: true }).click();
+}
+
+test("a topic is copied and created anew; several are emptied and deleted at once", async () => {
+  run(cluster, ["topic", "create", "draft", "--partitions", "2", "--config", "retention.ms=7000000"]);
+  run(cluster, ["produce", "draft"], "old\n");
+  const choose = async (name) => {
+    await page.getByText("Change", { exact: true }).click();
+    await press(name);
+  };
+  await open("topics/draft/messages");
+  await row("old").waitFor();
+  await choose("Delete it, and create it anew…");
+  await confirm("draft");
+  await page.getByText("There are no records here yet").waitFor();
+  await choose("Create a topic like it…");
+  assert.equal(await page.getByLabel("Settings, one a line").inputValue(), "retention.ms=7000000");
+  await press("Create");
+  await page.getByRole("heading", { name: "draft-copy" }).waitFor();
+  await choose("Add partitions…");
+  await press("Add");
+  await page.getByText("3 partitions", { exact: true }).waitFor();
+  run(cluster, ["produce", "draft-copy"], "new\n");
+  await open("topics?filter=draft");
+  for (const [button, told] of [["Empty 2 topics…", "2 topics emptied."], ["Delete 2 topics…", "2 topics deleted."]]) {
+    for (const name of ["draft", "draft-copy"]) await page.getByLabel(`Tick ${name}`, { exact: true }).check();
+    await press(button);
+    await confirm("2 topics");
+    await page.getByText(told).waitFor();
+    if (told.includes("emptied")) assert.equal(run(cluster, ["consume", "draft-copy", "--from", "beginning", "--stop-at-end"]), "");
+  }
+  await page.getByText("No topic has such a name").waitFor();
+});
+
+test("a topic is counted, and the list is saved", async () => {
+  await open("topics/orders/statistics");
+  await press("Count");
+  await page.locator(".facts").filter({ hasText: "Records20,000Different keys97Without a key0" }).waitFor();
+  await checkAccess();
+  await open("topics?filter=orders");
+  const [saved] = await Promise.all([page.waitForEvent("download"), press("Save as CSV")]);
+  assert.match(readFileSync(await saved.path(), "utf8"), /^name,.*,records,bytes\r\norders,.*,20000,\d+\r\n/s);
+});
+
+test("a node shows what is on its disk, and a setting is changed for all", async () => {
+  await open("cluster");
+  await page.getByRole("table", { name: "Nodes" }).getByRole("link", { name: "1" }).click();
+  await page.getByLabel("Filter settings").fill("num.partitions");
+  await press("Edit num.partitions");
+  await page.getByRole("dialog").getByLabel("Value").fill("4");
+  await press("Save");
+  await row("num.partitions").filter({ hasText: "4changed" }).waitFor();
+  await page.getByRole("link", { name: "Disk" }).click();
+  await row("orders").nth(2).waitFor();
+  await checkAccess();
 });
 
 test("settings, partitions, groups and leaders of a topic", async () => {
@@ -135,6 +143,12 @@ test("messages are browsed, searched and opened", async () => {
   await page.getByText(String(9_007_199_254_740_993n + 1234n)).last().waitFor();
   await checkAccess();
   assert.ok(RECORDS > 1234);
+  await open("topics/orders/messages");
+  await page.getByLabel("Begin with").selectOption("before-offset");
+  await page.getByLabel("Offset", { exact: true }).fill("2");
+  await page.keyboard.press("Tab");
+  await page.getByText("2 records", { exact: true }).waitFor();
+  assert.deepEqual(await rows.locator(".offset").allTextContents(), ["1", "0"]);
 });
 
 test("what users stored stays text", async () => {
@@ -182,6 +196,10 @@ test("offsets of a group are set after a preview", async () => {
   await page.getByRole("button", { name: "Set 3 offsets" }).click();
   await page.getByText("3 offsets of reports set.").waitFor();
   await row("orders").getByRole("cell", { name: "0", exact: true }).nth(2).waitFor();
+  await press("Delete offsets…");
+  await press("Delete");
+  await page.getByText("3 offsets of reports deleted.").waitFor();
+  run(cluster, ["consume", "orders", "--group", "reports", "--from", "beginning", "--max", "1"]);
 });
 
 test("schemas and their differences", async () => {
@@ -191,6 +209,26 @@ test("schemas and their differences", async () => {
   await page.getByLabel("Show").selectOption("changes");
   await page.locator(".added").filter({ hasText: '"city"' }).waitFor();
   await checkAccess();
+});
+
+test("a schema is registered, and a version that doesn't fit is refused with the reason", async () => {
+  const record = (fields) => `{"type":"record","name":"Payment","fields":[${fields}]}`;
+  const schema = page.getByRole("dialog").getByRole("textbox", { name: "Schema" });
+  await open("schemas");
+  await press("Register a schema");
+  await page.getByRole("dialog").getByLabel("Subject").fill("payments-value");
+  await schema.fill(record(""));
+  await checkAccess();
+  await press("Register");
+  await page.getByRole("heading", { name: "payments-value" }).waitFor();
+  await page.locator("pre").filter({ hasText: '"Payment"' }).waitFor();
+  await press("New version…");
+  await schema.fill(record('{"name":"total","type":"long"}'));
+  await press("Register");
+  await page.getByRole("alert").filter({ hasText: "total" }).first().waitFor();
+  await schema.fill(record('{"name":"total","type":"long","default":0}'));
+  await press("Register");
+  await page.locator("pre").filter({ hasText: '"total"' }).waitFor();
 });
 
 test("dead letters say why, and go back", async () => {
@@ -253,9 +291,37 @@ test("a node is killed while records are written", async () => {
   await checkAccess();
 });
 
+test("a node is cut off, and another one's disk is filled, while records are written", async () => {
+  const node = (id) => page.getByRole("listitem").filter({ hasText: `Node ${id}` });
+  const writesGoOn = () => page.getByText(/^last write \d+ ms ago$/).waitFor();
+  await inSync(cluster);
+  await open("failures");
+  await press("Start writing");
+  await writesGoOn();
+  await press("Cut off node 1");
+  await node(1).getByText("no byte passes").waitFor();
+  // The pages are now served by a node that has noticed it.
+  await open("cluster");
+  await row(cluster.nodes[0].kafka).getByText("away").waitFor();
+  await open("failures");
+  await writesGoOn();
+  await press("Reconnect node 1");
+  await inSync(cluster);
+  // Each of the others has led from the beginning, or has taken over.
+  await press("Fill the disk of node 3");
+  await page.getByText("a node with a full disk refuses records").waitFor();
+  await checkAccess();
+  await press("Free the disk of node 3");
+  await writesGoOn();
+  await press("Stop writing");
+  await page.getByText(/records were acknowledged/).waitFor();
+  assert.match(await page.getByRole("region", { name: "Verdict" }).textContent(), /Lost0Duplicated0Reordered0/);
+  await row("cut off node 1").waitFor();
+});
+
 test("a phone's width is enough", async () => {
   await page.setViewportSize({ width: 360, height: 740 });
-  for (const hash of ["topics", "topics/orders/messages", "topics/orders/partitions", "groups", "groups/reports", "cluster", "failures", "access"]) {
+  for (const hash of ["topics", "topics/orders/messages", "topics/orders/partitions", "groups", "groups/reports", "cluster", "cluster/1/disk", "failures", "access"]) {
     await open(hash);
     await page.locator("h1").waitFor();
     await page.locator(".loading").first().waitFor({ state: "hidden" });

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use axum::extract::Path;
 use axum::routing::get;
 use axum::{Extension, Json, Router};
 use futures_util::future::join_all;
@@ -14,11 +15,42 @@ use crate::Shared;
 use crate::input::Long;
 use crate::messages::time;
 use crate::offsets::BROKER_PATIENCE;
-use crate::refusal::Refusal;
+use crate::refusal::{Refusal, needs};
 use crate::topics::{is_offline, is_out_of_sync};
 
 pub fn routes() -> Router<Shared> {
-    Router::new().route("/api/cluster", get(cluster))
+    Router::new()
+        .route("/api/cluster", get(cluster))
+        .route("/api/brokers/{id}/directories", get(directories_of))
+}
+
+/// The broker, if there is one with this id.
+pub async fn broker(client: &Client, id: i32) -> Result<ClusterBroker, Refusal> {
+    let brokers = client.admin().describe_cluster().await?.brokers;
+    let found = brokers.into_iter().find(|broker| broker.id.0 == id);
+    found.ok_or_else(|| Refusal::not_found(format!("There is no broker {id}")))
+}
+
+/// Where a broker keeps its replicas, and how large each is.
+async fn directories_of(Extension(client): Extension<Client>, Path(id): Path<i32>) -> Result<Json<Value>, Refusal> {
+    let broker = broker(&client, id).await?;
+    let found = client.admin().describe_log_dirs(broker.id).await;
+    let directory = |directory: LogDirDescription| {
+        let replicas = directory.replicas.iter().map(|replica| {
+            json!({"topic": replica.topic, "partition": replica.partition.0, "bytes": replica.size_bytes.to_string()})
+        });
+        json!({
+            "path": directory.path,
+            "disk": directory.total_bytes.zip(directory.usable_bytes).map(disk_row),
+            "replicas": replicas.collect::<Vec<_>>(),
+        })
+    };
+    let directories: Vec<Value> = found.map_err(needs("Describe"))?.into_iter().map(directory).collect();
+    Ok(Json(json!({"directories": directories})))
+}
+
+fn disk_row((total, free): (u64, u64)) -> Value {
+    json!({"total": total.to_string(), "free": free.to_string()})
 }
 
 async fn cluster(Extension(client): Extension<Client>) -> Result<Json<Value>, Refusal> {
@@ -98,7 +130,7 @@ fn row(broker: &ClusterBroker, held: &Held, directories: Option<&[LogDirDescript
         "leaders": count(&held.leaders),
         "replicas": count(&held.replicas),
         "bytes": bytes.map(|bytes| bytes.to_string()),
-        "disk": disk.map(|(total, free)| json!({"total": total.to_string(), "free": free.to_string()})),
+        "disk": disk.map(disk_row),
     })
 }
 

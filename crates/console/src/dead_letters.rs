@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use axum::extract::State;
 use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
@@ -14,11 +13,11 @@ use klamm_client::{
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::Shared;
 use crate::input::{Asked, Long, Posted};
-use crate::messages::{Output, page, producer, read_one};
+use crate::messages::{Asker, Output, page, producer, read_one};
 use crate::refusal::{Refusal, needs};
 use crate::topics::must_exist;
-use crate::{Session, Shared, user_of};
 
 /// Records that are sent again at once, and how many of them are in memory.
 const RECORDS_MAX: usize = 1000;
@@ -30,17 +29,12 @@ pub fn routes() -> Router<Shared> {
         .route("/api/dead-letters/replay", post(replay))
 }
 
-async fn list(
-    State(shared): State<Shared>,
-    Extension(client): Extension<Client>,
-    session: Option<Extension<Session>>,
-    asked: Asked,
-) -> Result<Response, Refusal> {
+async fn list(asker: Asker, asked: Asked) -> Result<Response, Refusal> {
     let topic = asked
         .one("topic")
         .ok_or_else(|| Refusal::bad("The parameter topic is missing"))?;
     let output = Output::Page { dead_letters: true };
-    page(shared, client, user_of(session), topic.to_owned(), &asked, output).await
+    page(asker, topic.to_owned(), &asked, output).await
 }
 
 #[derive(Deserialize)]

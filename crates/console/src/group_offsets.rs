@@ -1,10 +1,10 @@
-//! Sets the offsets of a group without members, or shows what would change.
+//! Sets the offsets of a group without members, or shows what would change; and deletes those of a topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::extract::Path;
-use axum::routing::post;
+use axum::routing::{delete, post};
 use axum::{Extension, Json, Router};
 use klamm_client::admin::OffsetSpec;
 use klamm_client::{Client, CommittedOffset, ErrorCode, LeaderEpoch, Offset, Timestamp, TopicPartition};
@@ -21,7 +21,36 @@ use crate::refusal::{Refusal, needs};
 const TOPICS_MAX: usize = 100;
 
 pub fn routes() -> Router<Shared> {
-    Router::new().route("/api/groups/{group}/offsets", post(reset))
+    Router::new()
+        .route("/api/groups/{group}/offsets", post(reset))
+        .route("/api/groups/{group}/offsets/{topic}", delete(forget))
+}
+
+/// Deletes the offsets of a topic. The group may have members, as long as none of them reads that topic.
+async fn forget(
+    Extension(client): Extension<Client>,
+    Path((group, topic)): Path<(String, String)>,
+) -> Result<Json<Value>, Refusal> {
+    let admin = client.admin();
+    let committed = admin.list_group_offsets(&group).await?.into_keys();
+    let partitions: BTreeSet<TopicPartition> = committed.filter(|partition| *partition.topic == *topic).collect();
+    if partitions.is_empty() {
+        return Err(Refusal::not_found(format!(
+            "The group {group} has no offsets in {topic}"
+        )));
+    }
+    let refused = admin.delete_group_offsets(&group, &partitions).await;
+    match refused.map_err(needs("Delete"))?.into_iter().next() {
+        None => Ok(Json(json!({"deleted": partitions.len()}))),
+        Some((_, code @ ErrorCode::GroupSubscribedToTopic)) => {
+            let message = format!("Members of the group {group} read {topic}: stop these consumers first");
+            Err(Refusal::conflict(code, message))
+        }
+        Some((partition, code)) => {
+            let message = format!("Deleting the offset of {partition}: {}", code.sentence());
+            Err(Refusal::of_code(code, message))
+        }
+    }
 }
 
 #[derive(Deserialize)]

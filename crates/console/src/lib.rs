@@ -58,6 +58,8 @@ pub struct Session {
     pub user: Option<String>,
     /// Whether the cluster has logins or access rules.
     pub security: bool,
+    /// Whether this port also serves the schema registry, which the pages about schemas ask.
+    pub has_registry: bool,
 }
 
 /// What the console needs besides the client of each request.
@@ -132,11 +134,7 @@ async fn session(
         "version": env!("CARGO_PKG_VERSION"),
         "changes": shared.changes == Changes::Allowed,
         "security": session.security,
+        "schemas": session.has_registry,
         "dev": false,
     })))
-}
-
-/// The name of whoever asks, if there are logins.
-fn user_of(session: Option<Extension<Session>>) -> Option<String> {
-    session.and_then(|Extension(session)| session.user)
 }

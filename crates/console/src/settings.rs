@@ -3,21 +3,23 @@
 use std::collections::BTreeMap;
 
 use axum::extract::Path;
-use axum::routing::get;
+use axum::routing::{get, patch};
 use axum::{Extension, Json, Router};
+use klamm_client::Client;
 use klamm_client::admin::{AlterConfig, ConfigEntry, ConfigResource, ConfigSource};
-use klamm_client::{Client, NodeId};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::Shared;
+use crate::cluster::broker;
 use crate::input::Posted;
 use crate::refusal::{Refusal, needs};
 
 pub fn routes() -> Router<Shared> {
     Router::new()
-        .route("/api/topics/{topic}/settings", get(of_topic).patch(change))
+        .route("/api/topics/{topic}/settings", get(of_topic).patch(change_topic))
         .route("/api/brokers/{id}/settings", get(of_broker))
+        .route("/api/cluster/settings", patch(change_cluster))
 }
 
 async fn of_topic(Extension(client): Extension<Client>, Path(topic): Path<String>) -> Result<Json<Value>, Refusal> {
@@ -25,11 +27,7 @@ async fn of_topic(Extension(client): Extension<Client>, Path(topic): Path<String
 }
 
 async fn of_broker(Extension(client): Extension<Client>, Path(id): Path<i32>) -> Result<Json<Value>, Refusal> {
-    let known = client.admin().describe_cluster().await?;
-    if !known.brokers.iter().any(|broker| broker.id.0 == id) {
-        return Err(Refusal::not_found(format!("There is no broker {id}")));
-    }
-    read(&client, ConfigResource::Broker(NodeId(id))).await
+    read(&client, ConfigResource::Broker(broker(&client, id).await?.id)).await
 }
 
 async fn read(client: &Client, resource: ConfigResource) -> Result<Json<Value>, Refusal> {
@@ -75,11 +73,23 @@ struct Changes {
     reset: Vec<String>,
 }
 
-async fn change(
+async fn change_topic(
     Extension(client): Extension<Client>,
     Path(topic): Path<String>,
     Posted(changes): Posted<Changes>,
 ) -> Result<Json<Value>, Refusal> {
+    change(&client, ConfigResource::Topic(topic), changes).await
+}
+
+/// What can be changed while a broker runs is the same for all brokers.
+async fn change_cluster(
+    Extension(client): Extension<Client>,
+    Posted(changes): Posted<Changes>,
+) -> Result<Json<Value>, Refusal> {
+    change(&client, ConfigResource::ClusterDefaults, changes).await
+}
+
+async fn change(client: &Client, resource: ConfigResource, changes: Changes) -> Result<Json<Value>, Refusal> {
     let set = changes
         .set
         .into_iter()
@@ -89,10 +99,7 @@ async fn change(
     if changes.is_empty() {
         return Err(Refusal::bad("No setting is to be changed"));
     }
-    let changed = client
-        .admin()
-        .alter_configs(&ConfigResource::Topic(topic), &changes)
-        .await;
+    let changed = client.admin().alter_configs(&resource, &changes).await;
     changed.map_err(needs("AlterConfigs"))?;
     Ok(Json(json!({})))
 }

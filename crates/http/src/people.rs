@@ -144,6 +144,7 @@ impl Shared {
         Session {
             user: person.has_logged_in.then(|| person.principal.name().to_owned()),
             security: self.served.security.is_on(),
+            has_registry: self.served.security.has_registry,
         }
     }
 

@@ -6,6 +6,8 @@ use super::value::Shown;
 
 /// Longer filters are refused.
 const BYTES_MAX: usize = 1000;
+/// The time for each byte of a message grows with the size of an expression, so that is limited.
+const COMPILED_BYTES_MAX: usize = 256 << 10;
 
 /// A text that a message must contain, without regard to case.
 #[derive(Clone, Debug)]
@@ -28,6 +30,10 @@ pub enum FilterError {
     TooLong,
     #[error("The filter names a header without a text: write header.NAME:TEXT")]
     HeaderWithoutText,
+    #[error("What follows regex: is no regular expression")]
+    NoExpression,
+    #[error("The regular expression repeats too much")]
+    TooComplex,
 }
 
 /// What is searched: the texts as they are shown.
@@ -39,6 +45,7 @@ pub struct Texts<'r> {
 
 impl Filter {
     /// Reads `TEXT`, `key:TEXT`, `value:TEXT` or `header.NAME:TEXT`. `None` if it is empty: then everything fits.
+    /// A text that begins with `regex:` is a regular expression.
     pub fn parse(filter: &str) -> Result<Option<Filter>, FilterError> {
         if filter.len() > BYTES_MAX {
             return Err(FilterError::TooLong);
@@ -56,9 +63,17 @@ impl Filter {
         if text.is_empty() && place == Place::Anywhere {
             return Ok(None);
         }
-        let text = RegexBuilder::new(&regex::escape(text)).case_insensitive(true).build();
-        // An escaped text is always valid, so only its size can be refused.
-        let text = text.map_err(|_| FilterError::TooLong)?;
+        let pattern = text
+            .strip_prefix("regex:")
+            .map_or_else(|| regex::escape(text), str::to_owned);
+        let text = RegexBuilder::new(&pattern)
+            .case_insensitive(true)
+            .size_limit(COMPILED_BYTES_MAX)
+            .build();
+        let text = text.map_err(|error| match error {
+            regex::Error::CompiledTooBig(_) => FilterError::TooComplex,
+            _ => FilterError::NoExpression,
+        })?;
         Ok(Some(Filter { place, text }))
     }
 
@@ -106,6 +121,9 @@ mod tests {
             ("header.empty:", false),
             ("header.other:abc", false),
             (".*", false),
+            (r"key:regex:^CUSTOMER \d$", true),
+            (r"key:regex:^\d", false),
+            ("regex:chur|übach", true),
         ];
         for (filter, expected) in cases {
             let parsed = Filter::parse(filter).unwrap().unwrap();
@@ -127,6 +145,11 @@ mod tests {
             FilterError::HeaderWithoutText
         );
         assert_eq!(Filter::parse(&"x".repeat(1001)).unwrap_err(), FilterError::TooLong);
+        assert_eq!(Filter::parse("regex:(").unwrap_err(), FilterError::NoExpression);
+        assert_eq!(
+            Filter::parse(r"regex:(\w{99}){99}").unwrap_err(),
+            FilterError::TooComplex
+        );
         // The longest that is allowed.
         assert!(Filter::parse(&"ß".repeat(500)).unwrap().is_some());
     }

@@ -1,4 +1,4 @@
-//! The messages of a topic: pages of them, searches, live views, files, single values, and new ones.
+//! The messages of a topic: pages of them, searches, live views, files, statistics, single values, and new ones.
 //!
 //! `question` reads what is wanted, `search` and `follow` read the topic, `look` decodes each message and tells whether it
 //! is searched for, and `row` writes it. `merge`, `cursor`, `filter`, `value` and `row` are pure.
@@ -14,14 +14,17 @@ mod merge;
 mod question;
 mod row;
 mod search;
+mod statistics;
 mod value;
 mod whole;
 mod write;
 
 use std::collections::BTreeMap;
 
-use axum::extract::{Path, State};
+use axum::extract::rejection::ExtensionRejection;
+use axum::extract::{FromRequestParts, Path};
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
 use axum::routing::get;
@@ -37,47 +40,61 @@ pub use self::whole::read_one;
 pub use self::write::producer;
 use crate::input::Asked;
 use crate::refusal::Refusal;
-use crate::streams::{Out, Stop, respond};
-use crate::{Session, Shared, user_of};
+use crate::streams::{OpenStream, Out, Stop, respond};
+use crate::{Session, Shared};
 
 pub fn routes() -> Router<Shared> {
     let one = "/api/topics/{topic}/messages/{partition}/{offset}";
     Router::new()
         .route("/api/topics/{topic}/messages", get(messages).post(write::write))
+        .route("/api/topics/{topic}/statistics", get(statistics::statistics))
         .route("/api/topics/{topic}/export", get(export))
         .route(&format!("{one}/{{part}}"), get(whole::part))
         .route(&format!("{one}/headers/{{index}}"), get(whole::header))
 }
 
-async fn messages(
-    State(shared): State<Shared>,
-    Extension(client): Extension<Client>,
-    session: Option<Extension<Session>>,
-    Path(topic): Path<String>,
-    asked: Asked,
-) -> Result<Response, Refusal> {
-    page(
-        shared,
-        client,
-        user_of(session),
-        topic,
-        &asked,
-        Output::Page { dead_letters: false },
-    )
-    .await
+/// Somebody who asks for messages.
+pub struct Asker {
+    shared: Shared,
+    /// It has the rights of that person.
+    client: Client,
+    /// The name, if there are logins.
+    user: Option<String>,
+}
+
+impl FromRequestParts<Shared> for Asker {
+    type Rejection = ExtensionRejection;
+
+    async fn from_request_parts(parts: &mut Parts, shared: &Shared) -> Result<Asker, ExtensionRejection> {
+        let Extension(client) = Extension::<Client>::from_request_parts(parts, shared).await?;
+        let user = parts
+            .extensions
+            .get::<Session>()
+            .and_then(|session| session.user.clone());
+        Ok(Asker {
+            shared: shared.clone(),
+            client,
+            user,
+        })
+    }
+}
+
+impl Asker {
+    /// Counts one more of this person's streams.
+    fn open(&self) -> Result<OpenStream, Refusal> {
+        self.shared.streams.open(self.user.clone())
+    }
+}
+
+async fn messages(asker: Asker, Path(topic): Path<String>, asked: Asked) -> Result<Response, Refusal> {
+    page(asker, topic, &asked, Output::Page { dead_letters: false }).await
 }
 
 /// Answers with lines of JSON.
-pub async fn page(
-    shared: Shared,
-    client: Client,
-    user: Option<String>,
-    topic: String,
-    asked: &Asked,
-    output: Output,
-) -> Result<Response, Refusal> {
+pub async fn page(asker: Asker, topic: String, asked: &Asked, output: Output) -> Result<Response, Refusal> {
     let mut question = Question::read(asked)?;
-    let open = shared.streams.open(user)?;
+    let open = asker.open()?;
+    let Asker { shared, client, .. } = asker;
     let filter = std::mem::replace(&mut question.filter, Ok(None));
     let write = async move |mut out: Out| -> Result<Out, Stop> {
         let filter = match filter {
@@ -108,13 +125,7 @@ pub async fn page(
 }
 
 /// All messages that fit, as a file.
-async fn export(
-    State(shared): State<Shared>,
-    Extension(client): Extension<Client>,
-    session: Option<Extension<Session>>,
-    Path(topic): Path<String>,
-    asked: Asked,
-) -> Result<Response, Refusal> {
+async fn export(asker: Asker, Path(topic): Path<String>, asked: Asked) -> Result<Response, Refusal> {
     let (output, ending) = match asked.one("format") {
         Some("csv") => (Output::Csv, "csv"),
         Some("json") => (Output::Json, "json"),
@@ -123,14 +134,11 @@ async fn export(
     let mut question = Question::read(&asked)?;
     let filter = std::mem::replace(&mut question.filter, Ok(None));
     let filter = filter.map_err(|error| Refusal::bad(error.to_string()))?;
-    let open = shared.streams.open(user_of(session))?;
+    let open = asker.open()?;
+    let Asker { shared, client, .. } = asker;
     let name = format!("{topic}.{ending}");
     let write = async move |out: Out| -> Result<Out, Stop> {
-        let found = find(&client, &topic, &question).await?;
-        // A file must not lack messages without saying so.
-        if let Some(problem) = found.problems.first() {
-            return Err(Refusal::too_late(problem).into());
-        }
+        let found = find(&client, &topic, &question).await?.whole()?;
         let looker = Looker::new(shared.registry, question.key, question.value, filter, output);
         Search::new(client, &found, &question, looker, None, out).run().await
     };

@@ -25,6 +25,10 @@ pub enum From {
     Time(i64),
     /// With this offset of a partition.
     Offset(i64),
+    /// With the last records before this time, and from there back.
+    BeforeTime(i64),
+    /// With the last record before this offset of a partition, and from there back.
+    BeforeOffset(i64),
 }
 
 impl FromStr for From {
@@ -37,9 +41,11 @@ impl FromStr for From {
             None if text == "oldest" => Some(From::Oldest),
             Some(("time", time)) => number(time).map(From::Time),
             Some(("offset", offset)) => number(offset).map(From::Offset),
+            Some(("before-time", time)) => number(time).map(From::BeforeTime),
+            Some(("before-offset", offset)) => number(offset).map(From::BeforeOffset),
             _ => None,
         };
-        found.ok_or("expected newest, oldest, time:MILLISECONDS or offset:NUMBER")
+        found.ok_or("expected newest, oldest, time:MILLISECONDS, offset:NUMBER, before-time:… or before-offset:…")
     }
 }
 
@@ -87,7 +93,8 @@ impl Question {
         if !(1..=LIMIT_MAX).contains(&question.limit) {
             return Err(Refusal::bad(format!("The limit must lie between 1 and {LIMIT_MAX}")));
         }
-        if matches!(question.from, From::Offset(_)) && question.partitions.len() != 1 && question.cursor.is_none() {
+        let has_offset = matches!(question.from, From::Offset(_) | From::BeforeOffset(_));
+        if has_offset && question.partitions.len() != 1 && question.cursor.is_none() {
             return Err(Refusal::bad("An offset belongs to a partition, so choose exactly one"));
         }
         Ok(question)
@@ -96,7 +103,7 @@ impl Question {
     pub fn order(&self) -> Order {
         match (&self.cursor, self.from) {
             (Some(cursor), _) => cursor.order,
-            (None, From::Newest) => Order::Newest,
+            (None, From::Newest | From::BeforeTime(_) | From::BeforeOffset(_)) => Order::Newest,
             (None, _) => Order::Oldest,
         }
     }
@@ -115,7 +122,7 @@ impl Question {
             .as_ref()
             .and_then(|cursor| cursor.places.get(&log.partition));
         let (from, to) = match (self.order(), place) {
-            (Order::Newest, place) => (log.start, place.map_or(log.end, |place| place.next)),
+            (Order::Newest, place) => (log.start, place.map_or(self.beginning(log), |place| place.next)),
             (Order::Oldest, Some(place)) => (place.next, log.end),
             (Order::Oldest, None) => (self.beginning(log), log.end),
         };
@@ -142,8 +149,8 @@ impl Question {
             From::Newest => log.end,
             From::Oldest => log.start,
             // A time after the last record means the end.
-            From::Time(_) => log.at_time.unwrap_or(log.end),
-            From::Offset(offset) => offset,
+            From::Time(_) | From::BeforeTime(_) => log.at_time.unwrap_or(log.end),
+            From::Offset(offset) | From::BeforeOffset(offset) => offset,
         }
     }
 }

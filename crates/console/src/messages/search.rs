@@ -28,7 +28,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 const FOUND_BYTES_MAX: usize = 4 << 20;
 /// Partitions that are read at once, and about how many bytes of records, decompressed.
 const FETCHED_MAX: usize = 8;
-const FETCHED_BYTES_MAX: usize = 4 << 20;
+pub const FETCHED_BYTES_MAX: usize = 4 << 20;
 /// With a filter, the first windows are at least this long, all together.
 const FILTERED_FIRST: i64 = 5000;
 /// How long records may take, with all attempts while partitions change their leaders.
@@ -43,6 +43,26 @@ pub struct Found {
     pub logs: Vec<Log>,
     /// Partitions that can't be read now.
     pub problems: Vec<String>,
+}
+
+impl Found {
+    /// Refuses if a partition is missing: a file or a count must not lack messages without saying so.
+    pub fn whole(self) -> Result<Found, Refusal> {
+        match self.problems.first() {
+            Some(problem) => Err(Refusal::too_late(problem)),
+            None => Ok(self),
+        }
+    }
+}
+
+/// Reads some records of partitions, each from its offset.
+pub async fn fetch(
+    client: &Client,
+    from: &BTreeMap<TopicPartition, Offset>,
+    config: &ConsumerConfig,
+) -> Result<BTreeMap<TopicPartition, Result<FetchedRecords, ConsumeError>>, Refusal> {
+    let fetched = timeout(FETCH_MAX, client.fetch(from, config)).await;
+    Ok(fetched.map_err(|_| Refusal::too_late("The leaders of the topic do not answer"))??)
 }
 
 /// Looks up the offsets that a question is about.
@@ -78,7 +98,9 @@ async fn find_once(client: &Client, topic: &str, question: &Question) -> Result<
         offsets::list(&admin, &led, OffsetSpec::Latest),
         async {
             match question.from {
-                From::Time(time) => offsets::list(&admin, &led, OffsetSpec::AtOrAfter(Timestamp(time))).await,
+                From::Time(time) | From::BeforeTime(time) => {
+                    offsets::list(&admin, &led, OffsetSpec::AtOrAfter(Timestamp(time))).await
+                }
                 _ => offsets::Offsets::new(),
             }
         }
@@ -275,8 +297,7 @@ impl Search {
             self.out.flush().await?;
             let most = windows.iter().map(Window::left).max().unwrap_or(1);
             let config = self.config(most);
-            let fetched = timeout(FETCH_MAX, self.client.fetch(&open, &config)).await;
-            let mut fetched = fetched.map_err(|_| Refusal::too_late("The leaders of the topic do not answer"))??;
+            let mut fetched = fetch(&self.client, &open, &config).await?;
             for (key, window) in keys.iter().zip(&mut windows) {
                 match fetched.remove(key) {
                     Some(Ok(records)) => self.look(window, &records).await,

@@ -104,17 +104,7 @@ pub fn schema_of<'p>(payload: &'p [u8], headers: &[Header], header: &str) -> Opt
 pub fn name_of(id: SchemaId) -> String {
     match id {
         SchemaId::Id(id) => id.to_string(),
-        SchemaId::Guid(guid) => {
-            let digits = hex(&guid);
-            let parts = [
-                &digits[..8],
-                &digits[8..12],
-                &digits[12..16],
-                &digits[16..20],
-                &digits[20..],
-            ];
-            parts.join("-")
-        }
+        SchemaId::Guid(guid) => prefix::uuid_text(&guid),
     }
 }
 

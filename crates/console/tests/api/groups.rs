@@ -53,6 +53,7 @@ pub async fn lag(api: &Api) {
     assert_eq!((status, &refused["error"]), (409, &json!("NON_EMPTY_GROUP")));
     assert!(refused["message"].as_str().unwrap().contains("stop its consumers"));
     assert_eq!(api.delete("/api/groups/readers").await, 409);
+    assert_eq!(api.delete("/api/groups/readers/offsets/read").await, 409);
     consumer.close().await.unwrap();
 }
 
@@ -87,6 +88,12 @@ pub async fn offsets(api: &Api) {
     let (status, changes) = api.post("/api/groups/new/offsets", &reset(json!("latest"))).await;
     assert_eq!((status, ends(&changes).len()), (200, 2));
     assert_eq!(api.get("/api/groups/lags?id=new").await["lags"]["new"], "0");
+    assert_eq!(api.delete("/api/groups/readers/offsets/read").await, 200);
+    assert_eq!(
+        api.delete("/api/groups/readers/offsets/read").await,
+        404,
+        "none are left"
+    );
     assert_eq!(api.delete("/api/groups/new").await, 200);
     assert_eq!(api.status("/api/groups/new").await, 404);
 }

@@ -21,6 +21,7 @@ async fn the_pages_get_what_they_ask_for() {
     messages::formats(&api).await;
     messages::new(&api).await;
     messages::files(&api).await;
+    messages::statistics(&api).await;
     groups::lag(&api).await;
     groups::offsets(&api).await;
     dead_letters(&api).await;
@@ -217,6 +218,12 @@ async fn cluster_and_users(api: &Api) {
     assert_eq!(cluster["quorum"]["voters"][0]["lag"], "0");
     assert_eq!(api.status("/api/brokers/1/settings").await, 200);
     assert_eq!(api.status("/api/brokers/9/settings").await, 404);
+    let directories = api.get("/api/brokers/1/directories").await;
+    let replicas = directories["directories"][0]["replicas"].as_array().unwrap();
+    assert_eq!(
+        replicas.iter().filter(|replica| replica["topic"] == "numbers").count(),
+        3
+    );
 
     assert_eq!(
         api.post("/api/users", &json!({"name": "alice", "password": "a long password"}))

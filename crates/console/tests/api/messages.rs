@@ -39,12 +39,36 @@ pub async fn pages(api: &Api) {
     assert!(numbers(&api.page(&format!("{address}&from=time:5000")).await).is_empty());
     let one = api.page(&format!("{address}&from=offset:38&partition=1")).await;
     assert_eq!(numbers(&one), [115, 118]);
+    let before = api.page(&format!("{address}&from=before-time:50")).await;
+    assert_eq!(numbers(&before), (10..50).rev().collect::<Vec<_>>());
+    let rest = api.page(&format!("{address}&cursor={}", before.cursor)).await;
+    assert_eq!((numbers(&rest), rest.reached), ((0..10).rev().collect(), true));
+    let below = api.page(&format!("{address}&from=before-offset:2&partition=1")).await;
+    assert_eq!(numbers(&below), [4, 1]);
     let two = api
         .page("/api/topics/numbers/messages?partition=0&partition=2&limit=3")
         .await;
     assert_eq!(numbers(&two), [119, 117, 116]);
     assert_eq!(api.status("/api/topics/numbers/messages?partition=3").await, 404);
     assert_eq!(api.status("/api/topics/numbers/messages?from=offset:1").await, 400);
+}
+
+pub async fn statistics(api: &Api) {
+    api.topic("counted", 2).await;
+    fill(api, "counted", 2, 5..12).await;
+    let tombstone = ProducerRecord::to("counted").partition(0).key("key-5");
+    api.send(tombstone.timestamp(klamm_client::Timestamp(20))).await;
+    let lines: Vec<Value> = api.lines("/api/topics/counted/statistics").await.collect().await;
+    let last = lines.last().unwrap();
+    let expected = json!({
+        "records": 8, "oldest": 5, "newest": 20,
+        "keys": {"nulls": 0, "sum": 42, "smallest": 5, "largest": 6},
+        "values": {"nulls": 1, "sum": 9, "smallest": 1, "largest": 2},
+    });
+    assert_eq!(last["all"], expected);
+    assert_eq!((&last["differentKeys"], &last["share"]), (&json!(7), &json!(1.0)));
+    assert_eq!(last["partitions"]["1"]["records"], 4);
+    assert_eq!(api.status("/api/topics/missing/statistics").await, 404);
 }
 
 pub async fn searches(api: &Api) {

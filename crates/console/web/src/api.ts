@@ -1,7 +1,5 @@
 // Requests to the server. Addresses are relative, so the pages also work below a path of a reverse proxy.
 
-import type { MessageLine } from "./types";
-
 export class ApiError extends Error {
   constructor(
     /** 0 if nobody answered. */
@@ -77,7 +75,7 @@ export function sentence(text: string): string {
 export const reason = (error: unknown): string => (error instanceof Error ? error.message : String(error));
 
 /** Reads lines of JSON as they arrive, and hands over all that arrived together. */
-export async function readLines(address: string, signal: AbortSignal, take: (lines: MessageLine[]) => void): Promise<void> {
+export async function readLines<Line>(address: string, signal: AbortSignal, take: (lines: Line[]) => void): Promise<void> {
   const { body } = await ask("GET", address, undefined, signal);
   if (body === null) return;
   const reader = body.pipeThrough(new TextDecoderStream()).getReader();
@@ -87,7 +85,7 @@ export async function readLines(address: string, signal: AbortSignal, take: (lin
     const lines = (rest + (value ?? "")).split("\n");
     rest = done ? "" : (lines.pop() ?? "");
     const complete = lines.filter((line) => line.trim() !== "");
-    if (complete.length > 0) take(complete.map((line) => JSON.parse(line) as MessageLine));
+    if (complete.length > 0) take(complete.map((line) => JSON.parse(line) as Line));
     if (done) return;
   }
 }

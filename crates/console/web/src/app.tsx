@@ -5,6 +5,7 @@ import { useEffect } from "preact/hooks";
 import { get } from "./api";
 import { useLoaded } from "./load";
 import { Access } from "./pages/access";
+import { BrokerPage } from "./pages/broker";
 import { ClusterPage } from "./pages/cluster";
 import { DeadLetters } from "./pages/dead-letters";
 import { Failures } from "./pages/failures";
@@ -30,6 +31,7 @@ const AREAS: [string, string, IconName][] = [
   ["dead-letters", "Dead letters", "letters"],
   ["transactions", "Transactions", "transactions"],
   ["access", "Access", "access"],
+  ["failures", "Failures", "failures"],
 ];
 
 export function App(): JSX.Element {
@@ -40,7 +42,7 @@ export function App(): JSX.Element {
   const { path } = route.value;
   const [area = "topics"] = path;
   useEffect(() => {
-    const name = AREAS.find(([id]) => id === area)?.[1] ?? "Failures";
+    const name = AREAS.find(([id]) => id === area)?.[1];
     document.title = [path[1], name, "Klamm"].filter(Boolean).join(" · ");
     // On narrow screens the navigation scrolls.
     const here = document.querySelector<HTMLElement>(".side [aria-current]");
@@ -87,8 +89,11 @@ function Page({ path }: { path: string[] }): JSX.Element {
     case "groups":
       return name === undefined ? <Groups /> : <GroupPage key={name} id={name} />;
     case "cluster":
-      return <ClusterPage broker={name} />;
+      return name === undefined ? <ClusterPage /> : <BrokerPage key={name} id={name} tab={tab ?? "settings"} />;
     case "schemas":
+      if (!session.value?.schemas) {
+        return <Empty title="The schema registry is switched off">This node runs with http_schema_registry=false.</Empty>;
+      }
       return name === undefined ? <Schemas /> : <SchemaPage key={name} subject={name} />;
     case "dead-letters":
       return <DeadLetters key={name} topic={name} />;
@@ -107,7 +112,8 @@ function Page({ path }: { path: string[] }): JSX.Element {
 }
 
 function Navigation({ area }: { area: string }): JSX.Element {
-  const areas = session.value?.dev ? [...AREAS, ["failures", "Failures", "failures"] as const] : AREAS;
+  const { dev = false, schemas = true } = session.value ?? {};
+  const areas = AREAS.filter(([id]) => (id !== "failures" || dev) && (id !== "schemas" || schemas));
   return (
     <nav class="side" aria-label="Pages">
       <a class="brand" href="#/topics">

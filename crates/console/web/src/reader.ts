@@ -3,7 +3,7 @@
 import { signal } from "@preact/signals";
 import { ApiError, query, readLines, reason } from "./api";
 import { NOTHING, asked, putAbove, take, type Reading, type Wish } from "./reading";
-import type { Message } from "./types";
+import type { Message, MessageLine } from "./types";
 
 /** Records of one page. */
 export const PAGE = 50;
@@ -88,7 +88,7 @@ export class Reader {
       do {
         const scanned = Number(reading.progress?.scanned ?? 0);
         const address = this.address(wanted.values, { limit: full - reading.records.length, cursor: reading.cursor });
-        await readLines(address, signal, (lines) => {
+        await readLines<MessageLine>(address, signal, (lines) => {
           reading = take(reading, lines, scanned);
           this.found = reading;
           const isEmpty = reading.records.length === 0;
@@ -116,7 +116,7 @@ export class Reader {
     while (!signal.aborted) {
       try {
         const address = this.address(wanted.values, { follow: true, cursor: this.live ?? this.reading.value.cursor });
-        await readLines(address, signal, (lines) => !signal.aborted && this.takeLive(take(NOTHING, lines)));
+        await readLines<MessageLine>(address, signal, (lines) => !signal.aborted && this.takeLive(take(NOTHING, lines)));
       } catch (error) {
         // A node that stops ends the stream; another goes on from the same place.
         const isRefused = error instanceof ApiError && error.status >= 400 && error.status < 500;

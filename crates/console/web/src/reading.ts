@@ -5,7 +5,7 @@ import { partitionList } from "./numbers";
 
 /** Where to read. It stands in the page's address, so that it can be kept and sent to others. */
 export interface Wish {
-  /** `newest`, `oldest`, `time:MS` or `offset:N`. */
+  /** `newest`, `oldest`, `time:MS`, `offset:N`, `before-time:MS` or `before-offset:N`. */
   from: string;
   /** Such as `0, 2-5`; empty for all. */
   partitions: string;
@@ -14,6 +14,22 @@ export interface Wish {
   key: string;
   value: string;
 }
+
+/** The formats that need no schema. */
+export const PLAIN_FORMATS = [
+  ["text", "Text"],
+  ["json", "JSON"],
+  ["hex", "Hexadecimal"],
+  ["base64", "Base64"],
+  ["short", "Number, 2 bytes"],
+  ["int", "Number, 4 bytes"],
+  ["long", "Number, 8 bytes"],
+  ["float", "Float, 4 bytes"],
+  ["double", "Float, 8 bytes"],
+] as const;
+
+/** Whether newer records come first. */
+export const goesBack = ({ from }: Wish): boolean => from === "newest" || from.startsWith("before-");
 
 export function readWish(query: URLSearchParams): Wish {
   const of = (name: string, otherwise = ""): string => query.get(name) ?? otherwise;
@@ -42,10 +58,10 @@ export function wishQuery({ from, partitions, filter, key, value }: Wish): Recor
 export function asked(wish: Wish): { values: Record<string, string | number[]> } | { missing: string } {
   const partitions = partitionList(wish.partitions);
   if (partitions === null) return { missing: "Write partitions as 0, 2-5." };
-  if (wish.from === "time:") return { missing: "Choose a time." };
-  if (wish.from.startsWith("offset:")) {
+  if (wish.from.endsWith("time:")) return { missing: "Choose a time." };
+  if (wish.from.includes("offset:")) {
     if (partitions.length !== 1) return { missing: "An offset belongs to a partition: write its number, too." };
-    if (!/^offset:\d+$/.test(wish.from)) return { missing: "Write an offset." };
+    if (!/offset:\d+$/.test(wish.from)) return { missing: "Write an offset." };
   }
   return { values: { ...wishQuery(wish), partition: partitions } };
 }

@@ -1,6 +1,6 @@
 import { deepEqual } from "node:assert/strict";
 import { test } from "node:test";
-import { command, diff, indentJson, shellWord } from "./text";
+import { command, csv, diff, indentJson, shellWord } from "./text";
 
 test("JSON is indented, and its numbers stay", () => {
   const text = '{"id":9007199254740993,"amount":1.10,"empty":{},"none":[ ],"list":[1,"a, {b}: \\"c\\""],"deep":{"x":null}}';
@@ -42,4 +42,9 @@ test("differences are found line by line", () => {
   deepEqual(shown("a\nb\nc\nd", "a\nc\nx\nd"), [" a", "-b", " c", "+x", " d"]);
   deepEqual(shown("a\na", "a"), [" a", "-a"]);
   deepEqual(shown("a", "a"), [" a"]);
+});
+
+test("a name stays text in a spreadsheet", () => {
+  const rows = [{ name: "=1+1", lag: "-5" }, { name: 'a,"b"', lag: null }];
+  deepEqual(csv(rows), `name,lag\r\n'=1+1,-5\r\n"a,""b""",\r\n`);
 });

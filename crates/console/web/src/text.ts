@@ -1,4 +1,4 @@
-// Texts that users stored: shown, compared, and quoted for a shell.
+// Texts that users stored: shown, compared, and quoted for a shell or a spreadsheet.
 
 /** Indentation stops here, so that deeply nested text stays readable and small. */
 const DEPTH_MAX = 40;
@@ -44,6 +44,19 @@ export function shellWord(text: string): string {
 /** A command for a terminal. What comes last is no option, even if it begins with a dash. */
 export function command(words: string[], last: string): string {
   return [...words, ...(last.startsWith("-") ? ["--"] : []), last].map(shellWord).join(" ");
+}
+
+export type Cells = Record<string, string | number | boolean | null | undefined>;
+
+/** A table with the names of the first row as its head. A spreadsheet must not take a text for a formula. */
+export function csv(rows: Cells[]): string {
+  const cell = (value: Cells[string]): string => {
+    const plain = String(value ?? "");
+    const text = /^[=+\-@\t\r]/.test(plain) && !/^-\d+$/.test(plain) ? `'${plain}` : plain;
+    return /[",\n\r]|^ | $/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
+  };
+  const names = Object.keys(rows[0] ?? {});
+  return [names, ...rows.map((row) => names.map((name) => row[name]))].map((cells) => `${cells.map(cell).join(",")}\r\n`).join("");
 }
 
 export interface DiffLine {

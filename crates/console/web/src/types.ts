@@ -8,6 +8,8 @@ export interface Session {
   changes: boolean;
   /** Whether the cluster has logins or access rules. */
   security: boolean;
+  /** Whether the schema registry is served, too. */
+  schemas: boolean;
   /** Whether `klamm dev` serves the page, which can break its nodes. */
   dev: boolean;
 }
@@ -245,7 +247,7 @@ export interface DevState {
 
 export interface DevNode {
   id: number;
-  state: "running" | "paused" | "killed" | "stopped";
+  state: "running" | "cut" | "full" | "paused" | "killed" | "stopped";
   address: string;
 }
 

@@ -5,11 +5,13 @@ import { useState } from "preact/hooks";
 import { get, path, send } from "../api";
 import { useLoaded } from "../load";
 import { compareNames } from "../numbers";
-import { DeleteDialog, FormDialog } from "../parts/dialog";
-import { Badge, Heading } from "../parts/small";
+import { Change, changeColumn } from "../parts/changes";
+import { DeleteDialog, FormDialog, type Done } from "../parts/dialog";
+import { Field } from "../parts/field";
+import { Badge, Heading, Select } from "../parts/small";
 import { Empty, Show } from "../parts/state";
 import { Table, type Column } from "../parts/table";
-import { mayChange, session, tell } from "../state";
+import { session, tell } from "../state";
 import type { Rule, User } from "../types";
 
 export function Access(): JSX.Element {
@@ -36,21 +38,14 @@ function Users(): JSX.Element {
     { id: "name", name: "User", cell: ({ name }) => <span class="name">{name}</span> },
     { id: "mechanisms", name: "Logs in with", cell: ({ mechanisms }) => mechanisms.join(", ") },
   ];
-  if (mayChange.value) columns.push(deleting(({ name }) => `the user ${name}`, ({ name }) => setDeleted(name)));
+  columns.push(...changeColumn<User>("Delete…", ({ name }) => `Delete the user ${name}`, ({ name }) => setDeleted(name)));
   const remove = async (): Promise<void> => {
     await send("DELETE", path`api/users/${deleted ?? ""}`);
     loaded.reload();
   };
   return (
     <>
-      <header class="heading">
-        <h2>Users</h2>
-        {mayChange.value && (
-          <button type="button" onClick={() => setCreating(true)}>
-            Create a user…
-          </button>
-        )}
-      </header>
+      <Section title="Users" action="Create a user…" onClick={() => setCreating(true)} />
       <Show of={loaded}>
         {({ users }) =>
           users.length > 0 ? (
@@ -70,18 +65,14 @@ function Users(): JSX.Element {
   );
 }
 
-function deleting<Row>(what: (row: Row) => string, onDelete: (row: Row) => void): Column<Row> {
-  const button = (row: Row): JSX.Element => (
-    <button type="button" class="small" aria-label={`Delete ${what(row)}`} onClick={() => onDelete(row)}>
-      Delete…
-    </button>
+/** The heading of a list, with a button that adds to it. */
+function Section({ title, action, onClick }: { title: string; action: string; onClick: () => void }): JSX.Element {
+  return (
+    <header class="heading">
+      <h2>{title}</h2>
+      <Change onClick={onClick}>{action}</Change>
+    </header>
   );
-  return { id: "delete", name: <span class="hidden">Change</span>, isNumber: true, width: "8em", cell: button };
-}
-
-interface Done {
-  onClose: () => void;
-  onDone: () => void;
 }
 
 function CreateUser({ onClose, onDone }: Done): JSX.Element {
@@ -96,65 +87,59 @@ function CreateUser({ onClose, onDone }: Done): JSX.Element {
   return (
     <FormDialog title="Create a user" action="Create" isReady={isReady} onSubmit={create} onClose={onClose}>
       <p>If there is such a user, the password is changed.</p>
-      <label class="field">
-        <span>Name</span>
-        <input autoFocus autocomplete="off" spellcheck={false} value={name} onInput={(e) => setName(e.currentTarget.value)} />
-      </label>
-      <label class="field">
-        <span>Password</span>
-        <input
-          type="password"
-          autocomplete="new-password"
-          value={password}
-          onInput={(e) => setPassword(e.currentTarget.value)}
-        />
-      </label>
+      <Field label="Name" autoFocus value={name} onChange={setName} />
+      <Field label="Password" type="password" autocomplete="new-password" value={password} onChange={setPassword} />
     </FormDialog>
   );
 }
 
-function Rules(): JSX.Element {
-  const loaded = useLoaded("rules", (signal) => get<{ rules: Rule[] }>("api/rules", signal));
+const words = (name: string): string => name.toLowerCase().replaceAll("_", " ");
+
+function isAbout(topic: string, { resourceType, resource, patternType }: Rule): boolean {
+  const fits = /prefixed/i.test(patternType) ? topic.startsWith(resource) : resource === topic || resource === "*";
+  return /^topic$/i.test(resourceType) && fits;
+}
+
+const RULE_COLUMNS: Column<Rule>[] = [
+  { id: "who", name: "Who", cell: ({ principal }) => <span class="name">{principal}</span> },
+  {
+    id: "may",
+    name: "May",
+    cell: ({ permission, operation }) => (
+      <>
+        {/deny/i.test(permission) && <Badge tone="bad">not</Badge>} {words(operation)}
+      </>
+    ),
+  },
+  {
+    id: "what",
+    name: "What",
+    cell: ({ resourceType, resource, patternType }) => (
+      <>
+        {words(resourceType)} <span class="name">{resource}</span>
+        {/prefixed/i.test(patternType) && "…"}
+      </>
+    ),
+  },
+  { id: "host", name: "From", isExtra: true, cell: ({ host }) => (host === "*" ? "anywhere" : host) },
+];
+
+/** All rules, or those that apply to a topic. */
+export function Rules({ topic }: { topic?: string }): JSX.Element {
+  const loaded = useLoaded(`rules of ${topic ?? ""}`, async (signal) => {
+    const { rules } = await get<{ rules: Rule[] }>("api/rules", signal);
+    return { rules: rules.filter((rule) => topic === undefined || isAbout(topic, rule)) };
+  });
   const [isCreating, setCreating] = useState(false);
   const [deleted, setDeleted] = useState<Rule>();
-  const columns: Column<Rule>[] = [
-    { id: "who", name: "Who", cell: ({ principal }) => <span class="name">{principal}</span> },
-    {
-      id: "may",
-      name: "May",
-      cell: ({ permission, operation }) => (
-        <>
-          {/deny/i.test(permission) && <Badge tone="bad">not</Badge>} {operation.toLowerCase()}
-        </>
-      ),
-    },
-    {
-      id: "what",
-      name: "What",
-      cell: ({ resourceType, resource, patternType }) => (
-        <>
-          {resourceType.toLowerCase().replaceAll("_", " ")} <span class="name">{resource}</span>
-          {/prefixed/i.test(patternType) && "…"}
-        </>
-      ),
-    },
-    { id: "host", name: "From", isExtra: true, cell: ({ host }) => (host === "*" ? "anywhere" : host) },
-  ];
-  if (mayChange.value) columns.push(deleting(({ principal }) => `a rule for ${principal}`, (rule) => setDeleted(rule)));
+  const columns = [...RULE_COLUMNS, ...changeColumn<Rule>("Delete…", ({ principal }) => `Delete a rule for ${principal}`, setDeleted)];
   const remove = async (): Promise<void> => {
     await send("DELETE", "api/rules", deleted);
     loaded.reload();
   };
   return (
     <>
-      <header class="heading">
-        <h2>Rules</h2>
-        {mayChange.value && (
-          <button type="button" onClick={() => setCreating(true)}>
-            Create a rule…
-          </button>
-        )}
-      </header>
+      <Section title="Rules" action="Create a rule…" onClick={() => setCreating(true)} />
       <Show of={loaded}>
         {({ rules }) =>
           rules.length > 0 ? (
@@ -169,7 +154,7 @@ function Rules(): JSX.Element {
           )
         }
       </Show>
-      {isCreating && <CreateRule onClose={() => setCreating(false)} onDone={loaded.reload} />}
+      {isCreating && <CreateRule topic={topic} onClose={() => setCreating(false)} onDone={loaded.reload} />}
       {deleted && (
         <FormDialog title="Delete a rule" action="Delete" isDangerous onSubmit={remove} onClose={() => setDeleted(undefined)}>
           <p>
@@ -201,14 +186,14 @@ const CHOICES: Record<"permission" | "operation" | "resourceType" | "patternType
   patternType: ["LITERAL", "PREFIXED"],
 };
 
-function CreateRule({ onClose, onDone }: Done): JSX.Element {
+function CreateRule({ topic = "", onClose, onDone }: Done & { topic: string | undefined }): JSX.Element {
   const [rule, setRule] = useState<Rule>({
     principal: "User:",
     host: "*",
     operation: "READ",
     permission: "ALLOW",
     resourceType: "TOPIC",
-    resource: "",
+    resource: topic,
     patternType: "LITERAL",
   });
   const isCluster = rule.resourceType === "CLUSTER";
@@ -217,33 +202,14 @@ function CreateRule({ onClose, onDone }: Done): JSX.Element {
     tell("The rule has been created.");
     onDone();
   };
+  const of = (name: keyof Rule) => ({ value: rule[name], onChange: (text: string) => setRule({ ...rule, [name]: text }) });
   const choice = (label: string, name: keyof typeof CHOICES): JSX.Element => (
-    <label class="field">
-      <span>{label}</span>
-      <select value={rule[name]} onChange={(e) => setRule({ ...rule, [name]: e.currentTarget.value })}>
-        {CHOICES[name].map((value) => (
-          <option key={value} value={value}>
-            {value.toLowerCase().replaceAll("_", " ")}
-          </option>
-        ))}
-      </select>
-    </label>
-  );
-  const text = (label: string, name: "principal" | "resource" | "host", isFirst = false): JSX.Element => (
-    <label class="field">
-      <span>{label}</span>
-      <input
-        autoFocus={isFirst}
-        spellcheck={false}
-        value={rule[name]}
-        onInput={(e) => setRule({ ...rule, [name]: e.currentTarget.value })}
-      />
-    </label>
+    <Select isField label={label} of={CHOICES[name].map((value) => [value, words(value)])} {...of(name)} />
   );
   const isReady = /^\w+:./.test(rule.principal) && (isCluster || rule.resource !== "");
   return (
     <FormDialog title="Create a rule" action="Create" isReady={isReady} onSubmit={create} onClose={onClose}>
-      {text("Who, such as User:alice", "principal", true)}
+      <Field label="Who, such as User:alice" autoFocus {...of("principal")} />
       <div class="pair">
         {choice("Permission", "permission")}
         {choice("Operation", "operation")}
@@ -252,8 +218,8 @@ function CreateRule({ onClose, onDone }: Done): JSX.Element {
         {choice("On", "resourceType")}
         {!isCluster && choice("Name is", "patternType")}
       </div>
-      {!isCluster && text("Name, or * for all", "resource")}
-      {text("From the address, or * for all", "host")}
+      {!isCluster && <Field label="Name, or * for all" {...of("resource")} />}
+      <Field label="From the address, or * for all" {...of("host")} />
     </FormDialog>
   );
 }

@@ -2,7 +2,7 @@
 
 import type { JSX } from "preact";
 import { useMemo, useRef } from "preact/hooks";
-import { get, path, query } from "../api";
+import { get, query } from "../api";
 import { useLoaded, useRate } from "../load";
 import { metric } from "../metrics";
 import { bytes, compareNames, count, plural } from "../numbers";
@@ -13,7 +13,7 @@ import { Table, type Column } from "../parts/table";
 import { Timeline } from "../parts/timeline";
 import { showTime } from "../state";
 import type { Broker, Cluster, History, TopicRow } from "../types";
-import { Settings } from "./settings";
+import { Disk } from "./broker";
 import { Health } from "./topics";
 
 const REFRESH_MS = 5000;
@@ -23,20 +23,8 @@ const TOPICS_MAX = 200;
 const AT_ONCE = 4;
 const ENTRIES_OF_TOPIC = 100;
 
-/** `broker`: the one whose settings are shown. */
-export function ClusterPage({ broker }: { broker: string | undefined }): JSX.Element {
+export function ClusterPage(): JSX.Element {
   const loaded = useLoaded("cluster", (signal) => get<Cluster>("api/cluster", signal), REFRESH_MS);
-  if (broker !== undefined) {
-    return (
-      <>
-        <p class="up">
-          <a href="#/cluster">Cluster</a>
-        </p>
-        <Heading title={`Settings of node ${broker}`} />
-        <Settings address={path`api/brokers/${broker}/settings`} isReadOnly />
-      </>
-    );
-  }
   return (
     <>
       <Heading title="Cluster" />
@@ -99,7 +87,7 @@ const BROKER_COLUMNS: Column<Broker>[] = [
     name: "Node",
     width: "4em",
     cell: ({ id }) => (
-      <a href={`#/cluster/${id}`} title="Its settings">
+      <a href={`#/cluster/${id}`} title="Its settings and its disk">
         {id}
       </a>
     ),
@@ -119,18 +107,6 @@ const BROKER_COLUMNS: Column<Broker>[] = [
   { id: "bytes", name: "Records", isNumber: true, cell: (row) => (row.bytes === null ? "–" : bytes(row.bytes)) },
   { id: "disk", name: "Disk", isExtra: true, width: "26%", cell: ({ disk }) => <Disk of={disk} /> },
 ];
-
-function Disk({ of }: { of: Broker["disk"] }): JSX.Element {
-  const total = Number(of?.total ?? 0);
-  if (of === null || total <= 0) return <span class="faint">unknown</span>;
-  const used = total - Number(of.free);
-  return (
-    <span class="disk">
-      <meter aria-label="Used" min={0} max={1} high={0.85} optimum={0} value={used / total} />
-      {bytes(of.free)} free of {bytes(total)}
-    </span>
-  );
-}
 
 /** How much the node behind this page writes and sends, from its metrics. */
 function Rates(): JSX.Element | null {

@@ -5,14 +5,15 @@ import { useEffect, useMemo, useState } from "preact/hooks";
 import { get, path, query, send } from "../api";
 import { useLoaded } from "../load";
 import { plural } from "../numbers";
+import { Change } from "../parts/changes";
 import { FormDialog } from "../parts/dialog";
 import { MessageTable } from "../parts/message-table";
-import { Heading } from "../parts/small";
+import { Heading, Search } from "../parts/small";
 import { Empty, Loading, Problem, Show } from "../parts/state";
 import { PAGE, Reader } from "../reader";
 import { readWish } from "../reading";
 import { go, route, setQuery } from "../route";
-import { mayChange, tell } from "../state";
+import { tell } from "../state";
 import type { Message, TopicRow } from "../types";
 
 /** How programs name their dead-letter topics. */
@@ -68,33 +69,16 @@ function Letters({ topic }: { topic: string }): JSX.Element {
   const wish = readWish(route.value.query);
   const [open, setOpen] = useState<ReadonlySet<string>>(new Set());
   const [replayed, setReplayed] = useState<Message[]>();
-  const [filter, setFilter] = useState(wish.filter);
   useEffect(() => void reader.ask(wish), [reader, wish.filter]);
   useEffect(() => () => reader.stop(), [reader]);
   const { records, isAtEnd, cursor } = reader.reading.value;
   const [isReading, problem] = [reader.state.value === "reading", reader.problem.value];
-  const search = (event: Event): void => {
-    event.preventDefault();
-    setQuery(query({ filter }));
-  };
   return (
     <>
-      <form role="search" class="bar search" onSubmit={search}>
-        <input
-          type="search"
-          data-filter
-          aria-label="Search in dead letters"
-          placeholder="Search  /"
-          value={filter}
-          onInput={(event) => setFilter(event.currentTarget.value)}
-        />
-        <button type="submit">Search</button>
-        {mayChange.value && records.length > 0 && (
-          <button type="button" onClick={() => setReplayed(records)}>
-            Replay all {records.length} shown…
-          </button>
-        )}
-      </form>
+      <div class="bar">
+        <Search label="Search in dead letters" filter={wish.filter} onSearch={(filter) => setQuery(query({ filter }))} />
+        {records.length > 0 && <Change onClick={() => setReplayed(records)}>{`Replay all ${records.length} shown…`}</Change>}
+      </div>
       {problem !== undefined && <Problem text={problem} />}
       <h2 class="hidden">Records</h2>
       {records.length > 0 && (

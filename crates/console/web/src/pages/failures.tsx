@@ -9,6 +9,7 @@ import { Course } from "../parts/course";
 import { Icon } from "../parts/icon";
 import { Badge, Heading, type Tone } from "../parts/small";
 import { Loading, Problem } from "../parts/state";
+import { Heads } from "../parts/table";
 import { tell, zone } from "../state";
 import { duration, timeOfDay } from "../time";
 import type { Action, DevNode, DevState, Load } from "../types";
@@ -68,7 +69,7 @@ function Switch({ load: { running } }: { load: Load }): JSX.Element {
 function Panel({ state: { nodes, load, actions }, recent }: Watched): JSX.Element {
   return (
     <>
-      <Verdict load={load} />
+      <Verdict load={load} nodes={nodes} />
       <ul class="nodes" aria-label="Nodes">
         {nodes.map((node) => (
           <Node key={node.id} node={node} />
@@ -83,14 +84,18 @@ function Panel({ state: { nodes, load, actions }, recent }: Watched): JSX.Elemen
 /** A longer pause is one that people notice. */
 const LONG_MS = 1000;
 
-function sentence({ gapNow, running }: Load, isWhole: boolean): string {
+function sentence({ gapNow, running }: Load, nodes: DevNode[], isWhole: boolean): string {
   if (!isWhole) return "Acknowledged records were harmed. Please report it, with the folder of this cluster.";
-  if (running && gapNow > LONG_MS) return "Writes wait. They go on as soon as most nodes run again.";
-  return "Every acknowledged record is there, once and in order.";
+  if (!running || gapNow <= LONG_MS) return "Every acknowledged record is there, once and in order.";
+  if (nodes.some(({ state }) => state === "full")) {
+    return "Writes wait: a node with a full disk refuses records for the partitions that it leads. Producers try again until it has room.";
+  }
+  const areMostWell = nodes.filter(({ state }) => state === "running").length * 2 > nodes.length;
+  return `Writes wait. They go on as soon as ${areMostWell ? "the other nodes have taken over" : "most nodes run again"}.`;
 }
 
 /** Kafka's time is the one that the README compares with. */
-function Verdict({ load }: { load: Load }): JSX.Element {
+function Verdict({ load, nodes }: { load: Load; nodes: DevNode[] }): JSX.Element {
   const { written, acknowledged, lost, duplicated, reordered, gapNow, gapLongest, rate, running } = load;
   const hasWritten = written > 0;
   const isWhole = lost + duplicated + reordered === 0;
@@ -114,7 +119,7 @@ function Verdict({ load }: { load: Load }): JSX.Element {
         {harm("Duplicated", duplicated)}
         {harm("Reordered", reordered)}
       </dl>
-      <p class="sentence">{hasWritten && sentence(load, isWhole)}</p>
+      <p class="sentence">{hasWritten && sentence(load, nodes, isWhole)}</p>
       <p class="now">
         <span class={running ? "pulse" : ""} aria-hidden="true" />
         {running ? (
@@ -133,24 +138,43 @@ function Verdict({ load }: { load: Load }): JSX.Element {
   );
 }
 
-const TONES: Record<DevNode["state"], Tone> = { running: "good", paused: "warning", killed: "bad", stopped: "plain" };
-/** What can be done to a node in each state, with what it does. */
-const ACTIONS: Record<DevNode["state"], [string, string, string][]> = {
-  running: [
-    ["kill", "Kill", "kill -9: the process ends at once"],
-    ["pause", "Pause", "The process stands still, but its connections stay open"],
-    ["stop", "Stop", "The process ends in order"],
-  ],
-  paused: [
-    ["resume", "Resume", "The process goes on"],
-    ["kill", "Kill", "kill -9: the process ends at once"],
-  ],
-  killed: [["start", "Start", "Starts the process again"]],
-  stopped: [["start", "Start", "Starts the process again"]],
+type Button = [action: string, name: string, does: string];
+const KILL: Button = ["kill", "Kill", "kill -9: the process ends at once"];
+const START: Button = ["start", "Start", "Starts the process again"];
+
+/** Each state of a node: its name, what can be done in it, and what of it is simulated. */
+const STATES: Record<DevNode["state"], { name: string; tone: Tone; buttons: Button[]; note?: string }> = {
+  running: {
+    name: "running",
+    tone: "good",
+    buttons: [
+      KILL,
+      ["pause", "Pause", "The process stands still, but its connections stay open"],
+      ["stop", "Stop", "The process ends in order"],
+      ["cut", "Cut off", "The process runs on, but its connections fall silent"],
+      ["fill", "Fill the disk", "The node finds no free space; your disk stays as it is"],
+    ],
+  },
+  cut: {
+    name: "cut off",
+    tone: "warning",
+    buttons: [["reconnect", "Reconnect", "Its connections go on"], KILL],
+    note: "Simulated in the node: it runs on, but no byte passes between it and clients or other nodes. All find out by timeouts.",
+  },
+  full: {
+    name: "disk full",
+    tone: "warning",
+    buttons: [["free", "Free the disk", "The node finds its free space again"], KILL],
+    note: "Simulated in the node: it measures no free space, so it stops writing records. Your disk is not filled.",
+  },
+  paused: { name: "paused", tone: "warning", buttons: [["resume", "Resume", "The process goes on"], KILL] },
+  killed: { name: "killed", tone: "bad", buttons: [START] },
+  stopped: { name: "stopped", tone: "plain", buttons: [START] },
 };
 
 function Node({ node: { id, state, address } }: { node: DevNode }): JSX.Element {
   const [isBusy, setBusy] = useState(false);
+  const { name, tone, buttons, note } = STATES[state];
   const run = async (action: string): Promise<void> => {
     setBusy(true);
     await act(`api/dev/nodes/${id}/${action}`);
@@ -160,24 +184,25 @@ function Node({ node: { id, state, address } }: { node: DevNode }): JSX.Element 
     <li class={`node ${state}`}>
       <h2>
         <Icon name="cluster" />
-        Node {id} <Badge tone={TONES[state]}>{state}</Badge>
+        Node {id} <Badge tone={tone}>{name}</Badge>
       </h2>
       <p class="faint">{address}</p>
       <p class="actions">
-        {ACTIONS[state].map(([action, name, title]) => (
+        {buttons.map(([action, name, title]) => (
           <button
             key={action}
             type="button"
             class={action === "kill" ? "danger" : ""}
             title={title}
             disabled={isBusy}
-            aria-label={`${name} node ${id}`}
+            aria-label={`${name}${name.endsWith("disk") ? " of" : ""} node ${id}`}
             onClick={() => run(action)}
           >
             {name}
           </button>
         ))}
       </p>
+      {note && <p class="explanation">{note}</p>}
     </li>
   );
 }
@@ -190,17 +215,7 @@ function Actions({ actions, recent }: { actions: Action[]; recent: Recent }): JS
     <>
       <h2>What happened</h2>
       <table class="rows done" aria-label="Actions">
-        <thead>
-          <tr>
-            <th scope="col" class="time">
-              Time
-            </th>
-            <th scope="col">Action</th>
-            <th scope="col" class="number">
-              Writes paused
-            </th>
-          </tr>
-        </thead>
+        <Heads of={{ Time: "time", Action: "", "Writes paused": "number" }} />
         <tbody>
           {rows.reverse().map(({ at, text, pause }) => (
             <tr key={`${at} ${text}`}>

@@ -5,25 +5,27 @@ import { useMemo, useState } from "preact/hooks";
 import { ApiError, get, path, query, send } from "../api";
 import { useLoaded } from "../load";
 import { compareNames, count, plural, ranges, sum } from "../numbers";
+import { Change } from "../parts/changes";
 import { Chart, useCourse } from "../parts/chart";
 import { DeleteDialog } from "../parts/dialog";
+import { SaveCsv } from "../parts/save";
 import { Facts, Heading } from "../parts/small";
 import { Empty, Show } from "../parts/state";
 import { Table, type Column } from "../parts/table";
 import { Events } from "../parts/timeline";
 import { go } from "../route";
-import { mayChange, tell } from "../state";
+import { tell } from "../state";
 import { command } from "../text";
 import type { Group, GroupHappened, GroupPartition, History, Member } from "../types";
 import { Lag, State } from "./groups";
-import { ResetOffsets } from "./offsets";
+import { DeleteOffsets, ResetOffsets } from "./offsets";
 
 const REFRESH_MS = 2000;
 const ENTRIES_MAX = 200;
 
 export function GroupPage({ id }: { id: string }): JSX.Element {
   const loaded = useLoaded(`group ${id}`, (signal) => get<Group>(path`api/groups/${id}`, signal), REFRESH_MS);
-  const [question, setQuestion] = useState<"reset" | "delete">();
+  const [question, setQuestion] = useState<"reset" | "forget" | "delete">();
   const close = (): void => setQuestion(undefined);
   const remove = async (): Promise<void> => {
     await send("DELETE", path`api/groups/${id}`);
@@ -33,25 +35,16 @@ export function GroupPage({ id }: { id: string }): JSX.Element {
   const { data } = loaded;
   return (
     <>
-      <p class="up">
-        <a href="#/groups">Groups</a>
-      </p>
-      <Heading title={<span class="name">{id}</span>}>
-        {mayChange.value && data && (
-          <>
-            <button type="button" onClick={() => setQuestion("reset")}>
-              Reset offsets…
-            </button>
-            <button type="button" class="danger" onClick={() => setQuestion("delete")}>
-              Delete…
-            </button>
-          </>
-        )}
+      <Heading up="Groups" title={<span class="name">{id}</span>}>
+        {data && <Change onClick={() => setQuestion("reset")}>Reset offsets…</Change>}
+        {data && <Change onClick={() => setQuestion("forget")}>Delete offsets…</Change>}
+        {data && <Change look="danger" onClick={() => setQuestion("delete")}>Delete…</Change>}
       </Heading>
       <Show of={loaded}>{(group) => <Details group={group} />}</Show>
       <h2>What happened</h2>
       <Happened id={id} coordinator={data?.coordinator} />
       {question === "reset" && data && <ResetOffsets group={data} onClose={close} onDone={loaded.reload} />}
+      {question === "forget" && data && <DeleteOffsets group={data} onClose={close} onDone={loaded.reload} />}
       {question === "delete" && (
         <DeleteDialog what="group" name={id} onDelete={remove} onClose={close}>
           <p>Its committed offsets are deleted. Consumers that join it again begin where auto.offset.reset says.</p>
@@ -87,7 +80,10 @@ function Details({ group }: { group: Group }): JSX.Element {
         </p>
       )}
       <Chart label="Lag while this page is open" points={course} format={(lag) => count(Math.round(lag))} />
-      <h2>Partitions</h2>
+      <header class="heading">
+        <h2>Partitions</h2>
+        <SaveCsv name="offsets" rows={() => sorted.map(({ topic, partition, ...rest }) => ({ topic, partition, ...rest }))} />
+      </header>
       {sorted.length > 0 ? (
         <Table
           label="Partitions and their lag"

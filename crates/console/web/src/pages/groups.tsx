@@ -5,10 +5,12 @@ import { useMemo, useState } from "preact/hooks";
 import { get, path, query } from "../api";
 import { useLoaded, useValues } from "../load";
 import { compareNames, compareNumbers, count, plural } from "../numbers";
+import { SaveCsv, loadAll } from "../parts/save";
 import { Badge, Filter, Heading, type Tone } from "../parts/small";
 import { Empty, Show } from "../parts/state";
 import { Table, type Column, type Sort } from "../parts/table";
 import { route, setQuery } from "../route";
+import type { Cells } from "../text";
 import type { GroupRow } from "../types";
 
 const REFRESH_MS = 5000;
@@ -24,10 +26,15 @@ export function Groups(): JSX.Element {
 }
 
 type Lags = Record<string, string | null>;
-const loadLags = async (ids: string[], signal: AbortSignal): Promise<Lags> =>
+const loadLags = async (ids: string[], signal?: AbortSignal): Promise<Lags> =>
   (await get<{ lags: Lags }>(`api/groups/lags${query({ id: ids })}`, signal)).lags;
 
 const NONE: string[] = [];
+
+async function cellsOf(groups: GroupRow[]): Promise<Cells[]> {
+  const lags = await loadAll(groups.map(({ id }) => id), loadLags);
+  return groups.map(({ id, ...rest }) => ({ id, ...rest, lag: lags.get(id) }));
+}
 
 function List({ groups }: { groups: GroupRow[] }): JSX.Element {
   const filter = route.value.query.get("filter") ?? "";
@@ -51,6 +58,7 @@ function List({ groups }: { groups: GroupRow[] }): JSX.Element {
         <span class="total">
           {lags.missing > 0 ? `Loading the lag of ${plural(lags.missing, "group")}…` : plural(found.length, "group")}
         </span>
+        <SaveCsv name="groups" rows={() => cellsOf(sorted)} />
       </div>
       {found.length === 0 && <Empty title="No group has such a name" />}
       {found.length > 0 && (

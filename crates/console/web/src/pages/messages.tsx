@@ -4,14 +4,15 @@ import type { JSX } from "preact";
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { path, query } from "../api";
 import { count, plural } from "../numbers";
+import { Change } from "../parts/changes";
 import { MessageTable } from "../parts/message-table";
-import { Menu, Select } from "../parts/small";
+import { Menu, Search, Select } from "../parts/small";
 import { Empty, Loading, Problem } from "../parts/state";
 import { TimeField } from "../parts/time-field";
 import { PAGE, Reader } from "../reader";
-import { asked, readWish, wishQuery, type Wish } from "../reading";
+import { PLAIN_FORMATS, asked, goesBack, readWish, wishQuery, type Wish } from "../reading";
 import { route, setQuery } from "../route";
-import { mayChange, showExactTime } from "../state";
+import { showExactTime } from "../state";
 import type { Message } from "../types";
 import { SendDialog } from "./send";
 
@@ -40,15 +41,11 @@ export function Messages({ topic, partitions }: { topic: string; partitions: num
     <>
       <Places wish={wish} change={change} partitions={partitions} />
       <div class="bar">
-        <Search filter={wish.filter} onSearch={(filter) => change({ filter })} />
+        <Search label="Search in messages" filter={wish.filter} onSearch={(filter) => change({ filter })} />
         <button type="button" class={isLive ? "live" : ""} aria-pressed={isLive} onClick={isLive ? () => reader.stop() : follow}>
           {isLive ? "Stop following" : "Follow live"}
         </button>
-        {mayChange.value && (
-          <button type="button" onClick={() => setSending({})}>
-            Send…
-          </button>
-        )}
+        <Change onClick={() => setSending({})}>Send…</Change>
         <Export topic={topic} wish={wish} />
       </div>
       <Results topic={topic} reader={reader} wish={wish} onSend={(from) => setSending({ from })} />
@@ -70,49 +67,36 @@ interface ChoiceProps {
   partitions: number | undefined;
 }
 
-const FORMATS = [
-  ["auto", "Automatic"],
-  ["text", "Text"],
-  ["json", "JSON"],
-  ["hex", "Hexadecimal"],
-  ["base64", "Base64"],
-  ["short", "Number, 2 bytes"],
-  ["int", "Number, 4 bytes"],
-  ["long", "Number, 8 bytes"],
-  ["float", "Float, 4 bytes"],
-  ["double", "Float, 8 bytes"],
+const FORMATS = [["auto", "Automatic"], ...PLAIN_FORMATS] as const;
+const BEGINNINGS = [
+  ["newest", "the newest"],
+  ["oldest", "the oldest"],
+  ["time", "a time"],
+  ["offset", "an offset"],
+  ["before-time", "a time, going back"],
+  ["before-offset", "an offset, going back"],
 ] as const;
 
 /** Where to begin, which partitions, and which formats. */
 function Places({ wish, change, partitions }: ChoiceProps): JSX.Element {
   const [kind = "newest", place = ""] = wish.from.split(":");
   const begin = (kind: string): void => {
-    const at = { time: `:${Date.now() - HOUR_MS}`, offset: ":0" }[kind] ?? "";
-    const needsPartition = kind === "offset" && !/^\d+$/.test(wish.partitions);
+    const at = kind.endsWith("time") ? `:${Date.now() - HOUR_MS}` : kind.endsWith("offset") ? ":0" : "";
+    const needsPartition = kind.endsWith("offset") && !/^\d+$/.test(wish.partitions);
     change({ from: kind + at, ...(needsPartition ? { partitions: "0" } : {}) });
   };
   return (
     <div class="bar begin">
-      <Select
-        label="Begin with"
-        value={kind}
-        onChange={begin}
-        of={[
-          ["newest", "the newest"],
-          ["oldest", "the oldest"],
-          ["time", "a time"],
-          ["offset", "an offset"],
-        ]}
-      />
-      {kind === "time" && <TimeField value={Number(place)} onChange={(ms) => change({ from: `time:${ms ?? ""}` })} />}
-      {kind === "offset" && (
+      <Select<string> label="Begin with" value={kind} onChange={begin} of={BEGINNINGS} />
+      {kind.endsWith("time") && <TimeField value={Number(place)} onChange={(ms) => change({ from: `${kind}:${ms ?? ""}` })} />}
+      {kind.endsWith("offset") && (
         <label class="select">
           <span>Offset</span>
           <input
             class="short"
             inputMode="numeric"
             value={place}
-            onChange={(event) => change({ from: `offset:${event.currentTarget.value.trim()}` })}
+            onChange={(event) => change({ from: `${kind}:${event.currentTarget.value.trim()}` })}
           />
         </label>
       )}
@@ -128,34 +112,6 @@ function Places({ wish, change, partitions }: ChoiceProps): JSX.Element {
       <Select label="Keys as" value={wish.key} onChange={(key) => change({ key })} of={FORMATS} />
       <Select label="Values as" value={wish.value} onChange={(value) => change({ value })} of={FORMATS} />
     </div>
-  );
-}
-
-/** Searches when Enter is pressed, since a search reads many records. */
-function Search({ filter, onSearch }: { filter: string; onSearch: (filter: string) => void }): JSX.Element {
-  const [text, setText] = useState(filter);
-  useEffect(() => setText(filter), [filter]);
-  const submit = (event: Event): void => {
-    event.preventDefault();
-    onSearch(text);
-  };
-  return (
-    <form role="search" class="search" onSubmit={submit}>
-      <input
-        type="search"
-        data-filter
-        aria-label="Search in messages"
-        placeholder="Search  /"
-        title="Text in a key, value or header; or key:TEXT, value:TEXT, header.NAME:TEXT"
-        spellcheck={false}
-        autocomplete="off"
-        value={text}
-        onInput={(event) => setText(event.currentTarget.value)}
-        // The small cross empties the field without Enter.
-        onSearch={(event) => event.currentTarget.value === "" && filter !== "" && onSearch("")}
-      />
-      <button type="submit">Search</button>
-    </form>
   );
 }
 
@@ -211,11 +167,11 @@ function Results({ topic, reader, wish, onSend }: ResultsProps): JSX.Element {
       {records.length > 0 && state === "still" && (
         <p class="more">
           {isAtEnd && (
-            <span class="faint">{wish.from === "newest" ? "There is nothing older." : "There is nothing newer."}</span>
+            <span class="faint">{goesBack(wish) ? "There is nothing older." : "There is nothing newer."}</span>
           )}
           {!isAtEnd && cursor !== null && (
             <button type="button" onClick={() => reader.more()}>
-              Show {PAGE} {wish.from === "newest" ? "older ones" : "more"}
+              Show {PAGE} {goesBack(wish) ? "older ones" : "more"}
             </button>
           )}
           {!isAtEnd && cursor === null && (
@@ -235,6 +191,7 @@ function Nothing({ wish, state }: { wish: Wish; state: string }): JSX.Element {
   if (wish.from === "newest" || wish.from === "oldest") {
     return <Empty title="There are no records here yet">Send one, or follow live and wait for programs to write.</Empty>;
   }
+  if (goesBack(wish)) return <Empty title="There are no records before that">Begin later.</Empty>;
   return <Empty title="There are no records from there on">Begin earlier.</Empty>;
 }
 
@@ -249,7 +206,7 @@ function Status({ reader, wish }: { reader: Reader; wish: Wish }): JSX.Element {
     return <p class="status">{state === "reading" ? "Reading…" : plural(records.length, "record")}</p>;
   }
   const searched = `${plural(progress.scanned, "record")} searched`;
-  const through = progress.through === null ? "" : `, ${wish.from === "newest" ? "back" : "up"} to ${showExactTime(progress.through)}`;
+  const through = progress.through === null ? "" : `, ${goesBack(wish) ? "back" : "up"} to ${showExactTime(progress.through)}`;
   return (
     <p class="status">
       <span>

@@ -1,21 +1,36 @@
-// Sets the offsets of a group: first it shows what would change, then it does it.
+// Sets the offsets of a group: first it shows what would change, then it does it. Deletes those of a topic.
 
 import type { JSX } from "preact";
 import { useMemo, useState } from "preact/hooks";
 import { get, path, reason, send } from "../api";
 import { useLoaded } from "../load";
 import { compareNames, count, difference, partitionList, plural } from "../numbers";
-import { Dialog } from "../parts/dialog";
+import { Dialog, FormDialog, type Done } from "../parts/dialog";
+import { Field } from "../parts/field";
+import { Select } from "../parts/small";
 import { TimeField } from "../parts/time-field";
 import { Problem } from "../parts/state";
 import { Table, type Column } from "../parts/table";
 import { tell } from "../state";
 import type { Group, OffsetChange, TopicRow } from "../types";
 
-interface Props {
-  group: Group;
-  onClose: () => void;
-  onDone: () => void;
+type Props = Done & { group: Group };
+
+export function DeleteOffsets({ group, onClose, onDone }: Props): JSX.Element {
+  const committed = group.partitions.filter(({ committed }) => committed !== null);
+  const topics = [...new Set(committed.map(({ topic }) => topic))].sort(compareNames);
+  const [topic, setTopic] = useState(topics[0] ?? "");
+  const remove = async (): Promise<void> => {
+    const { deleted } = await send<{ deleted: number }>("DELETE", path`api/groups/${group.id}/offsets/${topic}`);
+    tell(`${plural(deleted, "offset")} of ${group.id} deleted.`);
+    onDone();
+  };
+  return (
+    <FormDialog title="Delete offsets" action="Delete" isDangerous isReady={topic !== ""} onSubmit={remove} onClose={onClose}>
+      <p>The group forgets how far it has read a topic. If it reads it again, it begins where auto.offset.reset says.</p>
+      <Select isField label="Topic" value={topic} of={topics.map((name) => [name, name])} onChange={setTopic} />
+    </FormDialog>
+  );
 }
 
 export function ResetOffsets(props: Props): JSX.Element {
@@ -165,28 +180,18 @@ function Fields({ wish, topics, change }: FieldsProps): JSX.Element {
             )}
           </select>
         </label>
-        <label class="field">
-          <span>Partitions</span>
-          <input placeholder="all" value={wish.partitions} onInput={(e) => change({ partitions: e.currentTarget.value })} />
-        </label>
+        <Field label="Partitions" placeholder="all" value={wish.partitions} onChange={(partitions) => change({ partitions })} />
       </div>
       <div class="pair">
-        <label class="field">
-          <span>Go to</span>
-          <select value={wish.kind} onChange={(e) => change({ kind: e.currentTarget.value as Kind })}>
-            {KINDS.map(([kind, name]) => (
-              <option key={kind} value={kind}>
-                {name}
-              </option>
-            ))}
-          </select>
-        </label>
+        <Select isField label="Go to" value={wish.kind} of={KINDS} onChange={(kind) => change({ kind })} />
         {wish.kind === "time" && <TimeField label="Time" value={wish.time} onChange={(time) => change({ time })} />}
         {(wish.kind === "offset" || wish.kind === "shift") && (
-          <label class="field">
-            <span>{wish.kind === "offset" ? "Offset" : "Records, back with a minus"}</span>
-            <input inputMode="numeric" value={wish.number} onInput={(e) => change({ number: e.currentTarget.value.trim() })} />
-          </label>
+          <Field
+            label={wish.kind === "offset" ? "Offset" : "Records, back with a minus"}
+            inputMode="numeric"
+            value={wish.number}
+            onChange={(number) => change({ number: number.trim() })}
+          />
         )}
       </div>
     </>

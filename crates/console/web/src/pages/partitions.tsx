@@ -4,8 +4,9 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { path, send } from "../api";
 import { bytes, count, difference } from "../numbers";
-import { FormDialog } from "../parts/dialog";
-import { Badge } from "../parts/small";
+import { FormDialog, type Done } from "../parts/dialog";
+import { Field } from "../parts/field";
+import { Badge, Select } from "../parts/small";
 import { Table, type Column } from "../parts/table";
 import { tell } from "../state";
 import type { Partition, Topic } from "../types";
@@ -69,11 +70,7 @@ function Replicas({ of: { replicas, isr } }: { of: Partition }): JSX.Element {
   );
 }
 
-interface Props {
-  topic: Topic;
-  onClose: () => void;
-  onDone: () => void;
-}
+type Props = Done & { topic: Topic };
 
 export function AddPartitions({ topic, onClose, onDone }: Props): JSX.Element {
   const now = topic.partitions.length;
@@ -86,10 +83,7 @@ export function AddPartitions({ topic, onClose, onDone }: Props): JSX.Element {
   return (
     <FormDialog title="Add partitions" action="Add" isReady={Number(total) > now} onSubmit={add} onClose={onClose}>
       <p>New records with the same key may go to another partition than older ones. Partitions can't be taken away again.</p>
-      <label class="field">
-        <span>Partitions in all, now {now}</span>
-        <input autoFocus type="number" min={now + 1} value={total} onInput={(e) => setTotal(e.currentTarget.value)} />
-      </label>
+      <Field label={`Partitions in all, now ${now}`} autoFocus type="number" min={now + 1} value={total} onChange={setTotal} />
     </FormDialog>
   );
 }
@@ -104,31 +98,21 @@ export function DeleteRecords({ topic, onClose, onDone }: Props): JSX.Element {
     tell("The records have been deleted.");
     onDone();
   };
+  const choices: [string, string][] = [["", `All ${topic.partitions.length}`]];
+  for (const { partition, start, end } of topic.partitions) choices.push([String(partition), `${partition}: offsets ${start} to ${end}`]);
   const isReady = before === "" || (partition !== "" && /^\d+$/.test(before));
   return (
     <FormDialog title="Delete records" action="Delete" isDangerous isReady={isReady} onSubmit={remove} onClose={onClose}>
       <p>Deletes records from the front, for ever. New records keep counting from where they are.</p>
-      <label class="field">
-        <span>Partition</span>
-        <select value={partition} onChange={(e) => setPartition(e.currentTarget.value)}>
-          <option value="">All {topic.partitions.length}</option>
-          {topic.partitions.map((one) => (
-            <option key={one.partition} value={String(one.partition)}>
-              {one.partition}: offsets {one.start} to {one.end}
-            </option>
-          ))}
-        </select>
-      </label>
-      <label class="field">
-        <span>Before this offset</span>
-        <input
-          inputMode="numeric"
-          disabled={partition === ""}
-          placeholder="everything that is there now"
-          value={partition === "" ? "" : before}
-          onInput={(e) => setBefore(e.currentTarget.value.trim())}
-        />
-      </label>
+      <Select isField label="Partition" value={partition} of={choices} onChange={setPartition} />
+      <Field
+        label="Before this offset"
+        inputMode="numeric"
+        disabled={partition === ""}
+        placeholder="everything that is there now"
+        value={partition === "" ? "" : before}
+        onChange={(text) => setBefore(text.trim())}
+      />
     </FormDialog>
   );
 }

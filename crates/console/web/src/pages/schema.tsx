@@ -4,11 +4,12 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { get, path, send } from "../api";
 import { useLoaded } from "../load";
+import { Change } from "../parts/changes";
 import { DeleteDialog } from "../parts/dialog";
 import { Copy, Facts, Heading, Select } from "../parts/small";
 import { Show } from "../parts/state";
 import { go, route, setQuery } from "../route";
-import { mayChange, tell } from "../state";
+import { tell } from "../state";
 import { diff, indentJson } from "../text";
 import { Level, Register, type Version } from "./schemas";
 
@@ -37,6 +38,7 @@ function Versions({ subject, versions, onChange }: { subject: string; versions: 
   const previous = useLoaded(before === undefined ? null : `schema ${subject} ${before}`, load(before ?? 0));
   const [question, setQuestion] = useState<"register" | "delete">();
   const [shows, setShows] = useState<"all" | "changes">("all");
+  const views = [["all", "the schema"], ["changes", `changes since version ${before}`]] as const;
   const remove = async (): Promise<void> => {
     await send("DELETE", path`subjects/${subject}`);
     tell(`The subject ${subject} has been deleted.`);
@@ -45,16 +47,8 @@ function Versions({ subject, versions, onChange }: { subject: string; versions: 
   return (
     <>
       <Heading title={<span class="name">{subject}</span>}>
-        {mayChange.value && (
-          <>
-            <button type="button" onClick={() => setQuestion("register")}>
-              New version…
-            </button>
-            <button type="button" class="danger" onClick={() => setQuestion("delete")}>
-              Delete…
-            </button>
-          </>
-        )}
+        <Change onClick={() => setQuestion("register")}>New version…</Change>
+        <Change look="danger" onClick={() => setQuestion("delete")}>Delete…</Change>
       </Heading>
       <div class="bar">
         <Select
@@ -63,17 +57,7 @@ function Versions({ subject, versions, onChange }: { subject: string; versions: 
           onChange={(version) => setQuery(`?version=${version}`)}
           of={versions.map((one, index) => [String(one), index === 0 ? `${one}, the latest` : String(one)])}
         />
-        {before !== undefined && (
-          <Select
-            label="Show"
-            value={shows}
-            onChange={setShows}
-            of={[
-              ["all", "the schema"],
-              ["changes", `changes since version ${before}`],
-            ]}
-          />
-        )}
+        {before !== undefined && <Select label="Show" value={shows} onChange={setShows} of={views} />}
         <Level subject={subject} />
       </div>
       <Show of={shown}>

@@ -2,10 +2,12 @@
 
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import { get, path, query, send } from "../api";
+import { get, path, query, reason, send } from "../api";
 import { useLoaded } from "../load";
 import { compareNames, plural } from "../numbers";
+import { Change } from "../parts/changes";
 import { FormDialog } from "../parts/dialog";
+import { Field, Lines } from "../parts/field";
 import { Filter, Heading, Select } from "../parts/small";
 import { Empty, Problem, Show } from "../parts/state";
 import { Table, type Column } from "../parts/table";
@@ -41,11 +43,7 @@ export function Schemas(): JSX.Element {
   return (
     <>
       <Heading title="Schemas">
-        {mayChange.value && (
-          <button type="button" class="primary" onClick={() => setCreating(true)}>
-            Register a schema
-          </button>
-        )}
+        <Change look="primary" onClick={() => setCreating(true)}>Register a schema</Change>
       </Heading>
       <Show of={loaded}>
         {(subjects) => {
@@ -97,7 +95,7 @@ export function Level({ subject }: { subject: string | null }): JSX.Element | nu
       await send("PUT", address, { compatibility });
       tell("The compatibility level has been changed.");
     } catch (error) {
-      tell(String(error instanceof Error ? error.message : error), true);
+      tell(reason(error), true);
     }
     loaded.reload();
   };
@@ -144,32 +142,11 @@ export function Register({ latest, onClose, onDone }: { latest?: Version; onClos
     >
       {latest === undefined && (
         <div class="pair">
-          <label class="field">
-            <span>Subject</span>
-            <input
-              autoFocus
-              spellcheck={false}
-              placeholder="orders-value"
-              value={subject}
-              onInput={(event) => setSubject(event.currentTarget.value)}
-            />
-          </label>
-          <label class="field">
-            <span>Type</span>
-            <select value={schemaType} onChange={(event) => setType(event.currentTarget.value)}>
-              {TYPES.map(([value, name]) => (
-                <option key={value} value={value}>
-                  {name}
-                </option>
-              ))}
-            </select>
-          </label>
+          <Field label="Subject" autoFocus placeholder="orders-value" value={subject} onChange={setSubject} />
+          <Select<string> isField label="Type" value={schemaType} of={TYPES} onChange={setType} />
         </div>
       )}
-      <label class="field">
-        <span>Schema</span>
-        <textarea rows={14} spellcheck={false} value={schema} onInput={(event) => setSchema(event.currentTarget.value)} />
-      </label>
+      <Lines label="Schema" rows={14} value={schema} onChange={setSchema} />
       {problems.map((text) => (
         <Problem key={text} text={text} />
       ))}

@@ -5,8 +5,10 @@ import { useEffect, useState } from "preact/hooks";
 import { ask, path, reason, send } from "../api";
 import { count } from "../numbers";
 import { FormDialog } from "../parts/dialog";
+import { Field } from "../parts/field";
 import { Select } from "../parts/small";
 import { Problem } from "../parts/state";
+import { PLAIN_FORMATS } from "../reading";
 import { tell } from "../state";
 import type { Message, Shown } from "../types";
 
@@ -28,18 +30,10 @@ interface Typed {
 }
 
 const FORMATS = [
-  ["text", "Text"],
-  ["json", "JSON"],
+  ...PLAIN_FORMATS,
   ["avro", "Avro, by its schema"],
   ["protobuf", "Protobuf, by its schema"],
   ["json-schema", "JSON, by its schema"],
-  ["hex", "Hexadecimal"],
-  ["base64", "Base64"],
-  ["short", "Number, 2 bytes"],
-  ["int", "Number, 4 bytes"],
-  ["long", "Number, 8 bytes"],
-  ["float", "Float, 4 bytes"],
-  ["double", "Float, 8 bytes"],
 ] as const;
 const WITH_SCHEMA = new Set(["avro", "protobuf", "json-schema"]);
 
@@ -114,15 +108,13 @@ export function SendDialog({ topic, from, onClose, onSent }: Props): JSX.Element
           <Text name="Key" rows={1} of={draft.key} change={(part) => change({ key: { ...draft.key, ...part } })} />
           <Text name="Value" rows={8} isFirst of={draft.value} change={(part) => change({ value: { ...draft.value, ...part } })} />
           <Headers of={draft.headers} onChange={(headers) => change({ headers })} />
-          <label class="field">
-            <span>Partition</span>
-            <input
-              inputMode="numeric"
-              placeholder="chosen by the key"
-              value={draft.partition}
-              onInput={(event) => change({ partition: event.currentTarget.value.trim() })}
-            />
-          </label>
+          <Field
+            label="Partition"
+            inputMode="numeric"
+            placeholder="chosen by the key"
+            value={draft.partition}
+            onChange={(text) => change({ partition: text.trim() })}
+          />
         </>
       )}
     </FormDialog>

@@ -5,33 +5,35 @@ import { useMemo, useState } from "preact/hooks";
 import { get, send } from "../api";
 import { useLoaded } from "../load";
 import { compareNames } from "../numbers";
-import { FormDialog } from "../parts/dialog";
+import { changeColumn } from "../parts/changes";
+import { FormDialog, type Done } from "../parts/dialog";
+import { Field } from "../parts/field";
 import { Badge, Filter } from "../parts/small";
 import { Empty, Show } from "../parts/state";
 import { Table, type Column } from "../parts/table";
-import { mayChange, tell } from "../state";
+import { tell } from "../state";
 import type { Setting } from "../types";
 
 interface Props {
   /** Where the settings are read and changed. */
   address: string;
-  isReadOnly?: boolean;
+  /** Where they are changed instead, for all nodes. */
+  sharedAt?: string;
 }
 
-export function Settings({ address, isReadOnly }: Props): JSX.Element {
+export function Settings({ address, sharedAt }: Props): JSX.Element {
   const loaded = useLoaded(address, (signal) => get<{ settings: Setting[] }>(address, signal));
   const [filter, setFilter] = useState("");
   const [edited, setEdited] = useState<Setting>();
-  const change = isReadOnly || !mayChange.value ? undefined : setEdited;
+  const target = { address: sharedAt ?? address, isShared: sharedAt !== undefined };
+  const close = (): void => setEdited(undefined);
   return (
     <>
       <div class="bar">
         <Filter label="Filter settings" value={filter} onChange={setFilter} />
       </div>
-      <Show of={loaded}>{({ settings }) => <List settings={settings} filter={filter} onEdit={change} />}</Show>
-      {edited && (
-        <EditSetting address={address} setting={edited} onClose={() => setEdited(undefined)} onDone={loaded.reload} />
-      )}
+      <Show of={loaded}>{({ settings }) => <List settings={settings} filter={filter} onEdit={setEdited} />}</Show>
+      {edited && <EditSetting {...target} setting={edited} onClose={close} onDone={loaded.reload} />}
     </>
   );
 }
@@ -39,7 +41,7 @@ export function Settings({ address, isReadOnly }: Props): JSX.Element {
 interface ListProps {
   settings: Setting[];
   filter: string;
-  onEdit: ((setting: Setting) => void) | undefined;
+  onEdit: (setting: Setting) => void;
 }
 
 function List({ settings, filter, onEdit }: ListProps): JSX.Element {
@@ -72,26 +74,17 @@ function List({ settings, filter, onEdit }: ListProps): JSX.Element {
       ),
     },
   ];
-  if (onEdit !== undefined) {
-    const edit = (setting: Setting): JSX.Element | null =>
-      setting.readOnly ? null : (
-        <button type="button" class="small" aria-label={`Edit ${setting.name}`} onClick={() => onEdit(setting)}>
-          Edit
-        </button>
-      );
-    columns.push({ id: "edit", name: <span class="hidden">Change</span>, isNumber: true, width: "5em", cell: edit });
-  }
-  return <Table label="Settings" columns={columns} rows={rows} keyOf={({ name }) => name} />;
+  columns.push(...changeColumn("Edit", ({ name, readOnly }: Setting) => (readOnly ? null : `Edit ${name}`), onEdit));
+  return <Table isUneven label="Settings" columns={columns} rows={rows} keyOf={({ name }) => name} />;
 }
 
-interface EditProps {
+interface EditProps extends Done {
   address: string;
+  isShared: boolean;
   setting: Setting;
-  onClose: () => void;
-  onDone: () => void;
 }
 
-function EditSetting({ address, setting, onClose, onDone }: EditProps): JSX.Element {
+function EditSetting({ address, isShared, setting, onClose, onDone }: EditProps): JSX.Element {
   const { name, description, isDefault } = setting;
   const [value, setValue] = useState(setting.value ?? "");
   const [isReset, setReset] = useState(false);
@@ -103,17 +96,8 @@ function EditSetting({ address, setting, onClose, onDone }: EditProps): JSX.Elem
   return (
     <FormDialog title={name} action="Save" onSubmit={save} onClose={onClose}>
       {description && <p>{description}</p>}
-      <label class="field">
-        <span>Value</span>
-        <input
-          autoFocus
-          spellcheck={false}
-          autocomplete="off"
-          disabled={isReset}
-          value={value}
-          onInput={(e) => setValue(e.currentTarget.value)}
-        />
-      </label>
+      {isShared && <p>The change applies to all nodes.</p>}
+      <Field label="Value" autoFocus disabled={isReset} value={value} onChange={setValue} />
       {!isDefault && (
         <label class="check">
           <input type="checkbox" checked={isReset} onChange={() => setReset(!isReset)} />

@@ -1,22 +1,26 @@
-// One topic: its messages, partitions, settings, groups, and why its leaders changed.
+// One topic: its messages, partitions, settings, groups, why its leaders changed, statistics, and access rules.
 
 import type { JSX } from "preact";
-import { useState } from "preact/hooks";
+import { useRef, useState } from "preact/hooks";
 import { get, path, query, send } from "../api";
 import { useLoaded, useRate, type Loaded } from "../load";
 import { bytes, count, plural, sum } from "../numbers";
+import { Change } from "../parts/changes";
 import { DeleteDialog } from "../parts/dialog";
 import { Heading, Menu, Tabs } from "../parts/small";
 import { Empty, Show } from "../parts/state";
 import { Table, type Column } from "../parts/table";
 import { Timeline } from "../parts/timeline";
 import { go } from "../route";
-import { mayChange, tell } from "../state";
+import { mayChange, session, tell } from "../state";
 import type { GroupRow, History, Topic } from "../types";
+import { Rules } from "./access";
 import { Lag, State } from "./groups";
 import { Messages } from "./messages";
 import { AddPartitions, DeleteRecords, Partitions } from "./partitions";
 import { Settings } from "./settings";
+import { Statistics } from "./statistics";
+import { CopyTopic, RecreateTopic } from "./topic-changes";
 
 const TABS = [
   ["messages", "Messages"],
@@ -24,69 +28,68 @@ const TABS = [
   ["settings", "Settings"],
   ["groups", "Groups"],
   ["leaders", "Leaders"],
+  ["statistics", "Statistics"],
+  ["access", "Access"],
 ] as const;
 const REFRESH_MS = 5000;
 
-type Question = "partitions" | "records" | "topic";
+const DIALOGS = { partitions: AddPartitions, copy: CopyTopic, records: DeleteRecords, anew: RecreateTopic };
+type Question = keyof typeof DIALOGS | "topic";
 
 export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Element {
   const loaded = useLoaded(`topic ${name}`, (signal) => get<Topic>(path`api/topics/${name}`, signal), REFRESH_MS);
   const [question, setQuestion] = useState<Question>();
   const { data } = loaded;
+  // A topic that was created anew has other records.
+  const firstId = useRef<string>(undefined);
+  firstId.current ??= data?.id;
+  const life = data?.id === firstId.current ? "" : data?.id;
   const close = (): void => setQuestion(undefined);
   const remove = async (): Promise<void> => {
     await send("DELETE", path`api/topics/${name}`);
     tell(`The topic ${name} has been deleted.`);
     go("#/topics");
   };
+  const Ask = question && question !== "topic" && DIALOGS[question];
   const isMissing = data === undefined && loaded.error !== undefined;
   return (
     <>
-      <p class="up">
-        <a href="#/topics">Topics</a>
-      </p>
-      <Heading title={<span class="name">{name}</span>}>
+      <Heading up="Topics" title={<span class="name">{name}</span>}>
         {mayChange.value && data && (
           <Menu name="Change">
-            <button type="button" onClick={() => setQuestion("partitions")}>
-              Add partitions…
-            </button>
-            <button type="button" onClick={() => setQuestion("records")}>
-              Delete records…
-            </button>
-            <button type="button" class="danger" onClick={() => setQuestion("topic")}>
-              Delete the topic…
-            </button>
+            <Change onClick={() => setQuestion("partitions")}>Add partitions…</Change>
+            <Change onClick={() => setQuestion("copy")}>Create a topic like it…</Change>
+            <Change onClick={() => setQuestion("records")}>Delete records…</Change>
+            <Change look="danger" onClick={() => setQuestion("anew")}>Delete it, and create it anew…</Change>
+            <Change look="danger" onClick={() => setQuestion("topic")}>Delete the topic…</Change>
           </Menu>
         )}
       </Heading>
       <Summary topic={data} />
-      {isMissing ? <Show of={loaded}>{() => null}</Show> : <Open name={name} tab={tab} loaded={loaded} />}
+      {isMissing ? <Show of={loaded}>{() => null}</Show> : <Open key={life} name={name} tab={tab} loaded={loaded} />}
       {question === "topic" && (
         <DeleteDialog what="topic" name={name} onDelete={remove} onClose={close}>
           <p>All of its records are deleted with it, for ever.</p>
         </DeleteDialog>
       )}
-      {question === "partitions" && data && <AddPartitions topic={data} onClose={close} onDone={loaded.reload} />}
-      {question === "records" && data && <DeleteRecords topic={data} onClose={close} onDone={loaded.reload} />}
+      {Ask && data && <Ask topic={data} onClose={close} onDone={loaded.reload} />}
     </>
   );
 }
 
 /** The tabs, and what the open one shows. */
 function Open({ name, tab, loaded }: { name: string; tab: string; loaded: Loaded<Topic> }): JSX.Element {
+  const tabs = TABS.filter(([id]) => id !== "access" || session.value?.security);
   return (
     <>
-      <Tabs
-        label="About this topic"
-        of={TABS.map(([id, title]) => ({ name: title, href: path`#/topics/${name}/${id}`, isOpen: id === tab }))}
-      />
-      <h2 class="hidden">{TABS.find(([id]) => id === tab)?.[1]}</h2>
+      <Tabs label="About this topic" of={tabs} address={path`#/topics/${name}`} open={tab} />
       {tab === "messages" && <Messages topic={name} partitions={loaded.data?.partitions.length} />}
       {tab === "partitions" && <Show of={loaded}>{(topic) => <Partitions topic={topic} />}</Show>}
       {tab === "settings" && <Settings address={path`api/topics/${name}/settings`} />}
       {tab === "groups" && <GroupsOfTopic topic={name} />}
       {tab === "leaders" && <Leaders topic={name} />}
+      {tab === "statistics" && <Statistics topic={name} />}
+      {tab === "access" && <Rules topic={name} />}
     </>
   );
 }

@@ -2,17 +2,19 @@
 
 import type { JSX } from "preact";
 import { useMemo, useState } from "preact/hooks";
-import { get, path, query, send } from "../api";
+import { get, path, query } from "../api";
 import { useLoaded, useValues } from "../load";
 import { bytes, compareNames, compareNumbers, count, plural } from "../numbers";
-import { FormDialog } from "../parts/dialog";
+import { Change } from "../parts/changes";
+import { SaveCsv, loadAll } from "../parts/save";
 import { Badge, Filter, Heading } from "../parts/small";
 import { Empty, Show } from "../parts/state";
 import { Table, type Column, type Sort } from "../parts/table";
-import { go, route, setQuery } from "../route";
-import { readSettings } from "../settings";
-import { mayChange, showTime, tell } from "../state";
+import { route, setQuery } from "../route";
+import { mayChange, showTime } from "../state";
+import type { Cells } from "../text";
 import type { TopicRow, TopicSize } from "../types";
+import { CreateTopic, DeleteMany } from "./topic-changes";
 
 const REFRESH_MS = 5000;
 
@@ -22,24 +24,25 @@ export function Topics(): JSX.Element {
   return (
     <>
       <Heading title="Topics">
-        {mayChange.value && (
-          <button type="button" class="primary" onClick={() => setCreating(true)}>
-            Create a topic
-          </button>
-        )}
+        <Change look="primary" onClick={() => setCreating(true)}>Create a topic</Change>
       </Heading>
-      <Show of={loaded}>{({ topics }) => <List topics={topics} />}</Show>
-      {isCreating && <CreateTopic onClose={() => setCreating(false)} onCreated={loaded.reload} />}
+      <Show of={loaded}>{({ topics }) => <List topics={topics} onDone={loaded.reload} />}</Show>
+      {isCreating && <CreateTopic onClose={() => setCreating(false)} onDone={loaded.reload} />}
     </>
   );
 }
 
-const loadSizes = async (names: string[], signal: AbortSignal): Promise<Record<string, TopicSize>> =>
+const loadSizes = async (names: string[], signal?: AbortSignal): Promise<Record<string, TopicSize>> =>
   (await get<{ sizes: Record<string, TopicSize> }>(`api/topics/sizes${query({ name: names })}`, signal)).sizes;
 
 const NONE: string[] = [];
 
-function List({ topics }: { topics: TopicRow[] }): JSX.Element {
+async function cellsOf(topics: TopicRow[]): Promise<Cells[]> {
+  const sizes = await loadAll(topics.map(({ name }) => name), loadSizes);
+  return topics.map(({ name, ...rest }) => ({ name, ...rest, records: sizes.get(name)?.records, bytes: sizes.get(name)?.bytes }));
+}
+
+function List({ topics, onDone }: { topics: TopicRow[]; onDone: () => void }): JSX.Element {
   const asked = route.value.query;
   const [filter, hasInternal] = [asked.get("filter") ?? "", asked.get("internal") === "true"];
   const change = (values: { filter?: string; internal?: boolean }): void =>
@@ -56,6 +59,7 @@ function List({ topics }: { topics: TopicRow[] }): JSX.Element {
   const sizes = useValues(visible, all, loadSizes);
   // The order is that of the moment when it was asked for, so that rows don't jump as sizes change.
   const sorted = useMemo(() => order(found, sort, sizes.of), [found, sort, sizes.missing === 0]);
+  const [ticks, ticked] = useTicks(found, onDone);
   const internal = topics.filter((topic) => topic.internal).length;
   return (
     <>
@@ -67,14 +71,16 @@ function List({ topics }: { topics: TopicRow[] }): JSX.Element {
             Internal topics
           </label>
         )}
+        {ticked}
         <span class="total">
           {sizes.missing > 0 ? `Loading ${count(sizes.missing)} sizes…` : plural(found.length, "topic")}
         </span>
+        <SaveCsv name="topics" rows={() => cellsOf(sorted)} />
       </div>
       {found.length > 0 ? (
         <Table
           label="Topics"
-          columns={columns(sizes.of)}
+          columns={[...ticks, ...columns(sizes.of)]}
           rows={sorted}
           keyOf={({ name }) => name}
           sort={sort}
@@ -86,6 +92,33 @@ function List({ topics }: { topics: TopicRow[] }): JSX.Element {
       )}
     </>
   );
+}
+
+/** A column in which topics are ticked, and the buttons for them. Only those count that the filter shows. */
+function useTicks(rows: TopicRow[], onDone: () => void): [Column<TopicRow>[], JSX.Element | null] {
+  const [ticked, setTicked] = useState<ReadonlySet<string>>(new Set());
+  const [what, setWhat] = useState<"topics" | "records">();
+  if (!mayChange.value) return [[], null];
+  const toggle = (name: string): void => {
+    const next = new Set(ticked);
+    if (!next.delete(name)) next.add(name);
+    setTicked(next);
+  };
+  const cell = ({ name, internal }: TopicRow): JSX.Element | false =>
+    !internal && <input type="checkbox" aria-label={`Tick ${name}`} checked={ticked.has(name)} onChange={() => toggle(name)} />;
+  const names = rows.map(({ name }) => name).filter((name) => ticked.has(name));
+  const done = (): void => {
+    setTicked(new Set());
+    onDone();
+  };
+  const buttons = (
+    <>
+      <Change onClick={() => setWhat("records")}>{`Empty ${plural(names.length, "topic")}…`}</Change>
+      <Change look="danger" onClick={() => setWhat("topics")}>{`Delete ${plural(names.length, "topic")}…`}</Change>
+      {what && <DeleteMany names={names} what={what} onClose={() => setWhat(undefined)} onDone={done} />}
+    </>
+  );
+  return [[{ id: "tick", name: <span class="hidden">Ticked</span>, width: "2.4em", cell }], names.length > 0 || what ? buttons : null];
 }
 
 function NoTopics({ isFiltered }: { isFiltered: boolean }): JSX.Element {
@@ -161,63 +194,4 @@ export function Health({ of }: { of: { offline: number; outOfSync: number } }): 
   if (of.offline > 0) return <Badge tone="bad">{of.offline} without a leader</Badge>;
   if (of.outOfSync > 0) return <Badge tone="warning">{of.outOfSync} out of sync</Badge>;
   return null;
-}
-
-function CreateTopic({ onClose, onCreated }: { onClose: () => void; onCreated: () => void }): JSX.Element {
-  const [name, setName] = useState("");
-  const [partitions, setPartitions] = useState("");
-  const [replicas, setReplicas] = useState("");
-  const [settings, setSettings] = useState("");
-  const create = async (): Promise<void> => {
-    const number = (text: string): number | undefined => (text === "" ? undefined : Number(text));
-    await send("POST", "api/topics", {
-      name: name.trim(),
-      partitions: number(partitions),
-      replicas: number(replicas),
-      settings: readSettings(settings),
-    });
-    tell(`The topic ${name.trim()} has been created.`);
-    onCreated();
-    go(path`#/topics/${name.trim()}/messages`);
-  };
-  return (
-    <FormDialog title="Create a topic" action="Create" isReady={name.trim() !== ""} onSubmit={create} onClose={onClose}>
-      <label class="field">
-        <span>Name</span>
-        <input autoFocus autocomplete="off" spellcheck={false} value={name} onInput={(e) => setName(e.currentTarget.value)} />
-      </label>
-      <div class="pair">
-        <label class="field">
-          <span>Partitions</span>
-          <input
-            type="number"
-            min="1"
-            placeholder="the cluster's default"
-            value={partitions}
-            onInput={(e) => setPartitions(e.currentTarget.value)}
-          />
-        </label>
-        <label class="field">
-          <span>Replicas</span>
-          <input
-            type="number"
-            min="1"
-            placeholder="the cluster's default"
-            value={replicas}
-            onInput={(e) => setReplicas(e.currentTarget.value)}
-          />
-        </label>
-      </div>
-      <label class="field">
-        <span>Settings, one a line</span>
-        <textarea
-          rows={3}
-          spellcheck={false}
-          placeholder={"cleanup.policy=compact\nretention.ms=86400000"}
-          value={settings}
-          onInput={(e) => setSettings(e.currentTarget.value)}
-        />
-      </label>
-    </FormDialog>
-  );
 }

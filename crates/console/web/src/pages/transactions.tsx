@@ -4,11 +4,12 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { get, path, send } from "../api";
 import { useLoaded } from "../load";
+import { changeColumn } from "../parts/changes";
 import { FormDialog } from "../parts/dialog";
 import { Badge, Filter, Heading } from "../parts/small";
 import { Empty, Show } from "../parts/state";
 import { Table, type Column } from "../parts/table";
-import { mayChange, showTime, tell } from "../state";
+import { showTime, tell } from "../state";
 import { duration } from "../time";
 import type { Transaction } from "../types";
 
@@ -84,14 +85,7 @@ function columns(onAbort: (transaction: Transaction) => void): Column<Transactio
       cell: ({ topics }) => topics.map(({ topic }) => topic).join(", "),
     },
   ];
-  if (!mayChange.value) return all;
-  const abort = (row: Transaction): JSX.Element | null =>
-    isOpen(row) ? (
-      <button type="button" class="small" aria-label={`Abort the transaction of ${row.id}`} onClick={() => onAbort(row)}>
-        Abort…
-      </button>
-    ) : null;
-  return [...all, { id: "abort", name: <span class="hidden">Change</span>, isNumber: true, width: "8em", cell: abort }];
+  return [...all, ...changeColumn("Abort…", (row) => (isOpen(row) ? `Abort the transaction of ${row.id}` : null), onAbort)];
 }
 
 const words = (state: string): string => state.replace(/([a-z])([A-Z])/g, "$1 $2").toLowerCase();

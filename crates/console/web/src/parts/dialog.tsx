@@ -4,7 +4,14 @@
 import type { ComponentChildren, JSX } from "preact";
 import { useEffect, useId, useRef, useState } from "preact/hooks";
 import { reason } from "../api";
+import { Field } from "./field";
 import { Problem } from "./state";
+
+/** What a dialog that changes something tells its page. */
+export interface Done {
+  onClose: () => void;
+  onDone: () => void;
+}
 
 interface Props {
   title: string;
@@ -102,6 +109,11 @@ interface DeleteProps {
 export function DeleteDialog({ what, name, onDelete, onClose, children }: DeleteProps): JSX.Element {
   const [typed, setTyped] = useState("");
   const title = `Delete the ${what}`;
+  const label = (
+    <>
+      Type <strong class="name">{name}</strong> to confirm
+    </>
+  );
   return (
     <FormDialog
       title={title}
@@ -112,12 +124,7 @@ export function DeleteDialog({ what, name, onDelete, onClose, children }: Delete
       onClose={onClose}
     >
       {children}
-      <label class="field">
-        <span>
-          Type <strong class="name">{name}</strong> to confirm
-        </span>
-        <input autoFocus autocomplete="off" spellcheck={false} value={typed} onInput={(e) => setTyped(e.currentTarget.value)} />
-      </label>
+      <Field label={label} autoFocus value={typed} onChange={setTyped} />
     </FormDialog>
   );
 }

@@ -5,10 +5,12 @@ import { useState } from "preact/hooks";
 import { ask, path, reason } from "../api";
 import { bytes, count } from "../numbers";
 import { placeOf } from "../reading";
-import { mayChange, showExactTime, tell } from "../state";
+import { showExactTime, tell } from "../state";
 import { command, indentJson } from "../text";
 import type { Message, Shown } from "../types";
+import { Change } from "./changes";
 import { Badge, Copy, Facts } from "./small";
+import { Heads } from "./table";
 
 /** A row shows no more of a text. */
 const PREVIEW_MAX = 300;
@@ -35,23 +37,7 @@ export function MessageTable({ topic, records, open, setOpen, onSend, onReplay }
   };
   return (
     <table class="rows messages" aria-label="Messages">
-      <thead>
-        <tr>
-          <th scope="col" class="time">
-            Time
-          </th>
-          <th scope="col" class="number extra partition">
-            Partition
-          </th>
-          <th scope="col" class="number extra offset">
-            Offset
-          </th>
-          <th scope="col" class="key">
-            Key
-          </th>
-          <th scope="col">Value</th>
-        </tr>
-      </thead>
+      <Heads of={{ Time: "time", Partition: "number extra partition", Offset: "number extra offset", Key: "key", Value: "" }} />
       <tbody>
         {records.map((record) => {
           const place = placeOf(record);
@@ -137,16 +123,8 @@ function Details({ topic, record, onSend, onReplay }: DetailsProps): JSX.Element
       <Text name="Value" of={record.value} address={`${address}/value`} />
       {record.headers.length > 0 && <Headers of={record} address={address} />}
       <p class="actions">
-        {onReplay && mayChange.value && (
-          <button type="button" class="small" onClick={() => onReplay(record)}>
-            Replay…
-          </button>
-        )}
-        {onSend && mayChange.value && (
-          <button type="button" class="small" onClick={() => onSend(record)}>
-            Send again…
-          </button>
-        )}
+        {onReplay && <Change look="small" onClick={() => onReplay(record)}>Replay…</Change>}
+        {onSend && <Change look="small" onClick={() => onSend(record)}>Send again…</Change>}
         <Copy name="Copy link" text={link} />
         <Copy name="Copy command" text={print} />
       </p>

@@ -4,12 +4,26 @@ import type { ComponentChildren, JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { tell } from "../state";
 
-export function Heading({ title, children }: { title: ComponentChildren; children?: ComponentChildren }): JSX.Element {
+interface HeadingProps {
+  /** The page that this one belongs to. */
+  up?: "Topics" | "Groups" | "Cluster" | "Schemas";
+  title: ComponentChildren;
+  children?: ComponentChildren;
+}
+
+export function Heading({ up, title, children }: HeadingProps): JSX.Element {
   return (
-    <header class="heading">
-      <h1>{title}</h1>
-      {children !== undefined && <div class="actions">{children}</div>}
-    </header>
+    <>
+      {up && (
+        <p class="up">
+          <a href={`#/${up.toLowerCase()}`}>{up}</a>
+        </p>
+      )}
+      <header class="heading">
+        <h1>{title}</h1>
+        {children !== undefined && <div class="actions">{children}</div>}
+      </header>
+    </>
   );
 }
 
@@ -33,21 +47,27 @@ export function Facts({ of }: { of: [string, ComponentChildren][] }): JSX.Elemen
   );
 }
 
-export interface Tab {
-  name: string;
-  href: string;
-  isOpen: boolean;
+interface TabsProps {
+  label: string;
+  /** For each, the last part of its address and its name. */
+  of: readonly (readonly [string, string])[];
+  address: string;
+  open: string;
 }
 
-export function Tabs({ label, of }: { label: string; of: Tab[] }): JSX.Element {
+export function Tabs({ label, of, address, open }: TabsProps): JSX.Element {
+  const link = ([id, name]: readonly [string, string]): JSX.Element => (
+    <a key={id} href={`${address}/${id}`} aria-current={id === open ? "page" : undefined}>
+      {name}
+    </a>
+  );
   return (
-    <nav class="tabs" aria-label={label}>
-      {of.map(({ name, href, isOpen }) => (
-        <a key={href} href={href} aria-current={isOpen ? "page" : undefined}>
-          {name}
-        </a>
-      ))}
-    </nav>
+    <>
+      <nav class="tabs" aria-label={label}>
+        {of.map(link)}
+      </nav>
+      <h2 class="hidden">{of.find(([id]) => id === open)?.[1]}</h2>
+    </>
   );
 }
 
@@ -66,6 +86,34 @@ export function Filter(props: { label: string; value: string; onChange: (value: 
       onInput={(event) => props.onChange(event.currentTarget.value)}
       onKeyDown={(event) => event.key === "Escape" && props.onChange("")}
     />
+  );
+}
+
+/** Searches when Enter is pressed, since a search reads many records. */
+export function Search({ label, filter, onSearch }: { label: string; filter: string; onSearch: (filter: string) => void }): JSX.Element {
+  const [text, setText] = useState(filter);
+  useEffect(() => setText(filter), [filter]);
+  const submit = (event: Event): void => {
+    event.preventDefault();
+    onSearch(text);
+  };
+  return (
+    <form role="search" class="search" onSubmit={submit}>
+      <input
+        type="search"
+        data-filter
+        aria-label={label}
+        placeholder="Search  /"
+        title="Text in a key, value or header; or key:TEXT, value:TEXT, header.NAME:TEXT. Instead of TEXT: regex:EXPRESSION"
+        spellcheck={false}
+        autocomplete="off"
+        value={text}
+        onInput={(event) => setText(event.currentTarget.value)}
+        // The small cross empties the field without Enter.
+        onSearch={(event) => event.currentTarget.value === "" && filter !== "" && onSearch("")}
+      />
+      <button type="submit">Search</button>
+    </form>
   );
 }
 
@@ -94,11 +142,13 @@ interface SelectProps<T extends string> {
   value: T;
   of: readonly (readonly [T, string])[];
   onChange: (value: T) => void;
+  /** In a form, with its name above it. */
+  isField?: boolean;
 }
 
-export function Select<T extends string>({ label, value, of, onChange }: SelectProps<T>): JSX.Element {
+export function Select<T extends string>({ label, value, of, onChange, isField }: SelectProps<T>): JSX.Element {
   return (
-    <label class="select">
+    <label class={isField ? "field" : "select"}>
       <span>{label}</span>
       <select value={value} onChange={(event) => onChange(event.currentTarget.value as T)}>
         {of.map(([value, name]) => (

@@ -32,6 +32,8 @@ interface Props<Row> {
   /** Told which rows are on the screen. */
   onVisible?: (rows: readonly Row[]) => void;
   rowClass?: (row: Row) => string;
+  /** Its rows differ in height, so all are in the page however many they are. */
+  isUneven?: boolean;
 }
 
 /** Matches the height of rows in table.css. */
@@ -53,7 +55,7 @@ export function windowOf(above: number, view: number, count: number): [number, n
 export function Table<Row>(props: Props<Row>): JSX.Element {
   const { label, columns, rows, keyOf, sort, onVisible, rowClass } = props;
   const body = useRef<HTMLTableSectionElement>(null);
-  const [[start, end], setRange] = useState<[number, number]>([0, Math.min(rows.length, 40)]);
+  const [range, setRange] = useState<[number, number]>([0, Math.min(rows.length, 40)]);
   useLayoutEffect(() => {
     const look = (): void => {
       const top = body.current?.getBoundingClientRect().top ?? 0;
@@ -68,9 +70,10 @@ export function Table<Row>(props: Props<Row>): JSX.Element {
       removeEventListener("resize", look);
     };
   }, [rows.length]);
+  const [start, end] = props.isUneven ? [0, rows.length] : range;
   const shown = rows.slice(start, end);
   useEffect(() => onVisible?.(shown), [rows, start, end]);
-  const isWhole = rows.length <= WHOLE_MAX;
+  const isWhole = props.isUneven || rows.length <= WHOLE_MAX;
   return (
     <table class={isWhole ? "rows" : "rows many"} aria-label={label} aria-rowcount={rows.length + 1}>
       <thead>
@@ -135,5 +138,15 @@ function Head<Row>({ column, sort, onSort }: HeadProps<Row>): JSX.Element {
         column.name
       )}
     </th>
+  );
+}
+
+/** The head of a table whose rows are not made from columns: the name of each column, and its classes. */
+export function Heads({ of }: { of: Record<string, string> }): JSX.Element {
+  const heads = Object.entries(of).map(([name, classes]) => <th key={name} scope="col" class={classes}>{name}</th>);
+  return (
+    <thead>
+      <tr>{heads}</tr>
+    </thead>
   );
 }

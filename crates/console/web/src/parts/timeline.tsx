@@ -13,6 +13,10 @@ import { Empty } from "./state";
 const ROWS = 100;
 /** More topics than this are counted instead of named. */
 const TOPICS_MAX = 4;
+const SHOWS = [
+  ["leaders", "Changes of leaders and nodes"],
+  ["all", "Changes of in-sync replicas, too"],
+] as const;
 
 /** `topic`: the only one that the histories are about, so that it needs no mention. */
 export function Timeline({ histories, topic }: { histories: History[]; topic?: string }): JSX.Element {
@@ -27,15 +31,7 @@ export function Timeline({ histories, topic }: { histories: History[]; topic?: s
   return (
     <>
       <div class="bar">
-        <Select
-          label="Show"
-          value={shows}
-          onChange={setShows}
-          of={[
-            ["leaders", "Changes of leaders and nodes"],
-            ["all", "Changes of in-sync replicas, too"],
-          ]}
-        />
+        <Select label="Show" value={shows} onChange={setShows} of={SHOWS} />
       </div>
       {chosen.length === 0 && <Empty title="No leader has changed yet">When one does, the reason appears here.</Empty>}
       <Events

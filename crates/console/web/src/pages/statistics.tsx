@@ -1,0 +1,94 @@
+// What a topic holds, counted exactly by reading all of it.
+
+import type { JSX } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import { path, readLines, reason } from "../api";
+import { bytes, count } from "../numbers";
+import { Facts } from "../parts/small";
+import { Empty, Problem } from "../parts/state";
+import { Table, type Column } from "../parts/table";
+import { showTime } from "../state";
+
+interface Sizes {
+  nulls: number;
+  sum: number;
+  smallest: number | null;
+  largest: number | null;
+}
+
+interface Figures {
+  records: number;
+  oldest: number | null;
+  newest: number | null;
+  keys: Sizes;
+  values: Sizes;
+}
+
+interface Counted {
+  all: Figures;
+  partitions: Record<string, Figures>;
+  differentKeys: number;
+  mayHaveMoreKeys: boolean;
+  /** How much has been read, from 0 to 1. */
+  share: number;
+}
+
+export function Statistics({ topic }: { topic: string }): JSX.Element {
+  const [isReading, setReading] = useState(false);
+  const [counted, setCounted] = useState<Counted>();
+  const [problem, setProblem] = useState<string>();
+  useEffect(() => {
+    if (!isReading) return;
+    const stop = new AbortController();
+    setProblem(undefined);
+    readLines<Counted>(path`api/topics/${topic}/statistics`, stop.signal, (lines) => setCounted(lines.at(-1)))
+      .catch((error) => stop.signal.aborted || setProblem(reason(error)))
+      .finally(() => stop.signal.aborted || setReading(false));
+    return () => stop.abort();
+  }, [isReading]);
+  return (
+    <>
+      <div class="bar">
+        <button type="button" class={isReading ? "" : "primary"} onClick={() => setReading(!isReading)}>
+          {isReading ? "Stop" : "Count"}
+        </button>
+        {isReading && <progress aria-label="Read so far" value={counted?.share ?? 0} />}
+        {counted && counted.share < 1 && <span>Only {Math.floor(counted.share * 100)} % of the topic are counted.</span>}
+      </div>
+      {problem !== undefined && <Problem text={problem} />}
+      {counted ? <Result of={counted} /> : <Empty title="Nothing is counted yet">Counting reads every record of the topic.</Empty>}
+    </>
+  );
+}
+
+function sizes(records: number, { nulls, sum, smallest, largest }: Sizes): string {
+  if (smallest === null || largest === null) return "–";
+  return `${bytes(smallest)} to ${bytes(largest)}, on average ${bytes(sum / (records - nulls))}`;
+}
+
+const COLUMNS: Column<[string, Figures]>[] = [
+  { id: "partition", name: "Partition", isNumber: true, width: "6em", cell: ([partition]) => partition },
+  { id: "records", name: "Records", isNumber: true, cell: ([, { records }]) => count(records) },
+  { id: "bytes", name: "Keys and values", isNumber: true, cell: ([, { keys, values }]) => bytes(keys.sum + values.sum) },
+  { id: "oldest", name: "Oldest", isNumber: true, isExtra: true, cell: ([, { oldest }]) => showTime(oldest) },
+  { id: "newest", name: "Newest", isNumber: true, isExtra: true, cell: ([, { newest }]) => showTime(newest) },
+];
+
+function Result({ of: { all, partitions, differentKeys, mayHaveMoreKeys } }: { of: Counted }): JSX.Element {
+  return (
+    <>
+      <Facts
+        of={[
+          ["Records", count(all.records)],
+          ["Different keys", `${count(differentKeys)}${mayHaveMoreKeys ? " or more" : ""}`],
+          ["Without a key", count(all.keys.nulls)],
+          ["Without a value", count(all.values.nulls)],
+          ["Keys", sizes(all.records, all.keys)],
+          ["Values", sizes(all.records, all.values)],
+        ]}
+      />
+      <h2>By partition</h2>
+      <Table label="What each partition holds" columns={COLUMNS} rows={Object.entries(partitions)} keyOf={([partition]) => partition} />
+    </>
+  );
+}
