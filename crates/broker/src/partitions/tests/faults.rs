@@ -26,6 +26,13 @@ async fn begin(cluster: Cluster, disks: Vec<Arc<SimDisk>>) -> (Cluster, Vec<Arc<
     (cluster, disks)
 }
 
+/// The error with which a node refuses to be read.
+async fn refused_fetch(cluster: &Cluster, node: i32) -> ErrorCode {
+    let request = fetch_request(ORDERS, 0, std::time::Duration::ZERO);
+    let answers = cluster.node(node).partitions.fetch(request).await;
+    answers[0].result.as_ref().unwrap_err().code
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_whose_flush_fails_stops_and_is_taken_out() {
     let (cluster, disks) = cluster().await;
@@ -36,15 +43,7 @@ async fn a_follower_whose_flush_fails_stops_and_is_taken_out() {
         .partitions
         .wait_for_role(ORDERS, PartitionRole::Stopped)
         .await;
-    let refused = cluster
-        .node(1)
-        .partitions
-        .fetch(fetch_request(ORDERS, 0, std::time::Duration::ZERO))
-        .await;
-    assert_eq!(
-        refused[0].result.as_ref().unwrap_err().code,
-        ErrorCode::KafkaStorageError
-    );
+    assert_eq!(refused_fetch(&cluster, 1).await, ErrorCode::KafkaStorageError);
     assert_eq!(read(cluster.node(2), ORDERS, 2).await, ["a", "b"]);
     let metrics = cluster.node(0).partitions.metrics();
     // On a slow machine, the other follower may have left the ISR for a moment.
@@ -99,15 +98,7 @@ async fn damage_found_by_a_read_is_reported_and_refetched() {
     cluster.node(1).partitions.wait_until_taken_up(ORDERS).await;
     // The batches are no longer in memory.
     assert!(disks[1].flip_bit(Path::new(SEGMENT), 65, 3));
-    let refused = cluster
-        .node(1)
-        .partitions
-        .fetch(fetch_request(ORDERS, 0, std::time::Duration::ZERO))
-        .await;
-    assert_eq!(
-        refused[0].result.as_ref().unwrap_err().code,
-        ErrorCode::KafkaStorageError
-    );
+    assert_eq!(refused_fetch(&cluster, 1).await, ErrorCode::KafkaStorageError);
     cluster.wait_for_isr(ORDERS, &[0, 2]).await;
     cluster.wait_for_isr(ORDERS, &[0, 1, 2]).await;
     assert_eq!(read(cluster.node(1), ORDERS, 2).await, ["a", "b"]);
