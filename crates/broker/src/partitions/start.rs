@@ -18,7 +18,7 @@ use parking_lot::{Mutex, RwLock};
 use super::metadata::image::Taken;
 use super::state::command::{Command, Host, HostOrigin};
 use super::state::hosting::Hosting;
-use super::state::shared::{PartitionsConfig, Shared};
+use super::state::shared::{LastStop, PartitionsConfig, Shared};
 use super::state::threads::Threads;
 use super::state::unverified::UnverifiedQueue;
 use super::state::workers::Workers;
@@ -39,14 +39,6 @@ use crate::replica::Streams;
 use crate::replica::followers::Followers;
 use crate::replica::links::Links;
 use crate::space::Space;
-
-/// Whether the broker closed its logs cleanly when it last stopped.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LastStop {
-    /// Every log was closed: sizes and indexes can be trusted.
-    Clean,
-    Unclean,
-}
 
 /// Why the data path cannot start.
 #[derive(Debug, thiserror::Error)]

@@ -30,6 +30,14 @@ use crate::replica::links::{Links, Target};
 use crate::replica::{Identity, StreamHost, Streams};
 use crate::space::{Space, SpaceConfig};
 
+/// Whether the broker closed its logs cleanly when it last stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LastStop {
+    /// Every log was closed: sizes and indexes can be trusted.
+    Clean,
+    Unclean,
+}
+
 /// The least credit for one partition, however many there are: enough for an ordinary batch or two.
 const CREDIT_BYTES_MIN: usize = 64 << 10;
 

@@ -14,9 +14,8 @@ use klamm_log::{DiskError, FlushError, Journal, JournalContent, Log, OpenMode};
 use klamm_partition::chain;
 use klamm_types::TopicPartition;
 
-use crate::partitions::LastStop;
 use crate::partitions::state::command::Command;
-use crate::partitions::state::shared::Shared;
+use crate::partitions::state::shared::{LastStop, Shared};
 
 const FILE: &str = "journal.";
 /// A journal may use this part of the disk at most.
