@@ -127,7 +127,7 @@ function Verdict({ load, nodes }: { load: Load; nodes: DevNode[] }): JSX.Element
             <span>{count(rate)} records/s</span>
             <span>{count(acknowledged)} acknowledged</span>
             <span class={gapNow > LONG_MS ? "waiting" : ""}>
-              {gapNow > LONG_MS ? `no write for ${duration(gapNow)}` : `last write ${duration(gapNow)} ago`}
+              {gapNow > LONG_MS ? `a partition has had no write for ${duration(gapNow)}` : `last write ${duration(gapNow)} ago`}
             </span>
           </>
         ) : (
