@@ -203,7 +203,7 @@ pub(super) async fn ask_identity(client: Client, first: Option<NodeId>, timeout:
         Ok(identity) => Event::Identity(identity),
         Err(failure) => {
             tracing::debug!(error = &*failure, "requesting a producer id failed");
-            Event::IdentityFailed
+            Event::IdentityFailed(failure.downcast_ref().copied())
         }
     }
 }

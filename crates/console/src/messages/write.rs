@@ -2,7 +2,7 @@
 
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
-use klamm_client::{Client, Guarantee, Header, PartitionId, Producer, ProducerConfig, ProducerRecord};
+use klamm_client::{Client, Header, PartitionId, Producer, ProducerConfig, ProducerRecord};
 use klamm_registry::Registry;
 use klamm_serdes::Schema;
 use serde::Deserialize;
@@ -79,10 +79,6 @@ pub fn producer(client: &Client) -> Result<Producer, Refusal> {
     const REQUEST_BYTES_MAX: usize = 32 << 20;
     let producer = client.producer(ProducerConfig {
         request_size_max: REQUEST_BYTES_MAX,
-        // An idempotent producer of somebody who may write nowhere waits for its id, and never hears why it gets none.
-        guarantee: Guarantee::AtMostOnce,
-        // So that records keep their order.
-        in_flight_max: 1,
         ..ProducerConfig::default()
     });
     producer.map_err(|error| Refusal::bad(error.to_string()))

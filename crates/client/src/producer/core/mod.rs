@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use klamm_record::{BatchBuilder, BatchOptions, BuildError, Compression, CompressionLevel, Header, record_size};
-use klamm_types::{Moment, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicId};
+use klamm_types::{ErrorCode, Moment, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicId};
 
 use super::config::{Acks, Guarantee};
 use super::error::ProduceError;
@@ -112,7 +112,8 @@ pub(super) enum Event {
         error: ProduceError,
     },
     Identity(Identity),
-    IdentityFailed,
+    /// With the broker's error, if it has answered.
+    IdentityFailed(Option<ErrorCode>),
     /// The coordinator has answered [`Effect::AddPartitions`].
     PartitionsAdded(Result<(), TransactionError>),
 }
@@ -409,11 +410,7 @@ impl<T: Clone> Core<T> {
             Event::Lost { id, sent } => self.lost(now, id, sent, effects),
             Event::Impossible { id, error } => self.impossible(id, &error, effects),
             Event::Identity(identity) => self.identity = IdentityState::Known(identity),
-            Event::IdentityFailed => {
-                self.identity = IdentityState::Missing {
-                    retry_at: now + self.config.retry_backoff,
-                };
-            }
+            Event::IdentityFailed(code) => self.identity_failed(now, code, effects),
             Event::PartitionsAdded(outcome) => self.partitions_added(outcome),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use klamm_types::{Moment, NodeId};
+use klamm_types::{ErrorCode, Moment, NodeId};
 
 use super::queue::{Place, Queue, Sealed};
 use super::{Core, Effect, IdentityState, InFlight, Link, Order, Part, RequestId};
@@ -152,6 +152,25 @@ impl<T: Clone> Core<T> {
         if matches!(self.identity, IdentityState::Missing { retry_at } if retry_at <= now) {
             self.identity = IdentityState::Asked;
             effects.push(Effect::AskIdentity);
+        }
+    }
+
+    /// The next batch asks again. A user who may write nowhere is told so at once, not after the delivery timeout.
+    pub(super) fn identity_failed(&mut self, now: Moment, code: Option<ErrorCode>, effects: &mut Vec<Effect<T>>) {
+        let retry_at = now + self.config.retry_backoff;
+        self.identity = IdentityState::Missing { retry_at };
+        let Some(code @ ErrorCode::ClusterAuthorizationFailed) = code else {
+            return;
+        };
+        let refusal = ProduceError::Refused {
+            code,
+            message: Some("an idempotent producer needs the right to write to a topic".to_owned()),
+            effect: error::Effect::None,
+        };
+        for queue in self.queues.iter_mut().filter(|queue| queue.identity.is_none()) {
+            queue.seal();
+            let refused = queue.sealed.drain(..);
+            effects.extend(refused.map(|sealed| sealed.meta.complete(Err(refusal.clone()))));
         }
     }
 

@@ -187,7 +187,7 @@ impl Simulation {
             }
             Effect::AskIdentity => {
                 if self.chance(0.3) {
-                    return self.tell(Event::IdentityFailed);
+                    return self.tell(Event::IdentityFailed(None));
                 }
                 self.next_producer += 1;
                 let producer_id = ProducerId(self.next_producer);
