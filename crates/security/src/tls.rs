@@ -172,7 +172,7 @@ pub fn principal(certificate: &CertificateDer<'_>) -> Option<Principal> {
 )]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     let mut provider = ring::default_provider();
-    // Clients offer this one first, as browsers do: it takes a fifth less CPU than AES-256.
+    // Clients offer this one first, as browsers do: it has ten rounds where AES-256 has fourteen.
     let is_later =
         |suite: &rustls::SupportedCipherSuite| suite.suite() != rustls::CipherSuite::TLS13_AES_128_GCM_SHA256;
     provider.cipher_suites.sort_by_key(is_later);
