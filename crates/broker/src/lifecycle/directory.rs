@@ -74,6 +74,17 @@ struct Stored {
     unreported_other_boot: bool,
 }
 
+/// The lock file. Closing it would not be enough to unlock it: a child that another thread is starting has it open, too.
+#[derive(Debug)]
+struct Lock(File);
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        // It is unlocked at the latest when the last process closes it.
+        let _ = flock(&self.0, FlockOperation::Unlock);
+    }
+}
+
 /// An open data directory. It is locked as long as this value lives.
 #[derive(Debug)]
 pub struct DataDirectory {
@@ -84,7 +95,7 @@ pub struct DataDirectory {
     pub stored_epoch: BrokerEpoch,
     /// The worst end of a run that no registration has reported yet.
     pub last_run: LastRun,
-    _lock: File,
+    _lock: Lock,
 }
 
 const IDENTITY: &str = "identity.json";
@@ -108,8 +119,8 @@ impl DataDirectory {
             .truncate(false)
             .write(true)
             .open(path.join(LOCK));
-        let lock = lock.map_err(failed("opening its lock"))?;
-        if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err() {
+        let lock = Lock(lock.map_err(failed("opening its lock"))?);
+        if flock(&lock.0, FlockOperation::NonBlockingLockExclusive).is_err() {
             return Err(DirectoryError::InUse { path: path.to_owned() });
         }
         let stored = read_identity(path).map_err(failed("reading its identity"))?;
