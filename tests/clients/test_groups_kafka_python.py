@@ -9,6 +9,9 @@ from nodes import Killed, group_partition
 from test_kafka_python import PARTITIONS, VERSION, admin, topic  # noqa: F401: fixtures
 
 COUNT = 400
+# Longer than a rebalance: kafka-python 3.0.12 drops a SyncGroup response that arrives just as poll gives up, and then
+# sends no more heartbeats.
+POLL_MS = 2000
 
 
 def send(producer, topic, start, count):
@@ -36,7 +39,7 @@ def read(one, count, seconds=30):
     """Returns `count` values, or as many as arrive in time."""
     seen, deadline = [], time.monotonic() + seconds
     while len(seen) < count and time.monotonic() < deadline:
-        seen += values(one.poll(timeout_ms=500))
+        seen += values(one.poll(timeout_ms=POLL_MS))
     return seen
 
 
@@ -55,9 +58,7 @@ class Member(threading.Thread):
         one = consumer(*self.arguments, **self.settings)
         try:
             while not self.stopping.is_set():
-                # Longer than a rebalance: kafka-python 3.0.12 drops a SyncGroup response that arrives just as poll
-                # gives up, and then sends no more heartbeats.
-                got = values(one.poll(timeout_ms=2000))
+                got = values(one.poll(timeout_ms=POLL_MS))
                 self.assigned = frozenset(one.assignment())
                 if got:
                     self.seen += got
@@ -134,7 +135,7 @@ def test_a_static_member_comes_back_without_a_rebalance(bootstrap, topic):
 
     def join(one):
         # This client joins once more if a poll ends while it joins, so the time must be enough for a busy machine.
-        wait_for(lambda: one.poll(timeout_ms=2000) is not None and one.assignment(), "no assignment")
+        wait_for(lambda: one.poll(timeout_ms=POLL_MS) is not None and one.assignment(), "no assignment")
 
     first = consumer(bootstrap, topic, f"{topic}-g", **settings)
     join(first)
@@ -152,7 +153,7 @@ def test_a_static_member_comes_back_without_a_rebalance(bootstrap, topic):
 def test_groups_are_listed_and_described(bootstrap, topic, admin):
     group = f"{topic}-g"
     one = consumer(bootstrap, topic, group)
-    wait_for(lambda: one.poll(timeout_ms=100) is not None and one.assignment(), "no assignment")
+    wait_for(lambda: one.poll(timeout_ms=POLL_MS) is not None and one.assignment(), "no assignment")
     names = [entry[0] if isinstance(entry, tuple) else entry["group_id"] for entry in admin.list_consumer_groups()] \
         if VERSION < (3, 0) else [entry["group_id"] for entry in admin.list_groups()]
     assert group in names
