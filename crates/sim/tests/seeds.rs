@@ -2,13 +2,16 @@
 
 use klamm_sim::{Counts, Keep, Options, Outcome, Plan, run, run_plan};
 
-fn outcomes(seeds: std::ops::Range<u64>, options: Options) -> Vec<Outcome> {
+/// In these, a flush fails while a starting broker takes batches back from its journal.
+const RARE_SEEDS: [u64; 2] = [7157, 19_308];
+
+fn outcomes(seeds: impl Iterator<Item = u64>, options: Options) -> Vec<Outcome> {
     seeds.map(|seed| run(seed, options, Keep::Nothing)).collect()
 }
 
 #[test]
 fn a_set_of_seeds_is_clean_and_stormy() {
-    let outcomes = outcomes(0..40, Options::default());
+    let outcomes = outcomes((0..40).chain(RARE_SEEDS), Options::default());
     for outcome in &outcomes {
         let seed = outcome.plan.seed;
         assert_eq!(outcome.violation, None, "seed {seed}");

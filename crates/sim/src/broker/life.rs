@@ -47,6 +47,10 @@ impl World {
             }
             // It stays down until the disk is replaced.
             Err(_) if self.brokers[index].disk_state == DiskState::Broken => {}
+            // The flush that fails was one of the start. The process ends, and is started again.
+            Err(_) if self.brokers[index].disk_state == DiskState::FailsOnce => {
+                self.crash_for_a_while(index, End::Killed, 20 * MS);
+            }
             Err(error) => self.hold(Err(core_orderings(klamm_partition::chain(&error)))),
         }
     }
