@@ -180,15 +180,14 @@ async fn serve(
         None
     };
     let served = served_by_http(&config, bound.as_ref(), http_threads.console)?;
-    let started = served.node.clone();
     let connections = http_threads.connections;
-    connections.spawn(klamm_http::serve(http, served, control.handle().clone()));
+    connections.spawn(klamm_http::serve(http, served.clone(), control.handle().clone()));
     let starting = start(config, bound.as_ref(), control, data);
     let Some((node, asked)) = until_started(starting, &mut stop).await? else {
         tracing::warn!("stopped before the start was complete");
         return Ok(ExitCode::SUCCESS);
     };
-    let _ = started.set(node.clone());
+    served.set_node(&node);
     let mut front_end = None;
     let early = match asked {
         true => Some(End::Asked),
@@ -383,7 +382,7 @@ fn front_end_settings(config: &NodeConfig) -> anyhow::Result<Settings> {
 /// Sets up logging to standard error, as text or JSON. Standard output is for results.
 fn start_log(level: &str, format: &str) -> anyhow::Result<()> {
     // openraft logs every step at INFO. The controller logs what matters of that.
-    let quiet = if level.contains('=') {
+    let quiet = if level.contains("openraft") {
         level.to_owned()
     } else {
         format!("{level},openraft=error")

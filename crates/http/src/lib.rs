@@ -15,14 +15,15 @@ mod refusal;
 mod security;
 mod why;
 
-use axum::extract::{FromRequestParts, State};
+use axum::extract::{FromRequestParts, Path, State};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router, middleware};
-use klamm_broker::node::{Node, Status};
+use klamm_broker::node::{NoMetrics, Node, Status};
+use klamm_types::NodeId;
 use std::sync::{Arc, OnceLock};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -45,6 +46,19 @@ pub struct Served {
     /// The thread of the console and the registry, which may be busy for seconds. `None`: the threads that answer everything
     /// else.
     pub console_thread: Option<Handle>,
+}
+
+impl Served {
+    /// The node has started: requests about it are answered from now on, and other nodes get its metrics.
+    pub fn set_node(&self, node: &Arc<Node>) {
+        let _ = self.node.set(Arc::clone(node));
+        // The node must not keep itself alive.
+        let (weak, front_end) = (Arc::downgrade(node), self.front_end.clone());
+        node.share_metrics(Box::new(move || {
+            let (node, front_end) = (weak.upgrade(), front_end.clone());
+            Box::pin(async move { Some(metrics_text(&*node?, front_end.as_deref()).await) })
+        }));
+    }
 }
 
 /// Extracts the node for handlers that need it. Until it has started, requests get 503.
@@ -73,6 +87,7 @@ pub async fn serve(listener: TcpListener, served: Served, answering: Handle) {
         .route("/metrics", get(scrape))
         .route("/metadata/backup", get(backup))
         .route("/cluster/programs", get(programs))
+        .route("/cluster/metrics/{node}", get(scrape_other))
         .route("/why/topic", get(why::topic))
         .route("/why/partition", get(why::partition))
         .route("/why/cluster", get(why::cluster))
@@ -134,9 +149,23 @@ async fn programs(Started(node): Started) -> Response {
 
 /// The metrics for Prometheus.
 async fn scrape(State(served): State<Served>, Started(node): Started) -> Response {
+    let text = metrics_text(&node, served.front_end.as_deref()).await;
+    ([(CONTENT_TYPE, metrics::CONTENT_TYPE)], text).into_response()
+}
+
+/// Those of any broker, for the console.
+async fn scrape_other(Started(node): Started, Path(other): Path<i32>) -> Response {
+    match node.metrics_of(NodeId(other)).await {
+        Ok(text) => ([(CONTENT_TYPE, metrics::CONTENT_TYPE)], text).into_response(),
+        Err(error @ NoMetrics::Unknown(_)) => (StatusCode::NOT_FOUND, format!("{error}\n")).into_response(),
+        Err(error) => (StatusCode::BAD_GATEWAY, format!("{error}\n")).into_response(),
+    }
+}
+
+async fn metrics_text(node: &Node, front_end: Option<&klamm_kafka::Metrics>) -> String {
     let mut families = node.metrics().await;
-    families.extend(served.front_end.iter().flat_map(|front_end| front_end.families()));
-    ([(CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics::render(&families)).into_response()
+    families.extend(front_end.iter().flat_map(|front_end| front_end.families()));
+    metrics::render(&families)
 }
 
 /// All metadata as one file. It is read-only, but it reveals all topics, and what is stored of passwords.

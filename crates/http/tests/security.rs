@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
@@ -36,12 +36,13 @@ async fn serve(cluster: Option<&Cluster>, settings: &[(&str, &str)]) -> String {
     let config = config::read(None, &Default::default(), &settings).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let node = cluster.map_or_else(OnceLock::new, |cluster| OnceLock::from(cluster.node().clone()));
     let served = Served {
-        node: Arc::new(node),
         security: Arc::new(Security::of(&config, "machine", Arc::default()).unwrap()),
         ..Served::default()
     };
+    if let Some(cluster) = cluster {
+        served.set_node(cluster.node());
+    }
     tokio::spawn(klamm_http::serve(listener, served, Handle::current()));
     address
 }
@@ -130,6 +131,8 @@ async fn each_route_is_answered_to_whom_it_may_be() {
         ("/metrics", [200, 200, 200, 200, 200]),
         ("/status", [401, 403, 200, 200, 200]),
         ("/cluster/programs", [401, 403, 200, 200, 200]),
+        ("/cluster/metrics/1", [401, 403, 200, 200, 200]),
+        ("/cluster/metrics/9", [401, 403, 404, 404, 404]),
         ("/why/cluster", [401, 403, 200, 200, 200]),
         ("/why/topic?topic=orders", [401, 403, 200, 403, 200]),
         ("/why/partition?topic=orders&partition=0", [401, 403, 200, 403, 200]),

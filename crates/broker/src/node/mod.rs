@@ -18,6 +18,8 @@ mod membership;
 pub mod programs;
 mod quorum;
 mod quorum_port;
+mod recovered;
+mod shared_metrics;
 mod start;
 mod status;
 mod suspects;
@@ -40,6 +42,7 @@ use tokio::sync::{oneshot, watch};
 pub use figures::definitions as metric_definitions;
 pub use health::Clients;
 pub use membership::{MembershipError, Standing};
+pub use shared_metrics::{MetricsText, NoMetrics};
 pub use start::StartError;
 pub use status::{PartitionView, Status};
 
@@ -99,6 +102,7 @@ pub struct Node {
     tracer: Tracer,
     tls: NodeTls,
     inside: inside::Inside,
+    shared_metrics: shared_metrics::MetricsService,
 }
 
 /// The additional parts of a node with the broker role.

@@ -16,9 +16,7 @@ use klamm_metadata::feature::{METADATA_LEVEL_MAX, supported};
 use klamm_replication::Limits;
 use klamm_schema::id_bytes;
 use klamm_schema::metadata::Listener;
-use klamm_schema::requests::{
-    DamagedReplica, DirectoryReport, LastRun as LastRunMessage, RegisterBrokerRequest, ReplicaLog,
-};
+use klamm_schema::requests::{DirectoryReport, RegisterBrokerRequest};
 use klamm_security::tls::TlsError;
 use klamm_trace::Tracer;
 use klamm_types::{BrokerEpoch, ClusterId, DirectoryId, Incarnation, NodeId};
@@ -33,6 +31,8 @@ use super::images;
 use super::inside::Inside;
 use super::membership::{Membership, Standing};
 use super::quorum_port::QuorumPort;
+use super::recovered::{damaged, last_run, replica_log};
+use super::shared_metrics::MetricsService;
 use super::{AdvertisedListener, Broker, Clients, Node, Runtimes, controller_requests, suspects};
 use crate::config::{NodeConfig, Role};
 use crate::controllers::Controllers;
@@ -40,9 +40,7 @@ use crate::coordinator::{CoordinatorConfig, Coordinators, PeerService, Started};
 use crate::grpc::kafka::FrontEnd;
 use crate::grpc::{self, NodeTls};
 use crate::lifecycle::directory::{DataDirectory, DirectoryError, LastRun, kernel_boot_id};
-use crate::partitions::{
-    LastStop, Partitions, PartitionsConfig, RecoveredReplica, RecoveryReport, StartError as PartitionsError,
-};
+use crate::partitions::{LastStop, Partitions, PartitionsConfig, RecoveryReport, StartError as PartitionsError};
 use crate::producer_ids::ProducerIds;
 use crate::space::{self, Marks, Space, SpaceConfig};
 
@@ -194,10 +192,10 @@ impl Starting {
         };
         let (stop_grpc, stopping) = watch::channel(false);
         let (coordinators, front_end) = (Started::default(), FrontEnd::default());
-        let control = controller.as_ref().map_or_else(Routes::default, Controller::services);
+        let shared_metrics = MetricsService::new(id);
         let services = grpc::Services {
             open: Routes::new(IdentityService::server(self.identity.clone())),
-            control: control.add_service(IdentityService::server(self.identity.clone())),
+            control: self.control_services(controller.as_ref(), &shared_metrics),
             data: opened.as_ref().map(|(partitions, _)| {
                 Routes::new(partitions.replica_service()).add_service(PeerService::server(coordinators.clone()))
             }),
@@ -236,7 +234,14 @@ impl Starting {
             tracer: self.tracer,
             inside: Inside::new(front_end, self.tls.dialer(), &self.config.roles),
             tls: self.tls,
+            shared_metrics,
         })
+    }
+
+    fn control_services(&self, controller: Option<&Controller>, metrics: &MetricsService) -> Routes {
+        let routes = controller.map_or_else(Routes::default, Controller::services);
+        let routes = routes.add_service(IdentityService::server(self.identity.clone()));
+        routes.add_service(metrics.server())
     }
 
     /// Recovers every log, on a thread that may block.
@@ -463,34 +468,5 @@ impl Starting {
             replica_logs: report.replicas.iter().map(replica_log).collect(),
             features: supported(),
         }
-    }
-}
-
-fn damaged(replica: &RecoveredReplica) -> Option<DamagedReplica> {
-    let reason = replica.damage.clone()?;
-    let partition = replica.partition;
-    Some(DamagedReplica {
-        topic_id: id_bytes(partition.topic.as_bytes()),
-        partition: partition.partition.0,
-        reason,
-    })
-}
-
-fn replica_log(replica: &RecoveredReplica) -> ReplicaLog {
-    ReplicaLog {
-        topic_id: id_bytes(replica.partition.topic.as_bytes()),
-        partition: replica.partition.partition.0,
-        highest_leader_epoch: replica.highest_leader_epoch.0,
-        last_epoch: replica.last_epoch.0,
-        log_end_offset: replica.log_end_offset.0,
-        unflushed: replica.unflushed,
-    }
-}
-
-fn last_run(last: LastRun) -> LastRunMessage {
-    match last {
-        LastRun::Clean => LastRunMessage::Clean,
-        LastRun::DiedSameBoot => LastRunMessage::DiedSameBoot,
-        LastRun::DiedOtherBoot => LastRunMessage::DiedOtherBoot,
     }
 }
