@@ -92,13 +92,14 @@ test("a topic is counted, and the list is saved", async () => {
   await open("topics/orders/statistics");
   await press("Count");
   await page.locator(".facts").filter({ hasText: "Records20,000Different keys97Without a key0" }).waitFor();
+  await row("99.9 %").getByRole("cell", { name: "4 B", exact: true }).waitFor();
   await checkAccess();
   await open("topics?filter=orders");
   const [saved] = await Promise.all([page.waitForEvent("download"), press("Save as CSV")]);
   assert.match(readFileSync(await saved.path(), "utf8"), /^name,.*,records,bytes\r\norders,.*,20000,\d+\r\n/s);
 });
 
-test("a node shows what is on its disk, and a setting is changed for all", async () => {
+test("a node shows its disk and its metrics, and a setting is changed for all", async () => {
   await open("cluster");
   await page.getByRole("table", { name: "Nodes" }).getByRole("link", { name: "1" }).click();
   await page.getByLabel("Filter settings").fill("num.partitions");
@@ -108,6 +109,19 @@ test("a node shows what is on its disk, and a setting is changed for all", async
   await row("num.partitions").filter({ hasText: "4changed" }).waitFor();
   await page.getByRole("link", { name: "Disk" }).click();
   await row("orders").nth(2).waitFor();
+  await checkAccess();
+  // One node serves the page, whichever is asked about.
+  let partitions = 0;
+  for (const { id, http } of cluster.nodes) {
+    await open(`cluster/${id}/metrics`);
+    await page.getByLabel("Filter metrics").fill('klamm_partition_high_watermark topic="orders",');
+    const own = await (await fetch(`http://${http}/metrics`)).text();
+    for (const [, labels] of own.matchAll(/^klamm_partition_high_watermark\{(topic="orders",.*)\}/gm)) {
+      await row(labels).waitFor();
+      partitions += 1;
+    }
+  }
+  assert.equal(partitions, 3);
   await checkAccess();
 });
 
@@ -149,6 +163,34 @@ test("messages are browsed, searched and opened", async () => {
   await page.keyboard.press("Tab");
   await page.getByText("2 records", { exact: true }).waitFor();
   assert.deepEqual(await rows.locator(".offset").allTextContents(), ["1", "0"]);
+});
+
+test("a filter is an expression, is kept under a name, and fields get columns", async () => {
+  const menu = () => page.getByText("Filters", { exact: true }).click();
+  const id = 9_007_199_254_740_993n + 1234n;
+  await open("topics/orders/messages");
+  await menu();
+  await press("Write a filter…");
+  await page.getByLabel("What to search for").fill(`cel:record.value.id == ${id}\n  && has(record.key)`);
+  await page.getByLabel("Name, to keep it").fill("one order");
+  await checkAccess();
+  await press("Save and search");
+  await page.getByText("1 found").waitFor();
+  await open("topics/orders/messages?columns=value.id,city,value.none");
+  await menu();
+  await press("one order");
+  await page.getByText("1 found").waitFor();
+  assert.deepEqual(await page.locator("td.picked").allTextContents(), [String(id), "Xanadu", "–"]);
+  await menu();
+  await checkAccess();
+  await press("Forget this filter");
+  for (const [filter, told] of [["record.value.town == 'Chur'", "No such key: town"], ["record.offset >", "can't be read at character"]]) {
+    await page.getByLabel("Search in messages").fill(`cel:${filter}`);
+    await press("Search");
+    await page.getByRole("alert").filter({ hasText: told }).waitFor();
+  }
+  await menu();
+  assert.deepEqual(await page.locator(".menu[open] button").allTextContents(), ["Edit or save this filter…"]);
 });
 
 test("what users stored stays text", async () => {
@@ -321,7 +363,7 @@ test("a node is cut off, and another one's disk is filled, while records are wri
 
 test("a phone's width is enough", async () => {
   await page.setViewportSize({ width: 360, height: 740 });
-  for (const hash of ["topics", "topics/orders/messages", "topics/orders/partitions", "groups", "groups/reports", "cluster", "cluster/1/disk", "failures", "access"]) {
+  for (const hash of ["topics", "topics/orders/messages?columns=id,city", "topics/orders/partitions", "groups", "groups/reports", "cluster", "cluster/1/disk", "cluster/1/metrics", "failures", "access"]) {
     await open(hash);
     await page.locator("h1").waitFor();
     await page.locator(".loading").first().waitFor({ state: "hidden" });

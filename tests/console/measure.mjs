@@ -12,6 +12,8 @@ if (!(share > 0 && share <= 1)) throw new Error("PERCENT must lie between 1 and 
 const part = (whole, least) => Math.max(least, Math.round(whole * share));
 const [TOPICS, MESSAGES, VIEWS, KILLS] = [part(5000, 1), part(1_000_000, 100), part(9, 3), part(7, 2)];
 const PATIENCE_MS = 60_000;
+/** A browser that has just opened a window is busy for a while, as is one that has just closed one. */
+const BROWSER_REST_MS = 900;
 const AT_ONCE = 32;
 /** So many records are acknowledged before and after a kill: those of a second. */
 const RECORDS_AROUND = 1000;
@@ -37,14 +39,18 @@ function watchFor(selector) {
 }
 
 /** From the request for a page until it shows such an element, with nothing in the browser's cache. */
-async function view(browser, address, hash, selector) {
+const view = (browser, address, hash, selector) => viewAt(browser, address, `#/${hash}`, selector);
+
+async function viewAt(browser, address, path, selector) {
   const page = await visitor(browser);
   await page.addInitScript(watchFor, selector);
   // Starts the browser's process for this site, which is no part of the page's time.
   await page.goto(`${address}/healthz`);
-  await page.goto(`${address}/#/${hash}`);
-  await page.locator(selector).first().waitFor({ timeout: PATIENCE_MS });
-  const ms = await page.evaluate("window.shown");
+  await setTimeout(BROWSER_REST_MS);
+  await page.goto(`${address}/${path}`, { waitUntil: "commit" });
+  // Not with a locator, whose script would be loaded into the page while that is measured.
+  const late = setTimeout(PATIENCE_MS, undefined, { ref: false }).then(() => Promise.reject(new Error(`${path} shows no ${selector}`)));
+  const ms = await Promise.race([page.evaluate("window.shown"), late]);
   await page.context().close();
   return ms;
 }
@@ -153,6 +159,7 @@ try {
   const address = `http://${cluster.nodes[0].http}`;
   run(cluster, ["topic", "create", "first"]);
   await withAndWithout(cluster, browser, address);
+  tell("a page of two letters, for comparison", await repeat(VIEWS, () => viewAt(browser, address, "readyz", "pre")));
   tell("first view, until the topics are listed", await repeat(VIEWS, () => view(browser, address, "topics", "a.name")));
   await manyMessages(cluster, browser, address);
   await manyTopics(cluster, browser, address);

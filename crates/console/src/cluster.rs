@@ -97,6 +97,7 @@ async fn directories(admin: &Admin, broker: &ClusterBroker) -> Option<Vec<LogDir
 struct Held {
     leaders: BTreeMap<NodeId, usize>,
     replicas: BTreeMap<NodeId, usize>,
+    in_sync: BTreeMap<NodeId, usize>,
 }
 
 impl Held {
@@ -108,6 +109,9 @@ impl Held {
             }
             for replica in &partition.replicas {
                 *held.replicas.entry(*replica).or_default() += 1;
+            }
+            for replica in &partition.isr {
+                *held.in_sync.entry(*replica).or_default() += 1;
             }
         }
         held
@@ -129,6 +133,7 @@ fn row(broker: &ClusterBroker, held: &Held, directories: Option<&[LogDirDescript
         "fenced": broker.fenced,
         "leaders": count(&held.leaders),
         "replicas": count(&held.replicas),
+        "inSync": count(&held.in_sync),
         "bytes": bytes.map(|bytes| bytes.to_string()),
         "disk": disk.map(disk_row),
     })
@@ -177,9 +182,11 @@ mod tests {
         let held = Held {
             leaders: [(NodeId(2), 3)].into(),
             replicas: [(NodeId(2), 7)].into(),
+            in_sync: [(NodeId(2), 6)].into(),
         };
         let shown = row(&broker, &held, Some(&[directory]));
         assert_eq!((&shown["leaders"], &shown["replicas"]), (&json!(3), &json!(7)));
+        assert_eq!(shown["inSync"], 6);
         assert_eq!(shown["bytes"], "9007199254740993");
         assert_eq!(shown["disk"], json!({"total": "1000", "free": "400"}));
         let silent = row(&broker, &held, None);

@@ -1,7 +1,8 @@
-//! Which messages a search is for. Pure.
+//! Which messages a search is for.
 
 use regex::{Regex, RegexBuilder};
 
+use super::expression::{Expression, NoAnswer};
 use super::value::Shown;
 
 /// Longer filters are refused.
@@ -9,35 +10,41 @@ const BYTES_MAX: usize = 1000;
 /// The time for each byte of a message grows with the size of an expression, so that is limited.
 const COMPILED_BYTES_MAX: usize = 256 << 10;
 
-/// A text that a message must contain, without regard to case.
-#[derive(Clone, Debug)]
-pub struct Filter {
-    place: Place,
-    text: Regex,
+pub enum Filter {
+    /// A text that a message must contain, without regard to case.
+    Text(Place, Regex),
+    Expression(Box<Expression>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Place {
+pub enum Place {
     Anywhere,
     Key,
     Value,
     Header(String),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FilterError {
     #[error("The filter is longer than {BYTES_MAX} bytes")]
     TooLong,
     #[error("The filter names a header without a text: write header.NAME:TEXT")]
     HeaderWithoutText,
-    #[error("What follows regex: is no regular expression")]
+    #[error("The text to match is not a regular expression")]
     NoExpression,
     #[error("The regular expression repeats too much")]
     TooComplex,
+    #[error("The expression can't be read {0}")]
+    Syntax(String),
+    #[error("The expression can't be used: {0}")]
+    Refused(String),
 }
 
-/// What is searched: the texts as they are shown.
-pub struct Texts<'r> {
+/// What is searched: a record with its texts as they are shown.
+pub struct Candidate<'r> {
+    pub partition: i32,
+    pub offset: i64,
+    pub timestamp: i64,
     pub key: Option<&'r str>,
     pub value: Option<&'r str>,
     pub headers: &'r [(String, Option<Shown>)],
@@ -45,10 +52,13 @@ pub struct Texts<'r> {
 
 impl Filter {
     /// Reads `TEXT`, `key:TEXT`, `value:TEXT` or `header.NAME:TEXT`. `None` if it is empty: then everything fits.
-    /// A text that begins with `regex:` is a regular expression.
+    /// A text that begins with `regex:` is a regular expression, and a filter that begins with `cel:` an [`Expression`].
     pub fn parse(filter: &str) -> Result<Option<Filter>, FilterError> {
         if filter.len() > BYTES_MAX {
             return Err(FilterError::TooLong);
+        }
+        if let Some(source) = filter.strip_prefix("cel:") {
+            return Ok(Some(Filter::Expression(Box::new(Expression::parse(source)?))));
         }
         let (place, text) = if let Some(text) = filter.strip_prefix("key:") {
             (Place::Key, text)
@@ -66,30 +76,34 @@ impl Filter {
         let pattern = text
             .strip_prefix("regex:")
             .map_or_else(|| regex::escape(text), str::to_owned);
-        let text = RegexBuilder::new(&pattern)
-            .case_insensitive(true)
-            .size_limit(COMPILED_BYTES_MAX)
-            .build();
-        let text = text.map_err(|error| match error {
-            regex::Error::CompiledTooBig(_) => FilterError::TooComplex,
-            _ => FilterError::NoExpression,
-        })?;
-        Ok(Some(Filter { place, text }))
+        Ok(Some(Filter::Text(place, compile(&format!("(?i){pattern}"))?)))
     }
 
-    pub fn fits(&self, texts: &Texts<'_>) -> bool {
-        let has = |text: Option<&str>| text.is_some_and(|text| self.text.is_match(text));
+    pub fn fits(&self, texts: &Candidate<'_>) -> Result<bool, NoAnswer> {
+        let (place, wanted) = match self {
+            Filter::Text(place, wanted) => (place, wanted),
+            Filter::Expression(expression) => return expression.fits(texts),
+        };
+        let has = |text: Option<&str>| text.is_some_and(|text| wanted.is_match(text));
         let shows = |shown: &Option<Shown>| has(shown.as_ref().map(|shown| shown.text.as_str()));
         let mut headers = texts.headers.iter();
-        match &self.place {
+        Ok(match place {
             Place::Key => has(texts.key),
             Place::Value => has(texts.value),
             Place::Header(wanted) => headers.any(|(name, value)| name == wanted && shows(value)),
             Place::Anywhere => {
                 has(texts.value) || has(texts.key) || headers.any(|(name, value)| has(Some(name)) || shows(value))
             }
-        }
+        })
     }
+}
+
+pub fn compile(pattern: &str) -> Result<Regex, FilterError> {
+    let built = RegexBuilder::new(pattern).size_limit(COMPILED_BYTES_MAX).build();
+    built.map_err(|error| match error {
+        regex::Error::CompiledTooBig(_) => FilterError::TooComplex,
+        _ => FilterError::NoExpression,
+    })
 }
 
 #[cfg(test)]
@@ -101,7 +115,10 @@ mod tests {
     fn filters_look_where_they_say() {
         let trace = plain(b"ABC-1", 100);
         let headers = [("trace".to_owned(), Some(trace)), ("empty".to_owned(), None)];
-        let texts = Texts {
+        let texts = Candidate {
+            partition: 0,
+            offset: 0,
+            timestamp: 0,
             key: Some("customer 7"),
             value: Some(r#"{"city": "Übach (DE)", "total": 9007199254740993}"#),
             headers: &headers,
@@ -127,27 +144,28 @@ mod tests {
         ];
         for (filter, expected) in cases {
             let parsed = Filter::parse(filter).unwrap().unwrap();
-            assert_eq!(parsed.fits(&texts), expected, "{filter}");
+            assert_eq!(parsed.fits(&texts), Ok(expected), "{filter}");
         }
-        let none = Texts {
+        let none = Candidate {
             key: None,
             value: None,
             headers: &[],
+            ..texts
         };
-        assert!(!Filter::parse("key:").unwrap().unwrap().fits(&none));
+        assert_eq!(Filter::parse("key:").unwrap().unwrap().fits(&none), Ok(false));
     }
 
     #[test]
     fn what_is_no_filter() {
         assert!(Filter::parse("").unwrap().is_none());
         assert_eq!(
-            Filter::parse("header.trace").unwrap_err(),
+            Filter::parse("header.trace").err().unwrap(),
             FilterError::HeaderWithoutText
         );
-        assert_eq!(Filter::parse(&"x".repeat(1001)).unwrap_err(), FilterError::TooLong);
-        assert_eq!(Filter::parse("regex:(").unwrap_err(), FilterError::NoExpression);
+        assert_eq!(Filter::parse(&"x".repeat(1001)).err().unwrap(), FilterError::TooLong);
+        assert_eq!(Filter::parse("regex:(").err().unwrap(), FilterError::NoExpression);
         assert_eq!(
-            Filter::parse(r"regex:(\w{99}){99}").unwrap_err(),
+            Filter::parse(r"regex:(\w{99}){99}").err().unwrap(),
             FilterError::TooComplex
         );
         // The longest that is allowed.

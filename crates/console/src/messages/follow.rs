@@ -64,13 +64,16 @@ impl Follow {
                 Ok(records) => {
                     for record in &records {
                         tokio::task::coop::consume_budget().await;
-                        if let Some(row) = self.looker.look(record).await {
+                        if let Some(row) = self.looker.look(record).await? {
                             self.out.write(&row).await?;
                             self.progress.matched += 1;
                         }
                         self.places.insert(record.partition.0, record.offset.0 + 1);
                         self.progress.scanned += 1;
                         self.progress.through = Some(record.timestamp.0);
+                    }
+                    if let Some(doubt) = self.looker.take_doubt() {
+                        self.out.write(&self.looker.output().problem(&doubt)).await?;
                     }
                     let was_told = self.told.is_some_and(|told| told.elapsed() < QUIET_MAX);
                     if !records.is_empty() || !was_told {

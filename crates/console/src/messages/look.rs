@@ -2,17 +2,22 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use klamm_client::{ConsumerRecord, Header};
 use klamm_registry::Registry;
 use klamm_serdes::prefix::{KEY_HEADER, SchemaId, VALUE_HEADER};
 
-use super::filter::{Filter, Texts};
+use super::expression::NoAnswer;
+use super::filter::{Candidate, Filter};
 use super::row::{Message, Output, text};
 use super::value::{Format, Known, Shown, plain, schema_of, show};
+use crate::refusal::Refusal;
 
 /// Schemas are remembered for one request. More of them are looked up again.
 const SCHEMAS_MAX: usize = 1000;
+/// After a record that a filter needed longer for, other requests get their turn.
+const SLOW_MIN: Duration = Duration::from_millis(1);
 
 pub struct Looker {
     registry: Arc<Registry>,
@@ -21,6 +26,9 @@ pub struct Looker {
     value: Format,
     filter: Option<Filter>,
     output: Output,
+    /// Why the filter had no answer for a record, the first time that it had none.
+    doubt: Option<String>,
+    has_told_doubt: bool,
 }
 
 impl Looker {
@@ -32,6 +40,8 @@ impl Looker {
             value,
             filter,
             output,
+            doubt: None,
+            has_told_doubt: false,
         }
     }
 
@@ -45,7 +55,7 @@ impl Looker {
     }
 
     /// What to write for a message; `None` if it is not searched for.
-    pub async fn look(&mut self, record: &ConsumerRecord) -> Option<Vec<u8>> {
+    pub async fn look(&mut self, record: &ConsumerRecord) -> Result<Option<Vec<u8>>, Refusal> {
         // A filter needs the whole texts.
         let max = match self.filter {
             Some(_) => usize::MAX,
@@ -63,21 +73,54 @@ impl Looker {
             (header.key_text().into_owned(), value.map(|value| plain(value, max)))
         };
         let headers: Vec<(String, Option<Shown>)> = headers.iter().map(header).collect();
-        if let Some(filter) = &self.filter
-            && !filter.fits(&Texts {
-                key: text(&key),
-                value: text(&value),
-                headers: &headers,
-            })
-        {
-            return None;
+        let candidate = Candidate {
+            partition: record.partition.0,
+            offset: record.offset.0,
+            timestamp: record.timestamp.0,
+            key: text(&key),
+            value: text(&value),
+            headers: &headers,
+        };
+        if !self.fits(&candidate).await? {
+            return Ok(None);
         }
-        Some(self.output.message(&Message {
+        Ok(Some(self.output.message(&Message {
             record,
             key,
             value,
             headers,
-        }))
+        })))
+    }
+
+    async fn fits(&mut self, candidate: &Candidate<'_>) -> Result<bool, Refusal> {
+        let Some(filter) = &self.filter else {
+            return Ok(true);
+        };
+        let began = Instant::now();
+        let answer = filter.fits(candidate);
+        if began.elapsed() >= SLOW_MIN {
+            tokio::task::yield_now().await;
+        }
+        match answer {
+            Ok(fits) => Ok(fits),
+            Err(NoAnswer::Error(reason)) => {
+                self.doubt.get_or_insert(reason);
+                Ok(false)
+            }
+            Err(NoAnswer::TooSlow) => Err(Refusal::bad(format!(
+                "The expression needs more than a second for the record at offset {} of partition {}",
+                candidate.offset, candidate.partition
+            ))),
+        }
+    }
+
+    /// Tells, once, that the filter had no answer for some records.
+    pub fn take_doubt(&mut self) -> Option<String> {
+        let reason = self.doubt.as_ref().filter(|_| !self.has_told_doubt)?;
+        self.has_told_doubt = true;
+        Some(format!(
+            "Some records are left out, because the expression fails for them. {reason}."
+        ))
     }
 
     /// Shows a key or a value.

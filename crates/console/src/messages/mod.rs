@@ -1,12 +1,14 @@
 //! The messages of a topic: pages of them, searches, live views, files, statistics, single values, and new ones.
 //!
 //! `question` reads what is wanted, `search` and `follow` read the topic, `look` decodes each message and tells whether it
-//! is searched for, and `row` writes it. `merge`, `cursor`, `filter`, `value` and `row` are pure.
+//! is searched for, and `row` writes it. `filter` and `expression` say what is searched for. `merge`, `cursor`, `value` and
+//! `row` are pure.
 //!
 //! A live view can go on where a page ended: with `follow=true` and the cursor of the newest records it begins with what
 //! came after them; with the cursor of its own last progress it goes on there.
 
 mod cursor;
+mod expression;
 mod filter;
 mod follow;
 mod look;

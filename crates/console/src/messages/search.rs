@@ -226,6 +226,9 @@ impl Search {
                 }
             }
         }
+        if let Some(doubt) = self.looker.take_doubt() {
+            self.tell_problem(&doubt).await?;
+        }
         let output = self.looker.output();
         self.begin().await?;
         self.out.write(output.foot().as_bytes()).await?;
@@ -300,7 +303,7 @@ impl Search {
             let mut fetched = fetch(&self.client, &open, &config).await?;
             for (key, window) in keys.iter().zip(&mut windows) {
                 match fetched.remove(key) {
-                    Some(Ok(records)) => self.look(window, &records).await,
+                    Some(Ok(records)) => self.look(window, &records).await?,
                     Some(Err(error)) => self.skip(window, error).await?,
                     // It was not asked for yet, or the answer had no room for it.
                     None => {}
@@ -335,10 +338,11 @@ impl Search {
         }
     }
 
-    async fn look(&mut self, window: &mut Window<Vec<u8>>, fetched: &FetchedRecords) {
+    async fn look(&mut self, window: &mut Window<Vec<u8>>, fetched: &FetchedRecords) -> Result<(), Stop> {
         if window.next() == Some(fetched.next.0) {
             // Compaction has removed everything up to the end.
-            return window.skip_rest();
+            window.skip_rest();
+            return Ok(());
         }
         for record in &fetched.records {
             if !window.takes(record.offset.0) {
@@ -346,11 +350,12 @@ impl Search {
             }
             // Lets other tasks run: nothing else here waits.
             tokio::task::coop::consume_budget().await;
-            let row = self.looker.look(record).await.map(|row| (row.len(), row));
+            let row = self.looker.look(record).await?.map(|row| (row.len(), row));
             window.pass(record.offset.0, record.timestamp.0, size(record), row);
             self.progress.scanned += 1;
         }
         window.skip_to(fetched.next.0);
+        Ok(())
     }
 
     /// Goes on behind what can't be read, and says so. What may be readable later ends the search.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use axum::extract::Path;
 use axum::response::Response;
+use hdrhistogram::Histogram;
 use klamm_client::{Client, ConsumerConfig, ConsumerRecord, Offset, TopicPartition};
 use serde::Serialize;
 use serde_json::json;
@@ -23,6 +24,7 @@ use crate::streams::{Out, Stop, respond};
 const KEYS_MAX: usize = 200_000;
 const FETCHED_RECORDS_MAX: usize = 20_000;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
+const PERCENTILES: [f64; 5] = [50.0, 75.0, 95.0, 99.0, 99.9];
 
 /// The sizes of keys or of values, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -42,6 +44,26 @@ impl Sizes {
         self.sum += size as u64;
         self.smallest = Some(self.smallest.map_or(size, |smallest| smallest.min(size)));
         self.largest = self.largest.max(Some(size));
+    }
+}
+
+/// How often each size occurs: exactly up to 2 KiB, and to a thousandth above.
+struct Spread(Histogram<u64>);
+
+impl Spread {
+    fn new() -> Spread {
+        Spread(Histogram::new_with_max(u32::MAX.into(), 3).expect("these bounds are valid"))
+    }
+
+    fn add(&mut self, bytes: Option<&[u8]>) {
+        if let Some(bytes) = bytes {
+            self.0.saturating_record(bytes.len() as u64);
+        }
+    }
+
+    /// The size that so many of a hundred don't exceed; `None` if nothing was counted.
+    fn size(&self, percent: f64, sizes: Sizes) -> Option<u64> {
+        Some(self.0.value_at_percentile(percent).min(sizes.largest? as u64))
     }
 }
 
@@ -69,6 +91,8 @@ impl Figures {
 struct Count {
     all: Figures,
     partitions: BTreeMap<i32, Figures>,
+    key_sizes: Spread,
+    value_sizes: Spread,
     /// The hashes of the keys.
     keys: HashSet<u64>,
     hasher: RandomState,
@@ -89,6 +113,8 @@ pub async fn statistics(asker: Asker, Path(topic): Path<String>) -> Result<Respo
                 .iter()
                 .map(|log| (log.partition, Figures::default()))
                 .collect(),
+            key_sizes: Spread::new(),
+            value_sizes: Spread::new(),
             keys: HashSet::new(),
             hasher: RandomState::new(),
             passed: 0,
@@ -143,6 +169,8 @@ impl Count {
 
     fn add(&mut self, record: &ConsumerRecord) {
         self.all.add(record);
+        self.key_sizes.add(record.key.as_deref());
+        self.value_sizes.add(record.value.as_deref());
         self.partitions.entry(record.partition.0).or_default().add(record);
         if let Some(key) = record.key.as_deref().filter(|_| self.keys.len() < KEYS_MAX) {
             self.keys.insert(self.hasher.hash_one(key));
@@ -151,7 +179,12 @@ impl Count {
 
     async fn tell(&mut self, out: &mut Out) -> Result<(), Stop> {
         self.told = Instant::now();
+        let percentiles = PERCENTILES.map(|percent| {
+            let key = self.key_sizes.size(percent, self.all.keys);
+            json!({"percent": percent, "key": key, "value": self.value_sizes.size(percent, self.all.values)})
+        });
         let line = json!({
+            "percentiles": percentiles,
             "all": self.all,
             "partitions": self.partitions,
             "differentKeys": self.keys.len(),

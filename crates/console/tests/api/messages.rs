@@ -66,6 +66,8 @@ pub async fn statistics(api: &Api) {
         "values": {"nulls": 1, "sum": 9, "smallest": 1, "largest": 2},
     });
     assert_eq!(last["all"], expected);
+    assert_eq!(last["percentiles"][0], json!({"percent": 50.0, "key": 5, "value": 1}));
+    assert_eq!(last["percentiles"][2], json!({"percent": 95.0, "key": 6, "value": 2}));
     assert_eq!((&last["differentKeys"], &last["share"]), (&json!(7), &json!(1.0)));
     assert_eq!(last["partitions"]["1"]["records"], 4);
     assert_eq!(api.status("/api/topics/missing/statistics").await, 404);
@@ -83,6 +85,13 @@ pub async fn searches(api: &Api) {
     assert!(all.scanned >= 3000);
     let none = api.page(&format!("{address}value:missing")).await;
     assert_eq!((none.records.len(), none.reached), (0, true));
+    let computed = api.page(&format!("{address}cel:1000/int(record.value)==500")).await;
+    assert_eq!(numbers(&computed), [2]);
+    assert!(
+        computed.problems[0].contains("Division by zero"),
+        "{:?}",
+        computed.problems
+    );
     let wrong = api.page(&format!("{address}header.trace")).await;
     assert!(wrong.problems[0].contains("header.NAME:TEXT"), "{:?}", wrong.problems);
 }

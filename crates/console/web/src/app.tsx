@@ -34,11 +34,13 @@ const AREAS: [string, string, IconName][] = [
   ["failures", "Failures", "failures"],
 ];
 
+export async function loadSession(signal?: AbortSignal): Promise<Session> {
+  session.value = await get<Session>("api/session", signal);
+  return session.value;
+}
+
 export function App(): JSX.Element {
-  const loaded = useLoaded("session", async (signal) => {
-    session.value = await get<Session>("api/session", signal);
-    return session.value;
-  });
+  const loaded = useLoaded("session", loadSession);
   const { path } = route.value;
   const [area = "topics"] = path;
   useEffect(() => {

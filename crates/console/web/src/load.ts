@@ -24,6 +24,12 @@ function keep(key: string, data: unknown): void {
   if (kept.size > KEPT_MAX && oldest !== undefined) kept.delete(oldest);
 }
 
+/** Loads something before a page shows it. Errors are left to the page's own request. */
+export async function loadAhead(key: string, load: () => Promise<unknown>): Promise<void> {
+  const data = await load().catch(() => undefined);
+  if (data !== undefined && !kept.has(key)) keep(key, data);
+}
+
 interface State<T> {
   key: string | null;
   data: T | undefined;

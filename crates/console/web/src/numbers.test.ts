@@ -1,7 +1,7 @@
 import { deepEqual } from "node:assert/strict";
 import { test } from "node:test";
 import { batch } from "./batch";
-import { bytes, compareNames, compareNumbers, count, difference, partitionList, ranges, sum } from "./numbers";
+import { bytes, compareNames, compareNumbers, count, difference, partitionList, ranges, skew, sum } from "./numbers";
 
 test("numbers of 64 bits stay exact", () => {
   deepEqual(count("9223372036854775807"), "9,223,372,036,854,775,807");
@@ -16,8 +16,16 @@ test("sizes have a fitting unit", () => {
   deepEqual([0, 999, 1000, 9999, 123456, 999999, "5000000000"].map(bytes), ["0 B", "999 B", "1.0 kB", "10 kB", "123 kB", "1.0 MB", "5.0 GB"]);
 });
 
+test("only counts that could be more even have a skew", () => {
+  deepEqual([10, 20, 0].map((value, _, all) => skew(value, all)), ["", "+100 %", "−100 %"]);
+  deepEqual([1, 0, 0].map((value, _, all) => skew(value, all)), ["", "", ""]);
+  deepEqual(skew(0, [0, 0]), "");
+});
+
 test("names are sorted as people do", () => {
   deepEqual(["a10", "b", "a2", "A2"].sort(compareNames), ["a2", "A2", "a10", "b"]);
+  const sorted = ["", "a", "a-1", "a1", "a1x", "a9", "a10", "a10-2", "a10-10", "a19", "a100", "ab"];
+  deepEqual([...sorted].reverse().sort(compareNames), sorted);
 });
 
 test("partitions are read and written as ranges", () => {

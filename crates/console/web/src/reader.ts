@@ -84,8 +84,10 @@ export class Reader {
     const isNew = before === null || before.records.length >= ROWS_MAX;
     let reading: Reading = { ...(before ?? NOTHING), progress: null, problems: [], records: isNew ? [] : before.records };
     const full = reading.records.length + PAGE;
+    let begunAt: string | null;
     try {
       do {
+        begunAt = reading.cursor;
         const scanned = Number(reading.progress?.scanned ?? 0);
         const address = this.address(wanted.values, { limit: full - reading.records.length, cursor: reading.cursor });
         await readLines<MessageLine>(address, signal, (lines) => {
@@ -95,7 +97,8 @@ export class Reader {
           // Until something is found, the rows of the question before stay where they are.
           if (!signal.aborted) this.reading.value = isEmpty ? { ...reading, records: this.reading.value.records } : reading;
         });
-      } while (!signal.aborted && this.wish?.filter && !reading.isAtEnd && reading.cursor && reading.records.length < full);
+        // A search that got no further has told why.
+      } while (!signal.aborted && this.wish?.filter && !reading.isAtEnd && reading.cursor !== begunAt && reading.records.length < full);
       if (signal.aborted) return;
       this.found = undefined;
       this.reading.value = reading;

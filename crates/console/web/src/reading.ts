@@ -88,7 +88,7 @@ export function take(reading: Reading, lines: MessageLine[], scannedBefore = 0):
     if ("record" in line) next.records.push(line.record);
     else if ("progress" in line) {
       next.progress = { ...line.progress, scanned: scannedBefore + Number(line.progress.scanned) };
-    } else if ("problem" in line) next.problems = [...next.problems, line.problem].slice(-PROBLEMS_MAX);
+    } else if ("problem" in line) next.problems = [...new Set([...next.problems, line.problem])].slice(-PROBLEMS_MAX);
     else {
       next.cursor = line.end.cursor ?? next.cursor;
       next.isAtEnd = line.end.reached;

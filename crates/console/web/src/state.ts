@@ -9,19 +9,21 @@ export const mayChange = computed(() => session.value?.changes === true);
 
 /** A choice that the browser remembers. */
 function remembered<T extends string>(name: string, values: readonly [T, ...T[]]): { value: T } {
-  const kept = read(name);
+  const kept = readStored(name);
   const choice = signal<T>(values.find((value) => value === kept) ?? values[0]);
-  effect(() => {
-    try {
-      localStorage.setItem(name, choice.value);
-    } catch {
-      // Without storage the choice lasts as long as the page.
-    }
-  });
+  effect(() => store(name, choice.value));
   return choice;
 }
 
-function read(name: string): string | null {
+export function store(name: string, text: string): void {
+  try {
+    localStorage.setItem(name, text);
+  } catch {
+    // Without storage it lasts as long as the page.
+  }
+}
+
+export function readStored(name: string): string | null {
   try {
     return localStorage.getItem(name);
   } catch {

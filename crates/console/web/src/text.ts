@@ -3,6 +3,9 @@
 /** Indentation stops here, so that deeply nested text stays readable and small. */
 const DEPTH_MAX = 40;
 
+/** Splits JSON into strings, brackets, commas, colons, and runs of anything else. */
+export const jsonTokens = (text: string): string[] => text.match(/"[^"\\]*(?:\\[^][^"\\]*)*(?:"|\\?$)|[{}[\],:]|[^\s"{}[\],:]+/g) ?? [];
+
 /**
  * Indents JSON, also if its end is missing. It copies every number and string as it stands, because `JSON.parse` would
  * round large numbers.
@@ -11,10 +14,8 @@ export function indentJson(text: string): string {
   const parts: string[] = [];
   let depth = 0;
   const newLine = (): string => `\n${"  ".repeat(Math.min(Math.max(depth, 0), DEPTH_MAX))}`;
-  // A string, a bracket, a comma, a colon, or a run of anything else.
-  const tokens = /"[^"\\]*(?:\\[^][^"\\]*)*(?:"|\\?$)|[{}[\],:]|[^\s"{}[\],:]+/g;
   let before = "";
-  for (const [token] of text.matchAll(tokens)) {
+  for (const token of jsonTokens(text)) {
     const isOpen = before === "{" || before === "[";
     if (token === "}" || token === "]") {
       depth -= 1;

@@ -115,6 +115,8 @@ export interface Broker {
   fenced: boolean;
   leaders: number;
   replicas: number;
+  /** How many of its replicas are in their ISR. */
+  inSync: number;
   bytes: string | null;
   disk: { total: string; free: string } | null;
 }

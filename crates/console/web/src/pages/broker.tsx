@@ -1,4 +1,4 @@
-// One broker: what takes up its disk, and its settings.
+// One broker: its settings, what takes up its disk, and its metrics.
 
 import type { JSX } from "preact";
 import { useMemo, useState } from "preact/hooks";
@@ -9,6 +9,7 @@ import { Facts, Filter, Heading, Tabs } from "../parts/small";
 import { Show } from "../parts/state";
 import { Table, type Column } from "../parts/table";
 import type { Broker, Place } from "../types";
+import { Metrics } from "./metrics";
 import { Settings } from "./settings";
 
 type Replica = Place & { bytes: string };
@@ -22,6 +23,7 @@ interface Directory {
 const TABS = [
   ["settings", "Settings"],
   ["disk", "Disk"],
+  ["metrics", "Metrics"],
 ] as const;
 const REFRESH_MS = 5000;
 
@@ -32,6 +34,7 @@ export function BrokerPage({ id, tab }: { id: string; tab: string }): JSX.Elemen
       <Tabs label="About this node" of={TABS} address={path`#/cluster/${id}`} open={tab} />
       {tab === "settings" && <Settings address={path`api/brokers/${id}/settings`} sharedAt="api/cluster/settings" />}
       {tab === "disk" && <Directories id={id} />}
+      {tab === "metrics" && <Metrics id={id} />}
     </>
   );
 }

@@ -3,10 +3,8 @@
 import type { JSX } from "preact";
 import { useMemo, useRef } from "preact/hooks";
 import { get, query } from "../api";
-import { useLoaded, useRate } from "../load";
-import { metric } from "../metrics";
-import { bytes, compareNames, count, plural } from "../numbers";
-import { Chart, useCourse } from "../parts/chart";
+import { useLoaded } from "../load";
+import { bytes, compareNames, count, plural, skew } from "../numbers";
 import { Badge, Facts, Heading } from "../parts/small";
 import { Show } from "../parts/state";
 import { Table, type Column } from "../parts/table";
@@ -14,10 +12,10 @@ import { Timeline } from "../parts/timeline";
 import { showTime } from "../state";
 import type { Broker, Cluster, History, TopicRow } from "../types";
 import { Disk } from "./broker";
+import { Rates, useMetrics } from "./metrics";
 import { Health } from "./topics";
 
 const REFRESH_MS = 5000;
-const RATES_MS = 2000;
 /** The timeline asks about so many topics; others have one of their own. */
 const TOPICS_MAX = 200;
 const AT_ONCE = 4;
@@ -50,9 +48,9 @@ function Details({ cluster }: { cluster: Cluster }): JSX.Element {
         ]}
       />
       <h2>Nodes</h2>
-      <Table label="Nodes" columns={BROKER_COLUMNS} rows={brokers} keyOf={({ id }) => String(id)} />
+      <Table label="Nodes" columns={brokerColumns(brokers)} rows={brokers} keyOf={({ id }) => String(id)} />
       <div class="charts">
-        <Rates />
+        <OwnRates />
         {quorum && <Quorum of={quorum} />}
       </div>
     </>
@@ -81,13 +79,28 @@ function Quorum({ of: { leader, voters } }: { of: NonNullable<Cluster["quorum"]>
   );
 }
 
-const BROKER_COLUMNS: Column<Broker>[] = [
+/** A count of a node, and its skew: how much more or less that is than the mean of all nodes. */
+function Share({ of, among, what }: { of: Broker; among: Broker[]; what: "leaders" | "replicas" }): JSX.Element {
+  const uneven = skew(of[what], among.map((broker) => broker[what]));
+  return (
+    <>
+      {uneven !== "" && (
+        <span class="faint" title="Skew: compared with the mean of all nodes">
+          {uneven}{" "}
+        </span>
+      )}
+      {count(of[what])}
+    </>
+  );
+}
+
+const brokerColumns = (all: Broker[]): Column<Broker>[] => [
   {
     id: "id",
     name: "Node",
     width: "4em",
     cell: ({ id }) => (
-      <a href={`#/cluster/${id}`} title="Its settings and its disk">
+      <a href={`#/cluster/${id}`} title="Its settings, disk and metrics">
         {id}
       </a>
     ),
@@ -95,39 +108,28 @@ const BROKER_COLUMNS: Column<Broker>[] = [
   {
     id: "address",
     name: "Address",
-    width: "35%",
+    width: "22%",
     cell: ({ host, port, rack, fenced }) => (
       <>
         {host}:{port} {rack && <span class="faint">{rack}</span>} {fenced && <Badge tone="bad">away</Badge>}
       </>
     ),
   },
-  { id: "leaders", name: "Leads", isNumber: true, cell: ({ leaders }) => count(leaders) },
-  { id: "replicas", name: "Replicas", isNumber: true, isExtra: true, cell: ({ replicas }) => count(replicas) },
+  { id: "leaders", name: "Leads", isNumber: true, cell: (row) => <Share of={row} among={all} what="leaders" /> },
+  { id: "replicas", name: "Replicas", isNumber: true, isExtra: true, cell: (row) => <Share of={row} among={all} what="replicas" /> },
+  { id: "inSync", name: "In sync", isNumber: true, isExtra: true, cell: ({ inSync }) => count(inSync) },
   { id: "bytes", name: "Records", isNumber: true, cell: (row) => (row.bytes === null ? "–" : bytes(row.bytes)) },
-  { id: "disk", name: "Disk", isExtra: true, width: "26%", cell: ({ disk }) => <Disk of={disk} /> },
+  { id: "disk", name: "Disk", isExtra: true, width: "29%", cell: ({ disk }) => <Disk of={disk} /> },
 ];
 
-/** How much the node behind this page writes and sends, from its metrics. */
-function Rates(): JSX.Element | null {
-  const loaded = useLoaded(
-    "metrics",
-    async (signal) => {
-      const text = await (await fetch("metrics", { signal, cache: "no-store" })).text();
-      const of = (name: string): string | undefined => metric(text, name);
-      return { written: of("klamm_broker_produced_bytes_total"), read: of("klamm_broker_fetched_bytes_total") };
-    },
-    RATES_MS,
-  );
-  const written = useCourse(loaded.data, useRate(loaded.data, loaded.data?.written));
-  const read = useCourse(loaded.data, useRate(loaded.data, loaded.data?.read));
-  if (loaded.data?.written === undefined) return null;
-  const format = (value: number): string => `${bytes(value)}/s`;
+/** How much the node behind this page writes and sends. Not everybody may see that. */
+function OwnRates(): JSX.Element | null {
+  const { data } = useMetrics("metrics");
+  if (data === undefined || !data.text.includes("klamm_broker_produced_bytes_total")) return null;
   return (
     <section>
       <h2>Rates of this page's node</h2>
-      <Chart label="Written by producers" points={written} format={format} />
-      <Chart label="Read by consumers" points={read} format={format} />
+      <Rates of={data} />
     </section>
   );
 }

@@ -215,7 +215,7 @@ function Actions({ actions, recent }: { actions: Action[]; recent: Recent }): JS
     <>
       <h2>What happened</h2>
       <table class="rows done" aria-label="Actions">
-        <Heads of={{ Time: "time", Action: "", "Writes paused": "number" }} />
+        <Heads of={[["Time", "time"], ["Action", ""], ["Writes paused", "number"]]} />
         <tbody>
           {rows.reverse().map(({ at, text, pause }) => (
             <tr key={`${at} ${text}`}>

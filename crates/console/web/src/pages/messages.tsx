@@ -3,6 +3,7 @@
 import type { JSX } from "preact";
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { path, query } from "../api";
+import { readFields } from "../fields";
 import { count, plural } from "../numbers";
 import { Change } from "../parts/changes";
 import { MessageTable } from "../parts/message-table";
@@ -14,9 +15,13 @@ import { PLAIN_FORMATS, asked, goesBack, readWish, wishQuery, type Wish } from "
 import { route, setQuery } from "../route";
 import { showExactTime } from "../state";
 import type { Message } from "../types";
+import { Filters } from "./filters";
 import { SendDialog } from "./send";
 
 const HOUR_MS = 3_600_000;
+
+/** The fields that have columns. They are no part of the wish, because the server needs not be asked again for them. */
+const columns = (): string => route.value.query.get("columns") ?? "";
 
 export function Messages({ topic, partitions }: { topic: string; partitions: number | undefined }): JSX.Element {
   const wish = readWish(route.value.query);
@@ -29,7 +34,7 @@ export function Messages({ topic, partitions }: { topic: string; partitions: num
     isToFollow.current = false;
   }, [reader, question]);
   useEffect(() => () => reader.stop(), [reader]);
-  const change = (part: Partial<Wish>): void => setQuery(query(wishQuery({ ...wish, ...part })));
+  const change = (part: Partial<Wish>): void => setQuery(query({ ...wishQuery({ ...wish, ...part }), columns: columns() }));
   const follow = (): void => {
     if (wish.from === "newest") return void reader.follow();
     // New records stand above older ones, so the others have to be in the same order.
@@ -42,6 +47,7 @@ export function Messages({ topic, partitions }: { topic: string; partitions: num
       <Places wish={wish} change={change} partitions={partitions} />
       <div class="bar">
         <Search label="Search in messages" filter={wish.filter} onSearch={(filter) => change({ filter })} />
+        <Filters filter={wish.filter} onSearch={(filter) => change({ filter })} />
         <button type="button" class={isLive ? "live" : ""} aria-pressed={isLive} onClick={isLive ? () => reader.stop() : follow}>
           {isLive ? "Stop following" : "Follow live"}
         </button>
@@ -111,6 +117,16 @@ function Places({ wish, change, partitions }: ChoiceProps): JSX.Element {
       </label>
       <Select label="Keys as" value={wish.key} onChange={(key) => change({ key })} of={FORMATS} />
       <Select label="Values as" value={wish.value} onChange={(value) => change({ value })} of={FORMATS} />
+      <label class="select">
+        <span>Columns</span>
+        <input
+          placeholder="value.city, key.id"
+          title="Fields to show in columns of their own: value.items[0].sku, key.id, header.trace"
+          spellcheck={false}
+          value={columns()}
+          onChange={(event) => setQuery(query({ ...wishQuery(wish), columns: event.currentTarget.value.trim() }))}
+        />
+      </label>
     </div>
   );
 }
@@ -160,7 +176,7 @@ function Results({ topic, reader, wish, onSend }: ResultsProps): JSX.Element {
         </button>
       )}
       {records.length > 0 && (
-        <MessageTable topic={topic} records={records} open={open} setOpen={setOpen} onSend={onSend} />
+        <MessageTable topic={topic} records={records} fields={readFields(columns())} open={open} setOpen={setOpen} onSend={onSend} />
       )}
       {records.length === 0 && state === "reading" && <Loading />}
       {records.length === 0 && state !== "reading" && problem === undefined && <Nothing wish={wish} state={state} />}

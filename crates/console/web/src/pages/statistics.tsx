@@ -24,8 +24,16 @@ interface Figures {
   values: Sizes;
 }
 
+/** The sizes that so many of a hundred keys and values don't exceed. */
+interface Percentile {
+  percent: number;
+  key: number | null;
+  value: number | null;
+}
+
 interface Counted {
   all: Figures;
+  percentiles: Percentile[];
   partitions: Record<string, Figures>;
   differentKeys: number;
   mayHaveMoreKeys: boolean;
@@ -74,7 +82,15 @@ const COLUMNS: Column<[string, Figures]>[] = [
   { id: "newest", name: "Newest", isNumber: true, isExtra: true, cell: ([, { newest }]) => showTime(newest) },
 ];
 
-function Result({ of: { all, partitions, differentKeys, mayHaveMoreKeys } }: { of: Counted }): JSX.Element {
+const size = (of: number | null): string => (of === null ? "–" : bytes(of));
+
+const PERCENTILE_COLUMNS: Column<Percentile>[] = [
+  { id: "percent", name: "Percentile", isNumber: true, width: "6em", cell: ({ percent }) => `${percent} %` },
+  { id: "key", name: "Keys up to", isNumber: true, cell: ({ key }) => size(key) },
+  { id: "value", name: "Values up to", isNumber: true, cell: ({ value }) => size(value) },
+];
+
+function Result({ of: { all, percentiles, partitions, differentKeys, mayHaveMoreKeys } }: { of: Counted }): JSX.Element {
   return (
     <>
       <Facts
@@ -87,6 +103,8 @@ function Result({ of: { all, partitions, differentKeys, mayHaveMoreKeys } }: { o
           ["Values", sizes(all.records, all.values)],
         ]}
       />
+      <h2>Sizes</h2>
+      <Table label="Percentiles of sizes" columns={PERCENTILE_COLUMNS} rows={percentiles} keyOf={({ percent }) => String(percent)} />
       <h2>By partition</h2>
       <Table label="What each partition holds" columns={COLUMNS} rows={Object.entries(partitions)} keyOf={([partition]) => partition} />
     </>

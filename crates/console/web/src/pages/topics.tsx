@@ -18,8 +18,10 @@ import { CreateTopic, DeleteMany } from "./topic-changes";
 
 const REFRESH_MS = 5000;
 
+export const loadTopics = (signal?: AbortSignal): Promise<{ topics: TopicRow[] }> => get("api/topics", signal);
+
 export function Topics(): JSX.Element {
-  const loaded = useLoaded("topics", (signal) => get<{ topics: TopicRow[] }>("api/topics", signal), REFRESH_MS);
+  const loaded = useLoaded("topics", loadTopics, REFRESH_MS);
   const [isCreating, setCreating] = useState(false);
   return (
     <>

@@ -3,6 +3,7 @@
 import { Fragment, type JSX } from "preact";
 import { useState } from "preact/hooks";
 import { ask, path, reason } from "../api";
+import { fieldOf, type FieldPath } from "../fields";
 import { bytes, count } from "../numbers";
 import { placeOf } from "../reading";
 import { showExactTime, tell } from "../state";
@@ -19,9 +20,17 @@ const SHORT_MAX = 80;
 /** Larger values can only be saved as files, since they would make the page slow. */
 const WHOLE_BYTES_MAX = 1_000_000;
 
+const FIRST_HEADS: [string, string][] = [
+  ["Time", "time"],
+  ["Partition", "number extra partition"],
+  ["Offset", "number extra offset"],
+];
+
 interface Props {
   topic: string;
   records: Message[];
+  /** Each gets a column. */
+  fields?: FieldPath[];
   /** The places of the records that are open. */
   open: ReadonlySet<string>;
   setOpen: (open: ReadonlySet<string>) => void;
@@ -29,25 +38,26 @@ interface Props {
   onReplay?: ((record: Message) => void) | undefined;
 }
 
-export function MessageTable({ topic, records, open, setOpen, onSend, onReplay }: Props): JSX.Element {
+export function MessageTable({ topic, records, fields = [], open, setOpen, onSend, onReplay }: Props): JSX.Element {
   const toggle = (place: string): void => {
     const next = new Set(open);
     if (!next.delete(place)) next.add(place);
     setOpen(next);
   };
+  const heads = fields.map(({ name }): [string, string] => [name, "picked"]);
   return (
     <table class="rows messages" aria-label="Messages">
-      <Heads of={{ Time: "time", Partition: "number extra partition", Offset: "number extra offset", Key: "key", Value: "" }} />
+      <Heads of={[...FIRST_HEADS, ...heads, ["Key", "key"], ["Value", ""]]} />
       <tbody>
         {records.map((record) => {
           const place = placeOf(record);
           const isOpen = open.has(place);
           return (
             <Fragment key={place}>
-              <Row record={record} isOpen={isOpen} onToggle={() => toggle(place)} />
+              <Row record={record} fields={fields} isOpen={isOpen} onToggle={() => toggle(place)} />
               {isOpen && (
                 <tr class="opened">
-                  <td colSpan={5}>
+                  <td colSpan={5 + fields.length}>
                     <Details topic={topic} record={record} onSend={onSend} onReplay={onReplay} />
                   </td>
                 </tr>
@@ -60,7 +70,14 @@ export function MessageTable({ topic, records, open, setOpen, onSend, onReplay }
   );
 }
 
-function Row({ record, isOpen, onToggle }: { record: Message; isOpen: boolean; onToggle: () => void }): JSX.Element {
+interface RowProps {
+  record: Message;
+  fields: FieldPath[];
+  isOpen: boolean;
+  onToggle: () => void;
+}
+
+function Row({ record, fields, isOpen, onToggle }: RowProps): JSX.Element {
   const click = (event: MouseEvent): void => {
     // Selecting text in a row doesn't open it.
     if (getSelection()?.isCollapsed !== false && !(event.target as Element).closest("button")) onToggle();
@@ -74,6 +91,11 @@ function Row({ record, isOpen, onToggle }: { record: Message; isOpen: boolean; o
       </td>
       <td class="number extra partition">{record.partition}</td>
       <td class="number extra offset">{count(record.offset)}</td>
+      {fields.map((field) => (
+        <td key={field.name} class="text picked" data-name={field.name}>
+          <Picked text={fieldOf(record, field)} />
+        </td>
+      ))}
       <td class="text key">
         <Preview of={record.key} />
       </td>
@@ -83,6 +105,11 @@ function Row({ record, isOpen, onToggle }: { record: Message; isOpen: boolean; o
       </td>
     </tr>
   );
+}
+
+function Picked({ text }: { text: string | null | undefined }): JSX.Element {
+  if (text === null) return <span class="faint">too long to tell</span>;
+  return text === undefined ? <span class="faint">–</span> : <>{text.slice(0, PREVIEW_MAX)}</>;
 }
 
 function Preview({ of }: { of: Shown | null }): JSX.Element {

@@ -104,7 +104,7 @@ export function Search({ label, filter, onSearch }: { label: string; filter: str
         data-filter
         aria-label={label}
         placeholder="Search  /"
-        title="Text in a key, value or header; or key:TEXT, value:TEXT, header.NAME:TEXT. Instead of TEXT: regex:EXPRESSION"
+        title="Text in a key, value or header; or key:TEXT, value:TEXT, header.NAME:TEXT. Instead of TEXT: regex:EXPRESSION. Or cel:record.value.total > 100"
         spellcheck={false}
         autocomplete="off"
         value={text}

@@ -142,8 +142,8 @@ function Head<Row>({ column, sort, onSort }: HeadProps<Row>): JSX.Element {
 }
 
 /** The head of a table whose rows are not made from columns: the name of each column, and its classes. */
-export function Heads({ of }: { of: Record<string, string> }): JSX.Element {
-  const heads = Object.entries(of).map(([name, classes]) => <th key={name} scope="col" class={classes}>{name}</th>);
+export function Heads({ of }: { of: [string, string][] }): JSX.Element {
+  const heads = of.map(([name, classes]) => <th scope="col" class={classes}>{name}</th>);
   return (
     <thead>
       <tr>{heads}</tr>
