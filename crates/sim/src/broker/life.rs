@@ -1,6 +1,7 @@
 //! Starting, ending and pausing a broker's process.
 
 use std::collections::VecDeque;
+use std::error::Error;
 
 use klamm_invariants::{core_orderings, no_false_alarm};
 use klamm_partition::OpenError;
@@ -15,6 +16,7 @@ use crate::world::{AtProcess, ConnectionId, Happening, Side, World};
 
 /// How often a process writes its checkpoints.
 pub const CHECKPOINT_INTERVAL: Time = 25 * MS;
+const EIO: i32 = 5;
 
 /// How a process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +27,12 @@ pub enum End {
     PowerCut,
     /// By a clean stop.
     InOrder,
+}
+
+/// Whether the cause is the error that a simulated disk gives for a failed operation.
+fn is_failed_io(error: &OpenError) -> bool {
+    let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
+    causes.any(|cause| cause.downcast_ref().and_then(std::io::Error::raw_os_error) == Some(EIO))
 }
 
 impl World {
@@ -48,7 +56,7 @@ impl World {
             // It stays down until the disk is replaced.
             Err(_) if self.brokers[index].disk_state == DiskState::Broken => {}
             // The flush that fails was one of the start. The process ends, and is started again.
-            Err(_) if self.brokers[index].disk_state == DiskState::FailsOnce => {
+            Err(error) if self.brokers[index].disk_state == DiskState::FailsOnce && is_failed_io(&error) => {
                 self.crash_for_a_while(index, End::Killed, 20 * MS);
             }
             Err(error) => self.hold(Err(core_orderings(klamm_partition::chain(&error)))),
