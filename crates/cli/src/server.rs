@@ -379,17 +379,20 @@ fn front_end_settings(config: &NodeConfig) -> anyhow::Result<Settings> {
     })
 }
 
-/// Sets up logging to standard error, as text or JSON. Standard output is for results.
-fn start_log(level: &str, format: &str) -> anyhow::Result<()> {
+fn log_filter(level: &str) -> anyhow::Result<EnvFilter> {
     // openraft logs every step at INFO. The controller logs what matters of that.
     let quiet = if level.contains("openraft") {
         level.to_owned()
     } else {
         format!("{level},openraft=error")
     };
-    let filter = EnvFilter::try_new(quiet).with_context(|| format!("log_level {level:?} is not a valid filter"))?;
+    EnvFilter::try_new(quiet).with_context(|| format!("log_level {level:?} is not a valid filter"))
+}
+
+/// Sets up logging to standard error, as text or JSON. Standard output is for results.
+fn start_log(level: &str, format: &str) -> anyhow::Result<()> {
     let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+        .with_env_filter(log_filter(level)?)
         .with_writer(std::io::stderr);
     let started = match format {
         "json" => builder.json().flatten_event(true).try_init(),
@@ -432,5 +435,14 @@ mod tests {
         setrlimit(Resource::Nofile, low).unwrap();
         raise_open_files();
         assert_eq!(getrlimit(Resource::Nofile).current, maximum);
+    }
+
+    #[test]
+    fn openraft_is_quiet_unless_it_is_named() {
+        let filter = |level| log_filter(level).unwrap().to_string();
+        for level in ["debug", "info,klamm_broker=debug"] {
+            assert!(filter(level).contains("openraft=error"), "{level}");
+        }
+        assert_eq!(filter("openraft=info"), "openraft=info");
     }
 }

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::shapes::{PATIENCE, lines, started};
-use crate::support::{klamm, samples};
+use crate::support::{get, klamm, samples};
 
 const NODES: [i32; 3] = [1, 2, 3];
 const EXPIRING: i32 = 2;
@@ -86,7 +86,11 @@ async fn nodes_know_each_other_by_certificates() {
     cli.create_orders(6, 3);
     cli.produce("orders", &lines("before"));
     let killed = active(cli.quorum().leader);
+    let other = nodes.http(killed % 3 + 1).unwrap();
+    let metrics_of_killed = || get(&other, &format!("/cluster/metrics/{killed}")).1;
+    assert!(metrics_of_killed().contains("klamm_broker_fenced 0"));
     nodes.kill(&[killed]).await.unwrap();
+    assert_eq!(metrics_of_killed(), format!("node {killed} doesn't answer\n"));
     cli.produce("orders", &lines("meanwhile"));
     nodes.start(&[killed]).await.unwrap();
     cli.until_in_sync("orders", 3);

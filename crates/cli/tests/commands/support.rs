@@ -84,13 +84,21 @@ fn start(arguments: &[&str], stdout: Stdio, stderr: Stdio) -> Child {
     command.spawn().unwrap()
 }
 
-/// The samples of a node's `/metrics`, by name and labels as written there.
-pub fn samples(http: &str) -> BTreeMap<String, f64> {
+/// The head and the body of what a node's HTTP port answers.
+pub fn get(http: &str, path: &str) -> (String, String) {
     let mut stream = TcpStream::connect(http).unwrap();
-    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
+    stream
+        .write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())
+        .unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
-    let (head, text) = answer.split_once("\r\n\r\n").unwrap();
+    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    (head.to_owned(), body.to_owned())
+}
+
+/// The samples of a node's `/metrics`, by name and labels as written there.
+pub fn samples(http: &str) -> BTreeMap<String, f64> {
+    let (head, text) = get(http, "/metrics");
     assert!(
         head.contains("200") && head.contains("text/plain; version=0.0.4"),
         "{head}"
