@@ -9,7 +9,7 @@ const require = createRequire(process.env.PACKAGES);
 const { chromium } = require("playwright-core");
 const axe = readFileSync(require.resolve("axe-core/axe.min.js"), "utf8");
 
-const FLAGS = [
+export const FLAGS = [
   "--disable-gpu",
   "--disable-quic",
   "--no-first-run",
@@ -22,7 +22,7 @@ const WAIT_MS = 15_000;
 /** Errors of the pages' scripts, and what their policy has refused. */
 export const problems = [];
 
-function browserOnPath() {
+export function browserOnPath() {
   const isThere = (path) => {
     try {
       accessSync(path, constants.X_OK);

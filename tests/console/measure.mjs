@@ -6,14 +6,13 @@ import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
 import { launch, visit, visitor } from "./browser.mjs";
 import { inSync, post, run, start } from "./cluster.mjs";
+import { launchViewer, watchFor } from "./viewer.mjs";
 
 const share = Number(process.argv[2]) / 100;
 if (!(share > 0 && share <= 1)) throw new Error("PERCENT must lie between 1 and 100");
 const part = (whole, least) => Math.max(least, Math.round(whole * share));
 const [TOPICS, MESSAGES, VIEWS, KILLS] = [part(5000, 1), part(1_000_000, 100), part(9, 3), part(7, 2)];
 const PATIENCE_MS = 60_000;
-/** A browser that has just opened a window is busy for a while, as is one that has just closed one. */
-const BROWSER_REST_MS = 900;
 const AT_ONCE = 32;
 /** So many records are acknowledged before and after a kill: those of a second. */
 const RECORDS_AROUND = 1000;
@@ -28,31 +27,6 @@ async function repeat(times, measure) {
   const values = [];
   for (let turn = 0; turn < times; turn++) values.push(await measure(turn));
   return values;
-}
-
-/** Runs in a page: notes the time of the first frame with such an element. */
-function watchFor(selector) {
-  window.shown = new Promise((resolve) => {
-    const look = () => (document.querySelector(selector) ? resolve(performance.now()) : requestAnimationFrame(look));
-    look();
-  });
-}
-
-/** From the request for a page until it shows such an element, with nothing in the browser's cache. */
-const view = (browser, address, hash, selector) => viewAt(browser, address, `#/${hash}`, selector);
-
-async function viewAt(browser, address, path, selector) {
-  const page = await visitor(browser);
-  await page.addInitScript(watchFor, selector);
-  // Starts the browser's process for this site, which is no part of the page's time.
-  await page.goto(`${address}/healthz`);
-  await setTimeout(BROWSER_REST_MS);
-  await page.goto(`${address}/${path}`, { waitUntil: "commit" });
-  // Not with a locator, whose script would be loaded into the page while that is measured.
-  const late = setTimeout(PATIENCE_MS, undefined, { ref: false }).then(() => Promise.reject(new Error(`${path} shows no ${selector}`)));
-  const ms = await Promise.race([page.evaluate("window.shown"), late]);
-  await page.context().close();
-  return ms;
 }
 
 /** Follows the failure panel until its load is as expected. */
@@ -120,17 +94,17 @@ async function withAndWithout(cluster, browser, address) {
   await page.context().close();
 }
 
-async function manyMessages(cluster, browser, address) {
+async function manyMessages(cluster, view) {
   run(cluster, ["topic", "create", "orders", "--partitions", "6"]);
   const order = (_, id) => `c-${id % 9973}\t{"id":${id},"city":"${id === 0 ? "Xanadu" : "Chur"}","total":${id % 500}.5}\n`;
   run(cluster, ["produce", "orders", "--key-separator", "\t"], Array.from({ length: MESSAGES }, order).join(""));
-  const views = (times, query) => repeat(times, () => view(browser, address, `topics/orders/messages${query}`, "tr.record"));
+  const views = (times, query) => repeat(times, () => view(`#/topics/orders/messages${query}`, "tr.record"));
   tell(`${MESSAGES} messages: page of the newest`, await views(VIEWS, ""));
   tell(`${MESSAGES} messages: search, first match of many`, await views(3, "?filter=key:c-42"));
   tell(`${MESSAGES} messages: search through all of them`, await views(3, "?filter=xanadu"));
 }
 
-async function manyTopics(cluster, browser, address) {
+async function manyTopics(cluster, browser, address, view) {
   const names = Array.from({ length: TOPICS }, (_, index) => `topic-${index}`);
   const create = async () => {
     while (names.length > 0) await post({ address }, "api/topics", { name: names.pop(), partitions: 1, replicas: 1 });
@@ -138,7 +112,7 @@ async function manyTopics(cluster, browser, address) {
   await Promise.all(Array.from({ length: AT_ONCE }, create));
   await inSync(cluster);
   const name = `${TOPICS} topics of one replica`;
-  tell(`${name}: list`, await repeat(VIEWS, () => view(browser, address, "topics", "a.name")));
+  tell(`${name}: list`, await repeat(VIEWS, () => view("#/topics", "a.name")));
   const page = await visitor(browser);
   const filter = async () => {
     await visit(page, address, "topics");
@@ -153,17 +127,20 @@ async function manyTopics(cluster, browser, address) {
 }
 
 const cluster = await start();
-let browser;
+let browser, viewer;
 try {
   browser = await launch();
   const address = `http://${cluster.nodes[0].http}`;
   run(cluster, ["topic", "create", "first"]);
   await withAndWithout(cluster, browser, address);
-  tell("a page of two letters, for comparison", await repeat(VIEWS, () => viewAt(browser, address, "readyz", "pre")));
-  tell("first view, until the topics are listed", await repeat(VIEWS, () => view(browser, address, "topics", "a.name")));
-  await manyMessages(cluster, browser, address);
-  await manyTopics(cluster, browser, address);
+  viewer = launchViewer();
+  const view = (path, selector) => viewer.view(address, path, selector);
+  tell("a page of two letters, for comparison", await repeat(VIEWS, () => view("readyz", "pre")));
+  tell("first view, until the topics are listed", await repeat(VIEWS, () => view("#/topics", "a.name")));
+  await manyMessages(cluster, view);
+  await manyTopics(cluster, browser, address, view);
 } finally {
+  await viewer?.close();
   await browser?.close();
   await cluster.stop();
 }

@@ -36,6 +36,7 @@ use klamm_client::Client;
 use klamm_registry::Registry;
 use serde_json::{Value, json};
 
+pub use pages::{PAGE_POLICY, page};
 use refusal::Refusal;
 use streams::Streams;
 
@@ -78,7 +79,7 @@ struct Shared {
     streams: Streams,
 }
 
-/// `/`, `/assets/…` and `/api/…`.
+/// `/` and `/api/…`.
 pub fn routes(console: Console) -> Router {
     let shared = Shared {
         registry: console.registry,

@@ -47,7 +47,7 @@ struct Row<'t> {
 }
 
 /// Nothing is asked for each topic, so that thousands of them appear at once.
-async fn list(Extension(client): Extension<Client>) -> Result<Json<Value>, Refusal> {
+pub async fn list(Extension(client): Extension<Client>) -> Result<Json<Value>, Refusal> {
     let topics = client.admin().describe_all_topics().await?;
     let rows: Vec<Row<'_>> = topics.iter().map(row).collect();
     Ok(Json(json!({"topics": rows})))

@@ -10,12 +10,12 @@ import { build } from "esbuild";
 
 const root = dirname(fileURLToPath(import.meta.url));
 
-/** Bundles the pages in memory: the scripts, the styles, and the page that loads them. */
+/** Bundles the pages in memory: one document with script and styles, and the Content-Security-Policy that allows these. */
 export async function pages() {
   const built = await build({
     absWorkingDir: root,
     entryPoints: { app: "src/main.tsx" },
-    outdir: "dist/assets",
+    outdir: "dist",
     bundle: true,
     minify: true,
     format: "esm",
@@ -26,18 +26,15 @@ export async function pages() {
     metafile: true,
     write: false,
   });
-  const files = new Map([["assets/icon.svg", readFileSync(join(root, "src/icon.svg"))]]);
-  const licences = Buffer.from(licencesOf(Object.keys(built.metafile.inputs)));
-  for (const { path, contents } of built.outputFiles) {
-    const isScript = path.endsWith(".js");
-    files.set(`assets/${path.split(/[\\/]/).pop()}`, isScript ? Buffer.concat([contents, licences]) : contents);
-  }
-  // A new version of a file has a new address, so browsers may keep files for ever.
-  const page = readFileSync(join(root, "src/index.html"), "utf8").replace(/(assets\/[a-z.]+)/g, (name) => {
-    const hash = createHash("sha256").update(files.get(name)).digest("hex");
-    return `${name}?v=${hash.slice(0, 12)}`;
-  });
-  return files.set("index.html", Buffer.from(page));
+  const output = (kind) => built.outputFiles.find(({ path }) => path.endsWith(kind)).text;
+  // Browsers drop carriage returns before they compare the hash.
+  const script = (output(".js") + licencesOf(Object.keys(built.metafile.inputs))).replaceAll("\r", "");
+  if (/<!--|<\/script/i.test(script)) throw new Error("the script contains text that would end its element");
+  const icon = `data:image/svg+xml;base64,${readFileSync(join(root, "src/icon.svg")).toString("base64")}`;
+  const parts = { script, styles: output(".css"), icon };
+  const page = readFileSync(join(root, "src/index.html"), "utf8").replace(/\{([a-z]+)\}/g, (_, name) => parts[name]);
+  const hash = (text) => `'sha256-${createHash("sha256").update(text).digest("base64")}'`;
+  return { page, policy: `script-src ${hash(parts.script)}; style-src ${hash(parts.styles)}` };
 }
 
 /** A comment with the licence of every package that is in the bundle. */
@@ -49,7 +46,7 @@ function licencesOf(inputs) {
     const file = readdirSync(folder).find((file) => /^licen[cs]e/i.test(file));
     return `${name}\n\n${readFileSync(join(folder, file), "utf8").trim()}`;
   });
-  return `/*\nThis file contains:\n\n${texts.join("\n\n").replaceAll("*/", "* /")}\n*/\n`;
+  return `/*\nThis script contains:\n\n${texts.join("\n\n").replaceAll("*/", "* /")}\n*/\n`;
 }
 
 async function test() {
@@ -65,11 +62,11 @@ async function test() {
 async function write() {
   const dist = join(root, "dist");
   rmSync(dist, { recursive: true, force: true });
-  mkdirSync(join(dist, "assets"), { recursive: true });
-  for (const [name, contents] of await pages()) {
-    writeFileSync(join(dist, name), contents);
-    console.log(`${name}: ${contents.length} bytes`);
-  }
+  mkdirSync(dist);
+  const { page, policy } = await pages();
+  writeFileSync(join(dist, "index.html"), page);
+  writeFileSync(join(dist, "policy.txt"), `${policy}\n`);
+  console.log(`index.html: ${Buffer.byteLength(page)} bytes`);
 }
 
 if (process.argv[1] === fileURLToPath(import.meta.url)) {

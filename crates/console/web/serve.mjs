@@ -5,22 +5,16 @@ import { pages } from "./build.mjs";
 
 const node = new URL(process.argv[2] ?? "http://127.0.0.1:7080");
 const port = Number(process.argv[3] ?? 5173);
-const types = { html: "text/html; charset=utf-8", js: "text/javascript", css: "text/css", svg: "image/svg+xml" };
-const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'";
-let files = new Map();
 
-createServer(async (asked, answer) => {
-  const name = asked.url.split("?")[0].slice(1) || "index.html";
-  try {
-    if (name === "index.html") files = await pages();
-  } catch (error) {
-    answer.writeHead(500).end(String(error));
-    return;
-  }
-  if (files.has(name)) {
-    const type = types[name.split(".").pop()];
-    answer.writeHead(200, { "content-type": type, "content-security-policy": policy });
-    answer.end(files.get(name));
+async function sendPage(answer) {
+  const { page, policy } = await pages();
+  const whole = `default-src 'none'; ${policy}; img-src data:; connect-src 'self'`;
+  answer.writeHead(200, { "content-type": "text/html; charset=utf-8", "content-security-policy": whole }).end(page);
+}
+
+createServer((asked, answer) => {
+  if (asked.url.split("?")[0] === "/") {
+    sendPage(answer).catch((error) => answer.writeHead(500).end(String(error)));
     return;
   }
   // The node refuses what comes from pages of other addresses than its own.

@@ -4,7 +4,7 @@
 //! They may be busy for seconds, and answers may go on for ever. So they run on a thread of their own: the threads that
 //! answer health checks only admit requests and pass bytes on.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use axum::body::Body;
 use axum::extract::{DefaultBodyLimit, Request, State};
@@ -29,14 +29,17 @@ use crate::refusal::{Form, Refusal};
 use crate::security::{Area, Person};
 use crate::{Served, body};
 
-/// For the pages and everything that they load. Scripts and styles come only from this port, and no other page may show
-/// it in a frame.
-const HEADERS: [(HeaderName, &str); 5] = [
-    (
-        CONTENT_SECURITY_POLICY,
-        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; font-src 'self'; \
-         connect-src 'self'; manifest-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
-    ),
+/// Only the script and the styles that were built into the program count, and no other page may show this one in a frame.
+static POLICY: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "default-src 'none'; {}; img-src data:; connect-src 'self'; base-uri 'none'; form-action 'self'; \
+         frame-ancestors 'none'",
+        klamm_console::PAGE_POLICY.trim()
+    )
+});
+
+/// For the pages and everything that they load.
+const HEADERS: [(HeaderName, &str); 4] = [
     (X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (X_FRAME_OPTIONS, "DENY"),
     (REFERRER_POLICY, "same-origin"),
@@ -122,14 +125,18 @@ impl Shared {
         let (mut request, body) = request.into_parts();
         let person = self.served.admit_person(self.area, &request, peer).await?;
         let (body, place) = body::read(body, &self.large_bodies, peer.address.ip()).await?;
-        // The registry has its own, and the pages themselves need none.
-        if self.area == Area::Console && request.uri.path().starts_with("/api/") {
+        // The registry has its own client.
+        if self.area == Area::Console {
             let requester = Requester::User {
                 principal: person.principal.clone(),
                 address: person.address.to_canonical(),
             };
-            let client = self.clients.of(requester).ok_or(Refusal::NoBroker)?;
-            request.extensions.insert(client);
+            match self.clients.of(requester) {
+                Some(client) => drop(request.extensions.insert(client)),
+                // The pages also open without one, and tell what is wrong.
+                None if request.uri.path() == "/" => {}
+                None => return Err(Refusal::NoBroker),
+            }
         }
         request.extensions.insert(self.session(&person));
         let permits: Arc<dyn Permits> = Arc::new(SubjectPermits {
@@ -158,6 +165,7 @@ impl Shared {
 
 /// Adds the headers that protect pages, and what they load, from other sites.
 pub fn protect(headers: &mut HeaderMap) {
+    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(&POLICY));
     for (name, value) in HEADERS {
         headers.insert(name, HeaderValue::from_static(value));
     }

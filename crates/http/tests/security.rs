@@ -216,6 +216,16 @@ async fn web_pages_of_other_sites_are_refused() {
     cluster.stop().await;
 }
 
+/// On a busy machine a page may come without them.
+async fn topics_in_page(address: &str, caller: &str) -> String {
+    for _ in 0..60 {
+        if let Some((_, topics)) = ask(address, "/", caller).await.1.split_once(r#"id="first-topics">"#) {
+            return topics.to_owned();
+        }
+    }
+    panic!("no page has brought the topics");
+}
+
 /// From now on the access rules count for clients inside the node, as with `authorization=on`.
 async fn obey_rules(cluster: &Cluster) -> Server {
     let listener = ListenerSettings {
@@ -269,6 +279,10 @@ async fn people_do_in_the_console_what_the_access_rules_permit() {
         for (caller, expected) in callers.iter().zip(expected) {
             let (status, answer) = send(&address, request, caller, body).await;
             assert_eq!(status, expected, "{request} {caller} {answer}");
+        }
+        if request == "GET /" {
+            assert!(!topics_in_page(&address, &callers[1]).await.contains("orders"));
+            assert!(topics_in_page(&address, &callers[2]).await.contains("orders"));
         }
     }
     cluster.stop().await;

@@ -11,6 +11,7 @@ use cel::common::ast::{CallExpr, ComprehensionExpr, Expr, LiteralValue, operator
 use cel::extractors::This;
 use cel::{Context, Env, IdedExpr, ParseErrors, Value};
 use regex::Regex;
+use rustix::time::{ClockId, clock_gettime};
 
 use super::filter::{Candidate, FilterError, compile};
 
@@ -57,7 +58,10 @@ const TOO_DEEP: &str = "it is nested too deeply";
 const COSTLY_MAX: usize = 8;
 /// JSON takes up to fifty times its size once it is read.
 const JSON_BYTES_MAX: usize = 1 << 20;
+/// Of the processor's time: a thread that has to wait for its turn doesn't make a filter slow.
 const RECORD_TIME_MAX: Duration = Duration::from_secs(1);
+/// Reading the processor's time is a system call, so it is read only when a record has taken this long.
+const UNCOUNTED: Duration = Duration::from_millis(1);
 /// An error may quote a whole value.
 const REASON_BYTES_MAX: usize = 200;
 
@@ -66,8 +70,36 @@ pub struct Expression {
     /// Those of `FIELDS` that it reads.
     fields: BTreeSet<&'static str>,
     functions: Context<'static, 'static>,
-    /// When the loops over the present record must end.
-    deadline: Arc<Mutex<Instant>>,
+    /// For the loops over the present record.
+    time: Arc<Mutex<RecordTime>>,
+}
+
+/// The time that one record has left, on the thread that began it.
+struct RecordTime {
+    /// The time can't be over before this.
+    check_at: Instant,
+    /// The thread's processor time at which it is over. Set at the first check.
+    over_at: Option<Duration>,
+}
+
+impl RecordTime {
+    fn begin() -> RecordTime {
+        RecordTime {
+            check_at: Instant::now() + UNCOUNTED,
+            over_at: None,
+        }
+    }
+
+    fn is_over(&mut self) -> bool {
+        let now = Instant::now();
+        if now < self.check_at {
+            return false;
+        }
+        let used = Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+        let left = self.over_at.get_or_insert(used + RECORD_TIME_MAX).saturating_sub(used);
+        self.check_at = now + left;
+        left.is_zero()
+    }
 }
 
 /// Why an expression has no answer for a record.
@@ -93,15 +125,15 @@ impl Expression {
             patterns.get(&*pattern).is_some_and(|found| found.is_match(&text))
         };
         functions.add_function("matches", matches).map_err(refused)?;
-        let deadline = Arc::new(Mutex::new(Instant::now()));
-        let until = Arc::clone(&deadline);
-        let has_time = move || Instant::now() < *until.lock().unwrap_or_else(PoisonError::into_inner);
+        let time = Arc::new(Mutex::new(RecordTime::begin()));
+        let left = Arc::clone(&time);
+        let has_time = move || !left.lock().unwrap_or_else(PoisonError::into_inner).is_over();
         functions.add_function(HAS_TIME, has_time).map_err(refused)?;
         Ok(Expression {
             tree,
             fields: check.fields,
             functions,
-            deadline,
+            time,
         })
     }
 
@@ -112,10 +144,10 @@ impl Expression {
         }
         let mut scope = self.functions.new_inner_scope();
         scope.add_variable_from_value(RECORD, fields);
-        let deadline = Instant::now() + RECORD_TIME_MAX;
-        *self.deadline.lock().unwrap_or_else(PoisonError::into_inner) = deadline;
+        let time = || self.time.lock().unwrap_or_else(PoisonError::into_inner);
+        *time() = RecordTime::begin();
         match scope.resolve(&self.tree) {
-            _ if Instant::now() >= deadline => Err(NoAnswer::TooSlow),
+            _ if time().is_over() => Err(NoAnswer::TooSlow),
             Ok(Value::Bool(fits)) => Ok(fits),
             Ok(_) => Err(NoAnswer::Error("Its result is neither true nor false".to_owned())),
             Err(error) => Err(NoAnswer::Error(short(error.to_string()))),
@@ -368,6 +400,12 @@ mod tests {
         let endless = format!("{}true{}", "record.value.all(x, ".repeat(6), ")".repeat(6));
         let many = format!("[{}0]", "0,".repeat(999));
         assert_eq!(answer(&endless, &many), Err(NoAnswer::TooSlow));
+        // As if the thread had waited for a processor all the time.
+        let mut time = RecordTime::begin();
+        for _ in 0..2 {
+            time.check_at -= 2 * RECORD_TIME_MAX;
+            assert!(!time.is_over());
+        }
     }
 
     #[test]

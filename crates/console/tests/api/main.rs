@@ -242,7 +242,6 @@ async fn cluster_and_users(api: &Api) {
 
     let page = api.response("/").await;
     assert!(support::text(page).await.starts_with("<!doctype html>"));
-    assert_eq!(api.status("/assets/missing.js").await, 404);
 }
 
 async fn reading_only(api: &Api) {

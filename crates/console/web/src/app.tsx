@@ -34,7 +34,7 @@ const AREAS: [string, string, IconName][] = [
   ["failures", "Failures", "failures"],
 ];
 
-export async function loadSession(signal?: AbortSignal): Promise<Session> {
+async function loadSession(signal?: AbortSignal): Promise<Session> {
   session.value = await get<Session>("api/session", signal);
   return session.value;
 }

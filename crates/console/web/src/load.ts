@@ -17,17 +17,11 @@ const KEPT_MAX = 50;
 /** How long to wait after an error. */
 const RETRY_MS = 3000;
 
-function keep(key: string, data: unknown): void {
+export function keep(key: string, data: unknown): void {
   kept.delete(key);
   kept.set(key, data);
   const [oldest] = kept.keys();
   if (kept.size > KEPT_MAX && oldest !== undefined) kept.delete(oldest);
-}
-
-/** Loads something before a page shows it. Errors are left to the page's own request. */
-export async function loadAhead(key: string, load: () => Promise<unknown>): Promise<void> {
-  const data = await load().catch(() => undefined);
-  if (data !== undefined && !kept.has(key)) keep(key, data);
 }
 
 interface State<T> {

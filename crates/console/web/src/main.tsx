@@ -1,18 +1,21 @@
 import { render } from "preact";
-import { App, loadSession } from "./app";
-import { loadAhead } from "./load";
-import { loadTopics } from "./pages/topics";
-import { route } from "./route";
+import { App } from "./app";
+import { keep } from "./load";
+import { session } from "./state";
 import "./style/main.css";
+import type { Session } from "./types";
 
-/** A slower node gets a page that says it is loading. */
-const PATIENCE_MS = 150;
+/** What the node has sent with the page. If it is missing, it is asked for like everything else. */
+function sentAlong(key: string): unknown {
+  const json = document.getElementById(`first-${key}`)?.textContent;
+  if (!json) return null;
+  const data: unknown = JSON.parse(json);
+  keep(key, data);
+  return data;
+}
 
-// index.html has asked for both already. With their answers the first view is laid out once instead of three times.
-const [session, topics] = [loadAhead("session", loadSession), loadAhead("topics", loadTopics)];
-const [area = "topics", name] = route.value.path;
-const needed = area === "topics" && name === undefined ? [session, topics] : [session];
-await Promise.race([Promise.all(needed), new Promise((resolve) => setTimeout(resolve, PATIENCE_MS))]);
+session.value = sentAlong("session") as Session | null;
+sentAlong("topics");
 
 const root = document.getElementById("app");
 if (root !== null) render(<App />, root);

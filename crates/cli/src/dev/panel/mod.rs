@@ -2,7 +2,7 @@
 //! nodes and shows what becomes of the records.
 //!
 //! ```text
-//!   browser ─┬─ / and /assets ─► the pages, served here
+//!   browser ─┬─ / ─────────────► the pages, served here
 //!            ├─ /api/dev ──────► nodes are broken and mended, the load runs
 //!            └─ the rest ──────► a node that lives
 //! ```
@@ -23,22 +23,19 @@ use axum::body::{Body, to_bytes};
 use axum::extract::{Path, Request, State};
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, ORIGIN};
 use axum::http::uri::Authority;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures_util::stream;
-use klamm_console::{Changes, Console};
 use klamm_http::{is_of_other_site, protect};
-use klamm_registry::Registry;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
-use tower::ServiceExt;
 
 use super::layout::{Cluster, Folder};
 use super::node::{Process, Standing};
@@ -53,6 +50,8 @@ const PORTS: u16 = 10;
 const STATE_INTERVAL: Duration = Duration::from_millis(200);
 const ACTIONS_MAX: usize = 100;
 const SESSION_BYTES_MAX: usize = 64 << 10;
+/// A longer list of topics is not sent with the page.
+const DATA_BYTES_MAX: usize = 4 << 20;
 
 /// The processes of the nodes, in the order of the cluster. `None`: not started yet.
 pub type Processes = watch::Receiver<Vec<Option<Process>>>;
@@ -66,8 +65,6 @@ struct Panel {
     done: Mutex<VecDeque<Done>>,
     /// The node that is asked first, as long as it runs.
     favourite: AtomicUsize,
-    /// Only its pages are used. All other requests go to a node.
-    pages: Router,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -139,12 +136,9 @@ pub fn serve(
         load: Load::new(&cluster.bootstrap, cluster.nodes.len(), runtime.clone()),
         done: Mutex::default(),
         favourite: AtomicUsize::new(0),
-        pages: klamm_console::routes(Console {
-            registry: Registry::new(|| None),
-            changes: Changes::Allowed,
-        }),
     };
     let routes = Router::new()
+        .route("/", get(page))
         .route("/api/session", get(session))
         .route("/api/dev/state", get(state))
         .route("/api/dev/nodes/{id}/{action}", post(change_node))
@@ -186,13 +180,24 @@ fn problem(status: StatusCode, message: &str) -> Response {
     (status, Json(json!({"error": code, "message": message}))).into_response()
 }
 
-/// The pages, and what only a node can answer.
+/// The pages, with the data of their first view if a node gives them to whoever asks.
+async fn page(panel: State<Arc<Panel>>, asked: HeaderMap) -> Response {
+    let request = |path| {
+        let mut request = Request::new(Body::empty());
+        (*request.uri_mut(), *request.headers_mut()) = (Uri::from_static(path), asked.clone());
+        request
+    };
+    let session = json_of(session(panel.clone(), request("/api/session")));
+    klamm_console::page(&asked, session, json_of(others(panel, request("/api/topics"))))
+}
+
+async fn json_of(answer: impl Future<Output = Response>) -> Option<Value> {
+    let answer = Some(answer.await).filter(|answer| answer.status() == StatusCode::OK)?;
+    serde_json::from_slice(&to_bytes(answer.into_body(), DATA_BYTES_MAX).await.ok()?).ok()
+}
+
+/// What only a node can answer.
 async fn others(State(panel): State<Arc<Panel>>, request: Request) -> Response {
-    let path = request.uri().path();
-    if path == "/" || path.starts_with("/assets/") {
-        let Ok(page) = panel.pages.clone().oneshot(request).await;
-        return page;
-    }
     let answer = panel.pass_on(request).await;
     answer.unwrap_or_else(|| problem(StatusCode::SERVICE_UNAVAILABLE, "no node answers"))
 }

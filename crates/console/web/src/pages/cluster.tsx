@@ -10,10 +10,10 @@ import { Show } from "../parts/state";
 import { Table, type Column } from "../parts/table";
 import { Timeline } from "../parts/timeline";
 import { showTime } from "../state";
-import type { Broker, Cluster, History, TopicRow } from "../types";
+import type { Broker, Cluster, History } from "../types";
 import { Disk } from "./broker";
 import { Rates, useMetrics } from "./metrics";
-import { Health } from "./topics";
+import { Health, loadTopics } from "./topics";
 
 const REFRESH_MS = 5000;
 /** The timeline asks about so many topics; others have one of their own. */
@@ -161,7 +161,7 @@ function Changes(): JSX.Element {
 }
 
 async function changesOfTopics(signal: AbortSignal): Promise<{ of: History[]; leftOut: number }> {
-  const { topics } = await get<{ topics: TopicRow[] }>("api/topics", signal);
+  const { topics } = await loadTopics(signal);
   const names = topics.sort((a, b) => Number(a.internal) - Number(b.internal) || compareNames(a.name, b.name));
   const asked = names.slice(0, TOPICS_MAX).map(({ name }) => name);
   const of = await inTurn(asked, (topic) => get<History>(`why/topic${query({ topic, max: ENTRIES_OF_TOPIC })}`, signal));

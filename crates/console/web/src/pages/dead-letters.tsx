@@ -2,7 +2,7 @@
 
 import type { JSX } from "preact";
 import { useEffect, useMemo, useState } from "preact/hooks";
-import { get, path, query, send } from "../api";
+import { path, query, send } from "../api";
 import { useLoaded } from "../load";
 import { plural } from "../numbers";
 import { Change } from "../parts/changes";
@@ -15,12 +15,13 @@ import { readWish } from "../reading";
 import { go, route, setQuery } from "../route";
 import { tell } from "../state";
 import type { Message, TopicRow } from "../types";
+import { loadTopics } from "./topics";
 
 /** How programs name their dead-letter topics. */
 const USUAL_NAME = /dlq|dlt|dead[-_.]?letter/i;
 
 export function DeadLetters({ topic }: { topic: string | undefined }): JSX.Element {
-  const loaded = useLoaded("topics", (signal) => get<{ topics: TopicRow[] }>("api/topics", signal));
+  const loaded = useLoaded("topics", loadTopics);
   return (
     <>
       <Heading title="Dead letters" />

@@ -2,7 +2,7 @@
 
 import type { JSX } from "preact";
 import { useMemo, useState } from "preact/hooks";
-import { get, path, reason, send } from "../api";
+import { path, reason, send } from "../api";
 import { useLoaded } from "../load";
 import { compareNames, count, difference, partitionList, plural } from "../numbers";
 import { Dialog, FormDialog, type Done } from "../parts/dialog";
@@ -12,7 +12,8 @@ import { TimeField } from "../parts/time-field";
 import { Problem } from "../parts/state";
 import { Table, type Column } from "../parts/table";
 import { tell } from "../state";
-import type { Group, OffsetChange, TopicRow } from "../types";
+import type { Group, OffsetChange } from "../types";
+import { loadTopics } from "./topics";
 
 type Props = Done & { group: Group };
 
@@ -159,7 +160,7 @@ interface FieldsProps {
 }
 
 function Fields({ wish, topics, change }: FieldsProps): JSX.Element {
-  const others = useLoaded("topics", (signal) => get<{ topics: TopicRow[] }>("api/topics", signal));
+  const others = useLoaded("topics", loadTopics);
   const rest = (others.data?.topics ?? []).filter(({ name, internal }) => !internal && !topics.includes(name));
   return (
     <>
