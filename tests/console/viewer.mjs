@@ -1,5 +1,5 @@
 // Times how long Chromium takes to show a page. Playwright is not used here: it watches every request and script, which
-// makes a view about a third slower than it is for people.
+// makes a view slower than it is for people.
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
