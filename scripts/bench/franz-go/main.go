@@ -30,17 +30,18 @@ import (
 const patience = 60 * time.Second
 
 type options struct {
-	brokers string
-	topic   string
-	bytes   int
-	rate    float64
-	records int
-	keys    int
-	linger  time.Duration
-	warmUp  time.Duration
-	time    time.Duration
-	pids    []int
-	tls     *tls.Config
+	brokers   string
+	topic     string
+	bytes     int
+	rate      float64
+	records   int
+	keys      int
+	linger    time.Duration
+	warmUp    time.Duration
+	time      time.Duration
+	pids      []int
+	tls       *tls.Config
+	latencies string
 }
 
 func parse(arguments []string) (options, error) {
@@ -56,6 +57,7 @@ func parse(arguments []string) (options, error) {
 	flags.DurationVar(&o.linger, "linger", 5*time.Millisecond, "how long the producer waits for more records of a batch")
 	flags.DurationVar(&o.warmUp, "warm-up", 3*time.Second, "the time under load before the measurement")
 	flags.DurationVar(&o.time, "time", 15*time.Second, "the time of the measurement; SIGINT ends it earlier")
+	flags.StringVar(&o.latencies, "latencies", "", "for produce: a file that gets the time and latency of each acknowledgement, in µs")
 	flags.StringVar(&pids, "pids", "", "the processes of the brokers, separated by commas")
 	flags.StringVar(&ca, "ca", "", "a PEM file with the CAs of the brokers; with it, connections use TLS")
 	if err := flags.Parse(arguments); err != nil {

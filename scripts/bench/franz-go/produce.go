@@ -1,11 +1,13 @@
 package main
 
 import (
+	"bufio"
 	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -110,7 +112,10 @@ func (p *producer) acknowledged(record *kgo.Record, err error) {
 	p.meter.count(func() {
 		elapsed := sinceStamp(record.Value)
 		p.meter.acknowledged.add(elapsed)
-		p.meter.inPeriod.add(elapsed)
+		if p.meter.each != nil {
+			// The writer keeps an error until it is flushed.
+			_, _ = fmt.Fprintln(p.meter.each, time.Now().UnixMicro(), elapsed.Microseconds())
+		}
 	})
 	p.spare.Put(record.Value)
 }
@@ -153,8 +158,18 @@ func fill(_ context.Context, o options) (report, error) {
 }
 
 func produce(_ context.Context, o options) (report, error) {
-	result, _, err := produceMeasured(o, newMeter())
-	return result, err
+	m := newMeter()
+	if o.latencies == "" {
+		result, _, err := produceMeasured(o, m)
+		return result, err
+	}
+	file, err := os.Create(o.latencies)
+	if err != nil {
+		return report{}, err
+	}
+	m.each = bufio.NewWriter(file)
+	result, _, err := produceMeasured(o, m)
+	return result, errors.Join(err, m.each.Flush(), file.Close())
 }
 
 // produceMeasured also tells how many records were sent, those of the warm-up included.

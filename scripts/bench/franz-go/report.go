@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"context"
 	"os"
 	"os/signal"
@@ -11,15 +12,14 @@ import (
 )
 
 type report struct {
-	Seconds            float64    `json:"seconds"`
-	RecordsPerSecond   float64    `json:"records_per_second,omitempty"`
-	MegabytesPerSecond float64    `json:"megabytes_per_second,omitempty"`
-	Latency            *latency   `json:"latency_ms,omitempty"`
-	Course             []*latency `json:"course_ms,omitempty"`
-	EndToEnd           *latency   `json:"end_to_end_ms,omitempty"`
-	Batches            int64      `json:"batches,omitempty"`
-	Requests           int64      `json:"requests,omitempty"`
-	Brokers            *usage     `json:"brokers,omitempty"`
+	Seconds            float64  `json:"seconds"`
+	RecordsPerSecond   float64  `json:"records_per_second,omitempty"`
+	MegabytesPerSecond float64  `json:"megabytes_per_second,omitempty"`
+	Latency            *latency `json:"latency_ms,omitempty"`
+	EndToEnd           *latency `json:"end_to_end_ms,omitempty"`
+	Batches            int64    `json:"batches,omitempty"`
+	Requests           int64    `json:"requests,omitempty"`
+	Brokers            *usage   `json:"brokers,omitempty"`
 }
 
 // latency is in milliseconds.
@@ -32,7 +32,6 @@ type latency struct {
 const (
 	bucket  = 10 * time.Microsecond
 	buckets = int(time.Minute / bucket)
-	period  = 30 * time.Second
 )
 
 // histogram counts times by steps of 10 µs. It needs no memory while it counts, which would disturb the measurement.
@@ -72,13 +71,14 @@ type meter struct {
 	mutex             sync.Mutex
 	running           bool
 	acknowledged      histogram
-	inPeriod          histogram
 	received          histogram
 	batches, requests int64
+	// each gets a line for every acknowledgement, if it is set.
+	each *bufio.Writer
 }
 
 func newMeter() *meter {
-	return &meter{acknowledged: newHistogram(), inPeriod: newHistogram(), received: newHistogram()}
+	return &meter{acknowledged: newHistogram(), received: newHistogram()}
 }
 
 func (m *meter) count(add func()) {
@@ -107,23 +107,13 @@ func (m *meter) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.
 	}
 }
 
-// wait ends after the time, or at SIGINT. It tells the latency of each whole period.
-func (m *meter) wait(length time.Duration) (course []*latency) {
+// wait ends after the time, or at SIGINT.
+func wait(length time.Duration) {
 	interrupted, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	end, periods := time.After(length), time.NewTicker(period)
-	defer periods.Stop()
-	for {
-		select {
-		case <-periods.C:
-			ended := newHistogram()
-			m.count(func() { m.inPeriod, ended = ended, m.inPeriod })
-			course = append(course, ended.latency())
-		case <-end:
-			return course
-		case <-interrupted.Done():
-			return course
-		}
+	select {
+	case <-time.After(length):
+	case <-interrupted.Done():
 	}
 }
 
@@ -136,7 +126,7 @@ func (m *meter) measure(o options) (report, error) {
 	}
 	began := time.Now()
 	m.run(true)
-	course := m.wait(o.time)
+	wait(o.time)
 	m.run(false)
 	seconds := time.Since(began).Seconds()
 	bytes := m.acknowledged.total * int64(o.bytes)
@@ -146,7 +136,6 @@ func (m *meter) measure(o options) (report, error) {
 		RecordsPerSecond:   float64(m.acknowledged.total) / seconds,
 		MegabytesPerSecond: float64(bytes) / seconds / 1e6,
 		Latency:            m.acknowledged.latency(),
-		Course:             course,
 		EndToEnd:           m.received.latency(),
 		Batches:            m.batches,
 		Requests:           m.requests,
