@@ -27,6 +27,39 @@ const checkAccess = () => checkAccessOf(page);
 const press = (name) => page.getByRole("button", { name, exact: true }).click();
 const row = (text) => page.getByRole("row").filter({ hasText: text });
 
+/** The text and the place of everything in the navigation and the page. */
+function picture() {
+  const parts = document.querySelectorAll(":is(.side, main) :is(a, svg, h1, button, input, label, th, td, code, .total, .badge, .title)");
+  const place = (part) => Object.values(part.getBoundingClientRect().toJSON()).map(Math.round);
+  return [...parts].map((part) => [part.tagName, part.textContent, part.getAttribute("href"), ...place(part)].join(" "));
+}
+
+test("the node lists the topics before the script comes, which changes nothing in the picture", async () => {
+  for (const name of ["Order10", "order9"]) run(cluster, ["topic", "create", name]);
+  await inSync(cluster);
+  const visiting = await visitor(browser);
+  await visiting.route("**/api/topics/sizes?*", (route) => route.fulfill({ json: { sizes: {} } }));
+  let release;
+  await visiting.route("**/console.js?*", (route) => release.then((isServed) => (isServed ? route.continue() : route.abort())));
+  for (const [width, isServed] of [[1280, true], [360, true], [1280, false]]) {
+    await visiting.setViewportSize({ width, height: 900 });
+    let decide;
+    release = new Promise((resolve) => (decide = resolve));
+    // On a busy machine a page may come without the topics.
+    for (let tries = 0; tries < 20 && (await visiting.locator("#first-view").count()) === 0; tries++) {
+      await visiting.goto(cluster.address, { waitUntil: "domcontentloaded" });
+    }
+    const before = await visiting.evaluate(picture);
+    assert.match(before.join("\n"), /^A order9 [^]*^A Order10 /m);
+    await checkAccessOf(visiting);
+    decide(isServed);
+    await (isServed ? visiting.locator("#app table") : visiting.getByRole("alert").filter({ hasText: "Reload" })).waitFor();
+    if (isServed) assert.deepEqual(await visiting.evaluate(picture), before);
+  }
+  await visiting.context().close();
+  for (const name of ["Order10", "order9"]) run(cluster, ["topic", "delete", name]);
+});
+
 test("a topic is created, found, and deleted once its name is typed", async () => {
   await open("topics");
   await row("orders").first().waitFor();
@@ -365,7 +398,7 @@ test("a phone's width is enough", async () => {
   await page.setViewportSize({ width: 360, height: 740 });
   for (const hash of ["topics", "topics/orders/messages?columns=id,city", "topics/orders/partitions", "groups", "groups/reports", "cluster", "cluster/1/disk", "cluster/1/metrics", "failures", "access"]) {
     await open(hash);
-    await page.locator("h1").waitFor();
+    await page.locator("#app h1").waitFor();
     await page.locator(".loading").first().waitFor({ state: "hidden" });
     const tooWide = await page.evaluate("document.documentElement.scrollWidth - innerWidth");
     assert.ok(tooWide <= 0, `${hash} is ${tooWide} pixels too wide`);

@@ -6,13 +6,14 @@ import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
 import { launch, visit, visitor } from "./browser.mjs";
 import { inSync, post, run, start } from "./cluster.mjs";
-import { launchViewer, watchFor } from "./viewer.mjs";
+import { launchViewer, rest, watchFor } from "./viewer.mjs";
 
 const share = Number(process.argv[2]) / 100;
 if (!(share > 0 && share <= 1)) throw new Error("PERCENT must lie between 1 and 100");
 const part = (whole, least) => Math.max(least, Math.round(whole * share));
-const [TOPICS, MESSAGES, VIEWS, KILLS] = [part(5000, 1), part(1_000_000, 100), part(9, 3), part(7, 2)];
+const [TOPICS, MESSAGES, VIEWS, KILLS] = [part(5000, 1), part(1_000_000, 100), part(15, 3), part(15, 2)];
 const PATIENCE_MS = 60_000;
+const NEWLINE = 10;
 const AT_ONCE = 32;
 /** So many records are acknowledged before and after a kill: those of a second. */
 const RECORDS_AROUND = 1000;
@@ -32,10 +33,10 @@ async function repeat(times, measure) {
 /** Follows the failure panel until its load is as expected. */
 async function loadIs(cluster, isExpected) {
   const { body } = await fetch(`${cluster.address}/api/dev/state`, { signal: AbortSignal.timeout(PATIENCE_MS) });
-  let rest = "";
+  let unread = "";
   for await (const text of body.pipeThrough(new TextDecoderStream())) {
-    const events = (rest + text).split("\n\n");
-    rest = events.pop();
+    const events = (unread + text).split("\n\n");
+    unread = events.pop();
     const found = events.map((event) => JSON.parse(event.slice("data: ".length)).load).find(isExpected);
     if (found) return found;
   }
@@ -55,42 +56,69 @@ async function startLoad(cluster) {
   }
 }
 
-function memoryMib({ folder }, id) {
+/** In MiB: all of the node's memory, and the part that is not pages of the program's file. */
+function memoryOf({ folder }, id) {
   const pid = readFileSync(join(folder, `node-${id}`, "klamm.pid"), "utf8").trim();
-  return Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, "utf8"))[1]) / 1024;
+  const status = readFileSync(`/proc/${pid}/status`, "utf8");
+  const [whole, own] = [/VmRSS:\s+(\d+)/, /RssAnon:\s+(\d+)/].map((line) => Number(line.exec(status)[1]) / 1024);
+  return { whole, own };
+}
+
+/**
+ * Follows the load's messages as the page does, but doesn't draw them: people's browsers don't run on a node's cores. Returns
+ * what ends it.
+ */
+async function follow(address) {
+  const stop = new AbortController();
+  const answer = await fetch(`${address}/api/topics/klamm-dev-load/messages?follow=true`, { signal: stop.signal });
+  if (!answer.ok) throw new Error(await answer.text());
+  let lines = 0;
+  const counter = new WritableStream({ write: (bytes) => void (lines += bytes.filter((byte) => byte === NEWLINE).length) });
+  answer.body.pipeTo(counter).catch(() => {});
+  return () => {
+    stop.abort();
+    if (lines < RECORDS_AROUND) throw new Error(`the console has followed only ${lines} lines`);
+  };
 }
 
 /** Kills node 2 or 3, each of which leads a third of the load's partitions. Node 1 serves the console. */
-async function kill(cluster, turn, whenWriting) {
+async function kill(cluster, turn, watch = () => () => {}) {
   const node = `api/dev/nodes/${2 + (turn % 2)}`;
   await startLoad(cluster);
-  await whenWriting();
-  const first = await loadIs(cluster, () => true);
+  const first = await loadIs(cluster, (load) => load.acknowledged > 0);
+  const endWatching = await watch();
   const before = await loadIs(cluster, (load) => load.acknowledged > first.acknowledged + RECORDS_AROUND);
-  const memory = cluster.nodes.map(({ id }) => memoryMib(cluster, id));
+  const memory = memoryOf(cluster, 1);
   await post(cluster, `${node}/kill`);
   const after = await loadIs(cluster, (load) => load.acknowledged > before.acknowledged + RECORDS_AROUND && load.gapNow < 50);
   if (after.lost + after.duplicated + after.reordered > 0) throw new Error(`records were harmed: ${JSON.stringify(after)}`);
+  endWatching();
   await post(cluster, `${node}/start`);
   await inSync(cluster);
   await post(cluster, "api/dev/load", { running: false });
-  return { gap: after.gapLongest, memory };
+  return { gap: after.gapLongest, ...memory };
 }
 
-async function failovers(cluster, name, whenWriting) {
-  const kills = await repeat(KILLS, (turn) => kill(cluster, turn, whenWriting));
-  tell(`${name}: longest pause in writes around a killed leader`, kills.map(({ gap }) => gap));
-  tell(`${name}: memory of the node that serves the console`, kills.map(({ memory }) => memory[0]), "MiB");
-  tell(`${name}: memory of all three nodes`, kills.map(({ memory }) => memory.reduce((a, b) => a + b)), "MiB");
-}
-
-async function withAndWithout(cluster, browser, address) {
-  await failovers(cluster, "no console", async () => {});
-  const page = await visitor(browser);
-  await failovers(cluster, "console open at the cluster's page", async () => {
+/** Two clusters take turns, so that both have the same past and meet the same machine. Only one is looked at. */
+async function withAndWithout(watched, browser, address) {
+  const [page, plain] = [await visitor(browser), await start()];
+  const both = async (turn) => {
+    await page.goto("about:blank");
+    await rest();
+    const without = await kill(plain, turn);
     await visit(page, address, "cluster");
     await page.getByRole("table", { name: "Nodes" }).waitFor();
-  });
+    await rest();
+    return { "no console": without, "cluster's page open, messages followed": await kill(watched, turn, () => follow(address)) };
+  };
+  run(plain, ["topic", "create", "first"]);
+  const turns = await repeat(KILLS, both).finally(plain.stop);
+  for (const name of Object.keys(turns[0])) {
+    const kills = turns.map((turn) => turn[name]);
+    tell(`${name}: longest pause in writes around a killed leader`, kills.map(({ gap }) => gap));
+    tell(`${name}: memory of node 1`, kills.map(({ whole }) => whole), "MiB");
+    tell(`${name}: the same without pages of the program`, kills.map(({ own }) => own), "MiB");
+  }
   await page.context().close();
 }
 
@@ -116,7 +144,7 @@ async function manyTopics(cluster, browser, address, view) {
   const page = await visitor(browser);
   const filter = async () => {
     await visit(page, address, "topics");
-    await page.locator("a.name").first().waitFor();
+    await page.locator("#app a.name").first().waitFor();
     await page.evaluate(watchFor, `table[aria-rowcount="2"]`);
     await page.evaluate(`addEventListener("input", () => (window.typed = performance.now()), true)`);
     await page.getByLabel("Filter topics").fill(`topic-${TOPICS - 1}`);
@@ -137,6 +165,7 @@ try {
   const view = (path, selector) => viewer.view(address, path, selector);
   tell("a page of two letters, for comparison", await repeat(VIEWS, () => view("readyz", "pre")));
   tell("first view, until the topics are listed", await repeat(VIEWS, () => view("#/topics", "a.name")));
+  tell("first view, until its buttons work", await repeat(VIEWS, () => view("#/topics", "#app a.name")));
   await manyMessages(cluster, view);
   await manyTopics(cluster, browser, address, view);
 } finally {

@@ -22,7 +22,7 @@ export function watchFor(selector) {
 }
 
 /** Waits until the machine is quiet: for its own toolbar, a new window of Chromium keeps two cores busy for seconds. */
-async function rest() {
+export async function rest() {
   const idleMs = () => cpus().reduce((sum, { times }) => sum + times.idle, 0) / cpus().length;
   for (const until = Date.now() + PATIENCE_MS; Date.now() < until; ) {
     const before = idleMs();
@@ -51,6 +51,16 @@ function connect([, , , commands, answers]) {
   };
 }
 
+/** Runs in a page. The first frame is on the screen later than its elements are in the page. */
+async function timeOfView() {
+  const shown = await window.shown;
+  const painted = await new Promise((resolve) => {
+    const look = (found) => found.getEntriesByName("first-contentful-paint").forEach(({ startTime }) => resolve(startTime));
+    new PerformanceObserver(look).observe({ type: "paint", buffered: true });
+  });
+  return Math.max(shown, painted);
+}
+
 export function launchViewer() {
   const profile = mkdtempSync(join(tmpdir(), "klamm-viewer-"));
   const flags = [...FLAGS, "--headless", "--no-sandbox", "--remote-debugging-pipe", `--user-data-dir=${profile}`];
@@ -72,7 +82,7 @@ export function launchViewer() {
       await tell("Page.navigate", { url: `${address}/${path}` });
       // The question for the time would disturb a quick view.
       await setTimeout(REST_MS);
-      const { result } = await tell("Runtime.evaluate", { expression: "window.shown", awaitPromise: true });
+      const { result } = await tell("Runtime.evaluate", { expression: `(${timeOfView})()`, awaitPromise: true });
       await send("Target.disposeBrowserContext", context);
       return result.value;
     },

@@ -11,6 +11,7 @@
 mod access;
 mod cluster;
 mod dead_letters;
+mod first_view;
 mod group_offsets;
 mod groups;
 mod input;
@@ -36,7 +37,7 @@ use klamm_client::Client;
 use klamm_registry::Registry;
 use serde_json::{Value, json};
 
-pub use pages::{PAGE_POLICY, page};
+pub use pages::{PAGE_POLICY, SCRIPT_PATH, page, script};
 use refusal::Refusal;
 use streams::Streams;
 
@@ -79,7 +80,7 @@ struct Shared {
     streams: Streams,
 }
 
-/// `/` and `/api/…`.
+/// `/`, its script, and `/api/…`.
 pub fn routes(console: Console) -> Router {
     let shared = Shared {
         registry: console.registry,

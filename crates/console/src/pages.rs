@@ -1,14 +1,15 @@
 //! The pages themselves, which are part of the program. The HTTP port adds the headers that protect them.
 //!
-//! One answer brings the styles, the script and the data of the first view, because each further request would delay
-//! that view. The browser reads the script while the cluster is asked for the data.
+//! One answer brings the styles, the first view and its data, because each further request would delay that view. The
+//! script follows, and browsers keep it.
 
 use std::io::{self, Write};
+use std::sync::LazyLock;
 use std::time::Duration;
 
-use axum::body::Body;
-use axum::extract::State;
-use axum::http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE};
+use axum::body::{Body, Bytes};
+use axum::extract::{RawQuery, State};
+use axum::http::header::{ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE, VARY};
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -20,17 +21,52 @@ use klamm_client::Client;
 use serde_json::Value;
 use tokio::time::timeout;
 
+use crate::first_view::first_view;
 use crate::{Session, Shared, topics};
 
 /// Has no closing tags, so that the data can follow.
 const DOCUMENT: &str = include_str!("../web/dist/index.html");
+const SCRIPT: &str = include_str!("../web/dist/console.js");
+/// The document adds it to the script's address.
+const SCRIPT_VERSION: &str = include_str!("../web/dist/version.txt");
+/// Where [`script`] is served.
+pub const SCRIPT_PATH: &str = "/console.js";
 /// The part of a Content-Security-Policy that allows the script and the styles of the pages, and no others.
 pub const PAGE_POLICY: &str = include_str!("../web/dist/policy.txt");
 /// Until then the browser's window is empty. What takes longer, the script asks for itself.
 const DATA_WAIT_MAX: Duration = Duration::from_millis(500);
 
+static SCRIPT_GZIP: LazyLock<Option<Bytes>> = LazyLock::new(|| {
+    let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
+    gzip.write_all(SCRIPT.as_bytes()).ok()?;
+    gzip.finish().ok().map(Bytes::from)
+});
+
 pub fn routes() -> Router<Shared> {
-    Router::new().route("/", get(of_node))
+    Router::new().route("/", get(of_node)).route(SCRIPT_PATH, get(script))
+}
+
+/// The answer to `GET` of [`SCRIPT_PATH`]. During an upgrade the document may have come from a node of another version:
+/// then the browser must not keep the script under that address.
+pub async fn script(RawQuery(version): RawQuery, asked: HeaderMap) -> Response {
+    let keeping = match version.as_deref() == Some(SCRIPT_VERSION.trim()) {
+        true => "private, max-age=31536000, immutable",
+        false => "no-store",
+    };
+    let headers = [
+        (CONTENT_TYPE, "text/javascript; charset=utf-8"),
+        (CACHE_CONTROL, keeping),
+        (VARY, "accept-encoding"),
+    ];
+    match takes_gzip(&asked).then(|| SCRIPT_GZIP.clone()).flatten() {
+        Some(compressed) => (headers, [(CONTENT_ENCODING, "gzip")], compressed).into_response(),
+        None => (headers, SCRIPT).into_response(),
+    }
+}
+
+fn takes_gzip(asked: &HeaderMap) -> bool {
+    let accepted = asked.get(ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
+    accepted.is_some_and(|accepted| accepted.contains("gzip"))
 }
 
 /// A node that knows no broker has no client.
@@ -52,14 +88,15 @@ pub fn page(
     session: impl Future<Output = Option<Value>> + Send + 'static,
     topics: impl Future<Output = Option<Value>> + Send + 'static,
 ) -> Response {
-    let accepted = asked.get(ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
-    let takes_gzip = accepted.is_some_and(|accepted| accepted.contains("gzip"));
     let data = async {
         let (session, topics) = tokio::join!(timeout(DATA_WAIT_MAX, session), timeout(DATA_WAIT_MAX, topics));
-        data_element("session", session.ok().flatten()) + &data_element("topics", topics.ok().flatten())
+        let (session, topics) = (session.ok().flatten(), topics.ok().flatten());
+        let both = session.as_ref().zip(topics.as_ref());
+        let view = both.and_then(|(session, topics)| first_view(session, topics));
+        view.unwrap_or_default() + &data_element("session", session) + &data_element("topics", topics)
     };
     let html = [(CONTENT_TYPE, "text/html; charset=utf-8")];
-    if !takes_gzip {
+    if !takes_gzip(asked) {
         let parts = stream::iter([DOCUMENT.to_owned()]).chain(stream::once(data));
         return (html, Body::from_stream(parts.map(io::Result::Ok))).into_response();
     }
@@ -108,6 +145,18 @@ mod tests {
                 _ => GzDecoder::new(bytes.as_ref()).read_to_string(&mut text).unwrap(),
             };
             assert_eq!(text.strip_prefix(DOCUMENT), Some(element));
+        }
+    }
+
+    #[tokio::test]
+    async fn browsers_keep_the_script_only_under_its_own_version() {
+        let own = SCRIPT_VERSION.trim();
+        assert!(DOCUMENT.contains(&format!("{}?{own}", &SCRIPT_PATH[1..])));
+        for (version, is_kept) in [(Some(own), true), (Some("0123"), false), (None, false)] {
+            let answer = script(RawQuery(version.map(str::to_owned)), HeaderMap::new()).await;
+            assert_eq!(answer.headers()[CACHE_CONTROL] != "no-store", is_kept, "{version:?}");
+            let body = axum::body::to_bytes(answer.into_body(), usize::MAX).await.unwrap();
+            assert_eq!(body, SCRIPT.as_bytes());
         }
     }
 }

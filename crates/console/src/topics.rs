@@ -35,15 +35,15 @@ pub fn routes() -> Router<Shared> {
 }
 
 /// A topic in the list.
-#[derive(Debug, PartialEq, Eq, Serialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Row<'t> {
-    name: &'t str,
-    internal: bool,
-    partitions: usize,
-    replicas: usize,
-    offline: usize,
-    out_of_sync: usize,
+pub struct Row<'t> {
+    pub name: &'t str,
+    pub internal: bool,
+    pub partitions: usize,
+    pub replicas: usize,
+    pub offline: usize,
+    pub out_of_sync: usize,
 }
 
 /// Nothing is asked for each topic, so that thousands of them appear at once.

@@ -10,31 +10,38 @@ import { build } from "esbuild";
 
 const root = dirname(fileURLToPath(import.meta.url));
 
-/** Bundles the pages in memory: one document with script and styles, and the Content-Security-Policy that allows these. */
-export async function pages() {
+const hash = (text, encoding) => createHash("sha256").update(text).digest(encoding);
+
+async function bundle(source, options) {
   const built = await build({
     absWorkingDir: root,
-    entryPoints: { app: "src/main.tsx" },
+    entryPoints: [source],
     outdir: "dist",
     bundle: true,
     minify: true,
-    format: "esm",
     target: "es2022",
     jsx: "automatic",
     jsxImportSource: "preact",
     legalComments: "none",
     metafile: true,
     write: false,
+    ...options,
   });
-  const output = (kind) => built.outputFiles.find(({ path }) => path.endsWith(kind)).text;
-  // Browsers drop carriage returns before they compare the hash.
-  const script = (output(".js") + licencesOf(Object.keys(built.metafile.inputs))).replaceAll("\r", "");
-  if (/<!--|<\/script/i.test(script)) throw new Error("the script contains text that would end its element");
+  const output = (kind) => built.outputFiles.find(({ path }) => path.endsWith(kind))?.text;
+  return { script: output(".js"), styles: output(".css"), inputs: Object.keys(built.metafile.inputs) };
+}
+
+/** Bundles the pages in memory: the document with its styles, the script, and the Content-Security-Policy that allows these. */
+export async function pages() {
+  const { script, styles, inputs } = await bundle("src/main.tsx", { format: "esm" });
+  const version = hash(script, "hex").slice(0, 16);
+  const define = { SCRIPT_ADDRESS: JSON.stringify(`console.js?${version}`) };
+  const { script: start } = await bundle("src/start.ts", { format: "iife", define });
   const icon = `data:image/svg+xml;base64,${readFileSync(join(root, "src/icon.svg")).toString("base64")}`;
-  const parts = { script, styles: output(".css"), icon };
+  const parts = { start, styles, icon };
   const page = readFileSync(join(root, "src/index.html"), "utf8").replace(/\{([a-z]+)\}/g, (_, name) => parts[name]);
-  const hash = (text) => `'sha256-${createHash("sha256").update(text).digest("base64")}'`;
-  return { page, policy: `script-src ${hash(parts.script)}; style-src ${hash(parts.styles)}` };
+  const policy = `script-src 'self' 'sha256-${hash(start, "base64")}'; style-src 'sha256-${hash(styles, "base64")}'`;
+  return { page, script: script + licencesOf(inputs), version, policy };
 }
 
 /** A comment with the licence of every package that is in the bundle. */
@@ -63,10 +70,12 @@ async function write() {
   const dist = join(root, "dist");
   rmSync(dist, { recursive: true, force: true });
   mkdirSync(dist);
-  const { page, policy } = await pages();
+  const { page, script, version, policy } = await pages();
   writeFileSync(join(dist, "index.html"), page);
+  writeFileSync(join(dist, "console.js"), script);
+  writeFileSync(join(dist, "version.txt"), `${version}\n`);
   writeFileSync(join(dist, "policy.txt"), `${policy}\n`);
-  console.log(`index.html: ${Buffer.byteLength(page)} bytes`);
+  console.log(`index.html: ${Buffer.byteLength(page)} bytes; console.js: ${Buffer.byteLength(script)} bytes`);
 }
 
 if (process.argv[1] === fileURLToPath(import.meta.url)) {

@@ -6,15 +6,17 @@ import { pages } from "./build.mjs";
 const node = new URL(process.argv[2] ?? "http://127.0.0.1:7080");
 const port = Number(process.argv[3] ?? 5173);
 
-async function sendPage(answer) {
-  const { page, policy } = await pages();
+async function send(isScript, answer) {
+  const { page, script, policy } = await pages();
   const whole = `default-src 'none'; ${policy}; img-src data:; connect-src 'self'`;
-  answer.writeHead(200, { "content-type": "text/html; charset=utf-8", "content-security-policy": whole }).end(page);
+  const type = `text/${isScript ? "javascript" : "html"}; charset=utf-8`;
+  answer.writeHead(200, { "content-type": type, "content-security-policy": whole }).end(isScript ? script : page);
 }
 
 createServer((asked, answer) => {
-  if (asked.url.split("?")[0] === "/") {
-    sendPage(answer).catch((error) => answer.writeHead(500).end(String(error)));
+  const [path] = asked.url.split("?");
+  if (path === "/" || path === "/console.js") {
+    send(path !== "/", answer).catch((error) => answer.writeHead(500).end(String(error)));
     return;
   }
   // The node refuses what comes from pages of other addresses than its own.

@@ -29,7 +29,7 @@ use crate::refusal::{Form, Refusal};
 use crate::security::{Area, Person};
 use crate::{Served, body};
 
-/// Only the script and the styles that were built into the program count, and no other page may show this one in a frame.
+/// Only the scripts and the styles that were built into the program count, and no other page may show this one in a frame.
 static POLICY: LazyLock<String> = LazyLock::new(|| {
     format!(
         "default-src 'none'; {}; img-src data:; connect-src 'self'; base-uri 'none'; form-action 'self'; \
@@ -134,7 +134,7 @@ impl Shared {
             match self.clients.of(requester) {
                 Some(client) => drop(request.extensions.insert(client)),
                 // The pages also open without one, and tell what is wrong.
-                None if request.uri.path() == "/" => {}
+                None if ["/", klamm_console::SCRIPT_PATH].contains(&request.uri.path()) => {}
                 None => return Err(Refusal::NoBroker),
             }
         }

@@ -293,7 +293,7 @@ async fn nobody_gets_past_the_logins_of_the_listeners() {
     let cluster = Cluster::start().await.unwrap();
     let strict = [("listeners", "SASL_PLAINTEXT://0.0.0.0:9092")];
     let address = serve(Some(&cluster), &strict).await;
-    for path in ["/", "/api/topics", "/subjects"] {
+    for path in ["/", "/console.js", "/api/topics", "/subjects"] {
         let (status, answer) = ask(&address, path, "").await;
         assert!(status == 403 && answer.contains("http_login"), "{path} {answer}");
     }

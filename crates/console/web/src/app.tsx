@@ -4,6 +4,7 @@ import type { JSX } from "preact";
 import { useEffect } from "preact/hooks";
 import { get } from "./api";
 import { useLoaded } from "./load";
+import { areas as AREAS } from "./navigation.json";
 import { Access } from "./pages/access";
 import { BrokerPage } from "./pages/broker";
 import { ClusterPage } from "./pages/cluster";
@@ -16,23 +17,12 @@ import { Schemas } from "./pages/schemas";
 import { TopicPage } from "./pages/topic";
 import { Topics } from "./pages/topics";
 import { Transactions } from "./pages/transactions";
-import { Icon, type IconName } from "./parts/icon";
+import { Icon } from "./parts/icon";
 import { Empty, Show } from "./parts/state";
 import { route } from "./route";
 import { closeNotice, notices, session, theme, zone, type Theme } from "./state";
 import { zoneName, type Zone } from "./time";
 import type { Session } from "./types";
-
-const AREAS: [string, string, IconName][] = [
-  ["topics", "Topics", "topics"],
-  ["groups", "Groups", "groups"],
-  ["cluster", "Cluster", "cluster"],
-  ["schemas", "Schemas", "schemas"],
-  ["dead-letters", "Dead letters", "letters"],
-  ["transactions", "Transactions", "transactions"],
-  ["access", "Access", "access"],
-  ["failures", "Failures", "failures"],
-];
 
 async function loadSession(signal?: AbortSignal): Promise<Session> {
   session.value = await get<Session>("api/session", signal);
@@ -44,7 +34,7 @@ export function App(): JSX.Element {
   const { path } = route.value;
   const [area = "topics"] = path;
   useEffect(() => {
-    const name = AREAS.find(([id]) => id === area)?.[1];
+    const name = AREAS.find(({ id }) => id === area)?.name;
     document.title = [path[1], name, "Klamm"].filter(Boolean).join(" · ");
     // On narrow screens the navigation scrolls.
     const here = document.querySelector<HTMLElement>(".side [aria-current]");
@@ -115,7 +105,7 @@ function Page({ path }: { path: string[] }): JSX.Element {
 
 function Navigation({ area }: { area: string }): JSX.Element {
   const { dev = false, schemas = true } = session.value ?? {};
-  const areas = AREAS.filter(([id]) => (id !== "failures" || dev) && (id !== "schemas" || schemas));
+  const areas = AREAS.filter(({ id }) => (id !== "failures" || dev) && (id !== "schemas" || schemas));
   return (
     <nav class="side" aria-label="Pages">
       <a class="brand" href="#/topics">
@@ -123,10 +113,10 @@ function Navigation({ area }: { area: string }): JSX.Element {
         Klamm
       </a>
       <ul>
-        {areas.map(([id, name, icon]) => (
+        {areas.map(({ id, name }) => (
           <li key={id}>
             <a href={`#/${id}`} aria-current={id === area ? "page" : undefined}>
-              <Icon name={icon} />
+              <Icon name={id} />
               {name}
             </a>
           </li>

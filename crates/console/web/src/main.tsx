@@ -14,8 +14,13 @@ function sentAlong(key: string): unknown {
   return data;
 }
 
-session.value = sentAlong("session") as Session | null;
-sentAlong("topics");
+function begin(): void {
+  session.value = sentAlong("session") as Session | null;
+  sentAlong("topics");
+  document.getElementById("first-view")?.remove();
+  const root = document.getElementById("app");
+  if (root !== null) render(<App />, root);
+}
 
-const root = document.getElementById("app");
-if (root !== null) render(<App />, root);
+if (document.readyState === "loading") document.addEventListener("DOMContentLoaded", begin);
+else begin();

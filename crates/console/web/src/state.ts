@@ -1,6 +1,7 @@
 // What all pages share: the session, the time zone, the colours, and short notices.
 
 import { computed, effect, signal } from "@preact/signals";
+import { readStored, store, THEME } from "./storage";
 import type { Session } from "./types";
 import { exactTime, time, type Zone } from "./time";
 
@@ -15,26 +16,10 @@ function remembered<T extends string>(name: string, values: readonly [T, ...T[]]
   return choice;
 }
 
-export function store(name: string, text: string): void {
-  try {
-    localStorage.setItem(name, text);
-  } catch {
-    // Without storage it lasts as long as the page.
-  }
-}
-
-export function readStored(name: string): string | null {
-  try {
-    return localStorage.getItem(name);
-  } catch {
-    return null;
-  }
-}
-
 export const zone = remembered<Zone>("klamm-zone", ["local", "utc"]);
 
 export type Theme = "system" | "light" | "dark";
-export const theme = remembered<Theme>("klamm-theme", ["system", "light", "dark"]);
+export const theme = remembered<Theme>(THEME, ["system", "light", "dark"]);
 effect(() => {
   document.documentElement.dataset.theme = theme.value;
 });

@@ -139,6 +139,7 @@ pub fn serve(
     };
     let routes = Router::new()
         .route("/", get(page))
+        .route(klamm_console::SCRIPT_PATH, get(klamm_console::script))
         .route("/api/session", get(session))
         .route("/api/dev/state", get(state))
         .route("/api/dev/nodes/{id}/{action}", post(change_node))

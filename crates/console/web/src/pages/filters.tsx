@@ -6,7 +6,7 @@ import { useState } from "preact/hooks";
 import { FormDialog } from "../parts/dialog";
 import { Field, Lines } from "../parts/field";
 import { Menu } from "../parts/small";
-import { readStored, store } from "../state";
+import { readStored, store } from "../storage";
 
 const STORED_AS = "klamm-filters";
 
