@@ -29,9 +29,9 @@ const row = (text) => page.getByRole("row").filter({ hasText: text });
 
 /** The text and the place of everything in the navigation and the page. */
 function picture() {
-  const parts = document.querySelectorAll(":is(.side, main) :is(a, svg, h1, button, input, label, th, td, code, .total, .badge, .title)");
+  const parts = document.querySelectorAll(":is(.side, main) :is(a, svg, h1, button, input, label, th, td, code, .filter, .box, .total, .badge, .title)");
   const place = (part) => Object.values(part.getBoundingClientRect().toJSON()).map(Math.round);
-  return [...parts].map((part) => [part.tagName, part.textContent, part.getAttribute("href"), ...place(part)].join(" "));
+  return [...parts].map((part) => [part.placeholder ?? part.textContent, part.getAttribute("href"), ...place(part)].join(" "));
 }
 
 test("the node lists the topics before the script comes, which changes nothing in the picture", async () => {
@@ -50,7 +50,7 @@ test("the node lists the topics before the script comes, which changes nothing i
       await visiting.goto(cluster.address, { waitUntil: "domcontentloaded" });
     }
     const before = await visiting.evaluate(picture);
-    assert.match(before.join("\n"), /^A order9 [^]*^A Order10 /m);
+    assert.match(before.join("\n"), /^order9 #[^]*^Order10 #/m);
     await checkAccessOf(visiting);
     decide(isServed);
     await (isServed ? visiting.locator("#app table") : visiting.getByRole("alert").filter({ hasText: "Reload" })).waitFor();

@@ -1,7 +1,8 @@
 //! The list of topics as HTML, which a browser shows before it has loaded the script of the pages.
 //!
 //! The script (`web/src/pages/topics.tsx`) then replaces it with the same picture; a test in a browser compares the two.
-//! Until then links work, and everything else is disabled.
+//! Until then links work, buttons are disabled, and fields are only drawn: for real ones Chromium starts its autofill, which
+//! delays the view by a fifth.
 
 use std::cmp::Ordering;
 use std::sync::LazyLock;
@@ -94,8 +95,8 @@ fn navigation(session: &Session) -> Markup {
 fn bar(topics: usize, has_internal: bool) -> Markup {
     html! {
         div .bar {
-            input .filter type="search" aria-label="Filter topics" placeholder="Filter topics  /" disabled;
-            @if has_internal { label .check { input type="checkbox" disabled; "Internal topics" } }
+            span .filter { "Filter topics  /" }
+            @if has_internal { label .check { span .box {} "Internal topics" } }
             span .total { (with_commas(topics)) @if topics == 1 { " topic" } @else { " topics" } }
             button .small disabled { "Save as CSV" }
         }
@@ -135,7 +136,7 @@ fn table(topics: &[Row<'_>], has_ticks: bool) -> Markup {
 fn row(topic: &Row<'_>, has_tick: bool) -> Markup {
     html! {
         tr {
-            @if has_tick { td { input type="checkbox" aria-label={ "Tick " (topic.name) } disabled; } }
+            @if has_tick { td { span .box {} } }
             td {
                 a .name href={ "#/topics/" (topic.name) "/messages" } { (topic.name) }
                 @if topic.offline > 0 {
@@ -211,7 +212,7 @@ mod tests {
         ] {
             assert!(view.contains(shown), "{shown}");
         }
-        for missing in ["<b>", ">t39<", "Create", "checkbox", "#/schemas", "#/failures"] {
+        for missing in ["<b>", ">t39<", "Create", "box", "#/schemas", "#/failures"] {
             assert!(!view.contains(missing), "{missing}");
         }
         assert_eq!(first_view(&session, &json!({"topics": [{"name": "t"}]})), None);
