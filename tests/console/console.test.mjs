@@ -29,7 +29,7 @@ const row = (text) => page.getByRole("row").filter({ hasText: text });
 
 /** The text and the place of everything in the navigation and the page. */
 function picture() {
-  const parts = document.querySelectorAll(":is(.side, main) :is(a, svg, h1, button, input, label, th, td, code, .filter, .box, .total, .badge, .title)");
+  const parts = document.querySelectorAll(":is(.side, main) :is(a, svg, h1, button, input, th, td, code, .check, .filter, .box, .total, .badge, .title)");
   const place = (part) => Object.values(part.getBoundingClientRect().toJSON()).map(Math.round);
   return [...parts].map((part) => [part.placeholder ?? part.textContent, part.getAttribute("href"), ...place(part)].join(" "));
 }

@@ -75,7 +75,9 @@ pub fn first_view(session: &Value, topics: &Value) -> Option<String> {
 
 fn navigation(session: &Session) -> Markup {
     let is_offered = |area: &&Area| (area.id != "failures" || session.dev) && (area.id != "schemas" || session.schemas);
-    let icon = |class: &str, drawing: &str| html! { svg class=(class) viewBox="0 0 24 24" aria-hidden="true" { path d=(drawing) {} } };
+    let icon = |class: &str, drawing: &str| {
+        html! { svg class=(class) viewBox="0 0 24 24" aria-hidden="true" { path d=(drawing) {} } }
+    };
     html! {
         nav .side aria-label="Pages" {
             a .brand href="#/topics" { (icon("drawing klamm", &NAVIGATION.logo)) "Klamm" }
@@ -96,7 +98,7 @@ fn bar(topics: usize, has_internal: bool) -> Markup {
     html! {
         div .bar {
             span .filter { "Filter topics  /" }
-            @if has_internal { label .check { span .box {} "Internal topics" } }
+            @if has_internal { span .check { span .box {} "Internal topics" } }
             span .total { (with_commas(topics)) @if topics == 1 { " topic" } @else { " topics" } }
             button .small disabled { "Save as CSV" }
         }
@@ -198,7 +200,11 @@ mod tests {
 
     #[test]
     fn the_first_of_many_topics_are_listed_as_text() {
-        let topic = |name: String| json!({"name": name, "internal": false, "partitions": 3, "replicas": 1, "offline": 2, "outOfSync": 3});
+        let topic = |name: String| {
+            json!({
+                "name": name, "internal": false, "partitions": 3, "replicas": 1, "offline": 2, "outOfSync": 3
+            })
+        };
         let names = (0..1004).rev().map(|number| format!("t{number}"));
         let topics: Vec<Value> = names.chain(["<b>\"".to_owned()]).map(topic).collect();
         let session = json!({"changes": false, "schemas": false, "dev": false});
