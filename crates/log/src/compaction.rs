@@ -37,6 +37,8 @@
 mod exchange;
 mod join;
 mod keys;
+mod one_pass;
+mod pace;
 mod rewrite;
 mod transactions;
 
@@ -51,7 +53,9 @@ pub use self::exchange::{CompactionOutcome, Exchanged};
 pub(crate) use self::join::finish as finish_joining;
 use self::join::joinable;
 use self::keys::{Keys, Last};
-use self::rewrite::{Judge, Pace, RewriteFault, Rewritten, discard, rewrite};
+use self::one_pass::OnePass;
+use self::pace::Pace;
+use self::rewrite::{Judge, RewriteFault, Rewritten, discard, rewrite};
 use self::transactions::{Aborted, WithRecords};
 use crate::aborted::AbortedLookup;
 use crate::config::{CompactionRules, LogConfig};
@@ -62,6 +66,12 @@ use crate::log::Log;
 use crate::read::explain;
 use crate::scan::{BatchScan, Expected, HeaderWalk, Wait};
 use crate::segment::{ReadFault, SegmentView};
+
+/// How many bytes are read between two pauses, and written and synced at once. If a whole segment were synced at its end,
+/// the writes of everybody else would wait behind it for seconds.
+const CHUNK_BYTES: usize = 1 << 20;
+/// What the system reads along with the header of a large batch, about.
+const READ_AHEAD_BYTES: usize = 128 << 10;
 
 /// What the choice depends on, for one closed segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -262,7 +272,7 @@ impl CompactionJob {
             }
             let is_old = view.end <= self.compacted_to;
             let filled = match is_old {
-                true => note_producers(view, &mut keys),
+                true => note_producers(view, &mut keys, &mut pace),
                 false => {
                     done.outcome.bytes_read += view.size;
                     let aborted = Aborted::new(&self.aborted.between(view.base..view.end)?);
@@ -306,9 +316,10 @@ impl CompactedTo {
     }
 }
 
-fn note_producers(view: &SegmentView, keys: &mut Keys) -> Result<Offset, ReadFault> {
-    let mut walk = HeaderWalk::new(view.extent(0, Wait::Allowed)?, Some(view.base), Wait::Allowed);
+fn note_producers(view: &SegmentView, keys: &mut Keys, pace: &mut Pace<'_>) -> Result<Offset, ReadFault> {
+    let mut walk = HeaderWalk::new(OnePass::over(view)?.0, Some(view.base), Wait::Allowed);
     while let Some((_, header)) = walk.next()? {
+        pace.read(header.size().min(READ_AHEAD_BYTES));
         note_producer(&header, keys);
     }
     Ok(view.end)
@@ -328,7 +339,7 @@ fn note_keys(
     keys: &mut Keys,
     pace: &mut Pace<'_>,
 ) -> Result<Offset, ReadFault> {
-    let mut scan = BatchScan::new(view.extent(0, Wait::Allowed)?, Some(view.base));
+    let mut scan = BatchScan::new(OnePass::over(view)?.0, Some(view.base));
     while let Some((position, batch)) = scan.next()? {
         let header = batch.header();
         pace.read(batch.size());

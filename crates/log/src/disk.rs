@@ -13,6 +13,7 @@
 
 use std::fmt;
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::sync::Arc;
@@ -126,6 +127,9 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// Like [`DiskFile::read_at`], but MUST NOT wait for the device: `None` if it would have to. May read less than
     /// requested if only the first part is in memory.
     fn read_at_nowait(&self, buffer: &mut [u8], position: u64) -> io::Result<Option<usize>>;
+
+    /// Lets the system take these bytes out of its page cache. It is a hint: bytes that are not synced stay there.
+    fn drop_cached(&self, _bytes: Range<u64>) {}
 
     /// The length in bytes.
     fn size(&self) -> io::Result<u64>;

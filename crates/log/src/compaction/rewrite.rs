@@ -9,7 +9,10 @@ use klamm_record::{AbortedTransaction, Batch, BatchError, Candidate, Compacted, 
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{LeaderEpoch, Offset, Timestamp};
 
+use super::CHUNK_BYTES;
 use super::keys::{Keys, Last};
+use super::one_pass::OnePass;
+use super::pace::Pace;
 use super::transactions::{Aborted, WithRecords};
 use crate::aborted::{self, Entries};
 use crate::config::LogConfig;
@@ -19,37 +22,6 @@ use crate::files::{Part, SegmentFiles};
 use crate::names;
 use crate::scan::{BatchScan, Expected, ScanError, Wait};
 use crate::segment::{ReadFault, Segment, SegmentView};
-
-/// How many bytes are written and synced at once. If a whole segment were synced at its end, the writes of everybody else
-/// would wait behind it for seconds.
-const CHUNK_BYTES: usize = 1 << 20;
-
-/// Tells the caller of a run how much it has read, so that it can wait.
-pub(super) struct Pace<'a> {
-    go_on: &'a dyn Fn(u64) -> bool,
-    bytes: usize,
-}
-
-impl<'a> Pace<'a> {
-    pub fn new(go_on: &'a dyn Fn(u64) -> bool) -> Pace<'a> {
-        Pace { go_on, bytes: 0 }
-    }
-
-    pub fn read(&mut self, bytes: usize) {
-        self.bytes += bytes;
-        if self.bytes >= CHUNK_BYTES {
-            // Whether to stop is asked before the next segment.
-            let _ = (self.go_on)(self.bytes as u64);
-            self.bytes = 0;
-        }
-    }
-}
-
-impl Drop for Pace<'_> {
-    fn drop(&mut self) {
-        let _ = (self.go_on)(self.bytes as u64);
-    }
-}
 
 /// Decides which records stay.
 pub(super) struct Judge<'a> {
@@ -239,7 +211,7 @@ pub(super) fn discard(disk: &dyn Disk, dir: &Path, base: Offset) -> Result<(), D
 pub(super) const REPLACED: [&str; 4] = [names::TXN_INDEX, names::INDEX, names::TIME_INDEX, names::LOG];
 
 fn copy(view: &SegmentView, judge: &mut Judge<'_>, writer: &mut SegmentWriter) -> Result<(), RewriteFault> {
-    let extent = view.extent(0, Wait::Allowed).map_err(RewriteFault::Read)?;
+    let (extent, source) = OnePass::over(view).map_err(RewriteFault::Read)?;
     let mut scan = BatchScan::new(extent, Some(view.base));
     loop {
         let next = scan.next().map_err(|error| RewriteFault::Read(error.into()))?;
@@ -247,6 +219,7 @@ fn copy(view: &SegmentView, judge: &mut Judge<'_>, writer: &mut SegmentWriter) -
             return Ok(());
         };
         judge.pace.read(batch.size());
+        writer.is_cold |= source.is_cold();
         let at = Expected {
             position,
             offset: Some(batch.base_offset()),
@@ -295,6 +268,8 @@ struct SegmentWriter {
     written: u64,
     run: Option<Run>,
     is_changed: bool,
+    /// The old batches were not in the page cache, so the new ones don't stay there.
+    is_cold: bool,
     /// How much of the old file is not copied yet, because nothing has changed there. Most runs leave most segments as
     /// they are, and shall not write them.
     same: u64,
@@ -319,6 +294,7 @@ impl SegmentWriter {
             written: 0,
             run: None,
             is_changed: false,
+            is_cold: false,
             same: 0,
             aborted: Vec::new(),
             index_changed: false,
@@ -399,7 +375,11 @@ impl SegmentWriter {
     fn write_synced(&self, bytes: &[u8], at: u64) -> Result<(), DiskError> {
         let written = self.log.write_at(&[IoSlice::new(bytes)], at);
         written.map_err(DiskError::at("writing", &self.log_path))?;
-        self.log.sync_data().map_err(DiskError::at("syncing", &self.log_path))
+        self.log.sync_data().map_err(DiskError::at("syncing", &self.log_path))?;
+        if self.is_cold {
+            self.log.drop_cached(0..self.written.max(at + bytes.len() as u64));
+        }
+        Ok(())
     }
 
     /// Makes the new files durable. `None` if the segment has not changed.
@@ -427,7 +407,7 @@ impl SegmentWriter {
         if self.same == 0 {
             return Ok(());
         }
-        let extent = old.extent(0, Wait::Allowed).map_err(RewriteFault::Read)?;
+        let (extent, _) = OnePass::over(old).map_err(RewriteFault::Read)?;
         let mut at = 0;
         while at < self.same {
             let size = (self.same - at).min(CHUNK_BYTES as u64) as usize;

@@ -9,6 +9,7 @@ mod state;
 
 use std::fmt;
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -102,6 +103,13 @@ impl SimDisk {
         let state = self.state.lock();
         let id = state.resolve(path).ok()?;
         state.file(id).ok().map(|file| file.bytes.len() as u64)
+    }
+
+    /// The bytes of a file that were last dropped from the page cache, `None` if there is no such file.
+    pub fn dropped_from_cache(&self, path: &Path) -> Option<Range<u64>> {
+        let state = self.state.lock();
+        let id = state.resolve(path).ok()?;
+        state.file(id).ok().map(|file| file.dropped.clone())
     }
 
     /// Flips one bit of a file, in its durable content too. Returns whether that bit exists.
@@ -337,6 +345,14 @@ impl DiskFile for SimFile {
         match page_cache {
             PageCache::Warm => self.read_at(buffer, position).map(Some),
             PageCache::Cold => Ok(None),
+        }
+    }
+
+    fn drop_cached(&self, bytes: Range<u64>) {
+        if let Ok(id) = self.alive()
+            && let Ok(file) = self.disk.state.lock().file_mut(id)
+        {
+            file.dropped = bytes;
         }
     }
 

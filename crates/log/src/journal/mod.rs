@@ -353,6 +353,7 @@ fn fill(disk: &dyn Disk, path: &Path, size: u64, rest: &mut dyn FnMut()) -> std:
         let count = (size - position).min(ZEROS_BYTES) as usize;
         file.write_at(&[IoSlice::new(&zeros[..count])], position)?;
         file.sync_data()?;
+        file.drop_cached(position..position + count as u64);
         rest();
     }
     match path.parent() {

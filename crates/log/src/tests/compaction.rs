@@ -1,5 +1,6 @@
 //! Compaction: which records stay, what readers see, and what a power cut at any operation leaves.
 
+mod large;
 mod removal;
 mod transactions;
 mod twin;
@@ -337,32 +338,6 @@ fn the_last_batches_of_a_producer_stay_as_long_as_it_may_go_on() {
     fill(&mut log);
     compact_at(&mut log, 100_000_000);
     assert_eq!(producers(&log), []);
-}
-
-/// Only what follows the first change is written anew; the rest comes from the old file.
-#[test]
-fn a_change_far_into_a_segment_keeps_what_is_before_it() {
-    let config = LogConfig {
-        segment_bytes: 4 << 20,
-        batch_bytes_max: 4 << 20,
-        ..compacted_config(rules())
-    };
-    let (mut log, _) = open_with(&SimDisk::new(), config, RecoveryHint::default());
-    let value = "v".repeat(500_000);
-    let keys = ["a", "b", "c", "d", "e", "f"];
-    for key in keys {
-        append(&mut log, &[(key, Some(&value))]);
-    }
-    append(&mut log, &[("f", Some("newer"))]);
-    append(&mut log, &[("last", Some(&value.repeat(4)))]);
-    log.flush().unwrap();
-    let before = records(&log);
-    assert_eq!(compact_at(&mut log, 1000).segments, 1);
-    let expected: Vec<_> = before.into_iter().filter(|(offset, ..)| *offset != 5).collect();
-    assert!(
-        records(&log) == expected,
-        "another record than the replaced one is missing or differs"
-    );
 }
 
 /// A follower whose log ends inside a placeholder gets the offsets that it lacks, and none that it has.

@@ -42,6 +42,7 @@ fn files_behave(disk: &dyn Disk, root: &Path) {
         assert!(count > 0 && two.starts_with(b"h"));
     }
 
+    file.drop_cached(0..8);
     file.set_size(3).unwrap();
     file.set_size(5).unwrap();
     assert_eq!(content(&*file), b"heL\0\0");

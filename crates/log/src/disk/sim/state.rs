@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::path::{Component, Path};
 
 use super::PageCache;
@@ -49,6 +50,8 @@ pub(super) struct FileNode {
     /// The changes since the last sync, in order.
     pub pending: Vec<FileChange>,
     pub handles: u32,
+    /// What was last dropped from the page cache.
+    pub dropped: Range<u64>,
 }
 
 #[derive(Clone, Debug)]
