@@ -15,6 +15,17 @@ const STEP: Duration = Duration::from_secs(60);
 const STEP_MAX: Duration = Duration::from_secs(8 * 60);
 /// The lowest pace is this part of the highest one.
 const PART_MAX: u32 = 8;
+/// While records arrive, compaction pauses so many times as long as it has worked: it takes a twentieth of the time.
+const RESTS: u32 = 19;
+
+/// What compaction has done since its last pause.
+#[derive(Clone, Copy, Debug)]
+pub struct Piece {
+    pub bytes_read: u64,
+    pub took: Duration,
+    /// Whether the broker has appended records meanwhile, or in that pause.
+    pub beside_appends: bool,
+}
 
 pub struct BackgroundPace {
     /// The highest pace. 0: no limit.
@@ -76,8 +87,8 @@ impl BackgroundPace {
         self.part
     }
 
-    /// Compaction has read so many bytes. Returns how long it has to wait.
-    pub fn read(&mut self, now: Moment, bytes: u64, is_urgent: bool) -> Duration {
+    /// How long compaction has to wait after this piece.
+    pub fn pause(&mut self, now: Moment, piece: Piece, is_urgent: bool) -> Duration {
         if self.bytes_per_second == 0 {
             return Duration::ZERO;
         }
@@ -87,7 +98,11 @@ impl BackgroundPace {
         let steps = now.since(self.began_at).as_secs() / STEP.as_secs();
         let beginning = PART_MAX >> steps.min(u64::from(PART_MAX.ilog2()));
         let part = if is_urgent { 1 } else { self.part(now).max(beginning) };
-        let takes = Duration::from_secs_f64((bytes * u64::from(part)) as f64 / self.bytes_per_second as f64);
+        let fastest = Duration::from_secs_f64(piece.bytes_read as f64 / self.bytes_per_second as f64);
+        let mut takes = fastest * part;
+        if piece.beside_appends && !is_urgent {
+            takes = (piece.took * RESTS).clamp(takes, fastest * PART_MAX);
+        }
         self.paid_at = self.paid_at.max(now) + takes;
         self.paid_at.since(now)
     }
@@ -101,6 +116,14 @@ mod tests {
 
     fn at(seconds: u64) -> Moment {
         Moment::default() + Duration::from_secs(seconds)
+    }
+
+    fn alone(mib: u64) -> Piece {
+        Piece {
+            bytes_read: mib * MIB,
+            took: Duration::from_secs(1),
+            beside_appends: false,
+        }
     }
 
     #[test]
@@ -135,7 +158,7 @@ mod tests {
     #[test]
     fn compaction_begins_slowly() {
         let mut pace = BackgroundPace::new(32 * MIB);
-        let mut wait = |second, mib, is_urgent| pace.read(at(second), mib * MIB, is_urgent).as_secs();
+        let mut wait = |second, mib, is_urgent| pace.pause(at(second), alone(mib), is_urgent).as_secs();
         assert_eq!(wait(100, 32, false), 8);
         assert_eq!(wait(100, 32, false), 16, "what is owed is added");
         assert_eq!(wait(160, 32, false), 4);
@@ -144,6 +167,26 @@ mod tests {
         assert_eq!(wait(285, 32, false), 1);
         assert_eq!(wait(400, 32, false), 8, "it has rested");
         assert_eq!(wait(410, 32, true), 1, "space is short");
-        assert_eq!(BackgroundPace::new(0).read(at(0), MIB, false), Duration::ZERO);
+        assert_eq!(BackgroundPace::new(0).pause(at(0), alone(1), false), Duration::ZERO);
+    }
+
+    #[test]
+    fn beside_appends_compaction_takes_a_twentieth_of_the_time_within_its_paces() {
+        let mut pace = BackgroundPace::new(32 * MIB);
+        for second in (100..300).step_by(20) {
+            pace.pause(at(second), alone(1), false);
+        }
+        let mut wait = |second, took_ms, is_urgent| {
+            let piece = Piece {
+                took: Duration::from_millis(took_ms),
+                beside_appends: true,
+                ..alone(32)
+            };
+            pace.pause(at(second), piece, is_urgent).as_millis()
+        };
+        assert_eq!(wait(300, 10, false), 1000, "the highest pace");
+        assert_eq!(wait(310, 200, false), 3800);
+        assert_eq!(wait(320, 5000, false), 8000, "the lowest pace");
+        assert_eq!(wait(330, 5000, true), 1000, "space is short");
     }
 }

@@ -3,6 +3,7 @@
 //! A separate thread reads and writes. The worker only exchanges files, one segment at a time, so that its other
 //! partitions wait for no more than a few syncs of the directory.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -10,8 +11,9 @@ use std::time::Duration;
 use klamm_log::{CompactedTo, CompactionJob, CompactionOutcome, Exchanged, Log, ReadError};
 use klamm_partition::chain;
 use klamm_replication::Event;
-use klamm_types::{HighWatermark, TopicPartition};
+use klamm_types::{HighWatermark, Moment, TopicPartition};
 
+use crate::pace::background::Piece;
 use crate::partitions::read::fetch::judge;
 use crate::partitions::state::command::{Command, CompactionResult};
 use crate::partitions::state::context::Context;
@@ -64,8 +66,9 @@ pub(crate) fn compacted(slots: &mut Slots, ctx: &mut Context, compacted: Compact
 fn begin(ctx: &Context, partition: TopicPartition, job: CompactionJob) -> bool {
     let (shared, inbox) = (Arc::clone(&ctx.shared), ctx.inbox());
     let submitted = ctx.shared.threads.compactions.submit(move || {
+        let pauses = Pauses::new(&shared);
         let result = job.run(&|bytes| {
-            pause(&shared, bytes);
+            pauses.after(bytes);
             // The new files are removed when a run is stopped.
             !shared.threads.ending.load(Ordering::Relaxed) && shared.space.level() < Level::ReadOnly
         });
@@ -75,14 +78,39 @@ fn begin(ctx: &Context, partition: TopicPartition, job: CompactionJob) -> bool {
     submitted.is_ok()
 }
 
-/// Waits as long as reading so many bytes takes at the pace allowed, less the time since the last pause.
-fn pause(shared: &Shared, bytes: u64) {
-    let is_urgent = shared.space.level() != Level::Ample;
-    let now = shared.clock.moment();
-    let wait = shared.threads.background_pace.lock().read(now, bytes, is_urgent);
-    if wait > PAUSE_MIN {
-        std::thread::sleep(wait);
-        shared.metrics.compaction_pause_seconds.observe(wait);
+/// Pauses a run between its pieces.
+struct Pauses<'a> {
+    shared: &'a Shared,
+    /// When the last pause ended.
+    resumed: Cell<Moment>,
+    /// How many bytes the broker had appended when it began.
+    appended: Cell<u64>,
+}
+
+impl Pauses<'_> {
+    fn new(shared: &Shared) -> Pauses<'_> {
+        Pauses {
+            shared,
+            resumed: Cell::new(shared.clock.moment()),
+            appended: Cell::new(shared.metrics.appended_bytes.get()),
+        }
+    }
+
+    fn after(&self, bytes_read: u64) {
+        let shared = self.shared;
+        let (now, appended) = (shared.clock.moment(), shared.metrics.appended_bytes.get());
+        let piece = Piece {
+            bytes_read,
+            took: now.since(self.resumed.get()),
+            beside_appends: self.appended.replace(appended) != appended,
+        };
+        let is_urgent = shared.space.level() != Level::Ample;
+        let wait = shared.threads.background_pace.lock().pause(now, piece, is_urgent);
+        if wait > PAUSE_MIN {
+            std::thread::sleep(wait);
+            shared.metrics.compaction_pause_seconds.observe(wait);
+        }
+        self.resumed.set(shared.clock.moment());
     }
 }
 
