@@ -34,9 +34,23 @@ function picture() {
   return [...parts].map((part) => [part.placeholder ?? part.textContent, part.getAttribute("href"), ...place(part)].join(" "));
 }
 
+/** What changes in the first view if it gets these styles, too. */
+function changedBy(styles) {
+  const parts = [...document.querySelectorAll("html, body, #first-view, #first-view *")];
+  const ofPart = (part) => [...part.computedStyleMap()].map(([name, value]) => `${part.localName} ${part.classList}: ${name} ${value}`);
+  const before = parts.flatMap(ofPart);
+  const sheet = new CSSStyleSheet();
+  sheet.replaceSync(styles);
+  document.adoptedStyleSheets = [sheet];
+  return parts.flatMap(ofPart).filter((style, at) => style !== before[at]);
+}
+
 test("the node lists the topics before the script comes, which changes nothing in the picture", async () => {
   for (const name of ["Order10", "order9"]) run(cluster, ["topic", "create", name]);
   await inSync(cluster);
+  await open("topics");
+  await page.locator("#app table").waitFor();
+  const allStyles = await page.evaluate(() => [...document.adoptedStyleSheets[0].cssRules].map((rule) => rule.cssText).join(""));
   const visiting = await visitor(browser);
   await visiting.route("**/api/topics/sizes?*", (route) => route.fulfill({ json: { sizes: {} } }));
   let release;
@@ -52,6 +66,7 @@ test("the node lists the topics before the script comes, which changes nothing i
     const before = await visiting.evaluate(picture);
     assert.match(before.join("\n"), /^order9 #[^]*^Order10 #/m);
     await checkAccessOf(visiting);
+    assert.deepEqual(await visiting.evaluate(changedBy, allStyles), []);
     decide(isServed);
     await (isServed ? visiting.locator("#app table") : visiting.getByRole("alert").filter({ hasText: "Reload" })).waitFor();
     if (isServed) assert.deepEqual(await visiting.evaluate(picture), before);

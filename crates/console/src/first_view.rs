@@ -2,7 +2,7 @@
 //!
 //! The script (`web/src/pages/topics.tsx`) then replaces it with the same picture; a test in a browser compares the two.
 //! Until then links work, buttons are disabled, and fields are only drawn: for real ones Chromium starts its autofill, which
-//! delays the view by a fifth.
+//! delays the view by a fifth. An element or class has styles here only if `web/build.mjs` lists it.
 
 use std::cmp::Ordering;
 use std::sync::LazyLock;
@@ -220,6 +220,12 @@ mod tests {
         }
         for missing in ["<b>", ">t39<", "Create", "box", "#/schemas", "#/failures"] {
             assert!(!view.contains(missing), "{missing}");
+        }
+        let empty = first_view(&session, &json!({"topics": []})).unwrap();
+        let classes = view.split(" class=\"").skip(1).chain(empty.split(" class=\"").skip(1));
+        for class in classes.flat_map(|rest| rest.split('"').next().unwrap().split_whitespace()) {
+            let has_styles = include_str!("../web/dist/index.html").contains(&format!(".{class}"));
+            assert!(has_styles, "web/build.mjs does not list .{class}");
         }
         assert_eq!(first_view(&session, &json!({"topics": [{"name": "t"}]})), None);
     }

@@ -1,7 +1,7 @@
 //! The pages themselves, which are part of the program. The HTTP port adds the headers that protect them.
 //!
-//! One answer brings the styles, the first view and its data, because each further request would delay that view. The
-//! script follows, and browsers keep it.
+//! One answer brings the first view with its styles and its data, because each further request would delay that view. The
+//! script follows with all other styles, and browsers keep it.
 
 use std::io::{self, Write};
 use std::sync::LazyLock;

@@ -31,9 +31,33 @@ async function bundle(source, options) {
   return { script: output(".js"), styles: output(".css"), inputs: Object.keys(built.metafile.inputs) };
 }
 
-/** Bundles the pages in memory: the document with its styles, the script, and the Content-Security-Policy that allows these. */
+/** The elements and classes of the view that the node writes (first_view.rs), and of index.html. */
+const IN_FIRST_VIEW = new Set(
+  `a body button code div h1 header li main nav p span svg table tbody td th thead tr ul
+  .actions .app .arrow .bad .badge .bar .box .brand .check .drawing .empty .extra .filter .heading .hidden .klamm .many .name
+  .newest .number .primary .problem .rows .side .small .sort .tick .title .topic .total .warning`.split(/\s+/),
+);
+
+/** Of minified styles, the rules that can apply to the first view. All rules would delay it by a tenth. */
+function forFirstView(styles) {
+  const names = (selector) => selector.match(/(?<=^|[ >+~])[a-z][\w-]*|\.[\w-]+/g) ?? [];
+  const canApply = (selector) => names(selector).every((name) => IN_FIRST_VIEW.has(name));
+  const selectors = (list) => list.replace(/\([^)]*\)|\[[^\]]*\]/g, "").split(",");
+  const keep = (rule, list) => (selectors(list).some(canApply) ? rule : "");
+  return styles
+    .replace(/@keyframes[^{]*\{.*?\}\}/g, "")
+    .replace(/([^{}]+)\{[^{}]*\}/g, keep)
+    .replace(/@media[^{]*\{\}/g, "");
+}
+
+/**
+ * Bundles the pages in memory: the document with the styles of the first view, the script with all styles, and the
+ * Content-Security-Policy that allows these.
+ */
 export async function pages() {
-  const { script, styles, inputs } = await bundle("src/main.tsx", { format: "esm" });
+  const { styles: all } = await bundle("src/style/main.css");
+  const { script, inputs } = await bundle("src/main.tsx", { format: "esm", define: { STYLES: JSON.stringify(all) } });
+  const styles = forFirstView(all);
   const version = hash(script, "hex").slice(0, 16);
   const define = { SCRIPT_ADDRESS: JSON.stringify(`console.js?${version}`) };
   const { script: start } = await bundle("src/start.ts", { format: "iife", define });

@@ -2,8 +2,10 @@ import { render } from "preact";
 import { App } from "./app";
 import { keep } from "./load";
 import { session } from "./state";
-import "./style/main.css";
 import type { Session } from "./types";
+
+/** Set by the build. The document has only the styles of the first view. */
+declare const STYLES: string;
 
 /** What the node has sent with the page. If it is missing, it is asked for like everything else. */
 function sentAlong(key: string): unknown {
@@ -18,6 +20,9 @@ function begin(): void {
   session.value = sentAlong("session") as Session | null;
   sentAlong("topics");
   document.getElementById("first-view")?.remove();
+  const styles = new CSSStyleSheet();
+  styles.replaceSync(STYLES);
+  document.adoptedStyleSheets = [styles];
   const root = document.getElementById("app");
   if (root !== null) render(<App />, root);
 }

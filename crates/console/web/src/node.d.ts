@@ -5,5 +5,3 @@ declare module "node:test" {
 declare module "node:assert/strict" {
   export function deepEqual(actual: unknown, expected: unknown, message?: string): void;
 }
-
-declare module "*.css";
