@@ -38,7 +38,7 @@ const IN_FIRST_VIEW = new Set(
   .newest .number .primary .problem .rows .side .small .sort .tick .title .topic .total .warning`.split(/\s+/),
 );
 
-/** Of minified styles, the rules that can apply to the first view. All rules would delay it by a tenth. */
+/** Of minified styles, the rules that can apply to the first view. The browser would parse all others first, too. */
 function forFirstView(styles) {
   const names = (selector) => selector.match(/(?<=^|[ >+~])[a-z][\w-]*|\.[\w-]+/g) ?? [];
   const canApply = (selector) => names(selector).every((name) => IN_FIRST_VIEW.has(name));
