@@ -289,7 +289,7 @@ mod tests {
     use klamm_security::node::{NodeFiles, node_uri};
     use rcgen::{CertificateParams, KeyPair, SanType};
     use tokio::net::TcpListener;
-    use tokio::runtime::Runtime;
+    use tokio::runtime::{Builder, Runtime};
     use tokio::sync::Notify;
     use tokio::task::JoinHandle;
     use tokio::time::timeout;
@@ -362,8 +362,10 @@ mod tests {
 
         let own = Runtime::new().unwrap();
         for certificates in [None, Some(certificates)] {
-            // When it is shut down, its sockets close as if the process were killed.
-            let other = Runtime::new().unwrap();
+            // When it is shut down, its sockets close as if the process were killed. That needs a single thread: while
+            // one thread drops the call, a second one could still run the connection and reset the stream.
+            let mut other = Builder::new_multi_thread();
+            let other = other.worker_threads(1).enable_all().build().unwrap();
             let listener = other.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
             let address = listener.local_addr().unwrap().to_string();
             let called = Arc::new(Notify::new());
