@@ -60,10 +60,15 @@ impl LinkError {
         }
     }
 
-    /// Whether the leader, or the death of its process, ended an open stream. A failed connection attempt does not
-    /// count, because there was no stream, and silence is left to timeouts.
-    pub fn came_from_the_leader(&self) -> bool {
-        matches!(self, LinkError::Stream(_) | LinkError::Ended)
+    /// Whether the leader, or the death of its process, ended an open stream. A failed connection attempt counts
+    /// only if the link's other stream was open: a death ends both, and only the first error is seen. Silence on a
+    /// stream is left to timeouts.
+    pub fn came_from_the_leader(&self, a_stream_was_open: bool) -> bool {
+        match self {
+            LinkError::Stream(_) | LinkError::Ended => true,
+            LinkError::Connect { .. } => a_stream_was_open,
+            LinkError::Open(_) | LinkError::Silent | LinkError::Message(_) | LinkError::WrongNode { .. } => false,
+        }
     }
 }
 
@@ -98,6 +103,7 @@ async fn carry(host: &Arc<impl StreamHost>, link: &Arc<LeaderLink>, lane: Lane) 
         false => LinkError::Open(Box::new(status)),
     });
     let mut incoming = response?.into_inner();
+    link.stream_opened();
     let mut joiner = Joiner::default();
     loop {
         let message = traffic.unless_silent(SILENCE_MAX, incoming.message()).await;

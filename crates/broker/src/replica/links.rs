@@ -53,6 +53,8 @@ impl Target {
 
 #[derive(Default)]
 struct LinkState {
+    /// The leader has accepted at least one of the streams.
+    opened: bool,
     ended: bool,
     subscriptions: HashMap<TopicPartition, SubscriptionNumber>,
 }
@@ -121,6 +123,14 @@ impl LeaderLink {
         self.in_sync.close();
         self.catch_up.close();
         std::mem::take(&mut state.subscriptions)
+    }
+
+    pub(super) fn stream_opened(&self) {
+        self.state.lock().opened = true;
+    }
+
+    fn was_opened(&self) -> bool {
+        self.state.lock().opened
     }
 
     fn has_ended(&self) -> bool {
@@ -245,7 +255,7 @@ async fn run<H: StreamHost>(host: Arc<H>, link: Arc<LeaderLink>, pause: Duration
         log(&link.target, error, pause.is_zero());
     }
     host.links().dialled(&link, &outcome);
-    if outcome.is_err_and(|error| error.came_from_the_leader()) && !link.has_ended() {
+    if outcome.is_err_and(|error| error.came_from_the_leader(link.was_opened())) && !link.has_ended() {
         host.suspect(link.target.leader, link.target.leader_broker_epoch);
     }
     lose(host.as_ref(), &link);

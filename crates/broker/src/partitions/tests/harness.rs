@@ -359,8 +359,10 @@ impl Cluster {
     }
 
     /// As `add`, on a runtime of its own: when that is shut down, the broker's connections break as if it were killed.
+    /// It has a single thread: while one thread drops the streams, a second one could still close them in order.
     pub async fn add_mortal(&mut self, id: i32) -> tokio::runtime::Runtime {
-        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let mut runtime = tokio::runtime::Builder::new_multi_thread();
+        let runtime = runtime.worker_threads(1).enable_all().build().unwrap();
         let storage = self.storage[id as usize].share();
         let starting = runtime.spawn(async move { Node::start(id, &storage, LastStop::Unclean).await });
         self.register(starting.await.unwrap()).await;

@@ -1,9 +1,15 @@
 //! Replica streams that break, and the hints that result from it.
 
+use std::time::Duration;
+
 use klamm_types::{BrokerEpoch, NodeId};
+use tokio::time::timeout;
 
 use super::harness::*;
 use crate::partitions::{LastStop, Suspicion};
+
+/// A wait that takes longer is a failure.
+const LIMIT: Duration = Duration::from_secs(20);
 
 async fn three_with_a_mortal(mortal: i32, replicas: &[i32]) -> (Cluster, tokio::runtime::Runtime) {
     let mut cluster = Cluster::start(3).await;
@@ -39,7 +45,7 @@ async fn followers_suspect_a_leader_whose_streams_break() {
     runtime.shutdown_background();
     for follower in [1, 2] {
         let partitions = &cluster.node(follower).partitions;
-        assert_eq!(partitions.suspicion().await, expected);
+        assert_eq!(timeout(LIMIT, partitions.suspicion()).await, Ok(expected));
         partitions.suspicion_told(expected);
     }
     // Changes to the survivors' own streams must not cause hints.
@@ -58,7 +64,8 @@ async fn a_leader_suspects_a_follower_whose_streams_break() {
     let (mut cluster, runtime) = three_with_a_mortal(1, &[0, 1, 2]).await;
     let expected = of(1, epoch_of(&cluster, 1));
     runtime.shutdown_background();
-    assert_eq!(cluster.node(0).partitions.suspicion().await, expected);
+    let leader = &cluster.node(0).partitions;
+    assert_eq!(timeout(LIMIT, leader.suspicion()).await, Ok(expected));
     cluster.take(1);
     cluster.stop().await;
 }
