@@ -119,18 +119,20 @@ impl Space {
         // Space that the reserve still needs must not be used for anything else.
         let available = found.available.saturating_sub(reserve.missing());
         let level = self.config.marks.on(found.capacity).level(self.level(), available);
+        // The reserve must be there before appends begin again. If this fails, the next check tries again.
+        let allocated = match level < Level::ReadOnly {
+            true => reserve.allocate(),
+            false => Ok(()),
+        };
         self.capacity.store(found.capacity, Ordering::Relaxed);
         self.available.store(available, Ordering::Relaxed);
         self.level.store(level as u8, Ordering::Relaxed);
-        if level < Level::ReadOnly {
-            // If this fails, the next check tries again.
-            reserve.allocate()?;
-        } else if found.available < reserve.bytes() / 8 {
+        if level == Level::ReadOnly && found.available < reserve.bytes() / 8 {
             // Checkpoints and the controller's store need little space, but they need it. Sooner, another program that
             // fills the disk would take the reserve, too.
             reserve.release()?;
         }
-        Ok(())
+        allocated
     }
 
     /// A write found no free space: stops all appends, and releases the reserve for operations in progress.

@@ -27,12 +27,15 @@ async fn cluster() -> (Cluster, Vec<Arc<SimDisk>>) {
     (cluster, disks)
 }
 
-/// Fills the disk until this many bytes are free.
+/// Leaves this many bytes free. It takes one step, so that the broker never finds more in between.
 fn leave(disk: &SimDisk, free: u64) {
     let other = disk.open(Path::new("/data/other"), OpenMode::Create).unwrap();
-    other.set_size(0).unwrap();
     let available = disk.space(Path::new("/data")).unwrap().available;
-    other.allocate(available - free).unwrap();
+    let size = other.size().unwrap() + available - free;
+    match available < free {
+        true => other.set_size(size).unwrap(),
+        false => other.allocate(size).unwrap(),
+    }
 }
 
 async fn at_level(node: &Node, level: Level) {
