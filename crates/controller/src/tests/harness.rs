@@ -13,7 +13,7 @@ use klamm_schema::id_bytes;
 use klamm_schema::requests::controller_reply::Reply;
 use klamm_schema::requests::controller_request::Request as Asked;
 use klamm_schema::requests::{ControllerReply, DirectoryReport, RegisterBrokerRequest, SessionHeartbeat, SessionOpen};
-use klamm_types::{ClusterId, Incarnation, NodeId};
+use klamm_types::{ClusterId, ErrorCode, Incarnation, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -275,25 +275,31 @@ impl Cluster {
         }
     }
 
-    /// Transfers the leadership to `id`, and waits until all nodes agree.
+    /// Transfers the leadership to `id`, and waits until all nodes agree. On a busy machine another node may win the
+    /// election; then the transfer is repeated.
     pub fn make_leader(&self, id: NodeId) {
-        let target = self.running(id).raft_id;
-        let leader = self.wait_for_leader();
-        if leader != id {
-            self.wait_for_metrics(leader, "the next leader has the log", |metrics| {
-                matched(metrics, target).map(|id| id.index) >= metrics.last_log_index
-            });
-            let raft = self.running(leader).raft;
-            self.on(
-                leader,
-                async move { raft.trigger().transfer_leader(target).await.unwrap() },
-            );
-        }
-        for node in self.alive() {
+        let (target, until) = (self.running(id).raft_id, Instant::now() + LIMIT);
+        let agrees = |node| {
             let mut acting = self.controller(node).node.acting.subscribe();
             self.on(node, async move {
-                assert!(acting.wait_for(|acting| acting.is_some() == (node == id)).await.is_ok())
-            });
+                let change = acting.wait_for(|acting| acting.is_some() == (node == id));
+                matches!(tokio::time::timeout(LIMIT / 10, change).await, Ok(Ok(_)))
+            })
+        };
+        loop {
+            let leader = self.wait_for_leader();
+            if leader != id {
+                self.wait_for_metrics(leader, "the next leader has the log", |metrics| {
+                    !metrics.state.is_leader() || matched(metrics, target).map(|id| id.index) >= metrics.last_log_index
+                });
+                let raft = self.running(leader).raft;
+                self.on(leader, raft.trigger().transfer_leader(target)).unwrap();
+            }
+            if self.alive().into_iter().all(agrees) {
+                return;
+            }
+            println!("node {leader} led, and node {id} does not lead alone yet");
+            assert!(Instant::now() < until, "node {id} did not come to lead");
         }
     }
 
@@ -332,7 +338,14 @@ impl Cluster {
 
     /// A write that every controller accepts: registers a broker that does not exist. Returns the entry's index.
     pub fn write(&self, broker: i32) -> u64 {
-        let reply = self.submit(registration(broker, rand::random(), "127.0.0.1:1"));
+        let (incarnation, until) = (rand::random(), Instant::now() + LIMIT);
+        let reply = loop {
+            let reply = self.submit(registration(broker, incarnation, "127.0.0.1:1"));
+            // The leader has changed meanwhile. A broker would ask again, too.
+            if reply.error_code != i32::from(ErrorCode::RequestTimedOut.code()) || Instant::now() > until {
+                break reply;
+            }
+        };
         assert_eq!(reply.error_code, 0, "{}", reply.error_message);
         reply.applied_index
     }

@@ -194,11 +194,14 @@ fn the_survivor_with_the_log_leads(leader: i32, lagging: i32) {
     let mut cluster = Cluster::new(3);
     cluster.wrong.insert((leader, lagging), free_address());
     cluster.start_all();
-    cluster.wait_for_leader();
-    cluster.make_leader(leader);
-    let index = cluster.write(10);
-    cluster.wait_for_applied(survivor, index);
-    assert!(*cluster.controller(lagging).node.feed.watch().borrow() < index);
+    // The lagging node hears no leader, so on a busy machine it can bring about an election, and then catches up.
+    let lags = (20..30).any(|broker| {
+        cluster.make_leader(leader);
+        let index = cluster.write(broker);
+        cluster.wait_for_applied(survivor, index);
+        *cluster.controller(lagging).node.feed.watch().borrow() < index
+    });
+    assert!(lags, "node {lagging} got every entry");
     let killed = Instant::now();
     cluster.kill(leader);
     assert_eq!(cluster.wait_for_leader(), survivor);
