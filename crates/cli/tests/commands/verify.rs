@@ -79,11 +79,10 @@ fn a_good_run_is_told_in_every_form_and_leaves_nothing_behind() {
     assert!(transactions["committed"].as_u64().unwrap() > 10, "{transactions}");
     assert_eq!(transactions["receipts"], transactions["entries"], "{transactions}");
     assert_eq!(told["marks"][0]["text"], "the end of the century");
-    assert_eq!(
-        told["changes"].as_array().unwrap().len(),
-        3,
-        "each partition's leader is known: {told}"
-    );
+    // On a busy machine a follower may leave the ISR for a moment, which adds changes.
+    let changes = told["changes"].as_array().unwrap().iter();
+    let first = changes.filter(|change| change["before"].is_null());
+    assert_eq!(first.count(), 3, "each partition's leader is known: {told}");
     let written: Value = serde_json::from_str(&std::fs::read_to_string(&json).unwrap()).unwrap();
     assert_eq!(written, told);
     let page = std::fs::read_to_string(&page).unwrap();

@@ -143,6 +143,7 @@ async fn a_group_outlives_a_topic_that_it_has_read() {
     let group = fresh_name("group");
     let of = |topic: &str| TopicPartition::new(topic, 0);
     let both = BTreeMap::from([(of(&gone), offset(5)), (of(&kept), offset(7))]);
+    admin.alter_group_offsets(&group, &both).await.unwrap();
     while up.elapsed() < UP_FOR {
         admin.alter_group_offsets(&group, &both).await.unwrap();
     }
