@@ -253,9 +253,11 @@ async fn pausing_and_seeking() {
     consumer.assign([(zero.clone(), Start::Earliest), (one.clone(), Start::Earliest)]);
     read(&mut consumer, 50).await;
     consumer.pause(&zero).unwrap();
-    let (stays, reads) = (consumer.position(&zero), consumer.position(&one).unwrap());
-    let records = read(&mut consumer, 300 - reads.0 as usize).await;
-    check(&records, reads.0);
+    // A partition has no position until its leader has said where it begins.
+    let stays = consumer.position(&zero);
+    let reads = consumer.position(&one).map_or(0, |offset| offset.0);
+    let records = read(&mut consumer, 300 - reads as usize).await;
+    check(&records, reads);
     assert!(records.iter().all(|record| record.partition == one.partition));
     assert_eq!(
         (consumer.paused(), consumer.position(&zero)),
