@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::{Mutex, PoisonError};
 
 use klamm_faults::{Fleet, Member, Program};
 use tempfile::TempDir;
@@ -147,7 +148,11 @@ impl Dev {
         let settings = settings.iter().flat_map(|setting| ["--set", setting]);
         let mut arguments = vec!["dev", "--port", "0", "--in", folder, "--set", "log_level=warn"];
         arguments.extend(settings);
-        let mut child = start(&arguments, Stdio::piped(), Stdio::null());
+        // Ports are free between their choice and the start of the nodes, so two starts at once could choose the same.
+        static STARTING: Mutex<()> = Mutex::new(());
+        let _alone = STARTING.lock().unwrap_or_else(PoisonError::into_inner);
+        let errors = tempfile::NamedTempFile::new().unwrap();
+        let mut child = start(&arguments, Stdio::piped(), errors.reopen().unwrap().into());
         let mut told = String::new();
         let mut lines = BufReader::new(child.stdout.take().unwrap());
         for _ in 0..2 {
@@ -155,7 +160,8 @@ impl Dev {
         }
         let words: Vec<&str> = told.split_whitespace().collect();
         let &["ready", bootstrap, "console", console] = &words[..] else {
-            panic!("klamm dev said {told:?}");
+            let errors = std::fs::read_to_string(errors.path()).unwrap();
+            panic!("klamm dev said {told:?}\n{errors}");
         };
         Dev {
             child,
