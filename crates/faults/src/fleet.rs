@@ -4,7 +4,7 @@
 //! This module starts, signals and stops processes and waits until they are ready. What to do to them is decided
 //! elsewhere.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ffi::OsString;
 use std::fs::OpenOptions;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
@@ -101,6 +101,25 @@ pub struct Fleet {
     processes: BTreeMap<i32, Process>,
 }
 
+/// A port that is free now, and that no fleet of this process was given lately. Fleets run side by side, and their ports
+/// are free before a node starts and while it is down.
+fn free_port() -> anyhow::Result<u16> {
+    /// More than the fleets that run at once have.
+    const REMEMBERED: usize = 1024;
+    static GIVEN: parking_lot::Mutex<VecDeque<u16>> = parking_lot::Mutex::new(VecDeque::new());
+    let mut given = GIVEN.lock();
+    for _ in 0..REMEMBERED {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("finding a free port")?;
+        let port = listener.local_addr()?.port();
+        if !given.contains(&port) {
+            given.push_front(port);
+            given.truncate(REMEMBERED);
+            return Ok(port);
+        }
+    }
+    anyhow::bail!("finding a free port: all that the system offers belong to other nodes")
+}
+
 impl Fleet {
     /// The name of each node's log file, beside its data.
     pub const LOG: &str = "log";
@@ -124,15 +143,8 @@ impl Fleet {
 
     /// Adds members without starting them.
     pub fn join(&mut self, members: Vec<Member>) -> anyhow::Result<()> {
-        // All ports stay bound until the last one is chosen, so that none is chosen twice.
-        let mut held = Vec::new();
         for member in members {
-            let mut free = || -> anyhow::Result<SocketAddr> {
-                let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("finding a free port")?;
-                let port = listener.local_addr()?.port();
-                held.push(listener);
-                Ok(SocketAddr::new(member.place.address, port))
-            };
+            let free = || free_port().map(|port| SocketAddr::new(member.place.address, port));
             let process = Process {
                 kafka: free()?,
                 grpc: free()?,
