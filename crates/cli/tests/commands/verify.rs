@@ -56,7 +56,7 @@ fn a_good_run_is_told_in_every_form_and_leaves_nothing_behind() {
     let told = verify(
         &dev,
         &[
-            &["--duration", "4s", "--rejoin-seconds", "1", "--transactions=50"][..],
+            &["--duration", "12s", "--rejoin-seconds", "1", "--transactions=50"][..],
             &files,
         ]
         .concat(),
@@ -66,8 +66,7 @@ fn a_good_run_is_told_in_every_form_and_leaves_nothing_behind() {
     assert_eq!(told["verdict"], "good", "{told}");
     let totals = &told["totals"];
     let sent = totals["sent"].as_u64().unwrap();
-    // How much gets done in the time depends on the machine.
-    assert!(sent > 0, "{totals}");
+    assert!(sent > 100, "{totals}");
     for count in ["acknowledged", "read"] {
         assert_eq!(totals[count].as_u64(), Some(sent), "{count}: {totals}");
     }
@@ -77,7 +76,7 @@ fn a_good_run_is_told_in_every_form_and_leaves_nothing_behind() {
     assert_eq!(totals["unchecked"], 0);
     assert_eq!(told["anomalies"].as_object().unwrap().len(), 12);
     let transactions = &told["transactions"];
-    assert!(transactions["committed"].as_u64().unwrap() > 0, "{transactions}");
+    assert!(transactions["committed"].as_u64().unwrap() > 10, "{transactions}");
     assert_eq!(transactions["receipts"], transactions["entries"], "{transactions}");
     assert_eq!(told["marks"][0]["text"], "the end of the century");
     // On a busy machine a follower may leave the ISR for a moment, which adds changes.
