@@ -1,5 +1,5 @@
 //! Generates the gRPC services of `proto/klamm/` and `proto/opentelemetry/`. The metadata records and requests belong
-//! to `klamm-schema`; services refer to them there.
+//! to `klamm-metadata-records`; services refer to them there.
 
 use std::path::{Path, PathBuf};
 
@@ -24,8 +24,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(&files, [FOLDER])?;
     tonic_prost_build::configure()
         .bytes(".")
-        .extern_path(".klamm.metadata", "::klamm_schema::metadata")
-        .extern_path(".klamm.requests", "::klamm_schema::requests")
+        .extern_path(".klamm.metadata", "::klamm_metadata_records::metadata")
+        .extern_path(".klamm.requests", "::klamm_metadata_records::requests")
         .include_file("packages.rs")
         .compile_fds(descriptors)?;
     Ok(())

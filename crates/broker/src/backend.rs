@@ -12,7 +12,7 @@ use klamm_coordinator::call::ListGroups;
 use klamm_coordinator::reply::ListedGroup;
 use klamm_coordinator::{Call, Reply};
 use klamm_metadata::Image;
-use klamm_schema::requests::{controller_reply, controller_request};
+use klamm_metadata_records::requests::{controller_reply, controller_request};
 use klamm_trace::Tracer;
 use klamm_types::{
     ClusterId, DirectoryId, ErrorCode, LogStartOffset, NodeId, Offset, ProducerId, Timestamp, TopicPartition,

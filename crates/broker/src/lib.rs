@@ -24,4 +24,4 @@ pub mod transactional;
 pub use klamm_controller::cut;
 pub use klamm_coordinator as group;
 pub use klamm_metadata as metadata;
-pub use klamm_schema as schema;
+pub use klamm_metadata_records as schema;

@@ -5,9 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_schema::requests::AllocateProducerIdsRequest;
-use klamm_schema::requests::controller_reply::Reply;
-use klamm_schema::requests::controller_request::Request;
+use klamm_metadata_records::requests::AllocateProducerIdsRequest;
+use klamm_metadata_records::requests::controller_reply::Reply;
+use klamm_metadata_records::requests::controller_request::Request;
 use klamm_types::{BrokerEpoch, ErrorCode, NodeId, ProducerId};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -105,7 +105,7 @@ mod tests {
 
     use futures_util::FutureExt;
     use futures_util::future::BoxFuture;
-    use klamm_schema::requests::AllocateProducerIdsReply;
+    use klamm_metadata_records::requests::AllocateProducerIdsReply;
 
     use super::*;
     use crate::backend::RequestError;

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use klamm_metadata_records::id_bytes;
 use klamm_proto::quorum::v1 as wire;
 use klamm_proto::quorum::v1::identity_server::{Identity, IdentityServer};
-use klamm_schema::id_bytes;
 use klamm_types::{ClusterId, Incarnation, NodeId};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};

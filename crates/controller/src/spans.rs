@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use klamm_schema::metadata::metadata_record::Record;
-use klamm_schema::metadata::{Cause, Decision, MetadataBatch};
-use klamm_schema::requests::controller_request::Request;
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{Cause, Decision, MetadataBatch};
+use klamm_metadata_records::requests::controller_request::Request;
 use klamm_trace::{Context, Span};
 use tonic::metadata::{MetadataMap, MetadataValue};
 

@@ -8,11 +8,11 @@ use std::time::Duration;
 use klamm_metadata::Image;
 use klamm_metadata::decide::{Claim, Fence, Overlay, bootstrap, decide, fence, unfence};
 use klamm_metadata::feature::{METADATA_LEVEL, METADATA_LEVEL_MAX, supported};
-use klamm_schema::Message;
-use klamm_schema::metadata::metadata_record::Record;
-use klamm_schema::metadata::{Cause, FeatureLevel, MetadataRecord};
-use klamm_schema::requests::controller_request::Request;
-use klamm_schema::requests::{
+use klamm_metadata_records::Message;
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{Cause, FeatureLevel, MetadataRecord};
+use klamm_metadata_records::requests::controller_request::Request;
+use klamm_metadata_records::requests::{
     AlterPartition, AlterPartitionRequest, CreatableTopic, CreateTopicsRequest, DirectoryReport, IsrMember,
     RegisterBrokerRequest,
 };
@@ -145,7 +145,7 @@ impl Cluster {
                 if state.leader == Some(NodeId(leader)) && !state.isr.contains(&NodeId(broker)) {
                     let members = state.isr.iter().map(|member| member.0).chain([broker]);
                     partitions.push(AlterPartition {
-                        topic_id: klamm_schema::id_bytes(topic.id.as_bytes()),
+                        topic_id: klamm_metadata_records::id_bytes(topic.id.as_bytes()),
                         partition: partition.0,
                         leader_epoch: state.leader_epoch.0,
                         partition_epoch: state.partition_epoch.0,
@@ -170,7 +170,7 @@ impl Cluster {
 }
 
 fn registration(broker: i32) -> Request {
-    let id = |number: i32| klamm_schema::id_bytes(&[u8::try_from(number).unwrap_or(0); 16]);
+    let id = |number: i32| klamm_metadata_records::id_bytes(&[u8::try_from(number).unwrap_or(0); 16]);
     Request::RegisterBroker(RegisterBrokerRequest {
         broker,
         incarnation: id(broker),

@@ -2,7 +2,7 @@
 //!
 //! A controller only writes records of the finalized level. A node that finds an unknown record stops.
 
-use klamm_schema::metadata as schema;
+use klamm_metadata_records::metadata as schema;
 
 use crate::image::{FeatureRange, Image};
 

@@ -22,8 +22,8 @@ pub mod image;
 
 pub use image::Image;
 
-use klamm_schema::metadata::MetadataRecord;
-use klamm_schema::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::MetadataRecord;
+use klamm_metadata_records::metadata::metadata_record::Record;
 
 /// Wraps a record in the format of the finalized level.
 pub(crate) fn record(record: Record) -> MetadataRecord {

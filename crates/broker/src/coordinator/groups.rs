@@ -211,8 +211,8 @@ fn racks(image: &Image) -> impl Iterator<Item = (NodeId, &str)> {
 #[cfg(test)]
 mod tests {
     use klamm_metadata::feature::{METADATA_LEVEL, SECURITY_LEVEL};
-    use klamm_schema::metadata::metadata_record::Record;
-    use klamm_schema::metadata::{AccessRule, Config, FeatureLevel, RegisterBroker, ResourceType};
+    use klamm_metadata_records::metadata::metadata_record::Record;
+    use klamm_metadata_records::metadata::{AccessRule, Config, FeatureLevel, RegisterBroker, ResourceType};
 
     use super::*;
     use crate::partitions::tests::harness::Meta;
@@ -221,7 +221,7 @@ mod tests {
         vec![Record::RegisterBroker(RegisterBroker {
             broker: 1,
             broker_epoch,
-            incarnation: klamm_schema::id_bytes(&[1; 16]),
+            incarnation: klamm_metadata_records::id_bytes(&[1; 16]),
             rack: Some(rack.to_owned()),
             last_unfenced_epoch: -1,
             fenced: true,

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use klamm_metadata::Image;
-use klamm_schema::requests::controller_reply::Reply;
-use klamm_schema::requests::controller_request::Request;
-use klamm_schema::requests::{CreatableTopic, CreateTopicsRequest, ReplicaAssignment, TopicSetting};
+use klamm_metadata_records::requests::controller_reply::Reply;
+use klamm_metadata_records::requests::controller_request::Request;
+use klamm_metadata_records::requests::{CreatableTopic, CreateTopicsRequest, ReplicaAssignment, TopicSetting};
 use klamm_types::ErrorCode;
 use tokio::runtime::Handle;
 

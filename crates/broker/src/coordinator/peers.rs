@@ -139,7 +139,7 @@ impl Peers {
 
 fn partition_message(partition: &TopicPartition) -> proto::Partition {
     proto::Partition {
-        topic_id: klamm_schema::id_bytes(partition.topic.as_bytes()),
+        topic_id: klamm_metadata_records::id_bytes(partition.topic.as_bytes()),
         partition: partition.partition.0,
     }
 }

@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use klamm_coordinator::call::{CommitOffsets, CommitPartition, CommitTopic, FetchOffsets, FetchTopic, Stability};
 use klamm_log::SimDisk;
 use klamm_log::disk::sim::{Effect, Fault, Operation};
-use klamm_schema::requests::controller_request::Request;
+use klamm_metadata_records::requests::controller_request::Request;
 use klamm_types::{BrokerEpoch, TopicId};
 
 use super::*;

@@ -6,10 +6,10 @@ use arc_swap::ArcSwap;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use klamm_coordinator::{Outcome, Producer};
+use klamm_metadata_records::requests::AllocateProducerIdsReply;
+use klamm_metadata_records::requests::controller_reply::Reply as ControllerReply;
+use klamm_metadata_records::requests::controller_request::Request;
 use klamm_record::{BatchBuilder, BatchOptions, ProducerStamp};
-use klamm_schema::requests::AllocateProducerIdsReply;
-use klamm_schema::requests::controller_reply::Reply as ControllerReply;
-use klamm_schema::requests::controller_request::Request;
 use klamm_types::{BrokerEpoch, Sequence, Timestamp};
 use txn::{AddPartitions, Call as TxnCall, End, Generation, Init, Partitions as Added, Reply as TxnReply, State};
 

@@ -10,7 +10,7 @@ use klamm_coordinator::call::ListGroups;
 use klamm_coordinator::reply::ListedGroup;
 use klamm_coordinator::{Call, Reply};
 use klamm_metadata::Image;
-use klamm_schema::requests::{controller_reply, controller_request};
+use klamm_metadata_records::requests::{controller_reply, controller_request};
 use klamm_trace::{Kind, Span, Tracer, current, within};
 use klamm_types::{ClusterId, ErrorCode, LogStartOffset, NodeId, ProducerId};
 use tokio::time::Instant;

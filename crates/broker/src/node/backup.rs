@@ -1,7 +1,7 @@
 //! The metadata as a file, on request from a running node: `klamm quorum backup` stores it.
 
 use klamm_controller::backup;
-use klamm_schema::Bytes;
+use klamm_metadata_records::Bytes;
 
 use super::Node;
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_schema::requests::controller_reply::Reply;
-use klamm_schema::requests::controller_request::Request;
+use klamm_metadata_records::requests::controller_reply::Reply;
+use klamm_metadata_records::requests::controller_request::Request;
 use klamm_types::{BrokerEpoch, ErrorCode, NodeId};
 use tokio::sync::watch;
 

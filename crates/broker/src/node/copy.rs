@@ -77,7 +77,7 @@ fn replace(folder: &Path, image: &Image) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use klamm_schema::metadata::MetadataBatch;
+    use klamm_metadata_records::metadata::MetadataBatch;
 
     use super::*;
 

@@ -14,10 +14,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_controller::{ControllerClient, Session, SessionError};
-use klamm_schema::requests::controller_reply::Reply;
-use klamm_schema::requests::controller_request::Request;
-use klamm_schema::requests::{LastRun, RegisterBrokerRequest, ReplicaLog, SessionHeartbeat, SessionOpen};
-use klamm_schema::{Bytes, id_bytes};
+use klamm_metadata_records::requests::controller_reply::Reply;
+use klamm_metadata_records::requests::controller_request::Request;
+use klamm_metadata_records::requests::{LastRun, RegisterBrokerRequest, ReplicaLog, SessionHeartbeat, SessionOpen};
+use klamm_metadata_records::{Bytes, id_bytes};
 use klamm_types::{BrokerEpoch, ClusterId, ErrorCode};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval, sleep};

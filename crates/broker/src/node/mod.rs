@@ -31,9 +31,9 @@ use std::time::Duration;
 
 use klamm_controller::Controller;
 use klamm_metadata::Image;
-use klamm_schema::requests::ControlledShutdownRequest;
-use klamm_schema::requests::controller_reply::Reply;
-use klamm_schema::requests::controller_request::Request;
+use klamm_metadata_records::requests::ControlledShutdownRequest;
+use klamm_metadata_records::requests::controller_reply::Reply;
+use klamm_metadata_records::requests::controller_request::Request;
 use klamm_trace::Tracer;
 use klamm_types::{BrokerEpoch, DirectoryId, NodeId};
 use tokio::runtime::Handle;

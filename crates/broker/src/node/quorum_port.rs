@@ -5,9 +5,9 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use klamm_controller::{ControllerClient, SubmitError};
-use klamm_schema::id_bytes;
-use klamm_schema::requests::ControllerReply;
-use klamm_schema::requests::controller_request::Request;
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::requests::ControllerReply;
+use klamm_metadata_records::requests::controller_request::Request;
 use klamm_types::ErrorCode;
 use tokio::time::Instant;
 
@@ -97,7 +97,7 @@ fn refused(error: &SubmitError) -> RequestError {
 
 #[cfg(test)]
 mod tests {
-    use klamm_schema::requests::{CreatableTopic, CreateTopicsRequest};
+    use klamm_metadata_records::requests::{CreatableTopic, CreateTopicsRequest};
 
     use super::*;
 

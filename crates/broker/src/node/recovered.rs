@@ -1,7 +1,7 @@
 //! What a broker has found at its start, as it tells the controller when it registers.
 
-use klamm_schema::id_bytes;
-use klamm_schema::requests::{DamagedReplica, LastRun as LastRunMessage, ReplicaLog};
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::requests::{DamagedReplica, LastRun as LastRunMessage, ReplicaLog};
 
 use crate::lifecycle::directory::LastRun;
 use crate::partitions::RecoveredReplica;

@@ -13,10 +13,10 @@ use klamm_controller::{
 };
 use klamm_log::RealDisk;
 use klamm_metadata::feature::{METADATA_LEVEL_MAX, supported};
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::metadata::Listener;
+use klamm_metadata_records::requests::{DirectoryReport, RegisterBrokerRequest};
 use klamm_replication::Limits;
-use klamm_schema::id_bytes;
-use klamm_schema::metadata::Listener;
-use klamm_schema::requests::{DirectoryReport, RegisterBrokerRequest};
 use klamm_security::tls::TlsError;
 use klamm_trace::Tracer;
 use klamm_types::{BrokerEpoch, ClusterId, DirectoryId, Incarnation, NodeId};

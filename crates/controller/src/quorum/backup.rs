@@ -95,9 +95,9 @@ fn seal(state: &State, taken_at: Timestamp) -> Bytes {
 
 #[cfg(test)]
 mod tests {
-    use klamm_schema::id_bytes;
-    use klamm_schema::metadata::metadata_record::Record;
-    use klamm_schema::metadata::{ClusterIdentity, MetadataBatch, MetadataRecord};
+    use klamm_metadata_records::id_bytes;
+    use klamm_metadata_records::metadata::metadata_record::Record;
+    use klamm_metadata_records::metadata::{ClusterIdentity, MetadataBatch, MetadataRecord};
 
     use super::*;
 

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use klamm_metadata_records::id_bytes;
 use klamm_proto::quorum::v1 as wire;
-use klamm_schema::id_bytes;
 use klamm_types::{ClusterId, NodeId, Uuid};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_metadata_records::id_bytes;
 use klamm_proto::quorum::v1 as wire;
-use klamm_schema::id_bytes;
 use klamm_types::{ClusterId, NodeId, Timestamp};
 use openraft::Instant;
 use openraft::async_runtime::watch::WatchReceiver;

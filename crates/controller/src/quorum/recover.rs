@@ -16,8 +16,8 @@ use std::{fmt, io};
 use klamm_metadata::decide::{Basis, Overlay, recover_quorum};
 use klamm_metadata::feature::RECORD_VERSION;
 use klamm_metadata::image::{ApplyError, Image};
-use klamm_schema::metadata::metadata_record::Record;
-use klamm_schema::metadata::{BrokerEpochFloor, MetadataBatch, MetadataRecord, ProducerIds};
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{BrokerEpochFloor, MetadataBatch, MetadataRecord, ProducerIds};
 use klamm_types::{ClusterId, NodeId, Timestamp, Uuid};
 use openraft::vote::RaftLeaderId;
 

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use klamm_metadata_records::id_bytes;
 use klamm_proto::quorum::v1 as wire;
 use klamm_proto::quorum::v1::append_entries_reply::{Partial, Result as AppendResult};
-use klamm_schema::id_bytes;
 use klamm_types::NodeId;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
 use openraft::vote::RaftLeaderId;

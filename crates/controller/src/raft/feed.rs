@@ -120,7 +120,7 @@ impl Feed {
 
 #[cfg(test)]
 mod tests {
-    use klamm_schema::metadata::MetadataBatch;
+    use klamm_metadata_records::metadata::MetadataBatch;
 
     use super::*;
 

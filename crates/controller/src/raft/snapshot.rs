@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_metadata::image::{ApplyError, Image, SnapshotError as ImageError};
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::metadata::MetadataBatch;
 use klamm_proto::quorum::v1 as wire;
-use klamm_schema::id_bytes;
-use klamm_schema::metadata::MetadataBatch;
 use klamm_types::NodeId;
 use parking_lot::Mutex;
 use prost::Message;

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
+use klamm_metadata_records::requests::controller_request::Request;
+use klamm_metadata_records::requests::{ControllerReply, ControllerRequest};
 use klamm_proto::controller::v1::SubmitRequest;
 use klamm_proto::quorum::v1 as wire;
-use klamm_schema::requests::controller_request::Request;
-use klamm_schema::requests::{ControllerReply, ControllerRequest};
 use klamm_types::{ErrorCode, NodeId, Uuid};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Code;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_metadata::image::Image;
+use klamm_metadata_records::metadata::{MetadataBatch, MetadataSnapshot};
 use klamm_proto::controller::v1::metadata_update::{Delta, Heartbeat, Update};
 use klamm_proto::controller::v1::{FollowMetadataRequest, MetadataUpdate};
-use klamm_schema::metadata::{MetadataBatch, MetadataSnapshot};
 use klamm_types::NodeId;
 use prost::Message;
 use tokio::sync::mpsc;

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use klamm_metadata_records::requests::session_request::Request;
+use klamm_metadata_records::requests::{SessionGoodbye, SessionHeartbeat, SessionOpen, SessionReply, SessionRequest};
 use klamm_proto::controller::v1::SessionMessage;
-use klamm_schema::requests::session_request::Request;
-use klamm_schema::requests::{SessionGoodbye, SessionHeartbeat, SessionOpen, SessionReply, SessionRequest};
 use klamm_types::{ErrorCode, NodeId};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout, timeout_at};

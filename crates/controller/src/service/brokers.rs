@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_metadata::core::RequestId;
+use klamm_metadata_records::requests::controller_request::Request as Kind;
+use klamm_metadata_records::requests::{ControllerReply, SessionRequest, UpdateFeaturesRequest};
 use klamm_proto::controller::v1 as wire;
 use klamm_proto::controller::v1::controller_client::ControllerClient as GrpcClient;
 use klamm_proto::controller::v1::controller_server::Controller;
-use klamm_schema::requests::controller_request::Request as Kind;
-use klamm_schema::requests::{ControllerReply, SessionRequest, UpdateFeaturesRequest};
 use klamm_trace::{Context, Kind as SpanKind, Span};
 use klamm_types::{BrokerEpoch, ErrorCode, NodeId};
 use tokio::sync::{OwnedMutexGuard, oneshot};

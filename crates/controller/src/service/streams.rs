@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use klamm_metadata::core::{Closed, Heartbeat, Hello, SessionId};
 use klamm_metadata::image::Image;
+use klamm_metadata_records::requests::session_request::Request;
+use klamm_metadata_records::requests::{SessionOpen, SessionReply, SessionRequest};
 use klamm_proto::controller::v1::metadata_update::{self, Delta, Update};
 use klamm_proto::controller::v1::{MetadataUpdate, SessionMessage};
-use klamm_schema::requests::session_request::Request;
-use klamm_schema::requests::{SessionOpen, SessionReply, SessionRequest};
 use klamm_types::{BrokerEpoch, ClusterId, ErrorCode, Incarnation, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::mpsc;

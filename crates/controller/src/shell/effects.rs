@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use klamm_metadata::core::{Effect, Outcome, ProbeId, ProbeTarget, ProposalId, SessionId};
+use klamm_metadata_records::metadata::MetadataBatch;
+use klamm_metadata_records::requests::{ControllerReply, SessionReply};
 use klamm_proto::controller::v1::SessionMessage;
-use klamm_schema::metadata::MetadataBatch;
-use klamm_schema::requests::{ControllerReply, SessionReply};
 use klamm_trace::{Kind, Span};
 use klamm_types::{ErrorCode, NodeId};
 use openraft::ReadPolicy;

@@ -15,10 +15,10 @@ use klamm_metadata::core::{
     Closed, Controller, Effect, Event, Heartbeat, Hello, Now, Outcome, ProbeAnswer, ProbeId, ProposalId, RequestId,
     SessionId,
 };
+use klamm_metadata_records::metadata::MetadataBatch;
+use klamm_metadata_records::requests::ControllerReply;
+use klamm_metadata_records::requests::controller_request::Request;
 use klamm_proto::controller::v1::SessionMessage;
-use klamm_schema::metadata::MetadataBatch;
-use klamm_schema::requests::ControllerReply;
-use klamm_schema::requests::controller_request::Request;
 use klamm_trace::Context;
 use klamm_types::{BrokerEpoch, ErrorCode, Moment, NodeId, Timestamp};
 use openraft::async_runtime::watch::WatchReceiver;

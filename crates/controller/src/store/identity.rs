@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use klamm_metadata_records::id_bytes;
 use klamm_proto::quorum::v1 as wire;
-use klamm_schema::id_bytes;
 use klamm_types::{ClusterId, Incarnation, NodeId};
 use prost::Message;
 

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use bytes::Bytes;
-use klamm_schema::metadata::MetadataBatch;
-use klamm_schema::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::MetadataBatch;
+use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_types::{Incarnation, NodeId};
 use prost::Message;
 

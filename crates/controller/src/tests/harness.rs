@@ -7,12 +7,14 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use klamm_metadata::feature::METADATA_LEVEL_MAX;
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::requests::controller_reply::Reply;
+use klamm_metadata_records::requests::controller_request::Request as Asked;
+use klamm_metadata_records::requests::{
+    ControllerReply, DirectoryReport, RegisterBrokerRequest, SessionHeartbeat, SessionOpen,
+};
 use klamm_proto::quorum::v1::identity_server::{Identity, IdentityServer};
 use klamm_proto::quorum::v1::{IdentifyReply, IdentifyRequest};
-use klamm_schema::id_bytes;
-use klamm_schema::requests::controller_reply::Reply;
-use klamm_schema::requests::controller_request::Request as Asked;
-use klamm_schema::requests::{ControllerReply, DirectoryReport, RegisterBrokerRequest, SessionHeartbeat, SessionOpen};
 use klamm_types::{ClusterId, ErrorCode, Incarnation, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tempfile::TempDir;

@@ -2,12 +2,12 @@
 //! nowhere.
 
 use klamm_metadata::feature::METADATA_LEVEL;
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::metadata::FeatureRange;
+use klamm_metadata_records::requests::controller_reply::Reply;
+use klamm_metadata_records::requests::controller_request::Request;
+use klamm_metadata_records::requests::{ControllerFeatures, FeatureUpdate, UpdateFeaturesRequest, UpgradeType};
 use klamm_proto::quorum::v1::JoinRequest;
-use klamm_schema::id_bytes;
-use klamm_schema::metadata::FeatureRange;
-use klamm_schema::requests::controller_reply::Reply;
-use klamm_schema::requests::controller_request::Request;
-use klamm_schema::requests::{ControllerFeatures, FeatureUpdate, UpdateFeaturesRequest, UpgradeType};
 use klamm_types::{ErrorCode, NodeId};
 
 use super::harness::Cluster;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use klamm_metadata::Image;
 use klamm_metadata::access::{AccessRules, Operation, PatternType, Permission, ResourceType};
 use klamm_metadata::feature::{METADATA_LEVEL, RECORD_VERSION, SECURITY_LEVEL};
-use klamm_schema::metadata::metadata_record::Record;
-use klamm_schema::metadata::{AccessRule, FeatureLevel, MetadataRecord};
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{AccessRule, FeatureLevel, MetadataRecord};
 
 use super::test_world::{heartbeat, join, settings};
 use crate::call::{Call, ConsumerHeartbeat, Reader};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use klamm_schema::Bytes;
-use klamm_schema::metadata as schema;
+use klamm_metadata_records::Bytes;
+use klamm_metadata_records::metadata as schema;
 
 numbered! {
     /// A variant of SCRAM, by its hash function.

@@ -1,7 +1,7 @@
 //! One access rule, and whether a filter finds it.
 
-use klamm_schema::metadata as schema;
-use klamm_schema::requests::AccessRuleFilter;
+use klamm_metadata_records::metadata as schema;
+use klamm_metadata_records::requests::AccessRuleFilter;
 
 /// The only name of a resource of the type [`ResourceType::Cluster`].
 pub const CLUSTER_NAME: &str = "kafka-cluster";

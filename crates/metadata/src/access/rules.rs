@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use klamm_schema::requests::AccessRuleFilter;
+use klamm_metadata_records::requests::AccessRuleFilter;
 
 use super::rule::{ALL_OPERATIONS, EVERY, check_filter};
 use super::{AccessRule, Operation, PatternType, Permission, ResourceType};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use klamm_schema::requests::AccessRuleFilter;
+use klamm_metadata_records::requests::AccessRuleFilter;
 use proptest::prelude::*;
 use proptest::sample::select;
 

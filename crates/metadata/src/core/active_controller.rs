@@ -5,11 +5,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use klamm_schema::metadata::metadata_record::Record;
-use klamm_schema::metadata::{MetadataBatch, NoOp};
-use klamm_schema::requests::ControllerReply;
-use klamm_schema::requests::controller_reply::Reply;
-use klamm_schema::requests::controller_request::Request;
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{MetadataBatch, NoOp};
+use klamm_metadata_records::requests::ControllerReply;
+use klamm_metadata_records::requests::controller_reply::Reply;
+use klamm_metadata_records::requests::controller_request::Request;
 use klamm_types::{ErrorCode, Moment};
 
 use super::sessions::Sessions;

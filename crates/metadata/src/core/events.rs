@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use klamm_schema::metadata::MetadataBatch;
-use klamm_schema::requests::ControllerReply;
-use klamm_schema::requests::controller_request::Request;
+use klamm_metadata_records::metadata::MetadataBatch;
+use klamm_metadata_records::requests::ControllerReply;
+use klamm_metadata_records::requests::controller_request::Request;
 use klamm_types::{BrokerEpoch, ClusterId, ErrorCode, Incarnation, Moment, NodeId, Timestamp};
 
 use crate::decide::Elected;

@@ -23,7 +23,7 @@ mod tests;
 
 use std::time::Duration;
 
-use klamm_schema::metadata::MetadataBatch;
+use klamm_metadata_records::metadata::MetadataBatch;
 use klamm_types::{ClusterId, ErrorCode, Moment};
 
 pub use events::{

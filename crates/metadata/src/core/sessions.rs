@@ -12,8 +12,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use klamm_schema::metadata::Cause;
-use klamm_schema::requests::RegisterBrokerRequest;
+use klamm_metadata_records::metadata::Cause;
+use klamm_metadata_records::requests::RegisterBrokerRequest;
 use klamm_types::{BrokerEpoch, ErrorCode, Moment, NodeId, Timestamp};
 
 use super::{Closed, Effect, Heartbeat, Hello, Now, ProbeAnswer, ProbeId, ProbeTarget, SessionId, Step};

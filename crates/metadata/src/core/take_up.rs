@@ -5,8 +5,8 @@
 //!
 //! The wait is limited: a slow broker only delays the reply.
 
-use klamm_schema::requests::controller_reply::Reply;
-use klamm_schema::requests::controller_request::Request;
+use klamm_metadata_records::requests::controller_reply::Reply;
+use klamm_metadata_records::requests::controller_request::Request;
 use klamm_types::Moment;
 
 use super::active_controller::decided;

@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use klamm_schema::Message;
-use klamm_schema::metadata::metadata_record::Record;
-use klamm_schema::metadata::{self as schema, RemoveUserScramCredential, UserScramCredential};
-use klamm_schema::requests::{
+use klamm_metadata_records::Message;
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{self as schema, RemoveUserScramCredential, UserScramCredential};
+use klamm_metadata_records::requests::{
     AccessRuleFilter, AlterUserScramCredentialsReply, AlterUserScramCredentialsRequest,
     AlterUserScramCredentialsResult, CreateAccessRuleResult, CreateAccessRulesReply, CreateAccessRulesRequest,
     DeleteAccessRulesReply, DeleteAccessRulesRequest, DeletedAccessRules,

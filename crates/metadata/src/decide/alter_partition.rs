@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use klamm_schema::metadata::Cause;
-use klamm_schema::requests::{
+use klamm_metadata_records::metadata::Cause;
+use klamm_metadata_records::requests::{
     AlterPartition, AlterPartitionReply, AlterPartitionRequest, AlterPartitionResult, IsrMember,
 };
 use klamm_types::planted::{Bug, is_planted};

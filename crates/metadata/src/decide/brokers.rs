@@ -2,13 +2,13 @@
 //! Each is one entry with the consequences for all its partitions. The core decides when to fence; registration is in
 //! `registration`.
 
-use klamm_schema::metadata::metadata_record::Record;
-use klamm_schema::metadata::{BrokerChange, Cause, UnregisterBroker};
-use klamm_schema::requests::{
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{BrokerChange, Cause, UnregisterBroker};
+use klamm_metadata_records::requests::{
     ControlledShutdownReply, ControlledShutdownRequest, ReportDamageReply, ReportDamageRequest, TopicPartition,
     UnregisterBrokerReply, UnregisterBrokerRequest,
 };
-use klamm_schema::{id_bytes, uuid};
+use klamm_metadata_records::{id_bytes, uuid};
 use klamm_types::{BrokerEpoch, DirectoryId, ErrorCode, NodeId, Timestamp};
 
 use super::leadership::Place;

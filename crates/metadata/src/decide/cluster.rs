@@ -1,10 +1,10 @@
 //! What concerns the cluster as a whole: its id and the levels of its features, which controller is active, and the
 //! producer ids that were given out.
 
-use klamm_schema::id_bytes;
-use klamm_schema::metadata::metadata_record::Record;
-use klamm_schema::metadata::{Cause, ClusterIdentity, ControllerChange, FeatureLevel, ProducerIds};
-use klamm_schema::requests::{
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{Cause, ClusterIdentity, ControllerChange, FeatureLevel, ProducerIds};
+use klamm_metadata_records::requests::{
     AllocateProducerIdsReply, AllocateProducerIdsRequest, ControllerFeatures, FeatureUpdate, UpdateFeaturesReply,
     UpdateFeaturesRequest, UpgradeType,
 };

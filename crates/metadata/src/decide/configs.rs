@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use klamm_schema::metadata::Cause;
-use klamm_schema::metadata::metadata_record::Record;
-use klamm_schema::requests::{
+use klamm_metadata_records::metadata::Cause;
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::requests::{
     AlterConfigsResource, AlterConfigsResourceResult, AlterOperation, AlterableConfig, IncrementalAlterConfigsReply,
     IncrementalAlterConfigsRequest,
 };

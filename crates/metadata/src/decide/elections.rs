@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use klamm_schema::metadata::Cause;
-use klamm_schema::requests::{
+use klamm_metadata_records::metadata::Cause;
+use klamm_metadata_records::requests::{
     ElectLeadersReply, ElectLeadersRequest, OperatorElectReply, OperatorElectRequest, OperatorElection, PartitionResult,
 };
-use klamm_schema::{Bytes, id_bytes};
+use klamm_metadata_records::{Bytes, id_bytes};
 use klamm_types::{ErrorCode, NodeId};
 
 use super::leadership::{Place, furthest_log};

@@ -11,9 +11,9 @@
 
 use std::collections::BTreeMap;
 
-use klamm_schema::metadata::metadata_record::Record;
-use klamm_schema::metadata::{Cause, PartitionChange};
-use klamm_schema::{BadField, id_bytes, uuid};
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{Cause, PartitionChange};
+use klamm_metadata_records::{BadField, id_bytes, uuid};
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{DirectoryId, LeaderEpoch, NodeId, PartitionId, TopicId};
 

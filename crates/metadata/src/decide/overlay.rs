@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use klamm_schema::metadata::metadata_record::Record;
-use klamm_schema::metadata::{Cause, Decision, MetadataBatch, MetadataRecord};
-use klamm_schema::{BadField, Message};
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{Cause, Decision, MetadataBatch, MetadataRecord};
+use klamm_metadata_records::{BadField, Message};
 use klamm_types::{BrokerEpoch, ErrorCode, NodeId, Timestamp};
 
 use crate::image::{ApplyError, Image};

@@ -8,9 +8,9 @@
 //! by one without a process, and each broker has to register again and report its log ends. A partition waits for all
 //! its replicas, and the one with the longest log leads.
 
-use klamm_schema::id_bytes;
-use klamm_schema::metadata::metadata_record::Record;
-use klamm_schema::metadata::{Cause, RegisterBroker};
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{Cause, RegisterBroker};
 use klamm_types::{Incarnation, LeaderEpoch, NodeId};
 
 use super::brokers::change_broker;

@@ -6,10 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_schema::metadata::metadata_record::Record;
-use klamm_schema::metadata::{Cause, RegisterBroker};
-use klamm_schema::requests::{LastRun, RegisterBrokerReply, RegisterBrokerRequest};
-use klamm_schema::{Bytes, id_bytes, uuid};
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{Cause, RegisterBroker};
+use klamm_metadata_records::requests::{LastRun, RegisterBrokerReply, RegisterBrokerRequest};
+use klamm_metadata_records::{Bytes, id_bytes, uuid};
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{
     BrokerEpoch, ClusterId, DirectoryId, ErrorCode, Incarnation, LeaderEpoch, LogEndOffset, NodeId, TopicId,
@@ -144,7 +144,7 @@ fn check_directories(overlay: &Overlay, report: &Report) -> Result<(), Refusal> 
     Ok(())
 }
 
-fn malformed(error: klamm_schema::BadField) -> Refusal {
+fn malformed(error: klamm_metadata_records::BadField) -> Refusal {
     Refusal::new(ErrorCode::InvalidRegistration, error.to_string())
 }
 

@@ -11,8 +11,8 @@ mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_schema::metadata::Cause;
-use klamm_schema::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::Cause;
+use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_types::{NodeId, PartitionId, TopicId};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};

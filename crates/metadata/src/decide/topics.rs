@@ -5,14 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use klamm_schema::metadata::metadata_record::Record;
-use klamm_schema::metadata::{self as schema, Cause, RemoveTopic};
-use klamm_schema::requests::{
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{self as schema, Cause, RemoveTopic};
+use klamm_metadata_records::requests::{
     CreatableTopic, CreatableTopicResult, CreatePartitionsReply, CreatePartitionsRequest, CreatePartitionsTopic,
     CreatePartitionsTopicResult, CreateTopicsReply, CreateTopicsRequest, DeletableTopic, DeletableTopicResult,
     DeleteTopicsReply, DeleteTopicsRequest, ReplicaAssignment, TopicSettingInEffect,
 };
-use klamm_schema::{id_bytes, node_ids, uuid};
+use klamm_metadata_records::{id_bytes, node_ids, uuid};
 use klamm_types::{ErrorCode, NodeId, TopicId, TopicNameError, Uuid, names_collide, validate_topic_name};
 
 use super::overlay::{Overlay, Refusal, Why, error_fields, repeated};

@@ -21,7 +21,7 @@ mod texts;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use klamm_schema::metadata::{self as schema, BrokerStep, Cause};
+use klamm_metadata_records::metadata::{self as schema, BrokerStep, Cause};
 use klamm_types::{BrokerEpoch, NodeId, PartitionId, Timestamp, TopicId};
 
 pub(crate) use partitions::Changed;

@@ -9,8 +9,8 @@
 
 use std::sync::Arc;
 
-use klamm_schema::Message;
-use klamm_schema::metadata::{self as schema, PartitionHistoryEntry as Packed};
+use klamm_metadata_records::Message;
+use klamm_metadata_records::metadata::{self as schema, PartitionHistoryEntry as Packed};
 use klamm_types::{LeaderEpoch, NodeId, PartitionId, Timestamp, TopicId};
 
 use super::{History, Reason};
@@ -155,9 +155,9 @@ fn unpack(entry: &Packed) -> Leadership {
     Leadership {
         leader: (entry.leader >= 0).then_some(NodeId(entry.leader)),
         leader_epoch: LeaderEpoch(entry.leader_epoch),
-        isr: klamm_schema::node_ids(&entry.isr),
-        elr: klamm_schema::node_ids(&entry.elr),
-        last_known_elr: klamm_schema::node_ids(&entry.last_known_elr),
+        isr: klamm_metadata_records::node_ids(&entry.isr),
+        elr: klamm_metadata_records::node_ids(&entry.elr),
+        last_known_elr: klamm_metadata_records::node_ids(&entry.last_known_elr),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_schema::metadata::{BrokerStep, Cause};
+use klamm_metadata_records::metadata::{BrokerStep, Cause};
 use klamm_types::NodeId;
 
 use super::{BrokerEntry, ControllerEntry, PartitionEntry, Reason};

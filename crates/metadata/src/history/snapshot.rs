@@ -4,9 +4,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use klamm_schema::metadata::metadata_record::Record;
-use klamm_schema::metadata::{self as schema, BrokerStep, MetadataRecord};
-use klamm_schema::{Bytes, id_bytes};
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{self as schema, BrokerStep, MetadataRecord};
+use klamm_metadata_records::{Bytes, id_bytes};
 use klamm_types::{BrokerEpoch, NodeId, PartitionId, TopicId};
 
 use super::partitions::Ring;

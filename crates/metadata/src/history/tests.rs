@@ -1,7 +1,7 @@
 //! The history: its text for some stories, its limits, and that snapshots and replays give the same one.
 
-use klamm_schema::metadata::metadata_record::Record;
-use klamm_schema::metadata::{self as schema, Cause, MetadataBatch};
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{self as schema, Cause, MetadataBatch};
 use klamm_types::{NodeId, PartitionId, Timestamp};
 use proptest::prelude::*;
 
@@ -181,7 +181,7 @@ fn histories_are_bounded() {
 
     // Nothing is left of a deleted topic, including its texts.
     for topic in ["t", "u"] {
-        let topic_id = klamm_schema::id_bytes(world.topic_id(topic).as_bytes());
+        let topic_id = klamm_metadata_records::id_bytes(world.topic_id(topic).as_bytes());
         let remove = record(Record::RemoveTopic(schema::RemoveTopic { topic_id }));
         world.image.apply(&remove).unwrap();
     }
@@ -264,7 +264,7 @@ fn snapshots_with_broken_histories_are_refused() {
     };
     broken(&|history| history.entries = history.entries.slice(1..));
     broken(&|history| history.entries = history.entries.slice(..history.entries.len() - 1));
-    broken(&|history| history.entries = klamm_schema::Bytes::new());
+    broken(&|history| history.entries = klamm_metadata_records::Bytes::new());
     broken(&|history| history.entries = history.entries.repeat(40).into());
     broken(&|history| history.partition = 1);
     let mut parts = world.image.to_snapshot();

@@ -5,9 +5,11 @@
 
 use std::sync::Arc;
 
-use klamm_schema::metadata::metadata_record::Record;
-use klamm_schema::metadata::{self as schema, BrokerStep, Cause, MetadataBatch, MetadataRecord, ResourceType};
-use klamm_schema::{BadField, uuid};
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{
+    self as schema, BrokerStep, Cause, MetadataBatch, MetadataRecord, ResourceType,
+};
+use klamm_metadata_records::{BadField, uuid};
 use klamm_types::{BrokerEpoch, ClusterId, DirectoryId, Incarnation, NodeId, PartitionId, ProducerId, TopicId};
 
 use super::content::default_or_group;
@@ -268,7 +270,7 @@ impl Image {
         let topic = TopicId(uuid("topic_id", &message.topic_id)?);
         let leadership = message.leadership.as_ref().ok_or_else(|| misfit("has no leadership"))?;
         let mut state = PartitionState {
-            replicas: klamm_schema::node_ids(&message.replicas),
+            replicas: klamm_metadata_records::node_ids(&message.replicas),
             directories: directories(&message.directories)?,
             ..PartitionState::default()
         };
@@ -448,7 +450,7 @@ impl Image {
     }
 }
 
-fn directories(messages: &[klamm_schema::Bytes]) -> Result<Vec<DirectoryId>, BadField> {
+fn directories(messages: &[klamm_metadata_records::Bytes]) -> Result<Vec<DirectoryId>, BadField> {
     messages
         .iter()
         .map(|bytes| uuid("directories", bytes).map(DirectoryId))

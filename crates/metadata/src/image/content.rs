@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use klamm_schema::metadata::{self as schema, Cause, ResourceType};
-use klamm_schema::{Bytes, id_bytes, node_ids};
+use klamm_metadata_records::metadata::{self as schema, Cause, ResourceType};
+use klamm_metadata_records::{Bytes, id_bytes, node_ids};
 use klamm_types::{
     BrokerEpoch, DirectoryId, Incarnation, LeaderEpoch, LogEndOffset, NodeId, PartitionEpoch, PartitionId, TopicId,
 };

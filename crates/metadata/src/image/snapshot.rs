@@ -2,10 +2,10 @@
 //! result is the same image. A snapshot has parts that are small enough to be stored and sent one by one. This code
 //! does no I/O.
 
-use klamm_schema::Message;
-use klamm_schema::id_bytes;
-use klamm_schema::metadata::metadata_record::Record;
-use klamm_schema::metadata::{self as schema, Decision, MetadataRecord, MetadataSnapshot};
+use klamm_metadata_records::Message;
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{self as schema, Decision, MetadataRecord, MetadataSnapshot};
 use klamm_types::TopicId;
 
 use super::content::ids;

@@ -1,8 +1,8 @@
 //! The image: records that are refused, snapshots that restore the same image, and the differences between images.
 
-use klamm_schema::Message;
-use klamm_schema::metadata::metadata_record::Record;
-use klamm_schema::metadata::{self as schema, MetadataBatch, MetadataRecord};
+use klamm_metadata_records::Message;
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{self as schema, MetadataBatch, MetadataRecord};
 use klamm_types::{NodeId, PartitionId};
 
 use super::*;
@@ -22,11 +22,11 @@ fn rich_world() -> World {
     world.run("register 3 other-boot rack=a log=t-0:1:9");
     world.run("register 4");
     world.run("shutdown 1");
-    let request = klamm_schema::requests::AllocateProducerIdsRequest {
+    let request = klamm_metadata_records::requests::AllocateProducerIdsRequest {
         broker: 1,
         broker_epoch: 1,
     };
-    world.request(klamm_schema::requests::controller_request::Request::AllocateProducerIds(request));
+    world.request(klamm_metadata_records::requests::controller_request::Request::AllocateProducerIds(request));
     for record in security_records() {
         world.image.apply(&record).unwrap();
     }
@@ -35,7 +35,7 @@ fn rich_world() -> World {
 
 /// A user's password, and rules that differ in one field each.
 fn security_records() -> Vec<MetadataRecord> {
-    let key = klamm_schema::Bytes::from_static(&[7; 32]);
+    let key = klamm_metadata_records::Bytes::from_static(&[7; 32]);
     let credential = schema::UserScramCredential {
         name: "alice".into(),
         mechanism: 1,
@@ -113,7 +113,7 @@ fn a_delta_names_what_changed_and_nothing_else() {
     world.run("fence 2");
     let topic = |image: &Image, name: &str| Arc::clone(image.topic_by_name(name).unwrap());
     let remove = schema::RemoveTopic {
-        topic_id: klamm_schema::id_bytes(topic(&before, "gone").id.as_bytes()),
+        topic_id: klamm_metadata_records::id_bytes(topic(&before, "gone").id.as_bytes()),
     };
     let mut after = world.image.clone();
     after.apply(&record(Record::RemoveTopic(remove))).unwrap();
@@ -193,7 +193,7 @@ fn what_does_not_fit_stops_the_node() {
     let refused = |message: Record| refusal(&image, message);
     let change = |edit: &dyn Fn(&mut schema::PartitionChange)| {
         let mut change = schema::PartitionChange {
-            topic_id: klamm_schema::id_bytes(topic.id.as_bytes()),
+            topic_id: klamm_metadata_records::id_bytes(topic.id.as_bytes()),
             partition: 0,
             leadership: Some(schema::Leadership {
                 partition_epoch: 1,
@@ -244,7 +244,7 @@ fn what_is_no_change_of_a_partition_does_not_fit_either() {
     let image = world.image;
     let refused = |message: Record| refusal(&image, message);
     let again = schema::Topic {
-        topic_id: klamm_schema::id_bytes(&[9; 16]),
+        topic_id: klamm_metadata_records::id_bytes(&[9; 16]),
         name: "t".into(),
     };
     assert_eq!(refused(Record::Topic(again)), "Topic exists");
@@ -259,7 +259,7 @@ fn what_is_no_change_of_a_partition_does_not_fit_either() {
         "BrokerChange names a registration that is not current"
     );
     let stranger = schema::ClusterIdentity {
-        cluster_id: klamm_schema::id_bytes(&[9; 16]),
+        cluster_id: klamm_metadata_records::id_bytes(&[9; 16]),
     };
     assert_eq!(
         refused(Record::ClusterIdentity(stranger)),

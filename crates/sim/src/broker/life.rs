@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 use std::error::Error;
 
 use klamm_invariants::{core_orderings, no_false_alarm};
+use klamm_metadata_records::requests::LastRun;
 use klamm_partition::OpenError;
 use klamm_replication::Judge;
-use klamm_schema::requests::LastRun;
 use klamm_types::{BrokerEpoch, Incarnation, Moment};
 
 use super::hosted::{CleanStop, Host, LOOKS, Process};

@@ -21,9 +21,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use klamm_log::{SimDisk, UnflushedMark};
 use klamm_metadata::Image;
+use klamm_metadata_records::requests::LastRun;
 use klamm_partition::{Marks, replication_settings};
 use klamm_replication::{PartitionView, Settings};
-use klamm_schema::requests::LastRun;
 use klamm_types::{BrokerEpoch, DirectoryId, NodeId, Offset};
 
 pub use disks::read_batches;

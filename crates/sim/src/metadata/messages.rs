@@ -1,16 +1,16 @@
 //! Builds the requests that brokers and operators send to the controllers, and interprets the replies.
 
-use klamm_replication::{AlterOutcome, AlterPartition, Durability};
-use klamm_schema::metadata::Listener;
-use klamm_schema::requests::controller_reply::Reply;
-use klamm_schema::requests::controller_request::Request;
-use klamm_schema::requests::{
+use klamm_metadata_records::metadata::Listener;
+use klamm_metadata_records::requests::controller_reply::Reply;
+use klamm_metadata_records::requests::controller_request::Request;
+use klamm_metadata_records::requests::{
     AlterConfigsResource, AlterOperation, AlterPartition as AlterMessage, AlterPartitionRequest, AlterableConfig,
     ControlledShutdownRequest, CreatableTopic, CreateTopicsRequest, DamagedReplica, DirectoryReport,
     ElectLeadersRequest, IncrementalAlterConfigsRequest, IsrMember, LastRun, RegisterBrokerRequest, ReplicaAssignment,
     ReplicaLog, ReportDamageRequest, TopicSetting,
 };
-use klamm_schema::{Bytes, id_bytes};
+use klamm_metadata_records::{Bytes, id_bytes};
+use klamm_replication::{AlterOutcome, AlterPartition, Durability};
 use klamm_types::{BrokerEpoch, DirectoryId, ErrorCode, Incarnation, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 
 use super::Partition;

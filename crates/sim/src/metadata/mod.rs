@@ -18,10 +18,10 @@ use klamm_metadata::core::{Event, RequestId, Settings};
 use klamm_metadata::decide::{Claim, Overlay, bootstrap, decide, unfence};
 use klamm_metadata::feature::METADATA_LEVEL_MAX;
 use klamm_metadata::image::PartitionState;
-use klamm_schema::metadata::metadata_record::Record;
-use klamm_schema::metadata::{Cause, MetadataBatch};
-use klamm_schema::requests::controller_reply::Reply;
-use klamm_schema::requests::controller_request::Request;
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{Cause, MetadataBatch};
+use klamm_metadata_records::requests::controller_reply::Reply;
+use klamm_metadata_records::requests::controller_request::Request;
 use klamm_types::{BrokerEpoch, NodeId, PartitionId, Timestamp, TopicId, Uuid};
 
 use crate::plan::{REPLICAS, Setup};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use klamm_invariants::core_orderings;
 use klamm_metadata::core::{Effect, Event, Now, Outcome, ProposalId};
 use klamm_metadata::decide::Elected;
-use klamm_schema::metadata::MetadataBatch;
+use klamm_metadata_records::metadata::MetadataBatch;
 use klamm_types::{Moment, NodeId, Timestamp};
 
 use super::CONTROLLERS;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use klamm_invariants::core_orderings;
 use klamm_metadata::core::{Event, RequestId};
+use klamm_metadata_records::requests::ControllerReply;
+use klamm_metadata_records::requests::controller_reply::Reply;
+use klamm_metadata_records::requests::controller_request::Request;
 use klamm_replication::{AlterOutcome, AlterPartition};
-use klamm_schema::requests::ControllerReply;
-use klamm_schema::requests::controller_reply::Reply;
-use klamm_schema::requests::controller_request::Request;
 use klamm_types::{BrokerEpoch, ErrorCode};
 
 use super::quorum::AtController;

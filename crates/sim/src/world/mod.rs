@@ -453,7 +453,7 @@ fn first_registration(broker: &Broker, random: u128) -> Registration {
         incarnation: Incarnation::from_u128(random | 1),
         directory: broker.directory,
         stored_epoch: BrokerEpoch::NONE,
-        last_run: klamm_schema::requests::LastRun::Unknown,
+        last_run: klamm_metadata_records::requests::LastRun::Unknown,
         replicas: Vec::new(),
     }
 }

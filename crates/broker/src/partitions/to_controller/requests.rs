@@ -6,13 +6,13 @@
 
 use std::collections::HashMap;
 
-use klamm_replication::{AlterOutcome, AlterPartition, ReplaceReason};
-use klamm_schema::id_bytes;
-use klamm_schema::metadata::Leadership;
-use klamm_schema::requests::{
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::metadata::Leadership;
+use klamm_metadata_records::requests::{
     AlterPartition as AlterMessage, AlterPartitionReply, AlterPartitionRequest, DamagedReplica, IsrMember,
     ReportDamageRequest,
 };
+use klamm_replication::{AlterOutcome, AlterPartition, ReplaceReason};
 use klamm_types::{
     BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionId, TopicId, TopicPartition,
 };
@@ -220,8 +220,8 @@ impl PendingRequests {
 
 #[cfg(test)]
 mod tests {
+    use klamm_metadata_records::requests::AlterPartitionResult;
     use klamm_replication::AlterAttempt;
-    use klamm_schema::requests::AlterPartitionResult;
 
     use super::*;
     use crate::api::topic_partition;

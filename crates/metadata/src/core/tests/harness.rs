@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use klamm_schema::metadata::metadata_record::Record;
-use klamm_schema::metadata::{Cause, MetadataBatch, MetadataRecord};
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{Cause, MetadataBatch, MetadataRecord};
 use klamm_types::{BrokerEpoch, Incarnation, Moment, NodeId, PartitionId, Timestamp, TopicId, Uuid};
 
 use crate::core::{

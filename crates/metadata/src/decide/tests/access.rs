@@ -1,10 +1,10 @@
 //! Users and access rules: Kafka's errors, repeated requests, and what the limits leave out.
 
-use klamm_schema::Bytes;
-use klamm_schema::metadata::{AccessRule, RemoveUserScramCredential, UserScramCredential};
-use klamm_schema::requests as r;
-use klamm_schema::requests::controller_reply::Reply;
-use klamm_schema::requests::controller_request::Request;
+use klamm_metadata_records::Bytes;
+use klamm_metadata_records::metadata::{AccessRule, RemoveUserScramCredential, UserScramCredential};
+use klamm_metadata_records::requests as r;
+use klamm_metadata_records::requests::controller_reply::Reply;
+use klamm_metadata_records::requests::controller_request::Request;
 
 use super::script::{World, error_name};
 use crate::access::{FILTERS_MAX, ScramMechanism};
@@ -259,7 +259,7 @@ fn neither_rules_nor_entries_grow_without_limit() {
     let created = results.iter().take_while(|(code, _)| *code == "NONE").count();
     assert!(results[created..].iter().all(|(code, _)| *code == "POLICY_VIOLATION"));
     assert_eq!(world.image.access().len(), created);
-    let size = klamm_schema::Message::encoded_len(world.log.last().unwrap());
+    let size = klamm_metadata_records::Message::encoded_len(world.log.last().unwrap());
     assert!((1_500_000..2_000_000).contains(&size), "{size}");
 
     // They can be deleted again, if not all at once.

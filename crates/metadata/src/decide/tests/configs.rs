@@ -1,8 +1,8 @@
 //! AlterConfigs and IncrementalAlterConfigs: errors, operations, and that a resource changes completely or not at all.
 
-use klamm_schema::requests as r;
-use klamm_schema::requests::controller_reply::Reply;
-use klamm_schema::requests::controller_request::Request;
+use klamm_metadata_records::requests as r;
+use klamm_metadata_records::requests::controller_reply::Reply;
+use klamm_metadata_records::requests::controller_request::Request;
 
 use super::script::{World, error_name};
 use crate::image::Resource;

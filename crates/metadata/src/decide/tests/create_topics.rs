@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_schema::id_bytes;
-use klamm_schema::metadata::metadata_record::Record;
-use klamm_schema::metadata::{self as schema, Cause};
-use klamm_schema::requests::controller_reply::Reply;
-use klamm_schema::requests::controller_request::Request;
-use klamm_schema::requests::{
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{self as schema, Cause};
+use klamm_metadata_records::requests::controller_reply::Reply;
+use klamm_metadata_records::requests::controller_request::Request;
+use klamm_metadata_records::requests::{
     CreatableTopic, CreatableTopicResult, CreateTopicsReply, CreateTopicsRequest, ReplicaAssignment, TopicSetting,
 };
 use klamm_types::{NodeId, TopicId};

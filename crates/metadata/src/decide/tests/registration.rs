@@ -1,9 +1,9 @@
 //! Registration: refusals and repeated requests. Scripts cover which replicas still count afterwards.
 
-use klamm_schema::id_bytes;
-use klamm_schema::requests::controller_reply::Reply;
-use klamm_schema::requests::controller_request::Request;
-use klamm_schema::requests::{DirectoryReport, RegisterBrokerReply, RegisterBrokerRequest, ReplicaLog};
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::requests::controller_reply::Reply;
+use klamm_metadata_records::requests::controller_request::Request;
+use klamm_metadata_records::requests::{DirectoryReport, RegisterBrokerReply, RegisterBrokerRequest, ReplicaLog};
 use klamm_types::{ClusterId, ErrorCode, Incarnation, NodeId, TopicId};
 
 use super::script::{Arguments, World, directory_id, error_name};

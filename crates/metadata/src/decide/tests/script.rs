@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use klamm_schema::metadata::{self as schema, Cause};
-use klamm_schema::requests as r;
-use klamm_schema::requests::controller_reply::Reply;
-use klamm_schema::requests::controller_request::Request;
-use klamm_schema::{Bytes, id_bytes};
+use klamm_metadata_records::metadata::{self as schema, Cause};
+use klamm_metadata_records::requests as r;
+use klamm_metadata_records::requests::controller_reply::Reply;
+use klamm_metadata_records::requests::controller_request::Request;
+use klamm_metadata_records::{Bytes, id_bytes};
 use klamm_types::{BrokerEpoch, DirectoryId, ErrorCode, Incarnation, NodeId, PartitionId, Timestamp, TopicId};
 
 use crate::decide::{

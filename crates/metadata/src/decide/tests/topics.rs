@@ -1,11 +1,11 @@
 //! DeleteTopics, CreatePartitions, producer ids and features.
 
-use klamm_schema::id_bytes;
-use klamm_schema::metadata::FeatureRange;
-use klamm_schema::requests as r;
-use klamm_schema::requests::UpgradeType;
-use klamm_schema::requests::controller_reply::Reply;
-use klamm_schema::requests::controller_request::Request;
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::metadata::FeatureRange;
+use klamm_metadata_records::requests as r;
+use klamm_metadata_records::requests::UpgradeType;
+use klamm_metadata_records::requests::controller_reply::Reply;
+use klamm_metadata_records::requests::controller_request::Request;
 use klamm_types::TopicId;
 
 use super::script::{Arguments, World, error_name};
