@@ -24,13 +24,25 @@ const ROOMS: &[&str] = &[
     "producer_ids",
     // Streams to and from other brokers.
     "replica",
-    // Directories and checkpoints.
-    "partitions/storage",
     // A topic's settings, and the checks of produced batches.
     "partitions/topic",
     "partitions/to_controller",
     // The state and the messages of a worker, and what the whole data path shares.
-    "partitions/state",
+    "partitions/state/config",
+    "partitions/state/fetches",
+    "partitions/state/inbox",
+    "partitions/state/log_starts",
+    "partitions/state/produce_trace",
+    "partitions/state/roles",
+    "partitions/state/unverified",
+    "partitions/state/command",
+    "partitions/state/hosted",
+    "partitions/state/hosting",
+    "partitions/state/threads",
+    "partitions/state/workers",
+    "partitions/state/shared",
+    "partitions/state/context",
+    "partitions/state/mod",
     "partitions/metadata",
     "partitions/write",
     "partitions/replicate",

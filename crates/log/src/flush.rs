@@ -296,6 +296,13 @@ impl Log {
         }
     }
 
+    /// Gives up the log without a flush. Waits for a running flush job and cancels the others, because they find their
+    /// files by path, and another log may get that path.
+    pub fn abandon(self) {
+        let _guard = self.shared.lock_syncs();
+        self.shared.next_generation();
+    }
+
     /// Flushes on the calling thread, which waits for the disk. Returns the number of syncs.
     ///
     /// # Errors

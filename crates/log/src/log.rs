@@ -120,6 +120,10 @@ impl Log {
         }
     }
 
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
     pub fn config(&self) -> &LogConfig {
         &self.config
     }

@@ -39,7 +39,7 @@ pub struct ColdRead {
 
 /// The position and header of a batch.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
+pub(crate) struct LocatedBatch {
     pub position: u64,
     pub header: BatchHeader,
 }
@@ -123,11 +123,6 @@ pub(crate) fn hint(segment: &Segment, offset: Offset) -> Hint {
 }
 
 impl ColdRead {
-    /// The offset at which the read ends at the latest.
-    pub fn up_to(&self) -> Offset {
-        self.up_to
-    }
-
     /// Reads, and waits for the disk if necessary.
     ///
     /// # Errors
@@ -160,8 +155,8 @@ impl ColdRead {
         match self.read_from(position, wait) {
             // The remembered position was wrong; the batches themselves may be valid.
             Err(ReadFault::Scan(ScanError::Invalid { .. })) => {
-                let place = locate(&self.segment, self.hint, self.offset, wait)?;
-                self.read_from(place.position, wait)
+                let located = locate(&self.segment, self.hint, self.offset, wait)?;
+                self.read_from(located.position, wait)
             }
             other => other,
         }
@@ -236,7 +231,7 @@ fn take_one(rest: &mut Bytes, expected: Option<Offset>, up_to: Offset) -> Result
 }
 
 /// Finds the batch that contains `offset`.
-pub(crate) fn locate(segment: &SegmentView, hint: Hint, offset: Offset, wait: Wait) -> Result<Place, ReadFault> {
+pub(crate) fn locate(segment: &SegmentView, hint: Hint, offset: Offset, wait: Wait) -> Result<LocatedBatch, ReadFault> {
     let start = match hint {
         Hint::Position(position) => position,
         Hint::IndexFile => segment.look_up(offset, wait)?,
@@ -252,7 +247,7 @@ pub(crate) fn locate(segment: &SegmentView, hint: Hint, offset: Offset, wait: Wa
     walk_to(segment.extent(0, wait)?, Some(segment.base), offset, wait)
 }
 
-fn walk_to(extent: Extent, first: Option<Offset>, offset: Offset, wait: Wait) -> Result<Place, ReadFault> {
+fn walk_to(extent: Extent, first: Option<Offset>, offset: Offset, wait: Wait) -> Result<LocatedBatch, ReadFault> {
     let end = extent.end;
     let mut walk = HeaderWalk::new(extent, first, wait);
     let mut expected = first;
@@ -265,7 +260,7 @@ fn walk_to(extent: Extent, first: Option<Offset>, offset: Offset, wait: Wait) ->
             return Err(Expected { position, offset: None }.invalid(kind).into());
         }
         if offset < header.next_offset() {
-            return Ok(Place { position, header });
+            return Ok(LocatedBatch { position, header });
         }
         expected = Some(header.next_offset());
     }

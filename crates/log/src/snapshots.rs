@@ -200,9 +200,9 @@ fn open(view: &SegmentView, hint: Hint, from: Offset) -> Result<BatchScan, ReadF
     if from <= view.base {
         return Ok(BatchScan::new(view.extent(0, Wait::Allowed)?, Some(view.base)));
     }
-    let place = locate(view, hint, from, Wait::Allowed)?;
-    let extent = view.extent(place.position, Wait::Allowed)?;
-    Ok(BatchScan::new(extent, Some(place.header.base_offset)))
+    let located = locate(view, hint, from, Wait::Allowed)?;
+    let extent = view.extent(located.position, Wait::Allowed)?;
+    Ok(BatchScan::new(extent, Some(located.header.base_offset)))
 }
 
 impl Iterator for Replay {

@@ -265,22 +265,11 @@ impl Tail {
         }
     }
 
-    /// Adds all batches from `offset` on to `chunks`, and returns their size. `None` if one of them is no longer here, or
-    /// if they are more than `bytes_max`; `chunks` may then have some of them.
-    pub fn from(&self, offset: Offset, bytes_max: usize, chunks: &mut Vec<Bytes>) -> Option<usize> {
+    /// All batches from `offset` on. `None` if the first of them is no longer here.
+    pub fn from(&self, offset: Offset) -> Option<impl Iterator<Item = &Bytes>> {
         let first = self.entries.partition_point(|entry| entry.next <= offset);
-        if self.entries.get(first)?.base != offset {
-            return None;
-        }
-        let mut size = 0;
-        for entry in self.entries.range(first..) {
-            size += entry.bytes.len();
-            if size > bytes_max {
-                return None;
-            }
-            chunks.push(entry.bytes.clone());
-        }
-        Some(size)
+        let batches = self.entries.range(first..).map(|entry| &entry.bytes);
+        (self.entries.get(first)?.base == offset).then_some(batches)
     }
 
     /// Batches from the one that contains `offset`, below `up_to`, as many as `max_bytes` allow but at least one if

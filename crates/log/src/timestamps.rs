@@ -128,10 +128,10 @@ impl TimestampLookup {
         if offset >= segment.end {
             return Ok(front);
         }
-        let place = locate(segment, hint, offset, Wait::Allowed)?;
-        let is_true = place.header.last_offset() == offset && place.header.latest_timestamp() == entry.timestamp;
+        let located = locate(segment, hint, offset, Wait::Allowed)?;
+        let is_true = located.header.last_offset() == offset && located.header.latest_timestamp() == entry.timestamp;
         Ok(if is_true {
-            (place.position, place.header.base_offset)
+            (located.position, located.header.base_offset)
         } else {
             front
         })

@@ -29,7 +29,8 @@ pub enum CutError {
 /// Cuts the log, and returns the events for its core. `lower` lowers the partition's marks to an offset, durably; it is
 /// called before the cut, because other records may get the same offsets later.
 pub fn cut(
-    (log, name): (&mut Log, &str),
+    log: &mut Log,
+    name: &str,
     cut: Cut,
     now: Timestamp,
     lower: impl FnOnce(Offset) -> Result<(), DiskError>,
@@ -49,7 +50,7 @@ pub fn cut(
     }
     let unread = rebuild_aborted(log, name, now)?;
     let (snapshot, replay) = log.producer_state()?;
-    let Producers { table, damaged, .. } = producers((&*log, name), snapshot, replay, now)?;
+    let Producers { table, damaged, .. } = producers(log, name, snapshot, replay, now)?;
     let truncated = Event::Truncated(event::Truncated {
         log_start: LogStartOffset::from(log.log_start_offset()),
         log_end: log.log_end_offset(),

@@ -1,27 +1,38 @@
-//! One replica on one broker: its log, and the replication core that decides what is written to it.
+//! A broker's replicas on its disk: recovers, creates, writes, syncs and retires their logs, as the cores of
+//! `klamm-replication` and `klamm-hosting` decide.
 //!
 //! The broker's workers and the simulation drive their replicas through this crate, so the simulation tests the code
 //! that brokers run. What differs between them (streams to other brokers, disk threads, answers to clients) stays with
 //! the caller.
 
+mod checkpoint;
 mod cut;
+mod data_dir;
+mod directory;
+mod flusher;
+mod journals;
 mod marks;
 mod open;
 #[cfg(test)]
 mod producer_tests;
+mod recovery;
 mod step;
-mod view;
 mod write;
 
 #[cfg(test)]
 mod tests;
 
-pub use cut::{Cut, CutError, cut};
+pub use checkpoint::Checkpoints;
+pub use cut::{Cut, CutError};
+pub use data_dir::{DataDir, HostError, Opened};
+pub use directory::{DirectoryError, is_partition_name};
+pub use flusher::{DiskJob, DiskResult, FlushTask, Flusher, Logs};
+pub use journals::{JournalLayout, LastStop, UsableJournal};
 pub use marks::Marks;
-pub use open::{OpenError, Opening, open};
+pub use open::OpenError;
+pub use recovery::{Recovered, RecoveredReplica, Recovery, RecoveryReport, Scan};
 pub use step::{Shell, push_failure, step, without_room};
-pub use view::{replication_settings, view_of};
-pub use write::{advance_log_start, append, close, keep_producers};
+pub use write::{advance_log_start, append, keep_producers};
 
 /// An error with all its causes, as one line of text.
 pub fn chain(error: &dyn std::error::Error) -> String {

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use klamm_hosting::NamedPartition;
 use klamm_log::{
     AppendError, Disk, DiskError, JournalContent, Log, LogConfig, ProducerSnapshot, ReadError, Recovery, RecoveryHint,
     Replay, UnflushedMark,
@@ -10,7 +11,7 @@ use klamm_log::{
 use klamm_record::AbortedTransaction;
 use klamm_replication::{OpenedLog, ProducerTable};
 use klamm_types::planted::{Bug, is_planted};
-use klamm_types::{HighWatermark, LogStartOffset, Offset, Timestamp, TopicPartition};
+use klamm_types::{HighWatermark, LogStartOffset, Offset, Timestamp};
 
 use crate::{Marks, chain};
 
@@ -30,7 +31,7 @@ pub enum OpenError {
 }
 
 /// What is known about a log before it is opened.
-pub struct Opening {
+pub struct Opening<'a> {
     pub disk: Arc<dyn Disk>,
     pub config: LogConfig,
     /// `None` if none were stored; then recovery reads the whole log.
@@ -41,18 +42,15 @@ pub struct Opening {
     /// What the journals held when the broker died. At most one has batches of the partition.
     pub journals: Vec<Arc<JournalContent>>,
     /// Gives space back if the disk has none for what only the journals have.
-    pub make_room: Box<dyn Fn()>,
+    pub make_room: &'a dyn Fn(),
 }
 
-/// Opens the log of `partition` in the directory `name` of `data`.
-pub fn open(
-    data: &Path,
-    (name, partition): (&str, TopicPartition),
-    opening: Opening,
-) -> Result<(Log, OpenedLog), OpenError> {
+/// Opens the log of `partition` in the data directory `data`.
+pub fn open(data: &Path, partition: &NamedPartition, opening: Opening<'_>) -> Result<(Log, OpenedLog), OpenError> {
+    let name = &*partition.name;
     let dir = data.join(name);
     let unflushed_mark = UnflushedMark::is_set(opening.disk.as_ref(), &dir)?;
-    let (mut log, recovery) = open_log(&dir, (name, partition), &opening)?;
+    let (mut log, recovery) = open_log(&dir, partition, &opening)?;
     if let Some(cut) = &recovery.cut {
         let (from, bytes) = (cut.from.0, cut.bytes);
         tracing::info!(partition = name, from, bytes, "recovery has cut an interrupted write");
@@ -67,7 +65,7 @@ pub fn open(
     }
     let snapshot = recovery.producer_snapshot;
     let replayed_from = snapshot.as_ref().map_or(Offset(0), |snapshot| snapshot.offset);
-    let found = producers((&log, name), snapshot, recovery.replay, opening.now)?;
+    let found = producers(&log, name, snapshot, recovery.replay, opening.now)?;
     let Producers {
         table,
         aborted,
@@ -79,7 +77,7 @@ pub fn open(
     let met = rebuild_aborted(&mut log, name, opening.now)?;
     // The journals may have batches that were cut off in favour of others, which were not flushed and are gone. So nothing
     // that came back from them, now or in a start that was interrupted, counts as committed until the leader says so.
-    let committed = match opening.journals.iter().any(|journal| journal.has(partition)) {
+    let committed = match opening.journals.iter().any(|journal| journal.has(partition.id)) {
         true => marks.high_watermark.min(marks.recovery_point),
         false => marks.high_watermark,
     };
@@ -99,14 +97,14 @@ pub fn open(
 }
 
 /// Opens the log with what its segments have lost and the journals still have.
-fn open_log(dir: &Path, named: (&str, TopicPartition), opening: &Opening) -> Result<(Log, Recovery), OpenError> {
+fn open_log(dir: &Path, partition: &NamedPartition, opening: &Opening<'_>) -> Result<(Log, Recovery), OpenError> {
     let hint = RecoveryHint {
         recovery_point: opening.marks.map(|marks| marks.recovery_point),
         clean_stop: opening.clean_stop && opening.marks.is_some(),
     };
     let open = || Log::open(Arc::clone(&opening.disk), dir, opening.config.clone(), hint);
     let (mut log, recovery) = open()?;
-    if restore(&mut log, named, &recovery, opening)? == 0 {
+    if restore(&mut log, partition, &recovery, opening)? == 0 {
         return Ok((log, recovery));
     }
     drop(log);
@@ -116,17 +114,22 @@ fn open_log(dir: &Path, named: (&str, TopicPartition), opening: &Opening) -> Res
 /// Appends what the segments have lost and the journals still have. Returns the number of batches.
 fn restore(
     log: &mut Log,
-    (name, partition): (&str, TopicPartition),
+    partition: &NamedPartition,
     recovery: &Recovery,
-    opening: &Opening,
+    opening: &Opening<'_>,
 ) -> Result<usize, AppendError> {
     let mut restored = 0;
     for journal in opening.journals.iter().filter(|_| recovery.damage.is_none()) {
-        restored += journal.restore(partition, log, opening.now, &opening.make_room)?;
+        restored += journal.restore(partition.id, log, opening.now, opening.make_room)?;
     }
     if restored > 0 {
         let end = log.log_end_offset().0;
-        tracing::info!(partition = name, restored, end, "batches came back from the journal");
+        tracing::info!(
+            partition = &*partition.name,
+            restored,
+            end,
+            "batches came back from the journal"
+        );
     }
     Ok(restored)
 }
@@ -138,7 +141,7 @@ pub(crate) fn rebuild_aborted(log: &mut Log, name: &str, now: Timestamp) -> Resu
         return Ok(None);
     };
     let (snapshot, replay) = log.producer_state_at(from)?;
-    let found = producers((log, name), snapshot, replay, now)?;
+    let found = producers(log, name, snapshot, replay, now)?;
     complete_aborted(log, &found.aborted, found.damaged)?;
     Ok(found.damaged)
 }
@@ -164,7 +167,8 @@ pub(crate) struct Producers {
 /// and the offset is returned: recovery doesn't read segments that were flushed long ago, so this may be the first who
 /// sees it.
 pub(crate) fn producers(
-    (log, name): (&Log, &str),
+    log: &Log,
+    name: &str,
     snapshot: Option<ProducerSnapshot>,
     mut replay: Replay,
     now: Timestamp,

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use klamm_hosting::NamedPartition;
 use klamm_log::{CompactionRules, Disk, Exchanged, Log, LogConfig, OpenMode, SimDisk};
 use klamm_record::{
     AbortedTransaction, Batch, BatchBuilder, BatchOptions, EndTxnMarker, MarkerBatch, ProducerStamp, TxnResult,
@@ -11,8 +12,10 @@ use klamm_replication::producers::Verdict;
 use klamm_replication::{OpenedLog, ProducerTable};
 use klamm_types::{HighWatermark, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
+use crate::cut::cut;
+use crate::open::{Opening, open};
 use crate::tests::PARTITION;
-use crate::{Cut, Marks, Opening, append, cut, open};
+use crate::{Cut, Marks, append};
 
 const NAME: &str = "topic-0";
 const NOW: Timestamp = Timestamp(1000);
@@ -33,9 +36,13 @@ fn restart_with(disk: &SimDisk, marks: Marks) -> (Log, OpenedLog) {
         clean_stop: false,
         now: NOW,
         journals: Vec::new(),
-        make_room: Box::new(|| ()),
+        make_room: &|| (),
     };
-    open(Path::new("/"), (NAME, PARTITION), opening).unwrap()
+    let partition = NamedPartition {
+        id: PARTITION,
+        name: NAME.into(),
+    };
+    open(Path::new("/"), &partition, opening).unwrap()
 }
 
 fn in_transaction(producer: i64, base: i64) -> Batch {
@@ -147,7 +154,7 @@ fn transactions_below_damage_stay_aborted() {
 
     let (mut log, opened) = restart(&disk, 4);
     assert_eq!(opened.damaged_from, Some(Offset(3)));
-    cut((&mut log, NAME), Cut::To(Offset(3)), NOW, |_| Ok(())).unwrap();
+    cut(&mut log, NAME, Cut::To(Offset(3)), NOW, |_| Ok(())).unwrap();
     assert_eq!(log.aborted(Offset(0)).run(Offset(1)).unwrap(), aborted);
 }
 

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use klamm_hosting::NamedPartition;
 use klamm_log::disk::sim::{Effect, Fault, Operation};
 use klamm_log::{Journal, JournalContent, Log, LogConfig, Round, SimDisk};
 use klamm_record::{BatchBuilder, BatchOptions};
@@ -12,7 +13,9 @@ use klamm_types::{
     BrokerEpoch, HighWatermark, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, TopicId, TopicPartition,
 };
 
-use crate::{Cut, Marks, Opening, append, cut, open};
+use crate::cut::cut;
+use crate::open::{Opening, open};
+use crate::{Cut, Marks, append};
 
 const NOW: Timestamp = Timestamp(1);
 pub const PARTITION: TopicPartition = TopicPartition {
@@ -28,9 +31,13 @@ fn opened(disk: &SimDisk, marks: Option<Marks>, journals: Vec<Arc<JournalContent
         clean_stop: false,
         now: NOW,
         journals,
-        make_room: Box::new(|| ()),
+        make_room: &|| (),
     };
-    open(Path::new("/"), ("t-0", PARTITION), opening).unwrap()
+    let partition = NamedPartition {
+        id: PARTITION,
+        name: "t-0".into(),
+    };
+    open(Path::new("/"), &partition, opening).unwrap()
 }
 
 fn append_at(log: &mut Log, offsets: Range<i64>) {
@@ -56,7 +63,7 @@ fn after_a_cut_that_failed_the_older_marks_stay() {
     let (mut log, replica) = three_batches(&disk);
     assert!(Marks::of(&replica, &log).is_some());
     disk.inject(Fault::next(Operation::SyncData, ".log", Effect::Io));
-    assert!(cut((&mut log, "t-0"), Cut::To(Offset(2)), NOW, |_| Ok(())).is_err());
+    assert!(cut(&mut log, "t-0", Cut::To(Offset(2)), NOW, |_| Ok(())).is_err());
     assert_eq!(Marks::of(&replica, &log), None);
 }
 
@@ -67,7 +74,7 @@ fn damage_that_a_cut_meets_is_told() {
     let file = Path::new("/t-0/00000000000000000000.log");
     assert!(disk.flip_bit(file, 65, 3), "a record of the first batch");
     let mut lowered = None;
-    let events = cut((&mut log, "t-0"), Cut::To(Offset(2)), NOW, |to| {
+    let events = cut(&mut log, "t-0", Cut::To(Offset(2)), NOW, |to| {
         lowered = Some(to);
         Ok(())
     });
@@ -88,7 +95,7 @@ fn what_comes_back_from_a_journal_is_not_committed() {
     append_at(&mut log, 3..4);
     let mut journal = Journal::create(&disk, path, (64 << 10, 5), &mut || ()).unwrap();
     let mut round = Round::default();
-    assert!(round.add(PARTITION, &log, 10_000).is_some());
+    assert!(round.add(PARTITION, &log).is_some());
     journal.place(&mut round).unwrap().run().unwrap();
     log.truncate_to(Offset(3)).unwrap();
     append_at(&mut log, 3..6);

@@ -361,10 +361,6 @@ pub enum Event {
     /// Answered by [`crate::Effect::CompleteDeleteRecords`].
     DeleteRecords(DeleteRecords),
     ParkFetch(ParkFetch),
-    /// The fetch no longer waits (timeout, records from another partition, connection closed).
-    CancelFetch {
-        request: RequestId,
-    },
 
     /// The whole append has been written.
     AppendWritten {

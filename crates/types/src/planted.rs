@@ -85,6 +85,10 @@ bugs! {
     DeleteOneSegmentMore "delete-one-segment-more";
     /// Log: after a restart the log begins with its first segment, whatever was deleted from that.
     LoseLogStart "lose-log-start";
+    /// Hosting: a new replica takes over the directory that a deleted topic of the same name has left.
+    AdoptDirectory "adopt-directory";
+    /// Hosting: the journal's space is freed when a background sync starts, instead of when it ends.
+    FreeJournalEarly "free-journal-early";
     /// Compaction: a tombstone goes at once, before readers have seen it.
     DropTombstoneEarly "drop-tombstone-early";
     /// Compaction: where small segments become one, only the records of the first are kept.

@@ -1,4 +1,5 @@
-//! The data path of a broker: partitions and their workers, around the pure core of `klamm-replication`.
+//! The data path of a broker: partitions and their workers, around the pure cores of `klamm-replication` and
+//! `klamm-hosting`.
 //!
 //! ```text
 //!  callers ──► inbox ──► worker ────────► Replica::step ──► effects ──► log (append, at once)
@@ -16,7 +17,6 @@ mod replicate;
 mod requests;
 mod start;
 mod state;
-mod storage;
 mod to_controller;
 mod topic;
 mod upkeep;
@@ -47,19 +47,19 @@ use crate::clock::Clock;
 use crate::metrics::Metrics;
 use crate::replica::{Identity, ReplicaService};
 use crate::space::Room;
-use metadata::image::Taken;
 use start::join;
 use state::command::{Command, applying, applying_for_thread};
 use state::workers::Pulse;
 
+pub use klamm_hosting::ImageSource;
+pub use klamm_partition::{LastStop, RecoveredReplica, RecoveryReport, is_partition_name};
 pub use klamm_replication::AlterOutcome;
-pub use metadata::image::ImageSource;
 pub use requests::produce::{CoordinatorTicket, Ticket};
-pub use start::{RecoveredReplica, RecoveryReport, StartError};
+pub use start::StartError;
 pub use state::command::AcceptedAt;
-pub use state::shared::{LastStop, PartitionsConfig, Shared};
+pub use state::config::PartitionsConfig;
+pub use state::shared::Shared;
 pub use state::unverified::Unverified;
-pub(crate) use storage::directory::is_partition_name;
 pub use to_controller::requests::{AlterAnswer, ControllerRequests, Damage, ReplaceRequest};
 pub use to_controller::suspects::Suspicion;
 pub use topic::check::{ProduceRules, TopicCompression, TopicKeys};
@@ -69,7 +69,6 @@ pub use topic::settings::TopicSettings;
 #[derive(Clone)]
 pub struct Partitions {
     shared: Arc<Shared>,
-    taken: Arc<Mutex<Taken>>,
     running: Arc<Mutex<Option<Running>>>,
 }
 
@@ -108,7 +107,7 @@ impl Partitions {
         };
         *self.shared.streams.identity.write() = Some(identity);
         self.shared.workers.send_all(|| Command::Registered { broker_epoch });
-        let damaged = self.taken.lock().take_damaged();
+        let damaged = self.shared.hosting.assigned.lock().roster.registered(broker_epoch);
         let reported = damaged.into_iter().map(|partition| (partition, Event::DamageReported));
         self.shared.workers.send_events(reported, None, None);
         let image = self.shared.hosting.image.load_full();
@@ -119,12 +118,7 @@ impl Partitions {
     /// applied.
     pub fn apply(&self, image: Arc<Image>, source: ImageSource) -> Applied {
         let (guard, done) = applying();
-        let mut taken = self.taken.lock();
-        if image.applied_index() >= self.shared.hosting.image.load().applied_index() {
-            self.shared.hosting.image.store(Arc::clone(&image));
-            taken.take_up(&self.shared, &image, source, &guard);
-        }
-        drop(taken);
+        metadata::apply(&self.shared, &image, source, &guard);
         Applied(done)
     }
 
@@ -296,7 +290,7 @@ impl Partitions {
         // Returns when the last log is closed.
         let _ = done.recv();
         join(running.threads);
-        let written = self.shared.checkpoints.write();
+        let written = self.shared.data.checkpoints.write();
         if let Err(error) = &written {
             tracing::error!(error = chain(error), "writing the checkpoints failed");
         }

@@ -12,22 +12,30 @@ impl Log {
         self.flushed.max(self.journalled)
     }
 
-    /// The batches that are not durable yet, and their size. `None` if they must be flushed with the segments: they are
-    /// more than `bytes_max` or no longer in memory, the files around them are not durable, or they begin a segment.
-    pub(super) fn for_journal(&self, bytes_max: usize, chunks: &mut Vec<Bytes>) -> Option<(usize, Journalled)> {
+    /// The size of the batches that are not durable yet. `None` if the journal cannot take them.
+    pub fn bytes_for_journal(&self) -> Option<usize> {
+        Some(self.for_journal()?.map(Bytes::len).sum())
+    }
+
+    /// The batches that are not durable yet. `None` if they must be flushed with the segments: they are no longer in
+    /// memory, the files around them are not durable, or they begin a segment.
+    pub(super) fn for_journal(&self) -> Option<impl Iterator<Item = &Bytes>> {
         let closed = self.segments.len().checked_sub(2).map(|last| &self.segments[last]);
         let has_closed = closed.is_some_and(|last| last.end > self.flushed || !last.are_indexes_durable());
         if has_closed || !self.is_first_batch_flushed() || self.failure().is_some() || self.shared.is_directory_dirty()
         {
             return None;
         }
-        let bytes = self.tail.from(self.durable_offset(), bytes_max, chunks)?;
-        let done = Journalled {
+        self.tail.from(self.durable_offset())
+    }
+
+    /// How far the log is durable once the journal has the batches of [`Log::for_journal`].
+    pub(super) fn after_journal(&self) -> Journalled {
+        Journalled {
             offset: self.log_end_offset(),
             before: self.epochs.before(self.durable_offset()),
             generation: self.shared.generation(),
-        };
-        Some((bytes, done))
+        }
     }
 
     /// Whether the first batch of the open segment is flushed. A journal only continues such a segment: retention may delete

@@ -74,14 +74,12 @@ pub struct Journalled {
 }
 
 impl Round {
-    /// Adds what is in the log and not durable yet. `None` if it belongs into the segments: more than `bytes_max`, or
-    /// no longer in memory, or files must become durable with it.
-    pub fn add(&mut self, partition: TopicPartition, log: &Log, bytes_max: usize) -> Option<Journalled> {
+    /// Adds the batches of a log that are not durable yet. `None` if only a sync of the segments can make them durable.
+    pub fn add(&mut self, partition: TopicPartition, log: &Log) -> Option<Journalled> {
         let first = self.chunks.len();
-        let Some((bytes, done)) = log.for_journal(bytes_max, &mut self.chunks) else {
-            self.chunks.truncate(first);
-            return None;
-        };
+        self.chunks.extend(log.for_journal()?.cloned());
+        let bytes = self.chunks[first..].iter().map(Bytes::len).sum();
+        let done = log.after_journal();
         self.bytes += bytes;
         self.parts.push(Part {
             partition,
@@ -91,15 +89,6 @@ impl Round {
             next: done.offset,
         });
         Some(done)
-    }
-
-    /// Bytes of all batches.
-    pub fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.parts.is_empty()
     }
 
     fn encoded_size(&self) -> usize {

@@ -52,7 +52,8 @@ fn journal_all(journal: &mut Journal, logs: &mut [Log]) -> bool {
     let mut round = Round::default();
     let mut done = Vec::new();
     for (number, log) in logs.iter_mut().enumerate() {
-        match round.add(partition(number), log, 10_000) {
+        let small = log.bytes_for_journal().filter(|&bytes| bytes <= 10_000);
+        match small.and_then(|_| round.add(partition(number), log)) {
             Some(noted) => done.push((number, noted)),
             None => {
                 log.flush().unwrap();

@@ -172,7 +172,6 @@ impl Replica {
             }
             Event::DeleteRecords(asked) => self.delete_records(now, asked, effects),
             Event::ParkFetch(fetch) => self.park_fetch(fetch, effects),
-            Event::CancelFetch { request } => self.fetches.cancel(request),
 
             Event::AppendWritten { append } => self.append_written(now, append, effects),
             Event::AppendFailed { .. } if is_planted(Bug::LeadOnAfterFailedAppend) => self.log.give_offsets_again(),

@@ -58,10 +58,23 @@ impl ParkedFetches {
 }
 
 impl Replica {
+    /// Whether another fetch may be parked. A fetch beyond the limit would be woken at once.
+    pub fn can_park_fetch(&self) -> bool {
+        self.fetches.len() < self.limits.parked_fetches_max
+    }
+
+    /// Forgets a fetch that no longer waits.
+    pub fn unpark_fetch(&mut self, request: RequestId) {
+        self.fetches.cancel(request);
+    }
+
+    pub fn parked_fetches(&self) -> impl Iterator<Item = RequestId> {
+        self.fetches.parked.keys().copied()
+    }
+
     pub(super) fn park_fetch(&mut self, fetch: ParkFetch, effects: &mut Vec<Effect>) {
         let serves_reads = matches!(self.role, RoleState::Leader(_) | RoleState::Follower(_));
-        let is_full = self.fetches.len() >= self.limits.parked_fetches_max;
-        if fetch.beyond < self.fetch_bound(fetch.isolation) || is_full || !serves_reads {
+        if fetch.beyond < self.fetch_bound(fetch.isolation) || !self.can_park_fetch() || !serves_reads {
             let request = fetch.request;
             effects.push(Effect::WakeFetch { request });
         } else {

@@ -136,7 +136,7 @@ impl World {
             tick_at: None,
             patience_at: None,
         }));
-        self.tell_replica(here.place(), self.now + MS, AtReplica::ShardLoads { run });
+        self.tell_replica(here.replica_id(), self.now + MS, AtReplica::ShardLoads { run });
     }
 
     /// Continues loading. The shard starts serving once everything that may be committed has been read.
@@ -156,7 +156,7 @@ impl World {
         };
         let Ok(read) = read else {
             // In a broker, the read reports the damage, and the next leader loads its own copy.
-            self.tell_replica(here.place(), self.now + LOAD_RETRY, AtReplica::ShardLoads { run });
+            self.tell_replica(here.replica_id(), self.now + LOAD_RETRY, AtReplica::ShardLoads { run });
             return self.feed(here, Event::DamageFound { from: position });
         };
         for batch in &read {
@@ -171,14 +171,14 @@ impl World {
         }
         if !loading.is_complete() {
             let wait = if read.is_empty() { LOAD_RETRY } else { MS / 5 };
-            return self.tell_replica(here.place(), self.now + wait, AtReplica::ShardLoads { run });
+            return self.tell_replica(here.replica_id(), self.now + wait, AtReplica::ShardLoads { run });
         }
         let mut shard = shard.clone();
         shard.start(at);
         let position = loading.position();
         own.stage = Stage::Serving(Serving::new(shard, limits()));
         self.say(
-            format_args!("{}", here.place()),
+            format_args!("{}", here.replica_id()),
             format_args!("coordinates, from {position} on"),
         );
         self.set_alarms(here);
@@ -198,7 +198,7 @@ impl World {
         if let Some(own) = here.own.shard.as_mut() {
             own.asks.push_back(asked);
             let run = own.run;
-            self.tell_replica(here.place(), self.now + soon, AtReplica::ShardServes { run });
+            self.tell_replica(here.replica_id(), self.now + soon, AtReplica::ShardServes { run });
         }
     }
 
@@ -237,7 +237,7 @@ impl World {
         }
         self.end_round(here);
         if is_left {
-            self.tell_replica(here.place(), self.now, AtReplica::ShardServes { run });
+            self.tell_replica(here.replica_id(), self.now, AtReplica::ShardServes { run });
         }
     }
 
@@ -279,12 +279,12 @@ impl World {
 
     /// Adds the decisions to the timeline. Every decision of these groups can be written, so an error is a violation.
     fn told_of(&mut self, here: &Here<'_>, event: &str, decided: Result<Vec<Change>, Unwritable>) {
-        let place = here.place();
+        let replica_id = here.replica_id();
         match decided {
             Ok(changes) if self.trace.is_on() && !changes.is_empty() => {
-                self.say(format_args!("{place}"), format_args!("<= {event}"));
+                self.say(format_args!("{replica_id}"), format_args!("<= {event}"));
                 for change in changes {
-                    self.say(format_args!("{place}"), format_args!("   => {change:?}"));
+                    self.say(format_args!("{replica_id}"), format_args!("   => {change:?}"));
                 }
             }
             Ok(_) => {}
@@ -333,7 +333,7 @@ impl World {
                 // Records can't be appended after ones that have no place in the log yet, so the shard waits for the
                 // worker.
                 hangs.shard_waits = true;
-                self.tell_replica(here.place(), self.now, AtReplica::Event(Box::new(event)));
+                self.tell_replica(here.replica_id(), self.now, AtReplica::Event(Box::new(event)));
             }
             None => self.feed(here, event),
         }
@@ -344,7 +344,7 @@ impl World {
             let caller = here.own.shard.as_mut().and_then(|own| own.open.remove(&call));
             if let Some(caller) = caller {
                 self.say(
-                    format_args!("{}", here.place()),
+                    format_args!("{}", here.replica_id()),
                     format_args!("   => {call:?} hears {result:?}"),
                 );
                 self.answer_member(here, caller, result);
@@ -368,7 +368,7 @@ impl World {
             Some(Ok(told)) => {
                 self.answer_calls(here, told.answers);
                 if is_left {
-                    self.tell_replica(here.place(), self.now, AtReplica::ShardServes { run });
+                    self.tell_replica(here.replica_id(), self.now, AtReplica::ShardServes { run });
                 }
                 self.set_alarms(here);
             }
@@ -376,7 +376,7 @@ impl World {
                 self.answer_calls(here, answers);
                 self.drop_shard(here, ErrorCode::NotCoordinator);
                 let again = AtReplica::ShardAgain { epoch };
-                self.tell_replica(here.place(), self.now + RELOAD_PAUSE, again);
+                self.tell_replica(here.replica_id(), self.now + RELOAD_PAUSE, again);
             }
             None => {}
         }
@@ -400,7 +400,7 @@ impl World {
 
     /// Sets the alarms for the times at which the core next wants to be called.
     fn set_alarms(&mut self, here: &mut Here<'_>) {
-        let (place, soonest) = (here.place(), self.now + 100);
+        let (replica_id, soonest) = (here.replica_id(), self.now + 100);
         let Some(own) = here.own.shard.as_mut() else {
             return;
         };
@@ -414,11 +414,11 @@ impl World {
         let (tick, patience) = (sooner(tick.map(time), tick_at), sooner(patience.map(time), patience_at));
         if let Some(at) = tick {
             own.tick_at = Some(at);
-            self.tell_replica(place, at, AtReplica::ShardTicks { run });
+            self.tell_replica(replica_id, at, AtReplica::ShardTicks { run });
         }
         if let Some(at) = patience {
             own.patience_at = Some(at);
-            self.tell_replica(place, at, AtReplica::ShardLosesPatience { run });
+            self.tell_replica(replica_id, at, AtReplica::ShardLosesPatience { run });
         }
     }
 

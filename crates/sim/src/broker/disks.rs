@@ -1,15 +1,15 @@
 //! Log operations on a disk that takes time.
 
 use klamm_invariants::{core_orderings, no_false_alarm};
-use klamm_log::{AppendError, CompactionRules, Exchanged, Log, Read, ReadError};
+use klamm_log::{AppendError, CompactionRules, Exchanged, Log, LogConfig, Read, ReadError};
 use klamm_partition::{Cut, Marks};
 use klamm_record::{AbortedTransaction, Batch, CheckRules};
 use klamm_replication::{AppendId, Event};
 use klamm_types::{HighWatermark, LogStartOffset, Offset};
 
-use super::hosted::{Flushing, Here, log_name};
-use crate::plan::Time;
-use crate::world::{DELETE_RETENTION_MS, World};
+use super::hosted::{Here, Process};
+use crate::plan::{MS, Time};
+use crate::world::{AtReplica, DELETE_RETENTION_MS, World};
 
 impl World {
     /// Appends batches, and compares them with what the partition's offsets stand for.
@@ -38,50 +38,22 @@ impl World {
         }
     }
 
-    pub(super) fn flush_done(&mut self, here: &mut Here<'_>) {
-        let Some((flush, flushing)) = here.own.flush.take() else {
-            return;
-        };
-        let log = &mut here.own.log;
-        let offset = match flushing {
-            Flushing::Segments(job) => job.run().ok().map(|flushed| {
-                log.flush_done(flushed);
-                here.host.segments_synced(here.partition, log);
-                flushed.offset
-            }),
-            // What the journal does not take is synced with the segments.
-            Flushing::Journal(written) => here
-                .host
-                .journalled(written, log)
-                .or_else(|| log.flush().ok().map(|_| log.flushed_offset())),
-        };
-        let event = match offset {
-            Some(offset) => {
-                let durable = here.own.log.durable_offset();
-                let files = self.files(here.place());
-                files.flushed = files.flushed.max(durable);
-                Event::FlushedTo { flush, offset }
-            }
-            None => Event::FlushFailed { flush },
-        };
-        self.feed(here, event);
-    }
-
     pub(super) fn cut_done(&mut self, here: &mut Here<'_>, cut: Cut) {
-        let (place, wall) = (here.place(), self.wall(here.broker));
-        let name = log_name(here.partition);
-        let files = self.files(place);
-        let events = klamm_partition::cut((&mut here.own.log, &name), cut, wall, |to| {
-            files.marks = files.marks.map(|marks| marks.cut(to));
-            files.flushed = files.flushed.min(to);
-            Ok(())
-        });
-        if events.is_ok() {
-            here.own.damaged_from = None;
-        }
+        let (replica_id, wall) = (here.replica_id(), self.wall(here.broker));
+        let kept = match cut {
+            Cut::To(to) => to,
+            Cut::RestartAt(..) => Offset(0),
+        };
+        let events = here.host.data.cut(&here.own.named, &mut here.own.log, cut, wall);
+        here.own.is_cutting = false;
+        let files = self.files(replica_id);
+        files.flushed = files.flushed.min(kept).min(here.own.log.log_end_offset());
         let events = events.unwrap_or_else(|error| {
             let error = klamm_partition::chain(&error);
-            self.say(format_args!("{place}"), format_args!("fails to cut its log: {error}"));
+            self.say(
+                format_args!("{replica_id}"),
+                format_args!("fails to cut its log: {error}"),
+            );
             vec![Event::DiskFailed]
         });
         for event in events {
@@ -89,25 +61,36 @@ impl World {
         }
     }
 
-    /// The checkpoints have been written, with this log start.
+    /// Writes the checkpoints with this log start, or tries again later.
     pub(super) fn log_start_done(&mut self, here: &mut Here<'_>, log_start: LogStartOffset) {
-        if let Some(marks) = Marks::of(&here.own.replica, &here.own.log) {
-            self.files(here.place()).marks = Some(marks);
-            self.feed(here, Event::LogStartStored { log_start });
+        let Some(marks) = Marks::of(&here.own.replica, &here.own.log) else {
+            return;
+        };
+        let checkpoints = &here.host.data.checkpoints;
+        checkpoints.update(here.own.named.id, marks);
+        match checkpoints.write() {
+            Ok(()) => self.feed(here, Event::LogStartStored { log_start }),
+            Err(_) => self.tell_replica(
+                here.replica_id(),
+                self.now + 25 * MS,
+                AtReplica::LogStartDone(log_start),
+            ),
         }
     }
 
-    pub(super) fn checkpoint(&mut self, here: &mut Here<'_>) {
-        if let Some(marks) = Marks::of(&here.own.replica, &here.own.log) {
-            self.files(here.place()).marks = Some(marks);
-        }
-        if self.chance.per_mille(100) {
-            self.feed(here, Event::FlushDue);
-        }
-        if here.host.journal.is_some() && !self.sync_for_journal(here) {
-            self.feed(here, Event::DiskFailed);
-        }
-        self.compact(here);
+    pub(super) fn checkpoint(&mut self, broker: usize, process: &mut Process) {
+        self.for_each_replica(broker, process, |world, here| {
+            if let Some(marks) = Marks::of(&here.own.replica, &here.own.log) {
+                here.host.data.checkpoints.update(here.own.named.id, marks);
+            }
+            if world.chance.per_mille(100) {
+                world.feed(here, Event::FlushDue);
+            }
+            world.compact(here);
+        });
+        self.sync_overdue(broker, process);
+        // After a failure, the next checkpoint is the next attempt.
+        let _ = process.host.data.checkpoints.write();
     }
 
     /// Compacts a log step by step: a run, then one segment after another.
@@ -119,7 +102,7 @@ impl World {
             match job.map(|job| job.run(&|_| true)) {
                 Some(Ok(done)) => here.own.compacted = Some(done),
                 Some(Err(ReadError::Corrupt(damage))) => {
-                    if !self.files(here.place()).bits_flipped {
+                    if !self.files(here.replica_id()).bits_flipped {
                         let what = format!("compaction meets damage at {}, where no bit was flipped", damage.offset);
                         self.hold(Err(no_false_alarm(what)));
                     }
@@ -141,7 +124,20 @@ impl World {
         }
     }
 
-    pub(super) fn compaction_rules(&self, partition: usize) -> Option<CompactionRules> {
+    /// Small segments, so that rolling, snapshots and truncation across several segments occur.
+    pub(super) fn log_config(&self, partition: usize) -> LogConfig {
+        LogConfig {
+            segment_bytes: 6_000,
+            index_interval_bytes: 400,
+            retention_ms: None,
+            retention_bytes: None,
+            tail_bytes_max: 4_000,
+            compaction: self.compaction_rules(partition),
+            ..LogConfig::default()
+        }
+    }
+
+    fn compaction_rules(&self, partition: usize) -> Option<CompactionRules> {
         self.plan.setup.compacts(partition).then(|| CompactionRules {
             dirty_ratio_min_permille: 0,
             delete_retention_ms: DELETE_RETENTION_MS,

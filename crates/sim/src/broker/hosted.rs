@@ -2,32 +2,30 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_log::{CompactedTo, CompactionRules, FlushJob, Journal, JournalContent, Log, LogConfig};
-use klamm_partition::{OpenError, Opening};
+use klamm_hosting::{NamedPartition, Order, Roster};
+use klamm_log::{CompactedTo, Log};
+use klamm_partition::{DataDir, Flusher, RecoveryReport};
 use klamm_replication::{
-    AlterAttempt, FlushId, Judge, Limits, Looks, PartitionView, Replica, RequestId, SubscriptionNumber,
+    AlterAttempt, Judge, Limits, Looks, OpenedLog, PartitionView, Replica, RequestId, SubscriptionNumber,
 };
-use klamm_types::{BrokerEpoch, Incarnation, LeaderEpoch, Moment, NodeId, Offset, Timestamp};
+use klamm_types::{BrokerEpoch, Incarnation, LeaderEpoch, Moment, NodeId, Offset};
 
 use super::coordinating::Coordinating;
-use super::journal::{self, Written};
 use super::serving::Fetch;
-use super::{Broker, DiskState};
 use crate::plan::Time;
 use crate::world::ConnectionId;
 
 /// Identifies a replica by the numbers of its broker and partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct ReplicaId {
     pub broker: usize,
     pub partition: usize,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for ReplicaId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "broker {}/{}", self.broker + 1, self.partition)
     }
@@ -78,16 +76,13 @@ pub struct Host {
     pub drift: i64,
     /// Judges whether the worker that performs all writes is stuck.
     pub judge: Judge,
-    pub journal: Option<Journal>,
-    /// A round of the journal is on its way to the disk.
-    pub is_journalling: bool,
-}
-
-/// A flush on its way.
-#[derive(Debug)]
-pub enum Flushing {
-    Segments(FlushJob),
-    Journal(Written),
+    pub data: Arc<DataDir>,
+    pub report: RecoveryReport,
+    pub may_stop_cleanly: bool,
+    pub roster: Roster,
+    pub flusher: Flusher,
+    /// The partitions whose logs are being created, each with the orders that wait for its log.
+    pub creating: BTreeMap<usize, Vec<Order>>,
 }
 
 /// How often the worker is checked.
@@ -99,12 +94,12 @@ pub const LOOKS: Looks = Looks {
 /// One replica and its log.
 #[derive(Debug)]
 pub struct Hosted {
+    pub named: NamedPartition,
     pub log: Log,
-    pub damaged_from: Option<Offset>,
+    pub is_cutting: bool,
     pub replica: Replica,
     /// The last view that was passed to the replica.
     pub view: Option<PartitionView>,
-    pub flush: Option<(FlushId, Flushing)>,
     /// Compacted segments that have not replaced the old ones yet.
     pub compacted: Option<CompactedTo>,
     pub requests: BTreeMap<RequestId, Asked>,
@@ -137,8 +132,8 @@ pub struct Here<'a> {
 }
 
 impl Here<'_> {
-    pub fn place(&self) -> Place {
-        Place {
+    pub fn replica_id(&self) -> ReplicaId {
+        ReplicaId {
             broker: self.broker,
             partition: self.partition,
         }
@@ -147,11 +142,11 @@ impl Here<'_> {
 
 impl Process {
     /// The replica of a partition.
-    pub fn here(&mut self, place: Place) -> Option<Here<'_>> {
+    pub fn here(&mut self, replica_id: ReplicaId) -> Option<Here<'_>> {
         Some(Here {
-            broker: place.broker,
-            partition: place.partition,
-            own: self.hosted.get_mut(&place.partition)?,
+            broker: replica_id.broker,
+            partition: replica_id.partition,
+            own: self.hosted.get_mut(&replica_id.partition)?,
             host: &mut self.host,
         })
     }
@@ -176,61 +171,13 @@ impl Host {
 }
 
 impl Hosted {
-    pub fn new_request(&mut self, asked: Asked) -> RequestId {
-        self.requests_count += 1;
-        let request = RequestId(self.requests_count);
-        self.requests.insert(request, asked);
-        request
-    }
-}
-
-/// Whether the marker of a clean stop was found.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CleanStop {
-    Marked,
-    NotMarked,
-}
-
-impl Broker {
-    /// Opens a log as a starting process does.
-    pub fn open(
-        &mut self,
-        partition: usize,
-        now: Timestamp,
-        clean_stop: CleanStop,
-        journal: Option<&Arc<JournalContent>>,
-        compaction: Option<CompactionRules>,
-    ) -> Result<Hosted, OpenError> {
-        let (node, disk, is_whole) = (self.node, self.disk.clone(), self.disk_state == DiskState::Whole);
-        let files = self.files.entry(partition).or_default();
-        let opening = Opening {
-            disk: Arc::new(self.disk.clone()),
-            config: LogConfig {
-                compaction,
-                ..log_config()
-            },
-            marks: files.marks,
-            clean_stop: clean_stop == CleanStop::Marked,
-            now,
-            journals: journal.into_iter().cloned().collect(),
-            // The disk reserve is large enough for that.
-            make_room: Box::new(move || {
-                if is_whole {
-                    disk.take_faults();
-                }
-            }),
-        };
-        let place = (&*log_name(partition), journal::identity(partition));
-        let (log, opened) = klamm_partition::open(Path::new("/"), place, opening)?;
-        files.marks = files.marks.map(|marks| marks.found(log.log_end_offset()));
-        // Recovery flushes a log whose open segment has no flushed batch.
-        files.flushed = files.flushed.max(log.flushed_offset());
-        Ok(Hosted {
+    pub fn new(node: NodeId, broker_epoch: BrokerEpoch, named: NamedPartition, log: Log, state: OpenedLog) -> Hosted {
+        Hosted {
+            named,
             log,
-            damaged_from: opened.damaged_from,
-            replica: Replica::open(node, BrokerEpoch::NONE, limits(), opened),
+            is_cutting: false,
+            replica: Replica::open(node, broker_epoch, limits(), state),
             view: None,
-            flush: None,
             compacted: None,
             requests: BTreeMap::new(),
             requests_count: 0,
@@ -240,17 +187,15 @@ impl Broker {
             damage_heard_at: None,
             tick_at: None,
             shard: None,
-        })
+        }
     }
-}
 
-/// The name of a partition's directory.
-pub fn log_name(partition: usize) -> String {
-    format!("sim-{partition}")
-}
-
-pub fn log_dir(partition: usize) -> PathBuf {
-    Path::new("/").join(log_name(partition))
+    pub fn new_request(&mut self, asked: Asked) -> RequestId {
+        self.requests_count += 1;
+        let request = RequestId(self.requests_count);
+        self.requests.insert(request, asked);
+        request
+    }
 }
 
 /// Small pushes, few credits and few unflushed bytes, so that all these limits are reached.
@@ -260,17 +205,5 @@ fn limits() -> Limits {
         credit_bytes: 6_000,
         unflushed_bytes_max: 3_000,
         ..Limits::default()
-    }
-}
-
-/// Small segments, so that rolling, snapshots and truncation across several segments occur.
-fn log_config() -> LogConfig {
-    LogConfig {
-        segment_bytes: 6_000,
-        index_interval_bytes: 400,
-        retention_ms: None,
-        retention_bytes: None,
-        tail_bytes_max: 4_000,
-        ..LogConfig::default()
     }
 }

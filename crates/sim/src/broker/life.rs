@@ -1,22 +1,23 @@
 //! Starting, ending and pausing a broker's process.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
+use std::sync::Arc;
 
-use klamm_invariants::{core_orderings, no_false_alarm};
+use klamm_hosting::Roster;
+use klamm_invariants::core_orderings;
 use klamm_metadata_records::requests::LastRun;
-use klamm_partition::OpenError;
+use klamm_partition::{Flusher, LastStop, RecoveryReport};
 use klamm_replication::Judge;
 use klamm_types::{BrokerEpoch, Incarnation, Moment};
 
-use super::hosted::{CleanStop, Host, LOOKS, Process};
-use super::{DiskState, Hangs, journal};
+use super::hosted::{Host, LOOKS, Process};
+use super::{DiskState, Hangs, flushes};
 use crate::plan::{MS, Time};
 use crate::world::{AtProcess, ConnectionId, Happening, Side, World};
 
 /// How often a process writes its checkpoints.
 pub const CHECKPOINT_INTERVAL: Time = 25 * MS;
-const EIO: i32 = 5;
 
 /// How a process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,12 +28,6 @@ pub enum End {
     PowerCut,
     /// By a clean stop.
     InOrder,
-}
-
-/// Whether the cause is the error that a simulated disk gives for a failed operation.
-fn is_failed_io(error: &OpenError) -> bool {
-    let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
-    causes.any(|cause| cause.downcast_ref().and_then(std::io::Error::raw_os_error) == Some(EIO))
 }
 
 impl World {
@@ -56,68 +51,41 @@ impl World {
             // It stays down until the disk is replaced.
             Err(_) if self.brokers[index].disk_state == DiskState::Broken => {}
             // The flush that fails was one of the start. The process ends, and is started again.
-            Err(error) if self.brokers[index].disk_state == DiskState::FailsOnce && is_failed_io(&error) => {
+            Err(error) if self.brokers[index].explains(&*error) => {
                 self.crash_for_a_while(index, End::Killed, 20 * MS);
             }
-            Err(error) => self.hold(Err(core_orderings(klamm_partition::chain(&error)))),
+            Err(error) => self.hold(Err(core_orderings(klamm_partition::chain(&*error)))),
         }
     }
 
-    fn open_process(&mut self, index: usize) -> Result<Process, OpenError> {
+    fn open_process(&mut self, index: usize) -> Result<Process, Box<dyn Error>> {
+        let last_stop = match std::mem::take(&mut self.brokers[index].clean_stop) {
+            true => LastStop::Clean,
+            false => LastStop::Unclean,
+        };
         let random = self.random();
         let host = Host {
             incarnation: Incarnation::from_u128(random | 1),
             is_registered: false,
             broker_epoch: BrokerEpoch::NONE,
-            following: std::collections::BTreeMap::new(),
-            serving: std::collections::BTreeMap::new(),
+            following: BTreeMap::new(),
+            serving: BTreeMap::new(),
             clock_offset: self.chance.below(1_000_000_000),
             drift: self.brokers[index].drift,
             // The judge starts at time 0, so its first check comes late; it measures from there.
             judge: Judge::new(LOOKS, Moment::default(), 1),
-            journal: None,
-            is_journalling: false,
+            data: Arc::new(self.brokers[index].data_dir()?),
+            report: RecoveryReport::default(),
+            may_stop_cleanly: false,
+            roster: Roster::new(self.brokers[index].node),
+            flusher: Flusher::new(flushes::LIMITS),
+            creating: BTreeMap::new(),
         };
-        let wall = self.wall(index);
-        let clean_stop = match std::mem::take(&mut self.brokers[index].clean_stop) {
-            true => CleanStop::Marked,
-            false => CleanStop::NotMarked,
-        };
-        let has_journal = self.plan.setup.journal;
-        let disk = self.brokers[index].disk.clone();
-        let journal = match clean_stop {
-            CleanStop::NotMarked if has_journal => journal::find(&disk)?,
-            CleanStop::NotMarked | CleanStop::Marked => None,
-        };
-        let partitions: Vec<usize> = self.brokers[index].files.keys().copied().collect();
         let mut process = Process {
             host,
-            hosted: std::collections::BTreeMap::new(),
+            hosted: BTreeMap::new(),
         };
-        for partition in partitions {
-            let rules = self.compaction_rules(partition);
-            let own = self.brokers[index].open(partition, wall, clean_stop, journal.as_ref(), rules)?;
-            let (end, flushed) = (own.log.log_end_offset(), own.log.flushed_offset());
-            let damage = own.damaged_from;
-            self.say(
-                format_args!("broker {}/{partition}", index + 1),
-                format_args!("starts: log end {end}, flushed {flushed}, damaged {damage:?}"),
-            );
-            let flipped = self.brokers[index]
-                .files
-                .get(&partition)
-                .is_some_and(|files| files.bits_flipped);
-            if let Some(from) = damage.filter(|_| !flipped) {
-                // Otherwise no fault damages data below a recovery point, so recovery must not find damage there.
-                let broker = index + 1;
-                let what = format!("broker {broker}/{partition} finds damage from {from} on at its start");
-                self.hold(Err(no_false_alarm(what)));
-            }
-            process.hosted.insert(partition, own);
-        }
-        if has_journal {
-            process.host.journal = journal::begin(&disk, journal);
-        }
+        self.recover(index, &mut process, last_stop)?;
         Ok(process)
     }
 
@@ -249,7 +217,7 @@ impl World {
         self.held_until[index] = self.held_until[index].max(self.now);
         self.say_of(index, format_args!("has its disk back"));
         if let Some(mut process) = self.brokers[index].process.take() {
-            self.for_each_replica(index, &mut process, World::show_image);
+            self.apply_image(index, &mut process);
             self.brokers[index].process = Some(process);
         }
         self.take_up(hangs.waiting);

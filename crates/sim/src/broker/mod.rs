@@ -1,12 +1,13 @@
 //! A simulated broker, with the state that survives a crash. The state of its process is in `hosted`; `life` starts,
 //! pauses and ends the process, `process` delivers events to it, and `shell` and `outbound` perform the effects of its
-//! replicas.
+//! replicas. `hosting` and `flushes` drive the broker's own code in `klamm-hosting` and `klamm-partition`.
 
 mod coordinating;
 mod describe;
 mod disks;
+mod flushes;
 mod hosted;
-mod journal;
+mod hosting;
 mod life;
 mod outbound;
 mod process;
@@ -19,21 +20,20 @@ mod watch;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use klamm_log::{SimDisk, UnflushedMark};
+use klamm_log::SimDisk;
 use klamm_metadata::Image;
 use klamm_metadata_records::requests::LastRun;
-use klamm_partition::{Marks, replication_settings};
-use klamm_replication::{PartitionView, Settings};
 use klamm_types::{BrokerEpoch, DirectoryId, NodeId, Offset};
 
 pub use disks::read_batches;
-pub use hosted::{Asked, Here, Place, Process, log_dir};
+pub use hosted::{Asked, Here, Process, ReplicaId};
+pub use hosting::Retiring;
 pub use life::End;
 pub use requests::UNANSWERED;
 pub use serving::Fetch;
 
-use crate::metadata::{Partition, Registration, ReplicaReport};
-use crate::plan::{Setup, Time};
+use crate::metadata::Registration;
+use crate::plan::Time;
 use crate::world::{AtProcess, Happening, Whose};
 
 /// The state of a broker that doesn't depend on whether its process runs.
@@ -41,7 +41,7 @@ use crate::world::{AtProcess, Happening, Whose};
 pub struct Broker {
     pub node: NodeId,
     pub disk: SimDisk,
-    /// By partition, for those that it has a replica of.
+    /// By partition, for each replica that this disk has had.
     pub files: BTreeMap<usize, Files>,
     pub directory: DirectoryId,
     pub stored_epoch: BrokerEpoch,
@@ -96,8 +96,6 @@ pub enum DiskState {
 /// What is known of a replica's disk beside its log.
 #[derive(Debug, Default)]
 pub struct Files {
-    /// From the checkpoints, which are written from time to time.
-    pub marks: Option<Marks>,
     /// What is really on the disk. A starting process may know less.
     pub flushed: Offset,
     /// Bits in the log have been flipped, so it may be damaged.
@@ -105,14 +103,11 @@ pub struct Files {
 }
 
 impl Broker {
-    pub fn new(node: NodeId, directory: DirectoryId, partitions: impl IntoIterator<Item = usize>) -> Broker {
+    pub fn new(node: NodeId, directory: DirectoryId) -> Broker {
         Broker {
             node,
             disk: SimDisk::new(),
-            files: partitions
-                .into_iter()
-                .map(|partition| (partition, Files::default()))
-                .collect(),
+            files: BTreeMap::new(),
             directory,
             stored_epoch: BrokerEpoch::NONE,
             image: Image::new(),
@@ -149,15 +144,19 @@ impl Broker {
 
     /// Replaces the broken disk by an empty one.
     pub fn replace_disk(&mut self, directory: DirectoryId) {
-        let partitions: Vec<usize> = self.files.keys().copied().collect();
         *self = Broker {
             life: self.life,
             wall_offset: self.wall_offset,
             drift: self.drift,
             image: std::mem::take(&mut self.image),
             entry_coming: self.entry_coming,
-            ..Broker::new(self.node, directory, partitions)
+            ..Broker::new(self.node, directory)
         };
+    }
+
+    /// How much of a partition is really on the disk.
+    pub fn flushed(&self, partition: usize) -> Offset {
+        self.files.get(&partition).map_or(Offset(0), |files| files.flushed)
     }
 
     pub fn has_flipped_bits(&self) -> bool {
@@ -167,34 +166,13 @@ impl Broker {
     /// The process's registration request.
     pub fn registration(&self) -> Option<Registration> {
         let process = self.process.as_ref()?;
-        let report = |(&partition, own): (&usize, &hosted::Hosted)| {
-            let highest = own.log.epochs().last().map(|entry| entry.epoch);
-            ReplicaReport {
-                partition,
-                highest_epoch: highest.unwrap_or(klamm_types::LeaderEpoch::NONE),
-                last_epoch: own.log.last_epoch().unwrap_or(klamm_types::LeaderEpoch::NONE),
-                log_end: own.log.log_end_offset(),
-                is_damaged: own.damaged_from.is_some(),
-                is_unflushed: UnflushedMark::is_set(&self.disk, &log_dir(partition)).unwrap_or(true),
-            }
-        };
         Some(Registration {
             node: self.node,
             incarnation: process.host.incarnation,
             directory: self.directory,
             stored_epoch: self.stored_epoch,
             last_run: self.last_run,
-            replicas: process.hosted.iter().map(report).collect(),
+            replicas: process.host.report.replicas.clone(),
         })
     }
-}
-
-/// A partition as its replicas see it in this image.
-pub fn view_of(image: &Image, partition: &Partition, setup: &Setup) -> Option<PartitionView> {
-    let state = image.partition(partition.topic, partition.number)?;
-    let settings = Settings {
-        lag_time_max: setup.lag_time_max,
-        ..replication_settings(image, &image.effective_config(partition.topic_name))
-    };
-    Some(klamm_partition::view_of(image, state, settings))
 }

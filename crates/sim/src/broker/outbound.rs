@@ -42,7 +42,7 @@ impl World {
         // Usually reads from memory at once, sometimes from a disk that takes time.
         if self.chance.per_mille(100) {
             let at = self.now + self.disk_delay(here.broker, 300, 20 * MS);
-            self.tell_replica(here.place(), at, AtReplica::ReadDone(Box::new(push)));
+            self.tell_replica(here.replica_id(), at, AtReplica::ReadDone(Box::new(push)));
             None
         } else {
             Some(self.push(here, push))

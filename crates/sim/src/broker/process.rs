@@ -5,9 +5,8 @@ use klamm_invariants::core_orderings;
 use klamm_replication::{AlterAttempt, AlterOutcome, Event};
 use klamm_types::BrokerEpoch;
 
-use super::hosted::{Here, Place, Process};
+use super::hosted::{Here, Process, ReplicaId};
 use super::life::CHECKPOINT_INTERVAL;
-use super::view_of;
 use crate::world::{AtProcess, AtReplica, CONTROLLER, World};
 
 impl World {
@@ -18,11 +17,11 @@ impl World {
         };
         match what {
             AtProcess::Replica(partition, what) => {
-                let place = Place {
+                let replica_id = ReplicaId {
                     broker: index,
                     partition,
                 };
-                if let Some(mut here) = process.here(place) {
+                if let Some(mut here) = process.here(replica_id) {
                     self.at_replica(&mut here, what);
                 }
             }
@@ -35,17 +34,23 @@ impl World {
                 has_arrived,
             } => {
                 let arrives = has_arrived || !self.network.is_lost(connection, side, lane, self.now);
-                let place = Place {
+                let replica_id = ReplicaId {
                     broker: index,
                     partition,
                 };
-                if let Some(mut here) = process.here(place).filter(|_| arrives) {
-                    self.message(&mut here, (connection, side), *message);
+                match process.here(replica_id) {
+                    _ if !arrives => {}
+                    Some(mut here) => self.message(&mut here, (connection, side), *message),
+                    None => self.refuse_unknown(connection, partition, &message),
                 }
             }
             AtProcess::Ended { connection, side } => self.ended(index, &mut process, connection, side),
             AtProcess::Entry => self.entry(index, &mut process),
-            AtProcess::Registered { epoch, entries } => self.registered(index, &mut process, epoch, entries),
+            AtProcess::Registered { epoch } => self.registered(index, &mut process, epoch),
+            AtProcess::Create(named) => self.create_replica(index, &mut process, named),
+            AtProcess::Retire(retiring) => self.retire_replica(index, &mut process, *retiring),
+            AtProcess::StartFlushes => self.start_flushes(index, &mut process),
+            AtProcess::DiskJob(job) => self.run_disk_job(index, &mut process, *job),
             AtProcess::Beat => self.beat(index, &process),
             AtProcess::Look => self.look_at_worker(index, &mut process),
             AtProcess::RegisterAgain => {
@@ -58,7 +63,7 @@ impl World {
             AtProcess::Checkpoint => {
                 let at = self.now + CHECKPOINT_INTERVAL;
                 self.tell_process(index, at, AtProcess::Checkpoint);
-                self.for_each_replica(index, &mut process, World::checkpoint);
+                self.checkpoint(index, &mut process);
             }
             AtProcess::Close { down } => {
                 self.brokers[index].process = Some(process);
@@ -72,7 +77,6 @@ impl World {
     fn at_replica(&mut self, here: &mut Here<'_>, what: AtReplica) {
         match what {
             AtReplica::Event(event) => self.feed(here, *event),
-            AtReplica::FlushDone => self.flush_done(here),
             AtReplica::LogStartDone(log_start) => self.log_start_done(here, log_start),
             AtReplica::CutDone(cut) => self.cut_done(here, *cut),
             AtReplica::ReadDone(wish) => {
@@ -82,7 +86,7 @@ impl World {
             AtReplica::AlterAnswer { attempt, outcome } => self.alter_answered(here, (attempt, outcome)),
             AtReplica::DamageHeard { entries } => {
                 here.own.damage_heard_at = Some(entries);
-                self.show_image(here);
+                self.confirm_damage_report(here);
             }
             AtReplica::Produce(asked) => self.produce(here, *asked),
             AtReplica::Written(written) => self.write_in_transaction(here, *written),
@@ -131,7 +135,7 @@ impl World {
         }
     }
 
-    fn registered(&mut self, index: usize, process: &mut Process, epoch: BrokerEpoch, entries: u64) {
+    fn registered(&mut self, index: usize, process: &mut Process, epoch: BrokerEpoch) {
         if process.host.is_registered {
             return;
         }
@@ -139,14 +143,14 @@ impl World {
         process.host.broker_epoch = epoch;
         self.brokers[index].stored_epoch = epoch;
         self.say_of(index, format_args!("is registered with epoch {epoch}"));
+        let reported = process.host.roster.registered(epoch);
         self.for_each_replica(index, process, |world, here| {
-            if here.own.damaged_from.is_some() {
-                // The registration has reported the damage, so the entry that granted the epoch is the one to wait for.
-                here.own.damage_heard_at = Some(entries);
-            }
             world.feed(here, Event::Registered { broker_epoch: epoch });
-            world.show_image(here);
+            if reported.contains(&here.own.named.id) {
+                world.feed(here, Event::DamageReported);
+            }
         });
+        self.apply_image(index, process);
     }
 
     /// Applies the next metadata entries.
@@ -165,22 +169,13 @@ impl World {
             self.hold(applied);
         }
         if self.brokers[index].hangs.is_none() {
-            self.for_each_replica(index, process, World::show_image);
+            self.apply_image(index, process);
         }
     }
 
-    /// Passes the partition's state in the image to the replica, if it has changed.
-    pub fn show_image(&mut self, here: &mut Here<'_>) {
-        let image = &self.brokers[here.broker].image;
-        let applied = image.applied_index();
-        let partition = self.controller.partition(here.partition);
-        let view = view_of(image, partition, &self.plan.setup);
-        if view != here.own.view {
-            here.own.view.clone_from(&view);
-            if let Some(view) = view {
-                self.feed(here, Event::MetadataChanged(Box::new(view)));
-            }
-        }
+    /// Tells the replica once the broker has applied the entry that records its damage.
+    pub(super) fn confirm_damage_report(&mut self, here: &mut Here<'_>) {
+        let applied = self.brokers[here.broker].image.applied_index();
         if here.own.damage_heard_at.is_some_and(|at| at <= applied) {
             here.own.damage_heard_at = None;
             self.feed(here, Event::DamageReported);

@@ -1,10 +1,10 @@
 //! Requests from a broker to the controller. They take time, sometimes very long.
 
+use klamm_hosting::view_of;
 use klamm_replication::{AlterAttempt, AlterOutcome, AlterPartition};
 use klamm_types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch};
 
 use super::hosted::{Here, LOOKS, Process};
-use super::view_of;
 use crate::plan::{MS, Time};
 use crate::world::{AtProcess, AtReplica, Happening, World};
 
@@ -15,7 +15,7 @@ impl World {
     pub fn report_damage(&mut self, here: &Here<'_>) {
         let at = self.request_arrives(here);
         let damage = Happening::Damage {
-            place: here.place(),
+            replica_id: here.replica_id(),
             life: self.brokers[here.broker].life,
             epoch: here.host.broker_epoch,
         };
@@ -36,7 +36,7 @@ impl World {
             outcome: AlterOutcome::Unknown,
         };
         let patience = self.now + self.chance.between(20 * MS, 60 * MS);
-        self.tell_replica(here.place(), patience, unknown);
+        self.tell_replica(here.replica_id(), patience, unknown);
         // Some requests arrive long after the leader has given up waiting, and are decided anyway.
         let late = self.chance.per_mille(150);
         let at = if late {
@@ -88,7 +88,10 @@ impl World {
     fn ask_for_a_lead_elsewhere(&mut self, here: &Here<'_>) {
         let broker = &self.brokers[here.broker];
         let partition = self.controller.partition(here.partition);
-        let view = view_of(&broker.image, partition, &self.plan.setup);
+        let state = broker.image.partition(partition.topic, partition.number);
+        let view = state
+            .zip(here.own.view.as_ref())
+            .map(|(state, known)| view_of(&broker.image, state, known.settings));
         let Some(view) = view.filter(|view| view.leader == Some(broker.node)) else {
             return;
         };
@@ -102,7 +105,7 @@ impl World {
 
     fn send_alter(&mut self, here: &Here<'_>, asked: AlterPartition, at: Time) {
         let alter = Happening::Alter {
-            place: here.place(),
+            replica_id: here.replica_id(),
             life: self.brokers[here.broker].life,
             epoch: here.host.broker_epoch,
             asked: Box::new(asked),

@@ -107,7 +107,7 @@ impl World {
                 }
                 return Some(batches);
             }
-            Err(ReadProblem::Damaged(from)) if self.files(here.place()).bits_flipped => {
+            Err(ReadProblem::Damaged(from)) if self.files(here.replica_id()).bits_flipped => {
                 self.feed(here, Event::DamageFound { from });
             }
             Err(ReadProblem::Damaged(from)) => {

@@ -3,10 +3,10 @@
 use klamm_invariants::core_orderings;
 use klamm_log::UnflushedMark;
 use klamm_partition::{Cut, Shell, advance_log_start};
-use klamm_replication::{Effect, Event, Now, ProduceError, Produced, RequestId, effect};
+use klamm_replication::{Effect, Event, Now, ProduceError, Produced, RequestId};
 
 use super::describe;
-use super::hosted::{Asked, Flushing, Here, log_dir, log_name};
+use super::hosted::{Asked, Here};
 use crate::plan::MS;
 use crate::world::{AtReplica, Message, World};
 
@@ -23,12 +23,12 @@ impl Shell for Step<'_, '_> {
             moment: here.host.moment(world.now),
             wall: world.wall(here.broker),
         };
-        let place = here.place();
+        let replica_id = here.replica_id();
         if world.trace.is_on() {
             let line = describe::event(&event);
             world
                 .trace
-                .line(world.now, format_args!("{place}"), format_args!("<- {line}"));
+                .line(world.now, format_args!("{replica_id}"), format_args!("<- {line}"));
         }
         here.own.replica.step(now, event, effects);
         if world.trace.is_on() {
@@ -36,7 +36,7 @@ impl Shell for Step<'_, '_> {
                 let line = describe::effect(effect);
                 world
                     .trace
-                    .line(world.now, format_args!("{place}"), format_args!("   -> {line}"));
+                    .line(world.now, format_args!("{replica_id}"), format_args!("   -> {line}"));
             }
         }
         let valid = here.own.replica.validate().map_err(core_orderings);
@@ -52,8 +52,7 @@ impl World {
     /// Passes an event to the replica, and then all events that follow from it immediately.
     pub fn feed(&mut self, here: &mut Here<'_>, event: Event) {
         klamm_partition::step(&mut Step { world: self, here }, event, &mut Vec::new());
-        let name = log_name(here.partition);
-        klamm_partition::keep_producers(&mut here.own.log, &name, here.own.replica.producers());
+        klamm_partition::keep_producers(&mut here.own.log, &here.own.named.name, here.own.replica.producers());
         self.check_replica(here);
         self.set_tick(here);
     }
@@ -65,29 +64,29 @@ impl World {
                 batches,
                 aborted,
             } => return Some(self.append(here, append, (&batches, &aborted))),
-            Effect::Flush(wanted) => return self.flush(here, &wanted),
+            Effect::Flush(wanted) => self.request_flush(here, wanted),
             Effect::PaceCredit { subscription, bytes } => {
                 let at = self.now + self.chance.delay(900, 30 * MS);
                 let paced = Event::CreditPaced { subscription, bytes };
-                self.tell_replica(here.place(), at, AtReplica::Event(Box::new(paced)));
+                self.tell_replica(here.replica_id(), at, AtReplica::Event(Box::new(paced)));
             }
             Effect::SetUnflushedMark => {
-                let set = UnflushedMark::set(&self.brokers[here.broker].disk, &log_dir(here.partition));
+                let set = UnflushedMark::set(&self.brokers[here.broker].disk, here.own.log.dir());
                 return Some(set.map_or(Event::DiskFailed, |()| Event::UnflushedMarkSet));
             }
             Effect::RemoveUnflushedMark => {
-                let removed = UnflushedMark::remove(&self.brokers[here.broker].disk, &log_dir(here.partition));
+                let removed = UnflushedMark::remove(&self.brokers[here.broker].disk, here.own.log.dir());
                 return Some(removed.map_or(Event::DiskFailed, |()| Event::UnflushedMarkRemoved));
             }
             Effect::Truncate { to } => self.start_cut(here, Cut::To(to)),
             Effect::RestartLog { at, producers } => self.start_cut(here, Cut::RestartAt(at, producers)),
             Effect::AdvanceLogStart { to } => {
-                return advance_log_start(&mut here.own.log, &log_name(here.partition), to);
+                return advance_log_start(&mut here.own.log, &here.own.named.name, to);
             }
 
             Effect::StoreLogStart { log_start } => {
                 let at = self.now + self.disk_delay(here.broker, 900, 30 * MS);
-                self.tell_replica(here.place(), at, AtReplica::LogStartDone(log_start));
+                self.tell_replica(here.replica_id(), at, AtReplica::LogStartDone(log_start));
             }
 
             Effect::ProduceAccepted(_) => {}
@@ -102,7 +101,7 @@ impl World {
             Effect::WakeFetch { request } => {
                 let asked = here.own.requests.remove(&request);
                 if let Some(Asked::Fetch(fetch)) = asked {
-                    self.tell_replica(here.place(), self.now, AtReplica::Fetch(fetch));
+                    self.tell_replica(here.replica_id(), self.now, AtReplica::Fetch(fetch));
                 }
             }
 
@@ -125,24 +124,6 @@ impl World {
         None
     }
 
-    fn flush(&mut self, here: &mut Here<'_>, wanted: &effect::Flush) -> Option<Event> {
-        let flush = wanted.flush;
-        let journalled = here.host.journal(here.partition, &here.own.log).map(Flushing::Journal);
-        let segments = || here.own.log.start_flush().map(Flushing::Segments);
-        match journalled.or_else(segments) {
-            Some(flushing) => {
-                here.own.flush = Some((flush, flushing));
-                let at = self.now + self.disk_delay(here.broker, 900, 30 * MS);
-                self.tell_replica(here.place(), at, AtReplica::FlushDone);
-                None
-            }
-            None => {
-                let offset = here.own.log.durable_offset();
-                Some(Event::FlushedTo { flush, offset })
-            }
-        }
-    }
-
     fn complete_produce(&mut self, here: &mut Here<'_>, request: RequestId, result: Result<Produced, ProduceError>) {
         let result = result.map(|produced| produced.base_offset).map_err(|error| error.code);
         match here.own.requests.remove(&request) {
@@ -158,9 +139,10 @@ impl World {
 
     fn start_cut(&mut self, here: &mut Here<'_>, cut: Cut) {
         let (Cut::To(to) | Cut::RestartAt(to, _)) = &cut;
+        here.own.is_cutting = true;
         self.counts.truncations += u64::from(*to < here.own.log.log_end_offset());
         let at = self.now + self.disk_delay(here.broker, MS, 10 * MS);
-        self.tell_replica(here.place(), at, AtReplica::CutDone(Box::new(cut)));
+        self.tell_replica(here.replica_id(), at, AtReplica::CutDone(Box::new(cut)));
     }
 
     fn set_tick(&mut self, here: &mut Here<'_>) {
@@ -170,7 +152,7 @@ impl World {
         let at = here.host.time_of(due).max(self.now + 50);
         if here.own.tick_at.is_none_or(|set| at < set) {
             here.own.tick_at = Some(at);
-            self.tell_replica(here.place(), at, AtReplica::Tick);
+            self.tell_replica(here.replica_id(), at, AtReplica::Tick);
         }
     }
 }

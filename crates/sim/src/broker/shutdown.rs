@@ -1,10 +1,7 @@
 //! The clean stop of a broker: it asks to hand over its partitions, waits a little, closes its logs and ends its
 //! session.
 
-use klamm_partition::Marks;
-
 use super::DiskState;
-use super::hosted::log_name;
 use super::life::End;
 use crate::plan::{MS, Time};
 use crate::world::{AtProcess, Happening, World};
@@ -43,23 +40,18 @@ impl World {
         let Some(process) = self.brokers[index].process.take() else {
             return;
         };
-        let mut all_closed = true;
+        let mut all_closed = process.host.may_stop_cleanly;
         for (partition, own) in process.hosted {
-            let marks = Marks::of(&own.replica, &own.log);
-            match klamm_partition::close(own.log, &log_name(partition), own.replica.producers()) {
+            match process.host.data.close(&own.named, &own.replica, own.log) {
                 Ok(recovery_point) => {
                     let files = self.brokers[index].files.entry(partition).or_default();
-                    files.marks = marks.map(|marks| Marks {
-                        recovery_point,
-                        ..marks
-                    });
                     files.flushed = files.flushed.max(recovery_point);
                 }
                 // A log that has failed can't be closed cleanly.
                 Err(_) => all_closed = false,
             }
         }
-        if all_closed {
+        if process.host.data.checkpoints.write().is_ok() && all_closed {
             self.brokers[index].clean_stop = true;
             self.counts.clean_stops += 1;
             self.end_process(index, End::InOrder);

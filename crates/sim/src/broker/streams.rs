@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use klamm_partition::without_room;
-use klamm_replication::{Acknowledge, Event, Lane, Subscribe, event};
-use klamm_types::{BrokerEpoch, NodeId};
+use klamm_replication::{Acknowledge, Event, Lane, Subscribe, SubscribeAnswer, effect, event};
+use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId};
 
 use super::hosted::{Here, Process, Served};
 use crate::plan::MS;
@@ -38,7 +38,7 @@ impl World {
             } else {
                 self.chance.delay(300, 5 * MS)
             };
-            self.tell_replica(here.place(), self.now + delay, AtReplica::Event(Box::new(lost)));
+            self.tell_replica(here.replica_id(), self.now + delay, AtReplica::Event(Box::new(lost)));
             return;
         }
         let ends = (
@@ -131,6 +131,26 @@ impl World {
             Some(event) => self.feed(here, event),
             None => {}
         }
+    }
+
+    /// Refuses a subscription to a partition that the process does not host, and drops other messages.
+    pub fn refuse_unknown(&mut self, connection: ConnectionId, partition: usize, message: &Message) {
+        let Message::Subscribe(subscribe) = message else { return };
+        let answer = effect::AnswerSubscribe {
+            follower: subscribe.follower,
+            subscription: subscribe.subscription,
+            leader_epoch: subscribe.leader_epoch,
+            answer: SubscribeAnswer::Refused {
+                error: ErrorCode::UnknownTopicId,
+                leader_epoch: LeaderEpoch::NONE,
+            },
+        };
+        self.send(
+            (connection, partition),
+            Side::Follower,
+            Lane::InSync,
+            Message::Answer(answer),
+        );
     }
 
     fn hear_follower(

@@ -22,7 +22,7 @@ impl World {
                 return;
             }
             let complete = self.ledgers[here.partition].leads(leader_epoch, here.own.log.log_end_offset());
-            self.hold(complete.map_err(|broken| broken.at(here.place())));
+            self.hold(complete.map_err(|broken| broken.at(here.replica_id())));
         }
     }
 
@@ -49,7 +49,7 @@ impl World {
             Alarm::FollowerLostData { .. }
             | Alarm::CutBelowHighWatermark { .. }
             | Alarm::FollowerAheadOfMetadata { .. } => {
-                self.hold(Err(no_false_alarm(format!("{} raises {alarm:?}", here.place()))));
+                self.hold(Err(no_false_alarm(format!("{} raises {alarm:?}", here.replica_id()))));
             }
         }
     }
@@ -70,11 +70,11 @@ impl World {
         let high_watermark = replica.high_watermark();
         if let Role::Leader { leader_epoch } = replica.role() {
             let leads = self.ledgers[here.partition].marks.leads(leader_epoch, high_watermark);
-            self.hold(leads.map_err(|broken| broken.at(here.place())));
+            self.hold(leads.map_err(|broken| broken.at(here.replica_id())));
             let (node, log_start) = (self.brokers[here.broker].node, here.own.log.log_start_offset());
             let serves = self.ledgers[here.partition].front.serves(node, log_start);
             if !self.has_lost_by_permission(here.partition) {
-                self.hold(serves.map_err(|broken| broken.at(here.place())));
+                self.hold(serves.map_err(|broken| broken.at(here.replica_id())));
             }
         }
         if self.has_lost_by_permission(here.partition) {
@@ -94,10 +94,10 @@ impl World {
                     for batch in &batches {
                         let is_new = batch.base_offset() >= self.ledgers[here.partition].committed_end();
                         let covered = self.ledgers[here.partition].covered(batch, leader_epoch, now);
-                        self.hold(covered.map_err(|broken| broken.at(here.place())));
+                        self.hold(covered.map_err(|broken| broken.at(here.replica_id())));
                         if is_new && !self.has_lost_records() {
                             let committed = self.transactions.observer.committed(here.partition, batch);
-                            self.hold(committed.map_err(|broken| broken.at(here.place())));
+                            self.hold(committed.map_err(|broken| broken.at(here.replica_id())));
                         }
                         here.own.checked = batch.next_offset();
                     }
@@ -108,7 +108,7 @@ impl World {
                     self.hold(Err(core_orderings(what)));
                 }
                 // This check skips damaged records; the readers have to find the damage.
-                Err(ReadProblem::Damaged(_)) if self.files(here.place()).bits_flipped => {
+                Err(ReadProblem::Damaged(_)) if self.files(here.replica_id()).bits_flipped => {
                     let known = self.ledgers[here.partition].committed_end().min(bound);
                     if known <= here.own.checked {
                         let what = format!("damage at {}, where no bit was flipped", here.own.checked);
@@ -126,7 +126,7 @@ impl World {
         let grew = self.ledgers[here.partition].committed_end() > before;
         if grew && matches!(role, Role::Leader { .. }) && self.disk_losses == 0 {
             let held = self.is_held(here);
-            self.hold(held.map_err(|broken| broken.at(here.place())));
+            self.hold(held.map_err(|broken| broken.at(here.replica_id())));
         }
     }
 
@@ -139,7 +139,7 @@ impl World {
         let log_start = here.own.log.log_start_offset();
         let observer = &self.transactions.observer;
         let stable = observer.stable(here.partition, last_stable, log_start);
-        self.hold(stable.map_err(|broken| broken.at(here.place())));
+        self.hold(stable.map_err(|broken| broken.at(here.replica_id())));
     }
 
     /// Checks that everything a leader has newly committed is on every member of its ISR, and on enough replicas.
@@ -160,7 +160,7 @@ impl World {
                 }),
             };
             let up_to = match (durability, written) {
-                (Durability::Fsync, _) => broker.files.get(&here.partition).map(|files| files.flushed),
+                (Durability::Fsync, _) => Some(broker.flushed(here.partition)),
                 (Durability::Replicated, Some((epoch, end))) if Some(epoch) == view.broker_epoch(*node) => Some(end),
                 // Data written by an earlier run of a member's process may be lost when its machine loses power.
                 (Durability::Replicated, _) => None,

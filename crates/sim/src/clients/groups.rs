@@ -8,7 +8,7 @@ use klamm_replication::Isolation;
 use klamm_types::{ErrorCode, Offset};
 
 use super::member::{Member, OpenCall, Surroundings, group_name};
-use crate::broker::Place;
+use crate::broker::ReplicaId;
 use crate::chance::Chance;
 use crate::plan::{Fault, MS, Setup, Time, What};
 use crate::world::{AtProcess, AtReplica, CallAsked, GroupCaller, Happening, MemberAnswer, World};
@@ -106,11 +106,11 @@ impl World {
         let index = self.acting_leader(partition)?;
         let has_lost = self.has_lost_by_permission(partition);
         let mut process = self.brokers[index].process.take()?;
-        let place = Place {
+        let replica_id = ReplicaId {
             broker: index,
             partition,
         };
-        let read = process.here(place).and_then(|mut here| {
+        let read = process.here(replica_id).and_then(|mut here| {
             let bound = here.own.replica.fetch_bound(Isolation::ReadUncommitted);
             let position = match has_lost && position > bound {
                 true => bound,

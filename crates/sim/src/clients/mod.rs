@@ -14,7 +14,7 @@ use klamm_record::{Batch, BatchBuilder, BatchOptions, ProducerStamp};
 use klamm_replication::{Acks, ReadFrom};
 use klamm_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
-use crate::broker::{Fetch, Place};
+use crate::broker::{Fetch, ReplicaId};
 pub use groups::{GroupLedger, draw_members};
 pub use member::Member;
 
@@ -96,6 +96,15 @@ impl Producer {
         }
     }
 
+    /// An idempotent producer with `acks=all`, for a partition that is not compacted.
+    pub fn safest(partition: usize, setup: &Setup, chance: &mut Chance) -> Producer {
+        Producer {
+            partition,
+            keyed: false,
+            ..Producer::draw(0, setup, chance)
+        }
+    }
+
     /// The oldest unacknowledged batch of an idempotent producer.
     pub fn oldest_waiting(&self) -> Option<(ProducerId, i32)> {
         let header = *self.flights.front()?.batch.header();
@@ -155,8 +164,18 @@ impl Reader {
 }
 
 impl World {
+    /// Adds a producer to a run in progress.
+    pub fn start_producer(&mut self, producer: Producer) {
+        let client = self.producers.len();
+        self.producers.push(producer);
+        self.connect(client);
+        self.after(10 * MS, Happening::ProduceNext { client });
+    }
+
     pub fn at_client(&mut self, happening: Happening) {
         match happening {
+            // The producer of a deleted topic stops.
+            Happening::ProduceNext { client } if self.controller.state(self.producers[client].partition).is_none() => {}
             Happening::ProduceNext { client } => {
                 self.produce_next(client);
                 let delay = self.chance.between(MS, 8 * MS);
@@ -353,14 +372,14 @@ impl World {
             offset: known.position,
             from: known.from,
         });
-        let place = Place {
+        let replica_id = ReplicaId {
             broker: known.target,
             partition: known.partition,
         };
         let at = self.now + self.chance.delay(200, 12 * MS);
-        self.tell_replica(place, at, what);
+        self.tell_replica(replica_id, at, what);
         if self.chance.per_mille(200) {
-            self.tell_replica(place, at, AtReplica::Latest);
+            self.tell_replica(replica_id, at, AtReplica::Latest);
         }
         let patience = self.chance.between(30 * MS, 90 * MS);
         self.after(

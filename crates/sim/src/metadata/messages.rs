@@ -5,13 +5,14 @@ use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
 use klamm_metadata_records::requests::{
     AlterConfigsResource, AlterOperation, AlterPartition as AlterMessage, AlterPartitionRequest, AlterableConfig,
-    ControlledShutdownRequest, CreatableTopic, CreateTopicsRequest, DamagedReplica, DirectoryReport,
-    ElectLeadersRequest, IncrementalAlterConfigsRequest, IsrMember, LastRun, RegisterBrokerRequest, ReplicaAssignment,
-    ReplicaLog, ReportDamageRequest, TopicSetting,
+    ControlledShutdownRequest, CreatableTopic, CreateTopicsRequest, DamagedReplica, DeletableTopic,
+    DeleteTopicsRequest, DirectoryReport, ElectLeadersRequest, IncrementalAlterConfigsRequest, IsrMember, LastRun,
+    RegisterBrokerRequest, ReplicaAssignment, ReplicaLog, ReportDamageRequest, TopicSetting,
 };
 use klamm_metadata_records::{Bytes, id_bytes};
+use klamm_partition::RecoveredReplica;
 use klamm_replication::{AlterOutcome, AlterPartition, Durability};
-use klamm_types::{BrokerEpoch, DirectoryId, ErrorCode, Incarnation, LeaderEpoch, NodeId, Offset, PartitionEpoch};
+use klamm_types::{BrokerEpoch, DirectoryId, ErrorCode, Incarnation, NodeId, PartitionEpoch, TopicPartition};
 
 use super::Partition;
 use crate::plan::Setup;
@@ -24,33 +25,19 @@ pub struct Registration {
     pub directory: DirectoryId,
     pub stored_epoch: BrokerEpoch,
     pub last_run: LastRun,
-    pub replicas: Vec<ReplicaReport>,
+    pub replicas: Vec<RecoveredReplica>,
 }
 
-/// The part of a registration that concerns one log.
-#[derive(Clone, Copy, Debug)]
-pub struct ReplicaReport {
-    pub partition: usize,
-    pub highest_epoch: LeaderEpoch,
-    pub last_epoch: LeaderEpoch,
-    pub log_end: Offset,
-    pub is_damaged: bool,
-    pub is_unflushed: bool,
-}
-
-pub fn register(registration: &Registration, partitions: &[Partition]) -> Request {
-    let log = |report: &ReplicaReport| {
-        let partition = &partitions[report.partition];
-        ReplicaLog {
-            topic_id: id_bytes(partition.topic.as_bytes()),
-            partition: partition.number.0,
-            highest_leader_epoch: report.highest_epoch.0,
-            last_epoch: report.last_epoch.0,
-            log_end_offset: report.log_end.0,
-            unflushed: report.is_unflushed,
-        }
+pub fn register(registration: &Registration) -> Request {
+    let log = |replica: &RecoveredReplica| ReplicaLog {
+        topic_id: id_bytes(replica.partition.topic.as_bytes()),
+        partition: replica.partition.partition.0,
+        highest_leader_epoch: replica.highest_leader_epoch.0,
+        last_epoch: replica.last_epoch.0,
+        log_end_offset: replica.log_end_offset.0,
+        unflushed: replica.unflushed,
     };
-    let damaged = registration.replicas.iter().filter(|report| report.is_damaged);
+    let damaged = registration.replicas.iter().filter(|replica| replica.damage.is_some());
     Request::RegisterBroker(RegisterBrokerRequest {
         broker: registration.node.0,
         cluster_id: Bytes::new(),
@@ -69,9 +56,7 @@ pub fn register(registration: &Registration, partitions: &[Partition]) -> Reques
         }],
         last_run: registration.last_run.into(),
         boot_id: String::new(),
-        damaged: damaged
-            .map(|report| damaged_replica(&partitions[report.partition]))
-            .collect(),
+        damaged: damaged.map(|replica| damaged_replica(replica.partition)).collect(),
         replica_logs: registration.replicas.iter().map(log).collect(),
         features: klamm_metadata::feature::supported(),
     })
@@ -97,6 +82,16 @@ pub fn create_topic(name: &str, replicas: &[Vec<NodeId>], settings: &[(&str, Str
             ..CreatableTopic::default()
         }],
         validate_only: false,
+    })
+}
+
+pub fn delete_topic(name: &str) -> Request {
+    Request::DeleteTopics(DeleteTopicsRequest {
+        topics: vec![DeletableTopic {
+            name: Some(name.to_owned()),
+            topic_id: None,
+        }],
+        again: false,
     })
 }
 
@@ -151,7 +146,7 @@ pub fn controlled_shutdown(node: NodeId, epoch: BrokerEpoch) -> Request {
     })
 }
 
-pub fn report_damage(node: NodeId, epoch: BrokerEpoch, partition: &Partition) -> Request {
+pub fn report_damage(node: NodeId, epoch: BrokerEpoch, partition: TopicPartition) -> Request {
     Request::ReportDamage(ReportDamageRequest {
         broker: node.0,
         broker_epoch: epoch.0,
@@ -200,10 +195,10 @@ pub fn alter_outcome(asked: &AlterPartition, reply: &Reply) -> Option<AlterOutco
     })
 }
 
-fn damaged_replica(partition: &Partition) -> DamagedReplica {
+fn damaged_replica(partition: TopicPartition) -> DamagedReplica {
     DamagedReplica {
         topic_id: id_bytes(partition.topic.as_bytes()),
-        partition: partition.number.0,
+        partition: partition.partition.0,
         reason: String::new(),
     }
 }

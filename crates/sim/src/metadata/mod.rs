@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_hosting::{NamedPartition, directory_name};
 use klamm_invariants::{Broken, Permission, core_orderings, permitted_elections};
 use klamm_metadata::Image;
 use klamm_metadata::core::{Event, RequestId, Settings};
@@ -22,11 +23,11 @@ use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{Cause, MetadataBatch};
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
-use klamm_types::{BrokerEpoch, NodeId, PartitionId, Timestamp, TopicId, Uuid};
+use klamm_types::{BrokerEpoch, NodeId, PartitionId, Timestamp, TopicId, TopicPartition, Uuid};
 
 use crate::plan::{REPLICAS, Setup};
 
-pub use messages::{Registration, ReplicaReport, elect_preferred, set_topic};
+pub use messages::{Registration, create_topic, delete_topic, elect_preferred, set_topic};
 pub use quorum::AtController;
 pub use sessions::{BEAT, Session};
 
@@ -36,6 +37,11 @@ use requests::Pending;
 pub const TOPIC: &str = "sim";
 /// The topic that coordinators write to.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+/// The topic that is deleted and created again. Its name has the greatest length that Kafka allows.
+pub const SCRATCH_TOPIC: &str = match str::from_utf8(&[b's'; 249]) {
+    Ok(name) => name,
+    Err(_) => unreachable!(),
+};
 
 /// A partition of some topic. The simulation numbers all partitions.
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +49,22 @@ pub struct Partition {
     pub topic: TopicId,
     pub topic_name: &'static str,
     pub number: PartitionId,
+}
+
+impl Partition {
+    pub fn id(&self) -> TopicPartition {
+        TopicPartition {
+            topic: self.topic,
+            partition: self.number,
+        }
+    }
+
+    pub fn named(&self) -> NamedPartition {
+        NamedPartition {
+            id: self.id(),
+            name: directory_name(self.topic_name, self.number).into(),
+        }
+    }
 }
 
 /// The number of controllers.
@@ -84,6 +106,12 @@ pub fn replicas_of(partition: usize, brokers: usize) -> Vec<usize> {
     (0..REPLICAS).map(|turn| (partition + turn) % brokers).collect()
 }
 
+/// The node ids of [`replicas_of`].
+pub fn nodes_of(partition: usize, brokers: usize) -> Vec<NodeId> {
+    let replicas = replicas_of(partition, brokers).into_iter();
+    replicas.map(|broker| NodeId(broker as i32 + 1)).collect()
+}
+
 /// Controller timeouts are a tenth of those in a real cluster.
 fn core_settings() -> Settings {
     Settings {
@@ -119,21 +147,22 @@ impl Metadata {
             &time_out.to_string(),
         ))?;
         for registration in registrations {
-            let reply = metadata.decide(&messages::register(registration, &metadata.partitions))?;
+            let reply = metadata.decide(&messages::register(registration))?;
             let Reply::RegisterBroker(registered) = reply else {
                 return Err(core_orderings(format!("not an answer to a registration: {reply:?}")));
             };
             let epoch = BrokerEpoch(registered.broker_epoch);
             metadata.commit(0, |overlay| unfence(overlay, registration.node, epoch, Cause::CaughtUp))?;
         }
-        let nodes = |partition| {
-            let brokers = replicas_of(partition, setup.brokers);
-            brokers.into_iter().map(|broker| NodeId(broker as i32 + 1)).collect()
-        };
+        let nodes = |partition| nodes_of(partition, setup.brokers);
         let replicas: Vec<Vec<NodeId>> = (0..setup.partitions).map(nodes).collect();
         metadata.create_topic(TOPIC, &replicas, &messages::topic_settings(setup), random)?;
         if setup.groups > 0 {
             metadata.create_topic(OFFSETS_TOPIC, &[nodes(setup.partitions)], &[], random ^ 1)?;
+        }
+        if setup.scratch_topic {
+            let request = create_topic(SCRATCH_TOPIC, &[nodes(1)], &[]);
+            metadata.commit(random.rotate_left(64), |overlay| decide(overlay, &request, Claim::Free))?;
         }
         let node = |_| Node {
             core: klamm_metadata::core::Controller::new(core_settings(), metadata.image.clone()),
@@ -177,6 +206,26 @@ impl Metadata {
 
     pub fn partition(&self, partition: usize) -> &Partition {
         &self.partitions[partition]
+    }
+
+    /// The simulation's number for a partition that exists or once existed.
+    pub fn number_of(&self, id: TopicPartition) -> usize {
+        let number = self.partitions.iter().position(|partition| partition.id() == id);
+        number.expect("a partition is numbered before any broker learns of it")
+    }
+
+    /// Gives the scratch topic's partition a number, and returns the number, if the topic has a new id.
+    pub fn number_scratch_topic(&mut self) -> Option<usize> {
+        let topic = self.image.topic_by_name(SCRATCH_TOPIC)?.id;
+        if self.partitions.iter().any(|known| known.topic == topic) {
+            return None;
+        }
+        self.partitions.push(Partition {
+            topic,
+            topic_name: SCRATCH_TOPIC,
+            number: PartitionId(0),
+        });
+        Some(self.partitions.len() - 1)
     }
 
     /// The only partition of `__consumer_offsets`, or a number that no partition has if there are no groups.

@@ -174,6 +174,7 @@ impl World {
     fn append_entry(&mut self, term: u64, batch: Arc<MetadataBatch>) {
         let appended = self.controller.append(term, batch);
         self.hold(appended);
+        self.follow_scratch_topic();
         let up_to = self.controller.entries_count();
         for node in 0..CONTROLLERS {
             let at = self.now + self.chance.delay(300, 30 * MS);

@@ -12,7 +12,7 @@ use klamm_types::{BrokerEpoch, ErrorCode};
 
 use super::quorum::AtController;
 use super::{Registration, messages};
-use crate::broker::{Place, UNANSWERED};
+use crate::broker::{ReplicaId, UNANSWERED};
 use crate::plan::{MS, Time};
 use crate::world::{AtProcess, AtReplica, CONTROLLER, Happening, World};
 
@@ -47,11 +47,11 @@ impl World {
                 registration,
             } => self.hear_registration(broker, life, &registration),
             Happening::Alter {
-                place,
+                replica_id,
                 life,
                 epoch,
                 asked,
-            } => self.hear_alter((place, life), epoch, asked),
+            } => self.hear_alter((replica_id, life), epoch, asked),
             Happening::Relieve {
                 broker,
                 life,
@@ -61,10 +61,15 @@ impl World {
                 let request = messages::controlled_shutdown(self.brokers[broker].node, epoch);
                 self.ask((broker, life), Asked::Relieve(down), request);
             }
-            Happening::Damage { place, life, epoch } => {
-                let node = self.brokers[place.broker].node;
-                let request = messages::report_damage(node, epoch, self.controller.partition(place.partition));
-                self.ask((place.broker, life), Asked::Damage(place.partition), request);
+            Happening::Damage {
+                replica_id,
+                life,
+                epoch,
+            } => {
+                let node = self.brokers[replica_id.broker].node;
+                let request =
+                    messages::report_damage(node, epoch, self.controller.partition(replica_id.partition).id());
+                self.ask((replica_id.broker, life), Asked::Damage(replica_id.partition), request);
             }
             _ => {}
         }
@@ -72,17 +77,21 @@ impl World {
 
     fn hear_registration(&mut self, broker: usize, life: u32, registration: &Registration) {
         if self.brokers[broker].life == life {
-            let request = messages::register(registration, &self.controller.partitions);
+            let request = messages::register(registration);
             self.ask((broker, life), Asked::Register, request);
         }
     }
 
-    fn hear_alter(&mut self, (place, life): (Place, u32), epoch: BrokerEpoch, asked: Box<AlterPartition>) {
-        self.note_stale_request(place.partition, &asked);
-        let leader = self.brokers[place.broker].node;
-        let partition = self.controller.partition(place.partition);
+    fn hear_alter(&mut self, (replica_id, life): (ReplicaId, u32), epoch: BrokerEpoch, asked: Box<AlterPartition>) {
+        self.note_stale_request(replica_id.partition, &asked);
+        let leader = self.brokers[replica_id.broker].node;
+        let partition = self.controller.partition(replica_id.partition);
         let request = messages::alter_partition(leader, epoch, partition, &asked);
-        self.ask((place.broker, life), Asked::Alter(place.partition, asked), request);
+        self.ask(
+            (replica_id.broker, life),
+            Asked::Alter(replica_id.partition, asked),
+            request,
+        );
     }
 
     /// An operator sends a request and doesn't wait for the reply.
@@ -149,7 +158,6 @@ impl World {
             (Asked::Register, Some(Reply::RegisterBroker(registered))) => match registered.error_code {
                 0 => Some(AtProcess::Registered {
                     epoch: BrokerEpoch(registered.broker_epoch),
-                    entries: reply.applied_index,
                 }),
                 // The broker's previous run may still be alive, so it registers again later.
                 code if code == i32::from(ErrorCode::DuplicateBrokerRegistration.code()) => None,
@@ -189,26 +197,26 @@ impl World {
             (None, _) => AlterOutcome::Unknown,
         };
         self.counts.isr_changes += u64::from(matches!(outcome, AlterOutcome::Committed { .. }));
-        self.say_alter(Place { broker, partition }, asked, outcome);
+        self.say_alter(ReplicaId { broker, partition }, asked, outcome);
         let attempt = asked.attempt;
         let answer = AtReplica::AlterAnswer { attempt, outcome };
         (attempt != UNANSWERED).then_some(AtProcess::Replica(partition, answer))
     }
 
-    fn say_alter(&mut self, place: Place, asked: &AlterPartition, outcome: AlterOutcome) {
+    fn say_alter(&mut self, replica_id: ReplicaId, asked: &AlterPartition, outcome: AlterOutcome) {
         if !self.trace.is_on() {
             return;
         }
         let isr = asked.isr.iter();
         let isr: Vec<String> = isr.map(|(node, epoch)| format!("{node}@{epoch}")).collect();
-        let state = self.controller.state(place.partition).map(|state| {
+        let state = self.controller.state(replica_id.partition).map(|state| {
             format!(
                 "leader {:?} epoch {} isr {:?} elr {:?}",
                 state.leader, state.leader_epoch, state.isr, state.elr
             )
         });
         let line = format!(
-            "{place} asks for isr {isr:?} on partition epoch {}: {outcome:?}, now {state:?}",
+            "{replica_id} asks for isr {isr:?} on partition epoch {}: {outcome:?}, now {state:?}",
             asked.partition_epoch
         );
         self.say(format_args!("controller"), format_args!("{line}"));

@@ -12,24 +12,26 @@ pub struct Weather {
     interval: Time,
     brokers: usize,
     partitions: usize,
-    weights: u64,
+    /// The kinds of fault that apply to this seed, with their relative frequencies.
+    kinds: Vec<(What, u64)>,
 }
 
 impl Weather {
     pub fn new(plan: &Plan) -> Weather {
+        let applies = |&(what, _): &(What, u64)| what != What::RecreateTopic || plan.setup.scratch_topic;
         Weather {
             chance: Chance::new(plan.seed ^ 0x5eed_fa17),
             now: 0,
             interval: plan.setup.fault_interval,
             brokers: plan.setup.brokers,
             partitions: plan.setup.all_partitions(),
-            weights: What::ALL.iter().map(|(_, weight)| weight).sum(),
+            kinds: What::ALL.iter().copied().filter(applies).collect(),
         }
     }
 
     fn what(&mut self) -> What {
-        let mut drawn = self.chance.below(self.weights);
-        for &(what, weight) in What::ALL {
+        let mut drawn = self.chance.below(self.kinds.iter().map(|(_, weight)| weight).sum());
+        for &(what, weight) in &self.kinds {
             match drawn.checked_sub(weight) {
                 Some(rest) => drawn = rest,
                 None => return what,
@@ -70,6 +72,7 @@ impl Weather {
             | What::ChangeSetting
             | What::Ambush
             | What::FlipBit
+            | What::RecreateTopic
             | What::ClockJump
             | What::KillMember => 0,
         }

@@ -58,6 +58,7 @@ whats! {
     KillMember "kill-member" 3 "A member of a group dies and is replaced by a new one."
     PauseMember "pause-member" 3 "A member of a group is paused and continues later."
     MemberLeaves "member-leaves" 2 "A member leaves its group and comes back later."
+    RecreateTopic "recreate-topic" 20 "The scratch topic is deleted and created again, in seeds that have one."
     ClockJump "clock-jump" 3 "A machine's wall clock jumps, by up to an hour."
 }
 

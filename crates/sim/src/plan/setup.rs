@@ -39,6 +39,8 @@ pub struct Setup {
     pub compacted: bool,
     /// Small flushes go to a journal.
     pub journal: bool,
+    /// A further topic is deleted and created again during the run.
+    pub scratch_topic: bool,
 }
 
 impl Setup {
@@ -82,6 +84,7 @@ impl Setup {
             transactional_ids: [0, 1, 2][chance.below(3) as usize],
             compacted: chance.per_mille(400),
             journal: chance.per_mille(500),
+            scratch_topic: chance.per_mille(300),
         }
     }
 
@@ -129,6 +132,7 @@ impl Setup {
             ("disk-losses-max", self.disk_losses_max.to_string()),
             ("compacted", u8::from(self.compacted).to_string()),
             ("journal", u8::from(self.journal).to_string()),
+            ("scratch-topic", u8::from(self.scratch_topic).to_string()),
         ]
     }
 
@@ -150,6 +154,7 @@ impl Setup {
             "slow-connections" => self.slow_connections = number()?,
             "compacted" => self.compacted = number()? > 0,
             "journal" => self.journal = number()? > 0,
+            "scratch-topic" => self.scratch_topic = number()? > 0,
             "disk-losses-max" => self.disk_losses_max = number()? as u32,
             "durability" => {
                 self.durability = match value {

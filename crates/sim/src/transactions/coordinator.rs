@@ -195,7 +195,11 @@ impl World {
             Caller::Producer { producer, attempt } => {
                 self.at(at, hears(producer, attempt, Answer::Coordinator(reply)));
             }
-            Caller::Leader { place, life, attempt } => {
+            Caller::Leader {
+                replica_id,
+                life,
+                attempt,
+            } => {
                 let error = match &reply {
                     Reply::Verify(answers) => answers.first().map_or(ErrorCode::None, |(_, _, error)| *error),
                     Reply::AddPartitions(error) => *error,
@@ -203,8 +207,8 @@ impl World {
                 };
                 let result = if error.is_error() { Err(error) } else { Ok(()) };
                 let event = AtLeader::TransactionVerified(TransactionVerified { attempt, result });
-                let what = AtProcess::Replica(place.partition, AtReplica::Event(Box::new(event)));
-                let broker = place.broker;
+                let what = AtProcess::Replica(replica_id.partition, AtReplica::Event(Box::new(event)));
+                let broker = replica_id.broker;
                 self.at(at, Happening::Process { broker, life, what });
             }
         }

@@ -75,7 +75,7 @@ impl World {
             _ => String::new(),
         };
         let unanswered = AtReplica::Event(Box::new(no_coordinator(asked.attempt)));
-        self.tell_replica(here.place(), self.now + PATIENCE, unanswered);
+        self.tell_replica(here.replica_id(), self.now + PATIENCE, unanswered);
         if self.is_lost_now() {
             return;
         }
@@ -99,7 +99,7 @@ impl World {
             }),
         };
         let caller = Caller::Leader {
-            place: here.place(),
+            replica_id: here.replica_id(),
             life: self.brokers[here.broker].life,
             attempt: asked.attempt,
         };

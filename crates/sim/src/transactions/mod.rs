@@ -16,7 +16,7 @@ use klamm_record::Batch;
 use klamm_replication::VerificationAttempt;
 use klamm_types::{ErrorCode, Offset};
 
-use crate::broker::Place;
+use crate::broker::ReplicaId;
 use crate::plan::{MS, Setup, Time};
 use crate::world::{Happening, MemberAnswer, World};
 
@@ -63,7 +63,7 @@ pub enum Caller {
         attempt: u64,
     },
     Leader {
-        place: Place,
+        replica_id: ReplicaId,
         life: u32,
         attempt: VerificationAttempt,
     },

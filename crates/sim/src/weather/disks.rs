@@ -1,5 +1,6 @@
 //! Disk faults, and the deletion of old records.
 
+use std::path::Path;
 use std::time::Duration;
 
 use klamm_log::Disk;
@@ -11,7 +12,7 @@ use klamm_replication::event::DeleteRecords;
 use klamm_replication::{Event, Role};
 use klamm_types::{DirectoryId, LogStartOffset, Offset};
 
-use crate::broker::{Asked, DiskState, End, Here, log_dir};
+use crate::broker::{Asked, DiskState, End, Here};
 use crate::chance::Chance;
 use crate::plan::{MS, Time};
 use crate::world::{Happening, World};
@@ -96,13 +97,13 @@ impl World {
 
     pub fn machine_dies(&mut self, broker: usize) {
         let node = self.brokers[broker].node;
-        let counts = |&partition: &usize| {
+        let counts = |partition| {
             self.controller
                 .state(partition)
                 .is_some_and(|state| state.isr.contains(&node))
         };
         let hosted = self.brokers[broker].process.is_some();
-        if hosted && self.brokers[broker].files.keys().all(counts) {
+        if hosted && self.assigned_to(broker).all(counts) {
             // The disk holds everything again, so it doesn't count as lost.
             self.disk_losses -= 1;
         }
@@ -152,8 +153,8 @@ impl World {
         self.counts.disk_faults += 1;
         self.crash_for_a_while(victim, End::Killed, down);
         let disk = self.brokers[victim].disk.clone();
-        let partitions: Vec<usize> = self.brokers[victim].files.keys().copied().collect();
-        for directory in partitions.into_iter().map(log_dir) {
+        for partition in self.assigned_to(victim) {
+            let directory = Path::new("/").join(&*self.controller.partition(partition).named().name);
             for entry in disk.list(&directory).unwrap_or_default() {
                 let is_cache = CACHES.iter().any(|cache| entry.name.ends_with(cache));
                 if is_cache && chance.per_mille(600) {
@@ -189,8 +190,8 @@ impl World {
             return;
         }
         let disk = broker.disk.clone();
-        let directory = log_dir(partition);
-        let entries = disk.list(&directory).unwrap_or_default();
+        let directory = own.log.dir();
+        let entries = disk.list(directory).unwrap_or_default();
         let names = entries.into_iter().map(|entry| entry.name);
         let logs: Vec<String> = names.filter(|name| name.ends_with(".log")).collect();
         if logs.is_empty() {
@@ -204,16 +205,21 @@ impl World {
         let Some(position) = checked_position(&bytes, wanted, self.ledgers[partition].committed_end()) else {
             return;
         };
+        let checkpoints = &process.host.data.checkpoints;
+        let marks = Marks {
+            recovery_point: end,
+            ..checkpoints.get(own.named.id).unwrap_or_default()
+        };
+        checkpoints.update(own.named.id, marks);
+        if checkpoints.write().is_err() {
+            return;
+        }
         let done = match chance.per_mille(700) {
             true => disk.flip_bit(&path, position as u64, chance.below(8) as u8),
             false => disk.zero(&path, position as u64, 1 + chance.below(4) as usize),
         };
         if done {
             let files = self.brokers[victim].files.entry(partition).or_default();
-            files.marks = Some(Marks {
-                recovery_point: end,
-                ..files.marks.unwrap_or_default()
-            });
             files.bits_flipped = true;
             self.disk_losses += 1;
             self.counts.disk_faults += 1;
@@ -248,13 +254,13 @@ impl World {
             .chain(self.transactions.observer.first_open(here.partition))
             .min();
         let high_watermark = Offset::from(here.own.replica.high_watermark());
-        let end = repeated.map_or(high_watermark, |place| place.min(high_watermark)).0;
+        let end = repeated.map_or(high_watermark, |offset| offset.min(high_watermark)).0;
         let start = here.own.log.log_start_offset().0;
         let to = Offset(chance.between(start as u64, end.max(start) as u64) as i64);
         self.counts.deletions += u64::from(to > Offset(start));
         self.ledgers[here.partition].front.may_delete(to);
         self.say(
-            format_args!("{}", here.place()),
+            format_args!("{}", here.replica_id()),
             format_args!("records below {to} are to be deleted"),
         );
         let request = here.own.new_request(Asked::Deletion);

@@ -61,12 +61,12 @@ impl World {
     pub(super) fn stand_in_a_ring(&mut self, lasts: Time, chance: &mut Chance) {
         self.counts.network_faults += 1;
         let mut ring: Vec<usize> = (0..self.brokers.len()).chain([CONTROLLER]).collect();
-        for place in (1..ring.len()).rev() {
-            ring.swap(place, chance.below(place as u64 + 1) as usize);
+        for replica_id in (1..ring.len()).rev() {
+            ring.swap(replica_id, chance.below(replica_id as u64 + 1) as usize);
         }
-        for (place, &one) in ring.iter().enumerate() {
-            for (behind, &other) in ring.iter().enumerate().skip(place + 2) {
-                if (place, behind) != (0, ring.len() - 1) {
+        for (replica_id, &one) in ring.iter().enumerate() {
+            for (behind, &other) in ring.iter().enumerate().skip(replica_id + 2) {
+                if (replica_id, behind) != (0, ring.len() - 1) {
                     let (one, other) = (one.min(other), one.max(other));
                     self.hold_link(one, other, lasts);
                 }

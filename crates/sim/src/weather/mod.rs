@@ -5,6 +5,7 @@ mod ambush;
 mod disks;
 mod links;
 mod settings;
+mod topics;
 
 pub use ambush::Ambush;
 pub use settings::Change;
@@ -47,6 +48,7 @@ impl World {
                 self.ask_as_person(elect_preferred());
             }
             What::DeleteRecords => self.delete_records(&fault, chance),
+            What::RecreateTopic => self.recreate_topic(victim),
             What::StopInOrder => self.stop_in_order(victim, lasts),
             What::ChangeSetting => self.change_setting(chance),
             What::Ambush => self.lay_ambush(&fault, chance),
@@ -153,11 +155,11 @@ impl World {
             return;
         };
         if let Some(mut process) = self.brokers[index].process.take() {
-            let place = crate::broker::Place {
+            let replica_id = crate::broker::ReplicaId {
                 broker: index,
                 partition,
             };
-            if let Some(mut here) = process.here(place) {
+            if let Some(mut here) = process.here(replica_id) {
                 self.delete_at(&mut here, chance);
             }
             self.brokers[index].process = Some(process);

@@ -82,11 +82,12 @@ impl World {
     /// Whether a power cut of this broker may lose records that matter: committed ones, or ones that will be committed
     /// when its acknowledgement arrives.
     pub fn holds_unflushed(&self, broker: usize) -> bool {
-        let mut partitions = self.brokers[broker].files.keys();
-        partitions.any(|&partition| self.may_lose(broker, partition))
+        self.assigned_to(broker)
+            .any(|partition| self.may_lose(broker, partition))
     }
 
     fn may_lose(&self, broker: usize, partition: usize) -> bool {
+        let is_assigned = self.assigned_to(broker).any(|assigned| assigned == partition);
         let broker = &self.brokers[broker];
         let own = broker
             .process
@@ -94,7 +95,7 @@ impl World {
             .and_then(|process| process.hosted.get(&partition));
         let written = own.map_or(Offset(0), |own| own.log.log_end_offset());
         let due = written.max(self.ledgers[partition].committed_end());
-        broker.files.get(&partition).is_some_and(|files| files.flushed < due)
+        is_assigned && broker.flushed(partition) < due
     }
 
     /// Whether all committed records survive a power cut of these machines: either the machines have flushed them, or
@@ -115,7 +116,8 @@ impl World {
 
     fn partition_survives(&self, partition: usize, victims: &[usize]) -> bool {
         let Some(state) = self.controller.state(partition) else {
-            return false;
+            // The topic is deleted.
+            return true;
         };
         // A victim may be about to join the ISR, with the request already sent.
         if !victims.iter().any(|&victim| self.may_lose(victim, partition)) {

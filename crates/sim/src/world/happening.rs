@@ -1,14 +1,15 @@
 //! Everything that can happen, as values that wait in the queue until their time.
 
 use klamm_coordinator::{Call, Reply};
-use klamm_partition::Cut;
+use klamm_hosting::NamedPartition;
+use klamm_partition::{Cut, DiskJob};
 use klamm_record::Batch;
 use klamm_replication::effect::Push;
 use klamm_replication::{Acks, AlterAttempt, AlterOutcome, AlterPartition, Event, Lane};
 use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, LogStartOffset, Offset};
 
 use super::network::{ConnectionId, Message, Side};
-use crate::broker::{Fetch, Place};
+use crate::broker::{Fetch, ReplicaId, Retiring};
 use crate::metadata::{AtController, Registration};
 use crate::plan::Time;
 use crate::transactions::{AtTransactions, Marked, Written};
@@ -29,13 +30,13 @@ pub enum Happening {
         registration: Box<Registration>,
     },
     Alter {
-        place: Place,
+        replica_id: ReplicaId,
         life: u32,
         epoch: BrokerEpoch,
         asked: Box<AlterPartition>,
     },
     Damage {
-        place: Place,
+        replica_id: ReplicaId,
         life: u32,
         epoch: BrokerEpoch,
     },
@@ -144,9 +145,15 @@ pub enum AtProcess {
     Entry,
     Registered {
         epoch: BrokerEpoch,
-        /// The index of the metadata entry that contains the registration.
-        entries: u64,
     },
+    /// A background thread creates the log of a new replica.
+    Create(NamedPartition),
+    /// A background thread renames the directory of a released replica.
+    Retire(Box<Retiring>),
+    /// The worker has handled a group of commands.
+    StartFlushes,
+    /// The disk completes a sync, or a round of the journal.
+    DiskJob(Box<DiskJob>),
     /// Time for a heartbeat.
     Beat,
     /// Checks whether the worker is stuck.
@@ -185,6 +192,10 @@ impl AtProcess {
             | AtProcess::Message { .. }
             | AtProcess::Ended { .. }
             | AtProcess::Registered { .. }
+            | AtProcess::Create(_)
+            | AtProcess::Retire(_)
+            | AtProcess::StartFlushes
+            | AtProcess::DiskJob(_)
             | AtProcess::Close { .. }
             | AtProcess::Checkpoint => Whose::Worker,
         }
@@ -195,7 +206,6 @@ impl AtProcess {
 #[derive(Debug)]
 pub enum AtReplica {
     Event(Box<Event>),
-    FlushDone,
     LogStartDone(LogStartOffset),
     CutDone(Box<Cut>),
     ReadDone(Box<Push>),

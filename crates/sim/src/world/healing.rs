@@ -147,7 +147,11 @@ impl World {
     }
 
     fn what_a_partition_lacks(&self, partition: usize) -> Option<String> {
-        let state = self.controller.state(partition)?;
+        let Some(state) = self.controller.state(partition) else {
+            let mut processes = self.brokers.iter().filter_map(|broker| broker.process.as_ref());
+            let is_hosted = processes.any(|process| process.hosted.contains_key(&partition));
+            return is_hosted.then(|| "the topic is deleted, but a broker still hosts it".to_owned());
+        };
         if state.isr.len() < REPLICAS {
             return Some(format!(
                 "the ISR is {:?}, leader {:?}, elr {:?}",
@@ -158,11 +162,11 @@ impl World {
         for broker in self
             .brokers
             .iter()
-            .filter(|broker| broker.files.contains_key(&partition))
+            .filter(|broker| state.replicas.contains(&broker.node))
         {
             let process = broker.process.as_ref();
             let Some(replica) = process.and_then(|process| process.replica(partition)) else {
-                return Some(format!("broker {} does not run", broker.node));
+                return Some(format!("broker {} does not run, or does not host it", broker.node));
             };
             if matches!(replica.role(), Role::None | Role::Stopped) {
                 return Some(format!("broker {} has no role", broker.node));

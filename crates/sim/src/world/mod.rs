@@ -14,7 +14,7 @@ mod trace;
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Arguments;
 
-use klamm_invariants::{Broken, Invariant};
+use klamm_invariants::{Broken, Invariant, core_orderings};
 use klamm_types::{BrokerEpoch, DirectoryId, Incarnation, NodeId, Timestamp};
 
 pub use compacted::DELETE_RETENTION_MS;
@@ -26,10 +26,10 @@ pub use trace::{Keep, Trace};
 
 use self::queue::Queue;
 
-use crate::broker::{Broker, Files, Place};
+use crate::broker::{Broker, Files, ReplicaId};
 use crate::chance::Chance;
 use crate::clients::{GroupLedger, Member, Producer, Reader, draw_members};
-use crate::metadata::{Metadata, Registration, Session, replicas_of};
+use crate::metadata::{Metadata, Registration, Session};
 use crate::plan::{Fault, MS, Options, Plan, Setup, Time, Weather};
 use crate::transactions::Transactions;
 
@@ -132,17 +132,8 @@ impl World {
         let mut chance = Chance::new(plan.seed ^ plan.noise.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0xc0de);
         let count = plan.setup.brokers;
         let mut random = || (u128::from(chance.number()) << 64) | u128::from(chance.number());
-        let hosts = |broker: usize| {
-            let partitions = 0..plan.setup.all_partitions();
-            partitions.filter(move |&partition| replicas_of(partition, count).contains(&broker))
-        };
-        let broker = |index: usize, random: u128| {
-            Broker::new(
-                NodeId(index as i32 + 1),
-                DirectoryId::from_u128(random | 1),
-                hosts(index),
-            )
-        };
+        let broker =
+            |index: usize, random: u128| Broker::new(NodeId(index as i32 + 1), DirectoryId::from_u128(random | 1));
         let mut brokers: Vec<Broker> = (0..count).map(|index| broker(index, random())).collect();
         let first: Vec<Registration> = brokers
             .iter()
@@ -201,6 +192,8 @@ impl World {
 
     fn run(mut self) -> Outcome {
         for broker in 0..self.brokers.len() {
+            let created = self.create_first_replicas(broker);
+            self.hold(created.map_err(core_orderings));
             self.start(broker);
         }
         self.begin_controllers();
@@ -211,6 +204,7 @@ impl World {
         for reader in 0..self.readers.len() {
             self.after(20 * MS, Happening::FetchNext { reader, attempt: 0 });
         }
+        self.follow_scratch_topic();
         self.begin_groups();
         self.begin_transactions();
         self.await_next_fault();
@@ -270,7 +264,7 @@ impl World {
             }
             Happening::Process { broker, what, .. } => {
                 if self.brokers[broker].process.is_some() {
-                    self.counts.steps += u64::from(!matches!(what, AtProcess::Look));
+                    self.counts.steps += u64::from(!matches!(what, AtProcess::Look | AtProcess::StartFlushes));
                     self.at_process(broker, what);
                 }
             }
@@ -373,12 +367,15 @@ impl World {
     }
 
     /// Schedules something for a replica of the process that runs now.
-    pub fn tell_replica(&mut self, place: Place, time: Time, what: AtReplica) {
-        self.tell_process(place.broker, time, AtProcess::Replica(place.partition, what));
+    pub fn tell_replica(&mut self, replica_id: ReplicaId, time: Time, what: AtReplica) {
+        self.tell_process(replica_id.broker, time, AtProcess::Replica(replica_id.partition, what));
     }
 
-    pub fn files(&mut self, place: Place) -> &mut Files {
-        self.brokers[place.broker].files.entry(place.partition).or_default()
+    pub fn files(&mut self, replica_id: ReplicaId) -> &mut Files {
+        self.brokers[replica_id.broker]
+            .files
+            .entry(replica_id.partition)
+            .or_default()
     }
 
     /// Whether messages arrive in both directions.

@@ -48,6 +48,9 @@ counts! {
     clean_stops
     /// Advances of the log start.
     deletions
+    released_replicas
+    /// Logs that a failing disk kept from being recovered or created.
+    unopened_logs
     member_faults
     coordinator_loads
     /// New generations of groups.

@@ -8,7 +8,7 @@ use klamm_replication::ReadFrom;
 use klamm_types::{LeaderEpoch, Offset, Timestamp, TopicPartition};
 
 use crate::api::{ActiveProducer, EpochEnd, FollowerReads, ListedOffset, OffsetSpec, PartitionError, PartitionStatus};
-use crate::partitions::read::fetch::judge;
+use crate::partitions::read::records::judge;
 use crate::partitions::state::command::{Command, EpochEndCommand, ListOffsetCommand};
 use crate::partitions::state::context::Context;
 use crate::partitions::state::hosted::{Hosted, Slot, Slots};

@@ -3,3 +3,4 @@
 pub(crate) mod delete;
 pub(crate) mod fetch;
 pub(crate) mod produce;
+pub(crate) mod queries;

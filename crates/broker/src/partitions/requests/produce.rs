@@ -15,7 +15,7 @@ use crate::api::{
 use crate::clock::wall;
 use crate::partitions::Partitions;
 use crate::partitions::state::command::{AcceptedAt, Command, ProduceCommand, ProduceReply};
-use crate::partitions::state::inbox::Place;
+use crate::partitions::state::inbox::Admission;
 use crate::partitions::state::produce_trace::{self, ProduceTrace};
 use crate::partitions::topic::check;
 
@@ -92,7 +92,7 @@ impl Partitions {
         };
         produce_trace::done(&mut steps, "checks");
         let worker = self.shared.workers.inbox_of(partition);
-        let Ok(place) = worker.admit(accepted.batch.size()).await else {
+        let Ok(admission) = worker.admit(accepted.batch.size()).await else {
             return self.refuse(self.shared.hosting.not_hosted(partition));
         };
         let (done, answer) = oneshot::channel();
@@ -106,7 +106,7 @@ impl Partitions {
             log_append_time: accepted.log_append_time,
             reply: ProduceReply { accepted: None, done },
             steps,
-            place,
+            admission,
         };
         self.enqueue(partition, command, answer)
     }
@@ -133,12 +133,12 @@ impl Partitions {
             let ticket = self.refuse(ErrorCode::MessageTooLarge.into());
             return CoordinatorTicket { accepted, ticket };
         }
-        let Ok(place) = worker.admit(batch.size()).await else {
+        let Ok(admission) = worker.admit(batch.size()).await else {
             let ticket = self.refuse(self.shared.hosting.not_hosted(partition));
             return CoordinatorTicket { accepted, ticket };
         };
         let origin = Origin::Coordinator { leader_epoch };
-        let (mut command, answer) = of_broker(partition, request.timeout, origin, (batch, place));
+        let (mut command, answer) = of_broker(partition, request.timeout, origin, (batch, admission));
         command.reply.accepted = Some(accepted_sender);
         CoordinatorTicket {
             accepted,
@@ -152,14 +152,14 @@ impl Partitions {
         let Ok(batch) = Batch::parse(request.records) else {
             return self.refuse(ErrorCode::InvalidRecord.into());
         };
-        let Ok(place) = self.shared.workers.inbox_of(partition).admit(batch.size()).await else {
+        let Ok(admission) = self.shared.workers.inbox_of(partition).admit(batch.size()).await else {
             return self.refuse(self.shared.hosting.not_hosted(partition));
         };
         let origin = Origin::Marker {
             generation,
             leader_epoch: None,
         };
-        let (command, answer) = of_broker(partition, request.timeout, origin, (batch, place));
+        let (command, answer) = of_broker(partition, request.timeout, origin, (batch, admission));
         self.enqueue(partition, command, answer)
     }
 
@@ -207,7 +207,7 @@ fn of_broker(
     partition: TopicPartition,
     timeout: Duration,
     origin: Origin,
-    (batch, place): (Batch, Place),
+    (batch, admission): (Batch, Admission),
 ) -> (ProduceCommand, Outcome) {
     let (done, answer) = oneshot::channel();
     let command = ProduceCommand {
@@ -220,7 +220,7 @@ fn of_broker(
         log_append_time: Timestamp::NONE,
         reply: ProduceReply { accepted: None, done },
         steps: None,
-        place,
+        admission,
     };
     (command, answer)
 }

@@ -5,22 +5,22 @@ use std::collections::VecDeque;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use klamm_log::{BatchBytes, CompactedTo, FlushError, FlushedTo, Journal, Log, LogConfig, ReadError, Spare};
-use klamm_partition::CutError;
+use klamm_hosting::{Disposal, NamedPartition};
+use klamm_log::{BatchBytes, CompactedTo, Journal, Log, LogConfig, ReadError};
+use klamm_partition::{CutError, DiskResult, Opened};
 use klamm_record::Batch;
 use klamm_replication::effect::Push;
-use klamm_replication::{Acks, Event, FlushId, Isolation, OpenedLog, Origin, PartitionView, ReadFrom, RequestId};
+use klamm_replication::{Acks, Event, Origin, PartitionView, RequestId};
 use klamm_types::{BrokerEpoch, LogStartOffset, Offset, Timestamp, TopicPartition};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 
 use crate::api::{
-    ActiveProducer, DeleteRecordsRequest, EpochEnd, EpochEndRequest, FetchPartition, FetchedPartition,
-    ListOffsetRequest, ListedOffset, PartitionError, PartitionStatus, ProduceError, Produced,
+    ActiveProducer, DeleteRecordsRequest, EpochEnd, EpochEndRequest, ListOffsetRequest, ListedOffset, PartitionError,
+    PartitionStatus, ProduceError, Produced,
 };
-use crate::partitions::state::inbox::Place;
-use crate::partitions::state::journaling::Synced;
+use crate::partitions::state::fetches::Fetch;
+use crate::partitions::state::inbox::Admission;
 use crate::partitions::state::produce_trace::ProduceTrace;
-use crate::partitions::storage::HostError;
 use crate::replica::followers::FollowerPair;
 
 /// Held by everything that an image has triggered. When the last holder drops it, the image has been applied.
@@ -46,9 +46,9 @@ pub(crate) fn applying_for_thread() -> (Applying, mpsc::Receiver<()>) {
 }
 
 pub(crate) enum Command {
-    /// Start hosting a partition. Its log is opened in the background.
+    /// Start hosting a partition. Its log is created in the background.
     Host(Box<Host>),
-    /// A background thread has opened the log, or failed to.
+    /// Recovery has opened a log, or a background thread has tried to create one.
     Hosted(Box<HostedLog>),
     /// Newer metadata about one partition.
     View(Box<ViewChange>),
@@ -63,11 +63,9 @@ pub(crate) enum Command {
     /// Events from replica streams, and answers to the partitions' requests.
     Events(Box<Events>),
     Produce(Box<ProduceCommand>),
-    Fetch(Box<FetchCommand>),
-    CancelFetch {
-        request: RequestId,
-        partitions: Vec<TopicPartition>,
-    },
+    Fetch(Box<Fetch>),
+    /// A fetch must stop waiting here, because another worker has replied to it or its caller is gone.
+    EndWait(RequestId),
     ListOffset(Box<ListOffsetCommand>),
     EpochEnd(Box<EpochEndCommand>),
     /// Describe the producers that a replica remembers.
@@ -76,15 +74,12 @@ pub(crate) enum Command {
         reply: oneshot::Sender<Result<Vec<ActiveProducer>, PartitionError>>,
     },
     DeleteRecords(Box<DeleteRecordsCommand>),
-    Flushed(Box<FlushOutcome>),
+    /// A thread has run a job of the worker's flusher.
+    Flushed(Box<DiskResult>),
     /// The worker's journal is ready.
     Journal(Box<Journal>),
     /// The worker's ring may have written a round of the journal.
     RingReady,
-    /// A thread has written a round of the journal, or could not.
-    Journalled(std::io::Result<Spare>),
-    /// The segments of a partition have been synced for the sake of the journal.
-    SegmentsSynced(Box<Synced>),
     PushRead(Box<PushReadOutcome>),
     Statuses {
         reply: oneshot::Sender<Vec<PartitionStatus>>,
@@ -112,34 +107,20 @@ impl Command {
         Command::Events(Box::new(Events {
             events: [(partition, event)].into(),
             pair: None,
-            place: None,
+            admission: None,
         }))
     }
 }
 
-/// A partition to host.
+/// A new partition to host.
 pub(crate) struct Host {
-    pub partition: TopicPartition,
-    /// The name of the directory.
-    pub name: Arc<str>,
-    pub origin: HostOrigin,
-    pub view: Option<ViewChange>,
-    pub log_config: LogConfig,
-    pub applying: Option<Applying>,
-}
-
-pub(crate) enum HostOrigin {
-    /// Recovery has opened the log.
-    Recovered(Box<(Log, OpenedLog)>),
-    /// The directory has to be created.
-    New,
+    pub partition: NamedPartition,
+    pub view: Box<ViewChange>,
 }
 
 pub(crate) struct HostedLog {
-    pub partition: TopicPartition,
-    pub name: Arc<str>,
-    pub opened: Result<(Log, OpenedLog), HostError>,
-    pub applying: Option<Applying>,
+    pub partition: NamedPartition,
+    pub opened: Opened,
 }
 
 pub(crate) struct ViewChange {
@@ -151,18 +132,9 @@ pub(crate) struct ViewChange {
 }
 
 pub(crate) struct Release {
-    pub partition: TopicPartition,
-    pub aside: Aside,
+    pub partition: NamedPartition,
+    pub disposal: Disposal,
     pub applying: Option<Applying>,
-}
-
-/// What to do with the directory of a partition that is no longer hosted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Aside {
-    /// A metadata record shows that the replica was removed: the directory is deleted after `file.delete.delay.ms`.
-    Delete,
-    /// No record shows that the replica was removed: the directory is kept under another name.
-    Stray,
 }
 
 pub(crate) struct LogReturned {
@@ -177,7 +149,7 @@ pub(crate) struct Events {
     /// The streams on which subscriptions among the events arrived.
     pub pair: Option<Arc<FollowerPair>>,
     #[allow(dead_code, reason = "held until the events are handled")]
-    pub place: Option<Place>,
+    pub admission: Option<Admission>,
 }
 
 pub(crate) struct ProduceCommand {
@@ -193,7 +165,7 @@ pub(crate) struct ProduceCommand {
     /// Set if the request is sampled.
     pub steps: Option<Box<ProduceTrace>>,
     #[allow(dead_code, reason = "held until the batch is handled")]
-    pub place: Place,
+    pub admission: Admission,
 }
 
 pub(crate) struct ProduceReply {
@@ -208,24 +180,6 @@ pub struct AcceptedAt {
     pub base_offset: Offset,
     /// Exclusive.
     pub next_offset: Offset,
-}
-
-pub(crate) struct FetchCommand {
-    /// Each with its index in the request.
-    pub parts: Vec<(usize, FetchPartition)>,
-    pub isolation: Isolation,
-    pub from: ReadFrom,
-    pub min_bytes: usize,
-    pub max_bytes: usize,
-    /// Where to wait if fewer than `min_bytes` are found.
-    pub park: Option<Park>,
-    pub reply: oneshot::Sender<Vec<(usize, FetchedPartition)>>,
-}
-
-#[derive(Clone)]
-pub(crate) struct Park {
-    pub request: RequestId,
-    pub wake: Arc<Notify>,
 }
 
 pub(crate) struct ListOffsetCommand {
@@ -244,12 +198,6 @@ pub(crate) struct DeleteRecordsCommand {
 }
 
 pub(crate) type DeleteRecordsReply = oneshot::Sender<Result<LogStartOffset, PartitionError>>;
-
-pub(crate) struct FlushOutcome {
-    pub partition: TopicPartition,
-    pub flush: FlushId,
-    pub result: Result<FlushedTo, FlushError>,
-}
 
 pub(crate) struct CompactionResult {
     pub partition: TopicPartition,

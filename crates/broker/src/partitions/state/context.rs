@@ -1,37 +1,31 @@
-//! State shared by the functions of one worker: its partitions' deadlines, the touched partitions, and requested
-//! flushes.
+//! State shared by the functions of one worker: its partitions' deadlines, the touched partitions, flushes and
+//! waiting fetches.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use klamm_log::FlushJob;
-use klamm_replication::{Effect, FlushId, Lane, Now, RequestId};
+use klamm_hosting::syncs;
+use klamm_log::JournalRing;
+use klamm_partition::Flusher;
+use klamm_replication::{Effect, Now, RequestId};
 use klamm_types::{BrokerEpoch, Moment, TopicPartition};
+use tokio::task::JoinSet;
 
 use crate::partitions::state::command::Command;
+use crate::partitions::state::fetches::WaitingFetches;
 use crate::partitions::state::hosted::Hosted;
 use crate::partitions::state::inbox::Inbox;
-use crate::partitions::state::journaling::Journaling;
 use crate::partitions::state::shared::Shared;
 
 /// Deadlines are rounded up to this, so that several of them share one tick.
 const TICK_GRAIN: Duration = Duration::from_millis(5);
 
-/// A flush that a core has asked for.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct FlushOrder {
-    pub partition: TopicPartition,
-    pub flush: FlushId,
-    pub lane: Lane,
-}
-
-/// A flush, ready to be run by any thread.
-pub(crate) struct Flushing {
-    pub order: FlushOrder,
-    pub job: FlushJob,
-    /// The inbox of the worker that asked for the flush.
-    pub inbox: Arc<Inbox<Command>>,
+/// Writes the journal through io_uring.
+pub(crate) struct WorkerRing {
+    pub ring: JournalRing,
+    /// Tells the worker that a write has ended. Stops with the ring.
+    pub _listener: JoinSet<()>,
 }
 
 /// What a worker's functions need besides the partition that they work on.
@@ -40,9 +34,10 @@ pub(crate) struct Context {
     pub index: usize,
     /// When the current command was started.
     pub now: Now,
-    /// Flushes asked for in this round.
-    pub flushes: Vec<FlushOrder>,
-    pub journaling: Journaling,
+    pub flusher: Flusher,
+    /// `None` if a thread writes the journal.
+    pub ring: Option<WorkerRing>,
+    pub fetches: WaitingFetches,
     pub broker_epoch: BrokerEpoch,
     touched: Vec<TopicPartition>,
     deadlines: BTreeSet<(Moment, TopicPartition)>,
@@ -57,8 +52,9 @@ impl Context {
             now: shared.clock.now(),
             shared,
             index,
-            flushes: Vec::new(),
-            journaling: Journaling::default(),
+            flusher: Flusher::new(syncs::Limits::default()),
+            ring: None,
+            fetches: WaitingFetches::default(),
             broker_epoch: BrokerEpoch::NONE,
             touched: Vec::new(),
             deadlines: BTreeSet::new(),
@@ -84,9 +80,11 @@ impl Context {
         RequestId(self.next_request)
     }
 
-    /// The earliest deadline of any core.
+    /// The earliest deadline of any core or fetch.
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.deadlines.first().map(|&(at, _)| self.shared.clock.instant(at))
+        let of_cores = self.deadlines.first().map(|&(at, _)| at);
+        let earliest = of_cores.into_iter().chain(self.fetches.next_deadline()).min()?;
+        Some(self.shared.clock.instant(earliest))
     }
 
     /// Removes and returns a partition whose deadline has passed.

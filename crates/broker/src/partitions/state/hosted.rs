@@ -4,14 +4,15 @@
 //! wait, and the types show that there is no log to use.
 
 use std::collections::{HashMap, VecDeque};
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
+use klamm_hosting::NamedPartition;
 use klamm_log::{DiskError, Log, LogConfig};
-use klamm_partition::{Cut, Marks};
+use klamm_partition::{Cut, Logs, Marks};
 use klamm_replication::{Isolation, PartitionView, ReadFrom, Replica, RequestId, SubscriptionNumber};
 use klamm_types::{ErrorCode, LeaderEpoch, Moment, NodeId, Offset, Timestamp, TopicPartition};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 
 use crate::api::{LeaderHint, PartitionError, PartitionRole, PartitionStatus};
 use crate::partitions::state::command::{Command, DeleteRecordsReply, ProduceReply, Release};
@@ -30,7 +31,42 @@ pub(crate) enum Slot {
 }
 
 /// The partitions of one worker.
-pub(crate) type Slots = HashMap<TopicPartition, Slot>;
+#[derive(Default)]
+pub(crate) struct Slots(HashMap<TopicPartition, Slot>);
+
+impl Deref for Slots {
+    type Target = HashMap<TopicPartition, Slot>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl DerefMut for Slots {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.0
+    }
+}
+
+impl Logs for Slots {
+    fn is_hosted(&self, partition: TopicPartition) -> bool {
+        self.contains_key(&partition)
+    }
+
+    fn log(&self, partition: TopicPartition) -> Option<&Log> {
+        match self.get(&partition)? {
+            Slot::Ready(_, log) => Some(log),
+            Slot::Opening(_) | Slot::Cutting(..) => None,
+        }
+    }
+
+    fn log_mut(&mut self, partition: TopicPartition) -> Option<&mut Log> {
+        match self.get_mut(&partition)? {
+            Slot::Ready(_, log) => Some(log),
+            Slot::Opening(_) | Slot::Cutting(..) => None,
+        }
+    }
+}
 
 /// Commands that arrived while the log was away, in order.
 #[derive(Default)]
@@ -47,7 +83,6 @@ pub(crate) struct Hosted {
     pub produces: HashMap<RequestId, PendingProduce>,
     /// Traces of the sampled produce requests; usually empty.
     pub traced: Vec<ProduceTrace>,
-    pub fetches: HashMap<RequestId, Arc<Notify>>,
     /// Deletions of records that wait for the replicas.
     pub deletions: HashMap<RequestId, DeleteRecordsReply>,
     /// The streams on which each follower's newest subscription arrived.
@@ -97,14 +132,13 @@ impl MarkGate {
 }
 
 impl Hosted {
-    pub fn new(id: TopicPartition, name: Arc<str>, replica: Replica, log_config: LogConfig) -> Hosted {
+    pub fn new(partition: NamedPartition, replica: Replica, log_config: LogConfig) -> Hosted {
         Hosted {
-            id,
-            name,
+            id: partition.id,
+            name: partition.name,
             replica,
             produces: HashMap::new(),
             traced: Vec::new(),
-            fetches: HashMap::new(),
             deletions: HashMap::new(),
             followers: HashMap::new(),
             link: None,
@@ -114,6 +148,13 @@ impl Hosted {
             compaction: Compaction::Resting,
             log_config,
             mark_gate: Arc::default(),
+        }
+    }
+
+    pub fn named(&self) -> NamedPartition {
+        NamedPartition {
+            id: self.id,
+            name: Arc::clone(&self.name),
         }
     }
 

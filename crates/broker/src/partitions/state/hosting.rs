@@ -4,24 +4,43 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use klamm_hosting::Roster;
 use klamm_metadata::Image;
-use klamm_types::{ErrorCode, TopicId, TopicPartition};
-use parking_lot::RwLock;
+use klamm_types::{ErrorCode, NodeId, TopicId, TopicPartition};
+use parking_lot::{Mutex, RwLock};
 
 use crate::api::{LeaderHint, PartitionError};
-use crate::partitions::state::names::Names;
+use crate::partitions::state::command::Applying;
 use crate::partitions::state::roles::Roles;
 use crate::partitions::topic::settings::TopicSettings;
 
-#[derive(Default)]
 pub(crate) struct Hosting {
     pub image: ArcSwap<Image>,
     pub settings: RwLock<HashMap<TopicId, Arc<TopicSettings>>>,
     pub roles: Roles,
-    pub names: Names,
+    pub assigned: Mutex<Assigned>,
+}
+
+/// The replicas that the metadata assigns to this broker.
+pub(crate) struct Assigned {
+    pub roster: Roster,
+    /// For each replica that waits for its directory name, the guard of the image that assigned it.
+    pub deferred: HashMap<TopicPartition, Applying>,
 }
 
 impl Hosting {
+    pub fn new(node: NodeId) -> Hosting {
+        Hosting {
+            image: ArcSwap::default(),
+            settings: RwLock::default(),
+            roles: Roles::default(),
+            assigned: Mutex::new(Assigned {
+                roster: Roster::new(node),
+                deferred: HashMap::new(),
+            }),
+        }
+    }
+
     pub fn topic_settings(&self, topic: TopicId) -> Option<Arc<TopicSettings>> {
         self.settings.read().get(&topic).cloned()
     }

@@ -22,7 +22,7 @@ pub struct Closed;
 
 /// Reserved space in the queue. Dropping it releases the space.
 #[derive(Debug)]
-pub struct Place(#[allow(dead_code, reason = "held for its drop")] OwnedSemaphorePermit);
+pub struct Admission(#[allow(dead_code, reason = "held for its drop")] OwnedSemaphorePermit);
 
 #[derive(Debug)]
 struct State<T> {
@@ -34,30 +34,30 @@ struct State<T> {
 pub struct Inbox<T> {
     state: Mutex<State<T>>,
     ready: Notify,
-    places: Arc<Semaphore>,
-    places_max: usize,
+    permits: Arc<Semaphore>,
+    permits_max: usize,
 }
 
 impl<T> Inbox<T> {
     /// A queue that admits about `bytes_max` bytes.
     pub fn new(bytes_max: usize) -> Self {
-        let places_max = (bytes_max / BYTES_PER_PERMIT).clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));
+        let permits_max = (bytes_max / BYTES_PER_PERMIT).clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));
         Self {
             state: Mutex::new(State {
                 queue: VecDeque::new(),
                 closed: false,
             }),
             ready: Notify::new(),
-            places: Arc::new(Semaphore::new(places_max)),
-            places_max,
+            permits: Arc::new(Semaphore::new(permits_max)),
+            permits_max,
         }
     }
 
     /// Waits until the queue has room for `bytes`. An item larger than the whole queue waits until the queue is empty.
-    pub async fn admit(&self, bytes: usize) -> Result<Place, Closed> {
-        let wanted = bytes.div_ceil(BYTES_PER_PERMIT).clamp(1, self.places_max);
-        let permit = Arc::clone(&self.places).acquire_many_owned(wanted as u32).await;
-        permit.map(Place).map_err(|_| Closed)
+    pub async fn admit(&self, bytes: usize) -> Result<Admission, Closed> {
+        let wanted = bytes.div_ceil(BYTES_PER_PERMIT).clamp(1, self.permits_max);
+        let permit = Arc::clone(&self.permits).acquire_many_owned(wanted as u32).await;
+        permit.map(Admission).map_err(|_| Closed)
     }
 
     /// Puts an item at the end. Never waits.
@@ -109,7 +109,7 @@ impl<T> Inbox<T> {
     /// Refuses new items. Those in the queue can still be taken.
     pub fn close(&self) {
         self.state.lock().closed = true;
-        self.places.close();
+        self.permits.close();
         self.ready.notify_one();
     }
 }

@@ -1,15 +1,27 @@
-//! The state of a worker's partitions, the worker's commands, and what all parts of the data path share.
+//! The state of a worker's partitions, the worker's commands, and the state that the whole data path shares.
+//!
+//! A module may use only the groups above its own; `tests/structure` checks that.
 
-pub(crate) mod command;
-pub(crate) mod context;
-pub(crate) mod hosted;
-pub(crate) mod hosting;
+// Values and queues that know nothing of workers.
+pub(crate) mod config;
+pub(crate) mod fetches;
 pub(crate) mod inbox;
-pub(crate) mod journaling;
-pub(crate) mod names;
+pub(crate) mod log_starts;
 pub(crate) mod produce_trace;
 pub(crate) mod roles;
-pub(crate) mod shared;
-pub(crate) mod threads;
 pub(crate) mod unverified;
+
+// The messages to a worker.
+pub(crate) mod command;
+
+// The senders and holders of commands.
+pub(crate) mod hosted;
+pub(crate) mod hosting;
+pub(crate) mod threads;
 pub(crate) mod workers;
+
+// The state of the whole broker.
+pub(crate) mod shared;
+
+// The state of one worker.
+pub(crate) mod context;

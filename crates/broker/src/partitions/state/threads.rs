@@ -1,19 +1,29 @@
 //! The threads that wait for the disk, so that the workers need not.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use klamm_partition::DiskJob;
 use parking_lot::Mutex;
 
 use crate::disk_threads::{DiskThreads, DiskThreadsConfig};
 use crate::pace::background::BackgroundPace;
 use crate::pace::rounds::Rounds;
-use crate::partitions::state::context::Flushing;
-use crate::partitions::state::shared::PartitionsConfig;
+use crate::partitions::state::command::Command;
+use crate::partitions::state::config::PartitionsConfig;
+use crate::partitions::state::inbox::Inbox;
 
 /// Limit on jobs queued for the background threads.
 const BACKGROUND_OPEN_MAX: usize = 65_536;
 /// Limit on logs queued for compaction. The others are checked again a little later.
 const COMPACTIONS_OPEN_MAX: usize = 64;
+
+/// A flush, ready to be run by any thread.
+pub(crate) struct Flushing {
+    pub job: DiskJob,
+    /// The inbox of the worker that asked for the flush.
+    pub inbox: Arc<Inbox<Command>>,
+}
 
 pub(crate) struct Threads {
     pub flushes: DiskThreads,

@@ -9,7 +9,7 @@ use klamm_replication::Event;
 use klamm_types::{Moment, TopicPartition};
 
 use crate::partitions::state::command::{Command, Events};
-use crate::partitions::state::inbox::{Inbox, Place};
+use crate::partitions::state::inbox::{Admission, Inbox};
 use crate::replica::followers::FollowerPair;
 
 pub(crate) struct Workers {
@@ -70,7 +70,7 @@ impl Workers {
         &self,
         events: impl IntoIterator<Item = (TopicPartition, Event)>,
         pair: Option<&Arc<FollowerPair>>,
-        mut place: Option<Place>,
+        mut admission: Option<Admission>,
     ) {
         let mut by_worker: Vec<VecDeque<(TopicPartition, Event)>> = Vec::new();
         by_worker.resize_with(self.inboxes.len(), VecDeque::new);
@@ -82,7 +82,7 @@ impl Workers {
                 let events = Events {
                     events,
                     pair: pair.cloned(),
-                    place: place.take(),
+                    admission: admission.take(),
                 };
                 // The worker may have ended.
                 let _ = inbox.push(Command::Events(Box::new(events)));

@@ -180,3 +180,34 @@ async fn a_partition_is_never_in_two_journals_when_the_number_of_threads_changes
     assert!(used.len() > 1, "the partition has changed its worker");
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recreated_topic_begins_empty_whatever_failed_before() {
+    let disk = Arc::new(SimDisk::new());
+    let mut cluster = Cluster::simulated(&[Arc::clone(&disk)]).await;
+    let recreate = async |cluster: &Cluster, topic: u128| {
+        cluster.change(|meta| meta.remove_topic(topic - 1)).await;
+        cluster
+            .change(|meta| meta.create_topic(topic, "orders", &[0], &[]))
+            .await;
+        let (node, at) = (cluster.node(0), partition(topic, 0));
+        assert_eq!(node.partitions.role(at), Some(PartitionRole::Leader), "topic {topic}");
+        assert_eq!(produce(node, at, "a").await.unwrap().base_offset.0, 0, "topic {topic}");
+        assert_eq!(disk.take_faults(), [], "the fault before topic {topic} has happened");
+    };
+
+    disk.inject(Fault::next(Operation::Write, "orders-0", Effect::Io));
+    cluster.change(|meta| meta.create_topic(1, "orders", &[0], &[])).await;
+    assert_eq!(cluster.node(0).partitions.role(ORDERS), Some(PartitionRole::Stopped));
+    recreate(&cluster, 2).await;
+
+    disk.inject(Fault::next(Operation::Rename, "orders-0", Effect::Io));
+    recreate(&cluster, 3).await;
+
+    cluster.take(0).stop().await;
+    disk.inject(Fault::next(Operation::Open, SEGMENT, Effect::Io));
+    cluster.add(0, LastStop::Unclean).await;
+    assert!(cluster.node(0).report.replicas[0].damage.is_some());
+    recreate(&cluster, 4).await;
+    cluster.stop().await;
+}

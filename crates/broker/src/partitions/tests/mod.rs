@@ -3,6 +3,7 @@
 mod asking;
 mod deletions;
 mod faults;
+mod fetches;
 mod full;
 pub(crate) mod harness;
 mod marks;

@@ -212,14 +212,21 @@ async fn what_was_acknowledged_survives_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_topic_made_again_under_its_name_begins_empty() {
-    let cluster = one_broker().await;
+    recreate("orders").await;
+    recreate(&"x".repeat(249)).await;
+}
+
+async fn recreate(name: &str) {
+    let cluster = Cluster::start(1).await;
+    cluster.change(|meta| meta.create_topic(1, name, &[0], &[])).await;
     let node = cluster.node(0);
+    led(node, ORDERS).await;
     produce(node, ORDERS, "old").await.unwrap();
     // Both changes are in one image: the new partition waits until the old directory has been renamed.
     cluster
         .change(|meta| {
             meta.remove_topic(1);
-            meta.create_topic(2, "orders", &[0], &[("file.delete.delay.ms", "0")]);
+            meta.create_topic(2, name, &[0], &[("file.delete.delay.ms", "0")]);
         })
         .await;
     led(node, partition(2, 0)).await;

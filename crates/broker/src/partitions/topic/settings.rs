@@ -1,11 +1,9 @@
-//! A topic's effective settings, grouped by their users: the produce checks, the log, and the replication core.
+//! A topic's effective settings, grouped by their users: the produce checks and the log.
 
 use klamm_log::{CompactionRules, LogConfig};
 use klamm_metadata::Image;
 use klamm_metadata::config::{Compression as TopicCodec, TimestampType as TopicTimestamps, TopicConfig};
-use klamm_partition::replication_settings;
 use klamm_record::{Compression, CompressionLevel, TimestampType};
-use klamm_replication::Settings;
 
 use crate::partitions::topic::check::{ProduceRules, TopicCompression, TopicKeys};
 
@@ -14,7 +12,6 @@ use crate::partitions::topic::check::{ProduceRules, TopicCompression, TopicKeys}
 pub struct TopicSettings {
     pub produce: ProduceRules,
     pub log: LogConfig,
-    pub replication: Settings,
 }
 
 impl TopicSettings {
@@ -24,7 +21,6 @@ impl TopicSettings {
         TopicSettings {
             produce: produce_rules(&topic),
             log: log_config(&topic, tail_bytes_max),
-            replication: replication_settings(image, &topic),
         }
     }
 }

@@ -14,7 +14,7 @@ use klamm_replication::Event;
 use klamm_types::{HighWatermark, Moment, TopicPartition};
 
 use crate::pace::background::Piece;
-use crate::partitions::read::fetch::judge;
+use crate::partitions::read::records::judge;
 use crate::partitions::state::command::{Command, CompactionResult};
 use crate::partitions::state::context::Context;
 use crate::partitions::state::hosted::{Compaction, Hosted, Slot, Slots};
@@ -27,7 +27,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(5);
 /// Starts compacting the logs that are worth it.
 pub(crate) fn compact(slots: &mut Slots, ctx: &mut Context) {
     let wall = ctx.shared.clock.now().wall;
-    for (partition, slot) in slots {
+    for (partition, slot) in slots.iter_mut() {
         let Slot::Ready(hosted, log) = slot else {
             continue;
         };

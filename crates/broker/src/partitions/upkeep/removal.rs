@@ -1,6 +1,6 @@
 //! Removes deleted files, on a thread of its own because nobody waits for them.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -9,7 +9,6 @@ use klamm_log::RemoveJob;
 use klamm_partition::chain;
 
 use crate::partitions::state::shared::Shared;
-use crate::partitions::storage::directory;
 use crate::space::Level;
 
 /// How much longer than a piece the pause after it takes.
@@ -24,10 +23,8 @@ const REST_MIN_SLOW: Duration = Duration::from_millis(250);
 impl Shared {
     /// Removes a directory that was marked deleted. If the broker stops first, the next start removes it.
     pub(crate) fn remove_directory(&self, path: &Path) {
-        if !self.ends()
-            && let Err(error) = directory::remove(self.disk.as_ref(), path, &mut self.rests())
-        {
-            tracing::warn!(error = chain(&error), "removing a deleted partition failed");
+        if !self.ends() {
+            self.data.remove(path, &mut self.rests());
         }
     }
 
@@ -65,8 +62,8 @@ impl Shared {
     }
 
     /// At startup: removes a directory that an earlier run marked deleted.
-    pub(crate) fn remove_leftover(self: &Arc<Self>, name: &str) {
-        let (path, shared) = (self.config.data_dir.join(name), Arc::clone(self));
+    pub(crate) fn remove_leftover(self: &Arc<Self>, path: PathBuf) {
+        let shared = Arc::clone(self);
         self.threads
             .removals
             .submit_owed(move || shared.remove_directory(&path));

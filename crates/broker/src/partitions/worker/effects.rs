@@ -3,6 +3,7 @@
 //! If an effect has an immediate result, it goes back to the core as an event. Other results arrive through the
 //! worker's queue.
 
+use klamm_hosting::syncs::FlushOrder;
 use klamm_log::Log;
 use klamm_partition::{Cut, Shell, advance_log_start};
 use klamm_replication::{
@@ -14,7 +15,7 @@ use klamm_types::{ErrorCode, LeaderEpoch, Timestamp};
 use crate::api::{ProduceError, Produced};
 use crate::partitions::replicate::{credit, push, subscriptions};
 use crate::partitions::state::command::AcceptedAt;
-use crate::partitions::state::context::{Context, FlushOrder};
+use crate::partitions::state::context::Context;
 use crate::partitions::state::hosted::Hosted;
 use crate::partitions::state::produce_trace;
 use crate::partitions::state::unverified::Unverified;
@@ -62,7 +63,7 @@ fn perform(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, effect: Effect
             batches,
             aborted,
         } => return Some(append::append(ctx, hosted, log, append, (&batches, &aborted))),
-        Effect::Flush(effect::Flush { flush, lane, .. }) => ctx.flushes.push(FlushOrder {
+        Effect::Flush(effect::Flush { flush, lane, .. }) => ctx.flusher.request(FlushOrder {
             partition: hosted.id,
             flush,
             lane,
@@ -77,15 +78,11 @@ fn perform(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, effect: Effect
         }
         Effect::StoreLogStart { log_start } => deletions::store(ctx, hosted, log, log_start),
 
-        Effect::ProduceAccepted(accepted) => tell_place(hosted, accepted),
+        Effect::ProduceAccepted(accepted) => tell_offsets(hosted, accepted),
         Effect::VerifyTransaction(asked) => return verify_transaction(ctx, hosted, asked),
         Effect::CompleteProduce { request, result } => complete_produce(ctx, hosted, request, result),
         Effect::CompleteDeleteRecords { request, result } => deletions::complete(hosted, request, result),
-        Effect::WakeFetch { request } => {
-            if let Some(wake) = hosted.fetches.remove(&request) {
-                wake.notify_one();
-            }
-        }
+        Effect::WakeFetch { request } => ctx.fetches.wake(request),
 
         Effect::AnswerSubscribe(answer) => subscriptions::answer(hosted, answer),
         Effect::Push(push) => return push::start(ctx, hosted, log, push),
@@ -124,7 +121,7 @@ fn verify_transaction(ctx: &Context, hosted: &Hosted, asked: effect::VerifyTrans
     None
 }
 
-fn tell_place(hosted: &mut Hosted, accepted: effect::ProduceAccepted) {
+fn tell_offsets(hosted: &mut Hosted, accepted: effect::ProduceAccepted) {
     let produce = hosted.produces.get_mut(&accepted.request);
     if let Some(waiting) = produce.and_then(|produce| produce.reply.accepted.take()) {
         // The coordinator may have stopped waiting.

@@ -5,98 +5,71 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_hosting::NamedPartition;
 use klamm_log::{Log, LogConfig};
-use klamm_partition::{Marks, Opening, chain};
+use klamm_partition::chain;
 use klamm_replication::{Event, OpenedLog, Replica};
 use klamm_types::TopicPartition;
 
 use super::Worker;
 use crate::clock::wall;
-use crate::partitions::state::command::{Applying, Aside, Command, Host, HostOrigin, HostedLog, LogReturned, Release};
+use crate::partitions::metadata;
+use crate::partitions::state::command::{Applying, Command, Host, HostedLog, LogReturned, Release};
 use crate::partitions::state::hosted::{Hosted, Slot, Waiting};
-use crate::partitions::state::shared::Shared;
-use crate::partitions::storage::{HostError, directory};
 use crate::partitions::to_controller::requests::Damage;
 
 impl Worker {
-    /// Starts hosting a partition. Its log comes from recovery, or a background thread creates it.
+    /// Starts hosting a new partition. A background thread creates its log.
     pub(super) fn host(&mut self, host: Host) {
-        let Host {
-            partition,
-            name,
-            origin,
-            view,
-            log_config,
-            applying,
-        } = host;
-        let mut waiting = Waiting::default();
-        waiting.commands.extend(view.map(|view| Command::View(Box::new(view))));
-        if self.stopping || self.slots.contains_key(&partition) {
+        let Host { partition, view } = host;
+        if self.stopping {
             return;
         }
-        self.slots.insert(partition, Slot::Opening(waiting));
-        match origin {
-            HostOrigin::Recovered(opened) => {
-                self.hosted(HostedLog {
-                    partition,
-                    name,
-                    opened: Ok(*opened),
-                    applying,
-                });
-            }
-            HostOrigin::New => {
-                let (shared, inbox) = (Arc::clone(&self.ctx.shared), self.ctx.inbox());
-                self.ctx.shared.threads.background.submit_owed(move || {
-                    let opened = create(&shared, &name, partition, log_config);
-                    let _ = inbox.push(Command::Hosted(Box::new(HostedLog {
-                        partition,
-                        name,
-                        opened,
-                        applying,
-                    })));
-                });
-            }
-        }
+        let config = view.log_config.clone();
+        let mut waiting = Waiting::default();
+        waiting.commands.push_back(Command::View(view));
+        self.slots.insert(partition.id, Slot::Opening(waiting));
+        let (data, inbox) = (Arc::clone(&self.ctx.shared.data), self.ctx.inbox());
+        self.ctx.shared.threads.background.submit_owed(move || {
+            let opened = data.create(&partition, config, wall());
+            let _ = inbox.push(Command::Hosted(Box::new(HostedLog { partition, opened })));
+        });
     }
 
     /// Starts the partition if its log could be opened, and reports it as broken if not.
     pub(super) fn hosted(&mut self, opened: HostedLog) {
-        let HostedLog {
-            partition,
-            name,
-            opened,
-            applying,
-        } = opened;
-        let Some(Slot::Opening(waiting)) = self.slots.remove(&partition) else {
-            return;
-        };
+        let HostedLog { partition, opened } = opened;
+        // A recovered log has no slot yet.
+        let slot = self.slots.remove(&partition.id);
         match opened {
-            Ok((log, state)) => self.begin(partition, name, log, state),
+            Ok((log, state)) => self.begin(partition, log, state),
             Err(error) => {
                 tracing::error!(
-                    partition = &*name,
+                    partition = &*partition.name,
                     error = chain(&error),
                     "a partition cannot be opened"
                 );
                 self.ctx.shared.metrics.disk_failures.add(1);
-                self.broken.push(partition);
+                self.broken.push(partition.id);
                 self.report_broken();
                 self.ctx
                     .shared
                     .hosting
                     .roles
-                    .set(partition, klamm_replication::Role::Stopped);
+                    .set(partition.id, klamm_replication::Role::Stopped);
             }
         }
-        self.resume(waiting);
-        drop(applying);
+        if let Some(Slot::Opening(waiting)) = slot {
+            self.resume(waiting);
+        }
     }
 
-    fn begin(&mut self, partition: TopicPartition, name: Arc<str>, log: Log, state: OpenedLog) {
+    fn begin(&mut self, named: NamedPartition, log: Log, state: OpenedLog) {
+        let partition = named.id;
         let ctx = &mut self.ctx;
         let config = &ctx.shared.config;
         let replica = Replica::open(config.node, ctx.broker_epoch, config.limits, state);
-        let mut hosted = Box::new(Hosted::new(partition, name, replica, log.config().clone()));
+        let mut hosted = Box::new(Hosted::new(named, replica, log.config().clone()));
         hosted.touched = false;
         ctx.touch(&mut hosted);
         let slot = Slot::Ready(hosted, Box::new(log));
@@ -119,12 +92,11 @@ impl Worker {
         };
         tracing::info!(partition = &*hosted.name, ?order, "cutting the log");
         self.ctx.shared.metrics.truncations.add(1);
-        let (shared, inbox, name) = (Arc::clone(&self.ctx.shared), self.ctx.inbox(), Arc::clone(&hosted.name));
+        let (data, inbox, named) = (Arc::clone(&self.ctx.shared.data), self.ctx.inbox(), hosted.named());
         self.slots.insert(partition, Slot::Cutting(hosted, Waiting::default()));
         self.ctx.shared.threads.background.submit_owed(move || {
             let mut log = *log;
-            let lower = |to| shared.checkpoints.lower(partition, to);
-            let outcome = klamm_partition::cut((&mut log, &name), order, wall(), lower);
+            let outcome = data.cut(&named, &mut log, order, wall());
             let _ = inbox.push(Command::LogReturned(Box::new(LogReturned {
                 partition,
                 log,
@@ -169,28 +141,43 @@ impl Worker {
     /// Stops hosting a partition. Callers that still wait for it get an error, because their reply channels are
     /// dropped.
     pub(super) fn release(&mut self, release: Box<Release>) {
-        match self.slots.get_mut(&release.partition) {
+        let id = release.partition.id;
+        match self.slots.get_mut(&id) {
             Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
                 waiting.release = Some(release);
                 return;
             }
+            // Another thread may be closing the log. The next start finds the directory.
+            None if self.stopping => return,
             Some(Slot::Ready(..)) | None => {}
         }
-        let Some(Slot::Ready(mut hosted, log)) = self.slots.remove(&release.partition) else {
-            return;
-        };
-        self.ctx.forget_deadline(&mut hosted);
-        self.ctx.journaling.forget(hosted.id);
-        self.ctx.shared.hosting.roles.remove(hosted.id);
-        for (_, wake) in hosted.fetches.drain() {
-            wake.notify_one();
+        // A partition whose log could not be opened has no slot, but its directory and its name must be released too.
+        let mut slot = self.slots.remove(&id);
+        let mut delay_ms = LogConfig::default().file_delete_delay_ms;
+        if let Some(Slot::Ready(hosted, _)) = &mut slot {
+            delay_ms = hosted.log_config.file_delete_delay_ms;
+            self.ctx.forget_deadline(hosted);
+            for request in hosted.replica.parked_fetches() {
+                self.ctx.fetches.wake(request);
+            }
         }
+        self.ctx.flusher.forget(id);
+        self.ctx.shared.hosting.roles.remove(id);
         let shared = Arc::clone(&self.ctx.shared);
-        let delay = Duration::from_millis(hosted.log_config.file_delete_delay_ms);
         self.ctx.shared.threads.background.submit_owed(move || {
-            drop(log);
-            put_aside(&shared, &hosted, release.aside, delay);
-            shared.release_name(&hosted.name);
+            let log = match slot {
+                Some(Slot::Ready(hosted, log)) => {
+                    hosted.mark_gate.shut();
+                    Some(*log)
+                }
+                _ => None,
+            };
+            if let Some(path) = shared.data.retire(&release.partition, log, release.disposal) {
+                shared.remove_later(Duration::from_millis(delay_ms), move |shared| {
+                    shared.remove_directory(&path)
+                });
+            }
+            metadata::released(&shared, &release.partition.name);
             drop(release.applying);
         });
     }
@@ -229,7 +216,6 @@ impl Worker {
             return;
         };
         self.ctx.forget_deadline(&mut hosted);
-        let marks = hosted.marks(&log);
         let (shared, stopped) = (Arc::clone(&self.ctx.shared), self.stopped.clone());
         // Thousands of logs may close at once, and no other flushes are running, so both thread pools help.
         let pools = [&self.ctx.shared.threads.background, &self.ctx.shared.threads.flushes];
@@ -238,80 +224,11 @@ impl Worker {
             .min_by_key(|pool| pool.open())
             .expect("there are two pools");
         pool.submit_owed(move || {
-            match klamm_partition::close(*log, &hosted.name, hosted.replica.producers()) {
-                Ok(recovery_point) => {
-                    if let Some(marks) = marks {
-                        shared.checkpoints.update(
-                            partition,
-                            Marks {
-                                recovery_point,
-                                ..marks
-                            },
-                        );
-                    }
-                }
-                Err(error) => {
-                    tracing::error!(partition = &*hosted.name, error = chain(&error), "closing a log failed");
-                    shared.stopped_unclean();
-                }
+            if let Err(error) = shared.data.close(&hosted.named(), &hosted.replica, *log) {
+                tracing::error!(partition = &*hosted.name, error = chain(&error), "closing a log failed");
+                shared.stopped_unclean();
             }
             drop(stopped);
         });
-    }
-}
-
-/// Creates the directory of a new partition and opens its log.
-fn create(
-    shared: &Shared,
-    name: &str,
-    partition: TopicPartition,
-    config: LogConfig,
-) -> Result<(Log, OpenedLog), HostError> {
-    shared.checkpoints.forget(partition)?;
-    directory::create(shared.disk.as_ref(), &shared.config.data_dir, name, partition.topic)?;
-    let opening = Opening {
-        disk: Arc::clone(&shared.disk),
-        config,
-        marks: None,
-        clean_stop: false,
-        now: wall(),
-        journals: Vec::new(),
-        make_room: Box::new(|| ()),
-    };
-    Ok(klamm_partition::open(
-        &shared.config.data_dir,
-        (name, partition),
-        opening,
-    )?)
-}
-
-fn put_aside(shared: &Arc<Shared>, hosted: &Hosted, aside: Aside, delay: Duration) {
-    hosted.mark_gate.shut();
-    let (disk, data) = (shared.disk.as_ref(), shared.config.data_dir.as_path());
-    let topic = hosted.id.topic;
-    let moved = match aside {
-        Aside::Delete => directory::mark_deleted(disk, data, &hosted.name, topic),
-        Aside::Stray => directory::mark_stray(disk, data, &hosted.name, topic),
-    };
-    let forgotten = shared.checkpoints.forget(hosted.id);
-    if let Err(error) = forgotten {
-        tracing::error!(
-            partition = &*hosted.name,
-            error = chain(&error),
-            "removing a partition from the checkpoints failed"
-        );
-    }
-    match moved {
-        Ok(path) if aside == Aside::Delete => {
-            shared.remove_later(delay, move |shared| shared.remove_directory(&path));
-        }
-        Ok(path) => tracing::warn!(path = %path.display(), "renamed and kept a partition that is not in the metadata"),
-        Err(error) => {
-            tracing::error!(
-                partition = &*hosted.name,
-                error = chain(&error),
-                "renaming the directory of a released partition failed"
-            );
-        }
     }
 }

@@ -3,21 +3,22 @@
 //! The loop takes all queued commands, hands each to its partition, and performs the effects at once. It starts the
 //! flushes of a round together, so that one flush covers everything that the round wrote. Then the other tasks of the
 //! thread have their turn: they send what the round has produced, and read what has arrived. The worker sleeps until a
-//! command arrives or a core's deadline passes; an idle partition costs nothing.
+//! command arrives or the deadline of a core or a fetch passes; an idle partition costs nothing.
 
 mod effects;
+mod fetch;
+mod flushes;
 mod hosting;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_log::Spare;
-use klamm_partition::without_room;
-use klamm_replication::{Event, Origin, RequestId};
+use klamm_partition::{DiskResult, without_room};
+use klamm_replication::{Event, Origin};
 use klamm_types::{BrokerEpoch, TopicPartition};
 
-use crate::partitions::read::{fetch, offsets};
+use crate::partitions::read::offsets;
 use crate::partitions::replicate::{push, subscriptions};
 use crate::partitions::state::command::{
     Applying, Command, DeleteRecordsCommand, Events, ProduceCommand, PushReadOutcome, ViewChange,
@@ -27,7 +28,7 @@ use crate::partitions::state::hosted::{PendingProduce, Slot, Slots};
 use crate::partitions::state::produce_trace;
 use crate::partitions::state::shared::Shared;
 use crate::partitions::upkeep::{compaction, retention};
-use crate::partitions::write::{deletions, flush, journal, ring};
+use crate::partitions::write::{deletions, ring};
 use crate::space::Level;
 
 /// Commands per round: after this many, flushes are started even if more commands are queued.
@@ -55,7 +56,7 @@ impl Worker {
     pub fn new(shared: Arc<Shared>, index: usize) -> Worker {
         let ctx = Context::new(shared, index);
         Worker {
-            slots: HashMap::new(),
+            slots: Slots::default(),
             ctx,
             stopping: false,
             stopped: None,
@@ -78,19 +79,31 @@ impl Worker {
             if inbox.take_all(&mut commands, deadline).await.is_err() {
                 break;
             }
-            while !commands.is_empty() {
-                self.round(&mut commands);
-                self.start_flushes();
-                if !commands.is_empty() {
-                    self.ctx.rest();
-                    tokio::task::yield_now().await;
-                }
-            }
+            self.work_off(&mut commands).await;
             self.tick();
             self.start_flushes();
+            self.work_off(&mut commands).await;
         }
         self.ctx.rest();
         inbox.close();
+        // Dropping the last commands tells their callers that no reply will come.
+        let _ = inbox.take_all(&mut commands, None).await;
+    }
+
+    /// Handles the commands, and the fetches whose waits have ended.
+    async fn work_off(&mut self, commands: &mut VecDeque<Command>) {
+        while self.has_work(commands) {
+            self.round(commands);
+            self.start_flushes();
+            if self.has_work(commands) {
+                self.ctx.rest();
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    fn has_work(&self, commands: &VecDeque<Command>) -> bool {
+        !commands.is_empty() || self.ctx.fetches.has_ready()
     }
 
     /// Handles commands for a moment. The other tasks of the thread wait meanwhile.
@@ -98,7 +111,11 @@ impl Worker {
         self.ctx.begin();
         let end = self.ctx.now.moment + ROUND_TIME_MAX;
         for _ in 0..ROUND_MAX {
-            let Some(command) = commands.pop_front() else { return };
+            // Woken fetches come last, so that one reply carries the records of all these commands.
+            let woken = || self.ctx.fetches.next_ready().map(Command::Fetch);
+            let Some(command) = commands.pop_front().or_else(woken) else {
+                return;
+            };
             self.handle(command);
             self.ctx.begin();
             if self.ctx.now.moment >= end {
@@ -111,6 +128,7 @@ impl Worker {
     /// a core keeps setting deadlines that have passed.
     fn tick(&mut self) {
         self.ctx.begin();
+        self.ctx.fetches.expire(self.ctx.now.moment);
         let due: Vec<TopicPartition> = std::iter::from_fn(|| self.ctx.take_due()).collect();
         for partition in due {
             match self.slots.get_mut(&partition) {
@@ -136,35 +154,23 @@ impl Worker {
             Command::LogReturned(returned) => self.log_returned(*returned),
             Command::Events(events) => self.events(*events),
             Command::Produce(produce) => self.produce(produce),
-            Command::Fetch(fetch) => {
-                let events = fetch::fetch(&mut self.slots, &mut self.ctx, *fetch);
-                self.feed_all(events);
-            }
-            Command::CancelFetch { request, partitions } => self.cancel_fetch(request, &partitions),
+            Command::Fetch(fetch) => self.fetch(fetch),
+            Command::EndWait(request) => self.ctx.fetches.end(request),
             Command::ListOffset(command) => offsets::list_offset(&mut self.slots, &mut self.ctx, *command),
             Command::EpochEnd(command) => offsets::epoch_end(&self.slots, &self.ctx, *command),
             Command::Producers { partition, reply } => {
                 let _ = reply.send(offsets::producers(&self.slots, &self.ctx, partition));
             }
             Command::DeleteRecords(command) => self.delete_records(command),
-            Command::Flushed(outcome) => {
-                let partition = outcome.partition;
-                let event = flush::done(&mut self.slots, &mut self.ctx, *outcome);
-                self.feed_all(event.map(|event| (partition, event)));
-            }
+            Command::Flushed(result) => self.flushed(*result),
             Command::Journal(journal) => {
                 ring::prepare(&mut self.ctx);
-                self.ctx.journaling.begin(*journal);
+                self.ctx.flusher.use_journal(self.ctx.now.moment, *journal, &self.slots);
             }
             Command::RingReady => {
-                let written = ring::finished(&mut self.ctx);
-                written.into_iter().for_each(|spare| self.journalled(Ok(spare)));
-            }
-            Command::Journalled(result) => self.journalled(result),
-            Command::SegmentsSynced(outcome) => {
-                let partition = outcome.0;
-                let event = journal::synced(&mut self.slots, &mut self.ctx, *outcome);
-                self.feed_all(event.map(|event| (partition, event)));
+                if let Some(spare) = ring::finished(&mut self.ctx) {
+                    self.flushed(DiskResult::Round(Ok(spare)));
+                }
             }
             Command::PushRead(outcome) => self.push_read(*outcome),
             Command::Statuses { reply } => {
@@ -193,16 +199,6 @@ impl Worker {
             }
             Command::Stop { stopped } => self.stop(stopped),
         }
-    }
-
-    fn journalled(&mut self, result: std::io::Result<Spare>) {
-        let events = journal::written(&mut self.slots, &mut self.ctx, result);
-        self.feed_all(events);
-    }
-
-    fn start_flushes(&mut self) {
-        let events = flush::start(&mut self.slots, &mut self.ctx);
-        self.feed_all(events);
     }
 
     fn feed_all(&mut self, events: impl IntoIterator<Item = (TopicPartition, Event)>) {
@@ -259,7 +255,7 @@ impl Worker {
                     let events = Events {
                         events,
                         pair: Some(Arc::clone(pair)),
-                        place: None,
+                        admission: None,
                     };
                     waiting.commands.push_back(Command::Events(Box::new(events)));
                 }
@@ -317,7 +313,7 @@ impl Worker {
                     log_append_time,
                     reply,
                     steps,
-                    place,
+                    admission,
                     ..
                 } = *produce;
                 let metrics = &self.ctx.shared.metrics;
@@ -352,7 +348,7 @@ impl Worker {
                     produce_trace::appended(&mut hosted.traced, request, log.log_end_offset());
                 }
                 self.start_cut(partition);
-                drop(place);
+                drop(admission);
             }
             Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
                 waiting.commands.push_back(Command::Produce(produce));
@@ -382,17 +378,6 @@ impl Worker {
         }
     }
 
-    fn cancel_fetch(&mut self, request: RequestId, partitions: &[TopicPartition]) {
-        for partition in partitions {
-            let Some(Slot::Ready(hosted, _) | Slot::Cutting(hosted, _)) = self.slots.get_mut(partition) else {
-                continue;
-            };
-            if hosted.fetches.remove(&request).is_some() {
-                self.feed(*partition, Event::CancelFetch { request });
-            }
-        }
-    }
-
     fn push_read(&mut self, outcome: PushReadOutcome) {
         match self.slots.get_mut(&outcome.partition) {
             Some(Slot::Ready(hosted, _)) => {
@@ -410,7 +395,7 @@ impl Worker {
     /// advance. Closes the files of partitions that were not touched since the last call.
     fn checkpoint(&mut self) {
         self.report_broken();
-        journal::sync_rest(&mut self.slots, &mut self.ctx);
+        self.ctx.flusher.sync_overdue(self.ctx.now.moment, &self.slots);
         let touched = self.ctx.take_touched();
         for partition in std::mem::replace(&mut self.cooling, touched.clone()) {
             if let Some(Slot::Ready(hosted, log)) = self.slots.get_mut(&partition)
@@ -418,9 +403,10 @@ impl Worker {
             {
                 log.release_files();
                 // The files of the open segment are released once it is synced.
-                journal::sync_segment(&mut self.slots, &mut self.ctx, partition);
+                self.ctx.flusher.sync(self.ctx.now.moment, partition, &self.slots);
             }
         }
+        self.run_flush_tasks();
         let config = &self.ctx.shared.config;
         let tails = config.tails_bytes_max / self.ctx.shared.workers.inboxes().len();
         let tail = (tails / touched.len().max(1)).max(TAIL_BYTES_MIN);
@@ -432,7 +418,7 @@ impl Worker {
             log.limit_tail(tail);
             log.expire_tail(self.ctx.now.wall);
             if let Some(marks) = hosted.marks(log) {
-                self.ctx.shared.checkpoints.update(hosted.id, marks);
+                self.ctx.shared.data.checkpoints.update(hosted.id, marks);
             }
             if hosted.replica.flushed() < hosted.replica.log_end() {
                 self.feed(partition, Event::FlushDue);

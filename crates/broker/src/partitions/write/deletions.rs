@@ -37,7 +37,7 @@ pub(crate) fn complete(hosted: &mut Hosted, request: RequestId, result: Result<L
 pub(crate) fn store(ctx: &Context, hosted: &Hosted, log: &Log, log_start: LogStartOffset) {
     // The core of a log that has failed is about to stop.
     let Some(marks) = hosted.marks(log) else { return };
-    ctx.shared.checkpoints.update(hosted.id, marks);
+    ctx.shared.data.checkpoints.update(hosted.id, marks);
     ctx.shared.log_starts.0.lock().push((hosted.id, log_start));
     let shared = Arc::clone(&ctx.shared);
     ctx.shared.threads.background.submit_owed(move || {
@@ -52,7 +52,7 @@ pub(crate) fn store(ctx: &Context, hosted: &Hosted, log: &Log, log_start: LogSta
 /// housekeeper's next checkpoint is the next attempt.
 pub(crate) fn write(shared: &Shared) {
     let taken = std::mem::take(&mut *shared.log_starts.0.lock());
-    match shared.checkpoints.write() {
+    match shared.data.checkpoints.write() {
         Ok(()) => {
             let stored = taken
                 .into_iter()

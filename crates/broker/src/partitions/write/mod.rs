@@ -3,7 +3,6 @@
 pub(crate) mod append;
 pub(crate) mod deletions;
 pub(crate) mod flush;
-pub(crate) mod journal;
 pub(crate) mod journals;
 pub(crate) mod ring;
 pub(crate) mod unflushed;

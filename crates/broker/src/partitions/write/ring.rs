@@ -4,14 +4,14 @@ use std::io;
 use std::sync::Arc;
 
 use klamm_log::{Finished, JournalRing, JournalWrite, Spare};
+use klamm_partition::DiskResult;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::task::JoinSet;
 
 use crate::pace::background::BackgroundPace;
 use crate::partitions::state::command::Command;
-use crate::partitions::state::context::Context;
-use crate::partitions::state::journaling::WorkerRing;
+use crate::partitions::state::context::{Context, WorkerRing};
 use crate::partitions::state::shared::Shared;
 
 fn ring(ctx: &Context) -> io::Result<WorkerRing> {
@@ -40,15 +40,15 @@ fn ring(ctx: &Context) -> io::Result<WorkerRing> {
 /// Makes the worker ready to write its journal. MUST run on the worker's own thread.
 pub(crate) fn prepare(ctx: &mut Context) {
     match ring(ctx) {
-        Ok(ring) => ctx.journaling.ring = Some(ring),
+        Ok(ring) => ctx.ring = Some(ring),
         Err(error) => tracing::info!(%error, "io_uring cannot be used: a thread writes the journal"),
     }
 }
 
-/// Starts to write a round. `Command::RingReady` or `Command::Journalled` says that this has ended.
+/// Starts to write a round. `Command::RingReady` or `Command::Flushed` says that this has ended.
 pub(crate) fn start(ctx: &mut Context, write: JournalWrite) {
     ctx.shared.workers.writes()[ctx.index].busy(ctx.now.moment);
-    let started = match &mut ctx.journaling.ring {
+    let started = match &mut ctx.ring {
         Some(ring) => ring.ring.start(write),
         None => Err(write),
     };
@@ -60,10 +60,10 @@ pub(crate) fn start(ctx: &mut Context, write: JournalWrite) {
 fn write_on_thread(ctx: &Context, write: JournalWrite) {
     let (shared, index) = (Arc::clone(&ctx.shared), ctx.index);
     ctx.shared.threads.journal.submit_owed(move || {
-        let written = write.run();
+        let written = Box::new(DiskResult::Round(write.run()));
         ended(&shared, index);
         // The worker may have ended.
-        let _ = shared.workers.inboxes()[index].push(Command::Journalled(written));
+        let _ = shared.workers.inboxes()[index].push(Command::Flushed(written));
     });
 }
 
@@ -83,7 +83,7 @@ fn ended(shared: &Shared, worker: usize) {
 
 /// The round that the ring has written since the last call.
 pub(crate) fn finished(ctx: &mut Context) -> Option<Spare> {
-    match ctx.journaling.ring.as_mut()?.ring.finished()? {
+    match ctx.ring.as_mut()?.ring.finished()? {
         Finished::Durable(spare) => Some(spare),
         Finished::Unclear(write) => {
             ctx.shared.workers.writes()[ctx.index].busy(ctx.now.moment);

@@ -43,7 +43,7 @@ pub(crate) fn change(ctx: &Context, hosted: &Hosted, change: Change) {
     let (partition, name) = (hosted.id, Arc::clone(&hosted.name));
     ctx.shared.threads.background.submit_owed(move || {
         let dir = shared.config.data_dir.join(&*name);
-        let changed = gate.pass(|| change.perform(shared.disk.as_ref(), &dir));
+        let changed = gate.pass(|| change.perform(shared.data.disk.as_ref(), &dir));
         let event = match changed {
             Ok(()) => change.done(),
             Err(error) => {

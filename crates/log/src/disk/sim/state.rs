@@ -199,6 +199,10 @@ impl SimState {
             .file_name()
             .and_then(|name| name.to_str())
             .ok_or(io::ErrorKind::InvalidInput)?;
+        // The limit of ext4, XFS and most other file systems.
+        if name.len() > 255 {
+            return Err(io::ErrorKind::InvalidFilename.into());
+        }
         let parent = self.resolve(path.parent().ok_or(io::ErrorKind::InvalidInput)?)?;
         Ok((parent, name.to_owned()))
     }

@@ -336,7 +336,7 @@ fn parked_fetches_wake_when_there_is_something_to_read() {
     stage.step(park(1, 0));
     stage.step(park(2, 1));
     stage.step(park(3, 0));
-    stage.step(Event::CancelFetch { request: RequestId(3) });
+    stage.replica.unpark_fetch(RequestId(3));
     let effects = stage.commit(10, 1, 1, 1);
     let woken: Vec<_> = effects
         .iter()

@@ -12,9 +12,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use klamm_log::{Checkpoint, CheckpointError, Disk, DiskError, LOG_START, RECOVERY_POINT, REPLICATION};
-use klamm_partition::Marks;
 use klamm_types::{Offset, TopicPartition};
 use parking_lot::Mutex;
+
+use crate::Marks;
 
 type Offsets = BTreeMap<TopicPartition, Offset>;
 type AllMarks = HashMap<TopicPartition, Marks>;

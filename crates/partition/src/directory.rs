@@ -8,12 +8,16 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use klamm_hosting::{Disposal, NamedPartition};
 use klamm_log::disk::remove_dir_all;
 use klamm_log::{Disk, DiskError, EntryKind, PartitionMetadata, PartitionMetadataError};
+use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{PartitionId, TopicId, TopicPartition, validate_topic_name};
 
 const DELETE_SUFFIX: &str = "-delete";
 const STRAY_SUFFIX: &str = "-stray";
+/// The longest file name that common file systems accept.
+const NAME_BYTES_MAX: usize = 255;
 
 /// An operation on a partition's directory that failed.
 #[derive(Debug, thiserror::Error)]
@@ -40,11 +44,6 @@ pub enum Found {
     Nameless {
         name: String,
     },
-}
-
-/// Kafka's directory name of a partition.
-pub fn directory_name(topic: &str, partition: PartitionId) -> String {
-    format!("{topic}-{partition}")
 }
 
 /// The partition directories of `data`, in the order of their names.
@@ -74,17 +73,51 @@ pub fn list(disk: &dyn Disk, data: &Path) -> Result<Vec<Found>, DirectoryError> 
     Ok(found)
 }
 
-/// Creates the directory of a new partition with its `partition.metadata`, durably.
+/// Creates the directory of a new partition with its `partition.metadata`, durably. Another topic's log under that
+/// name, left by a failed rename, is kept as a stray and never adopted.
 pub fn create(disk: &dyn Disk, data: &Path, name: &str, topic: TopicId) -> Result<(), DirectoryError> {
     let path = data.join(name);
     match disk.create_dir(&path) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            if let Some(owner) = other_owner(disk, &path, topic)?.filter(|_| !is_planted(Bug::AdoptDirectory)) {
+                let stray = mark_stray(disk, data, name, owner)?;
+                tracing::warn!(path = %stray.display(), "renamed and kept the directory of an earlier topic");
+                disk.create_dir(&path).map_err(failed("making", &path))?;
+            }
+        }
         other => other.map_err(failed("making", &path))?,
     }
     PartitionMetadata { topic_id: topic }
         .write(disk, &path)
         .map_err(within("writing into", &path))?;
     disk.sync_dir(data).map_err(failed("syncing the parent of", &path))
+}
+
+/// The topic that a directory belongs to, unless that is `topic` or the directory has no log. `TopicId::ZERO` stands for
+/// an unknown topic.
+fn other_owner(disk: &dyn Disk, path: &Path, topic: TopicId) -> Result<Option<TopicId>, DirectoryError> {
+    Ok(match read_topic_id(disk, path)? {
+        Some(owner) => (owner != topic).then_some(owner),
+        None => (judge_nameless(disk, path)? == Nameless::Log).then_some(TopicId::ZERO),
+    })
+}
+
+/// Renames the directory of a released partition, and returns its new path. `None` if the partition has no directory
+/// of its own, because its creation failed.
+pub fn retire(
+    disk: &dyn Disk,
+    data: &Path,
+    partition: &NamedPartition,
+    disposal: Disposal,
+) -> Result<Option<PathBuf>, DirectoryError> {
+    let (name, topic) = (&*partition.name, partition.id.topic);
+    if read_topic_id(disk, &data.join(name))? != Some(topic) {
+        return Ok(None);
+    }
+    match disposal {
+        Disposal::Delete => mark_deleted(disk, data, name, topic).map(Some),
+        Disposal::Stray => mark_stray(disk, data, name, topic).map(Some),
+    }
 }
 
 /// The content of a directory that has a partition's name but no readable `partition.metadata`.
@@ -113,13 +146,13 @@ pub fn judge_nameless(disk: &dyn Disk, path: &Path) -> Result<Nameless, Director
 }
 
 /// Renames the directory so that no start takes it for a partition. Returns its new path, for the removal.
-pub fn mark_deleted(disk: &dyn Disk, data: &Path, name: &str, topic: TopicId) -> Result<PathBuf, DirectoryError> {
-    put_aside(disk, data, name, &format!("{name}.{topic}{DELETE_SUFFIX}"))
+fn mark_deleted(disk: &dyn Disk, data: &Path, name: &str, topic: TopicId) -> Result<PathBuf, DirectoryError> {
+    put_aside(disk, data, name, topic, DELETE_SUFFIX)
 }
 
 /// Renames the directory of a partition that is not in the metadata. It is kept.
 pub fn mark_stray(disk: &dyn Disk, data: &Path, name: &str, topic: TopicId) -> Result<PathBuf, DirectoryError> {
-    put_aside(disk, data, name, &format!("{name}.{topic}{STRAY_SUFFIX}"))
+    put_aside(disk, data, name, topic, STRAY_SUFFIX)
 }
 
 /// Removes a directory that was marked deleted, with everything in it; calls `rest` after each piece of a large file.
@@ -131,25 +164,32 @@ pub fn remove(disk: &dyn Disk, path: &Path, rest: &mut dyn FnMut()) -> Result<()
     }
 }
 
-fn put_aside(disk: &dyn Disk, data: &Path, from: &str, to: &str) -> Result<PathBuf, DirectoryError> {
-    let (from, mut to_path) = (data.join(from), data.join(to));
+fn put_aside(
+    disk: &dyn Disk,
+    data: &Path,
+    name: &str,
+    topic: TopicId,
+    suffix: &str,
+) -> Result<PathBuf, DirectoryError> {
     let taken = disk.list(data).map_err(failed("listing", data))?;
+    let mut to = with_ending(name, &format!(".{topic}{suffix}"));
     let mut attempt = 1;
-    while taken.iter().any(|entry| to_path.ends_with(&entry.name)) {
+    while taken.iter().any(|entry| entry.name == to) {
         // The directory of the same partition was renamed before: keep both.
-        to_path = data.join(numbered(to, attempt));
+        to = with_ending(name, &format!(".{topic}.{attempt}{suffix}"));
         attempt += 1;
     }
-    disk.rename(&from, &to_path).map_err(failed("renaming", &from))?;
+    let (from, to) = (data.join(name), data.join(to));
+    disk.rename(&from, &to).map_err(failed("renaming", &from))?;
     disk.sync_dir(data).map_err(failed("syncing the parent of", &from))?;
-    Ok(to_path)
+    Ok(to)
 }
 
-fn numbered(name: &str, number: u32) -> String {
-    match name.rsplit_once('-') {
-        Some((stem, suffix)) => format!("{stem}.{number}-{suffix}"),
-        None => format!("{name}.{number}"),
-    }
+/// Appends `ending` to a partition's name. Like Kafka, shortens the topic's name if the result would be too long.
+fn with_ending(name: &str, ending: &str) -> String {
+    let (topic, number) = name.split_at(name.rfind('-').unwrap_or(name.len()));
+    let room = NAME_BYTES_MAX.saturating_sub(number.len() + ending.len());
+    format!("{topic:.room$}{number}{ending}")
 }
 
 /// Whether [`mark_deleted`] made this name. Other directories may be called `old-delete`, for example.
@@ -249,6 +289,35 @@ mod tests {
         remove(&disk, &deleted, &mut || ()).unwrap();
         remove(&disk, &again, &mut || ()).unwrap();
         assert_eq!(list(&disk, data).unwrap(), []);
+    }
+
+    #[test]
+    fn the_directory_of_another_topic_is_neither_adopted_nor_deleted() {
+        let temporary = tempfile::tempdir().unwrap();
+        let (disk, data) = (RealDisk, temporary.path());
+        let name = format!("{}-9999", "x".repeat(249));
+        let (old, topic) = (TopicId::from_u128(1), TopicId::from_u128(2));
+        let new = NamedPartition {
+            id: TopicPartition {
+                topic,
+                partition: PartitionId(9999),
+            },
+            name: name.as_str().into(),
+        };
+        assert_eq!(retire(&disk, data, &new, Disposal::Delete).unwrap(), None);
+        create(&disk, data, &name, old).unwrap();
+        std::fs::write(data.join(&name).join("0.log"), "old").unwrap();
+        assert_eq!(retire(&disk, data, &new, Disposal::Delete).unwrap(), None);
+
+        create(&disk, data, &name, topic).unwrap();
+        assert!(!data.join(&name).join("0.log").exists());
+        assert!(
+            data.join(format!("{}-9999.{old}-stray/0.log", "x".repeat(221)))
+                .exists()
+        );
+        retire(&disk, data, &new, Disposal::Delete).unwrap();
+        let name = format!("{}-9999.{topic}-delete", "x".repeat(220));
+        assert_eq!(list(&disk, data).unwrap(), [Found::Deleted { name }]);
     }
 
     #[test]

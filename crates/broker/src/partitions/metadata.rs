@@ -1,0 +1,87 @@
+//! Applies metadata images: the roster decides, and this code sends its orders to the workers.
+//!
+//! Orders are sent under the roster's lock, so they reach each worker in the sequence in which they were decided.
+
+use std::sync::Arc;
+
+use klamm_hosting::{Changes, ImageSource, Order};
+use klamm_metadata::Image;
+
+use crate::partitions::state::command::{Applying, Command, Host, Release, ViewChange};
+use crate::partitions::state::shared::Shared;
+use crate::partitions::topic::settings::TopicSettings;
+
+/// Applies an image unless it is older than the current one.
+pub(crate) fn apply(shared: &Shared, image: &Arc<Image>, source: ImageSource, applying: &Applying) {
+    let assigned = &mut *shared.hosting.assigned.lock();
+    if image.applied_index() < shared.hosting.image.load().applied_index() {
+        return;
+    }
+    shared.hosting.image.store(Arc::clone(image));
+    let changes = assigned.roster.apply(image, source);
+    refresh_settings(shared, image, &changes);
+    for broker in changes.brokers {
+        shared.streams.links.forget_failures(broker);
+    }
+    shared.metrics.leaderships.add(changes.counts.leaderships);
+    shared.metrics.isr_shrinks.add(changes.counts.isr_shrinks);
+    shared.metrics.isr_expands.add(changes.counts.isr_expands);
+    for order in changes.orders {
+        send(shared, order, Some(Arc::clone(applying)));
+    }
+    assigned
+        .deferred
+        .retain(|&partition, _| assigned.roster.is_deferred(partition));
+    for partition in changes.deferred {
+        assigned.deferred.insert(partition, Arc::clone(applying));
+    }
+}
+
+/// Frees the directory name of a released replica, and hosts the replica that waits for the name, if any.
+pub(crate) fn released(shared: &Shared, name: &str) {
+    let mut assigned = shared.hosting.assigned.lock();
+    if let Some(order) = assigned.roster.released(name) {
+        let applying = assigned.deferred.remove(&order.partition());
+        send(shared, order, applying);
+    }
+}
+
+fn send(shared: &Shared, order: Order, applying: Option<Applying>) {
+    let id = order.partition();
+    let change = |view, applying| {
+        let settings = shared.hosting.topic_settings(id.topic);
+        let settings = settings.expect("the roster reports a topic as configured before it hosts a replica");
+        Box::new(ViewChange {
+            partition: id,
+            view,
+            log_config: settings.log.clone(),
+            applying,
+        })
+    };
+    let command = match order {
+        Order::Host(partition, view) => {
+            let view = change(view, applying);
+            Command::Host(Box::new(Host { partition, view }))
+        }
+        Order::Update(_, view) => Command::View(change(view, applying)),
+        Order::Release(partition, disposal) => Command::Release(Box::new(Release {
+            partition,
+            disposal,
+            applying,
+        })),
+    };
+    shared.workers.send(id, command);
+}
+
+fn refresh_settings(shared: &Shared, image: &Image, changes: &Changes) {
+    let tail = shared.config.tail_bytes_max;
+    let topics = changes.configured.iter();
+    let fresh: Vec<_> = topics
+        .map(|topic| (topic.id, Arc::new(TopicSettings::of(image, &topic.name, tail))))
+        .collect();
+    let mut settings = shared.hosting.settings.write();
+    for topic in &changes.deleted {
+        settings.remove(topic);
+    }
+    settings.extend(fresh);
+}

@@ -1,3 +1,0 @@
-//! Applies metadata images.
-
-pub(crate) mod image;

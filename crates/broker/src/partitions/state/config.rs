@@ -1,0 +1,48 @@
+//! The settings of the data path, as the node passes them in.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use klamm_controller::Dialer;
+use klamm_replication::Limits;
+use klamm_types::NodeId;
+use tokio::runtime::Handle;
+
+use crate::data_threads::DataThreads;
+use crate::space::SpaceConfig;
+
+/// The configuration of one broker's data path.
+#[derive(Clone, Debug)]
+pub struct PartitionsConfig {
+    pub node: NodeId,
+    /// Where the partitions' directories are.
+    pub data_dir: PathBuf,
+    pub flush_threads: usize,
+    /// The size of a worker's journal; 0: none.
+    pub journal_bytes: u64,
+    /// The share of the time, in percent, in which the disk may flush batches that this broker catches up on.
+    pub catch_up_disk_percent: u32,
+    /// How fast leaders may send batches that this broker catches up on; 0: no limit.
+    pub catch_up_bytes_per_second: u64,
+    /// How fast compaction may read; 0: no limit.
+    pub compaction_bytes_per_second: u64,
+    /// Threads for cold reads, recovery, cuts and retention.
+    pub background_threads: usize,
+    /// The most bytes of produced batches that may wait in front of one worker.
+    pub inbox_bytes_max: usize,
+    /// Memory for recent batches of one partition.
+    pub tail_bytes_max: usize,
+    /// The same for all partitions together.
+    pub tails_bytes_max: usize,
+    /// The most bytes that leaders may have in flight to this broker, over all partitions that it follows.
+    pub replica_bytes_max: usize,
+    pub checkpoint_interval: Duration,
+    pub retention_interval: Duration,
+    pub space: SpaceConfig,
+    pub limits: Limits,
+    /// For what must go on while a disk holds up the data threads.
+    pub control_runtime: Handle,
+    pub data_threads: DataThreads,
+    /// Connects to other brokers.
+    pub dialer: Dialer,
+}

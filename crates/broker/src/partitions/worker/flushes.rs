@@ -1,0 +1,48 @@
+//! The worker's side of its flusher: starts the flusher's jobs, and passes their results back.
+
+use klamm_partition::{DiskResult, FlushTask};
+
+use super::Worker;
+use crate::partitions::state::hosted::Slot;
+use crate::partitions::write::flush;
+
+impl Worker {
+    /// Starts the flushes that replicas have requested, or that waited for the journal.
+    pub(super) fn start_flushes(&mut self) {
+        self.ctx.flusher.start(self.ctx.now.moment, &self.slots);
+        self.run_flush_tasks();
+    }
+
+    pub(super) fn flushed(&mut self, result: DiskResult) {
+        let is_background = matches!(result, DiskResult::Sync(..));
+        let synced = match &result {
+            DiskResult::Flush(order, Ok(_)) => Some(order.partition),
+            DiskResult::Sync(partition, Ok(_)) => Some(*partition),
+            DiskResult::Round(Ok(_)) => {
+                let metrics = &self.ctx.shared.metrics;
+                metrics.journal_rounds.add(1);
+                metrics.journal_flushes.add(self.ctx.flusher.round_size() as u64);
+                None
+            }
+            DiskResult::Flush(_, Err(_)) | DiskResult::Sync(_, Err(_)) | DiskResult::Round(Err(_)) => None,
+        };
+        self.ctx.flusher.finished(self.ctx.now.moment, result, &mut self.slots);
+        if let Some(Slot::Ready(hosted, log)) = synced.and_then(|partition| self.slots.get_mut(&partition)) {
+            if is_background && !hosted.touched {
+                log.release_files();
+            }
+            // The recovery point has advanced.
+            self.ctx.touch(hosted);
+        }
+        self.run_flush_tasks();
+    }
+
+    pub(super) fn run_flush_tasks(&mut self) {
+        while let Some(task) = self.ctx.flusher.next_task() {
+            match task {
+                FlushTask::Notify(partition, event) => self.feed(partition, event),
+                FlushTask::Run(job) => flush::start(&mut self.ctx, job),
+            }
+        }
+    }
+}

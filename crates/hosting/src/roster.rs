@@ -1,0 +1,353 @@
+//! The replicas that a broker hosts. Compares each metadata image with the previous one, and returns orders.
+//!
+//! ```text
+//!   assigned ──► waits for its directory name ──► Host ──► Update … ──► Release ──► `released`: the name is free
+//!   found by recovery, readable or not ─────────────────────┘
+//! ```
+//! A topic that is deleted and created again needs the same directory names, so its replicas wait until the old
+//! directories have been renamed.
+
+#[cfg(test)]
+mod roster_test;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use klamm_metadata::Image;
+use klamm_metadata::image::{BrokerState, Delta, PartitionState, Resource, Topic};
+use klamm_replication::{PartitionView, Settings};
+use klamm_types::planted::{Bug, is_planted};
+use klamm_types::{BrokerEpoch, NodeId, PartitionId, TopicId, TopicPartition};
+
+use crate::view::{replication_settings, view_of};
+
+/// A partition and the name of its directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NamedPartition {
+    pub id: TopicPartition,
+    pub name: Arc<str>,
+}
+
+/// Kafka's directory name of a partition.
+pub fn directory_name(topic: &str, partition: PartitionId) -> String {
+    format!("{topic}-{partition}")
+}
+
+/// Where an image came from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ImageSource {
+    /// Records of the metadata stream were applied to the previous image: a missing topic was deleted.
+    Records,
+    /// A snapshot replaced the previous image: the directories of a missing topic are renamed and kept, not deleted.
+    Snapshot,
+}
+
+/// The fate of a released replica's directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disposal {
+    /// A metadata record shows that the replica was removed: the directory is deleted after `file.delete.delay.ms`.
+    Delete,
+    /// No record shows that the replica was removed: the directory is kept under another name.
+    Stray,
+}
+
+/// An order for the shell. The orders for one partition MUST be carried out in sequence.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Order {
+    /// Create an empty log, and start a replica with this view.
+    Host(NamedPartition, Box<PartitionView>),
+    /// The partition's state or its topic's settings have changed.
+    Update(TopicPartition, Box<PartitionView>),
+    /// Stop the replica and rename its directory. The shell MUST then call [`Roster::released`], even if the log was
+    /// never open or the rename failed.
+    Release(NamedPartition, Disposal),
+}
+
+impl Order {
+    pub fn partition(&self) -> TopicPartition {
+        match self {
+            Order::Host(partition, _) | Order::Release(partition, _) => partition.id,
+            Order::Update(partition, _) => *partition,
+        }
+    }
+}
+
+/// The consequences of one image for this broker.
+#[derive(Debug, Default)]
+pub struct Changes {
+    pub orders: Vec<Order>,
+    /// New replicas that wait for their directory names. [`Roster::released`] returns their orders later.
+    pub deferred: Vec<TopicPartition>,
+    /// Topics that are new, or whose effective settings may have changed.
+    pub configured: Vec<Arc<Topic>>,
+    pub deleted: Vec<TopicId>,
+    /// Brokers whose registration has changed.
+    pub brokers: Vec<NodeId>,
+    pub counts: LeaderCounts,
+}
+
+/// Changes to the partitions that this broker leads, for the metrics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LeaderCounts {
+    pub leaderships: u64,
+    pub isr_shrinks: u64,
+    pub isr_expands: u64,
+}
+
+impl LeaderCounts {
+    fn add(&mut self, before: Option<&PartitionView>, after: &PartitionView) {
+        self.leaderships += u64::from(before.is_none_or(|before| before.leader_epoch != after.leader_epoch));
+        if let Some(before) = before {
+            self.isr_shrinks += u64::from(!before.isr.is_subset(&after.isr));
+            self.isr_expands += u64::from(!after.isr.is_subset(&before.isr));
+        }
+    }
+}
+
+/// The replicas of one broker process.
+#[derive(Debug)]
+pub struct Roster {
+    node: NodeId,
+    broker_epoch: Option<BrokerEpoch>,
+    /// The last applied image.
+    image: Option<Arc<Image>>,
+    topics: BTreeMap<TopicId, Configured>,
+    replicas: BTreeMap<TopicPartition, Entry>,
+    /// The directory names in use, each with the partitions that wait for it.
+    names: BTreeMap<Arc<str>, VecDeque<TopicPartition>>,
+    /// Replicas in which recovery found damage, until the first registration has reported them.
+    damaged: Vec<TopicPartition>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Configured {
+    settings: Settings,
+    /// The index of the image in which the topic's settings last changed.
+    at: u64,
+}
+
+#[derive(Debug)]
+struct Entry {
+    name: Arc<str>,
+    /// `None` for a recovered replica before the first image.
+    view: Option<PartitionView>,
+    configured_at: u64,
+    is_deferred: bool,
+}
+
+/// One pass over an image.
+struct Pass<'a> {
+    image: &'a Image,
+    disposal: Disposal,
+    changes: Changes,
+}
+
+impl Roster {
+    pub fn new(node: NodeId) -> Roster {
+        Roster {
+            node,
+            broker_epoch: None,
+            image: None,
+            topics: BTreeMap::new(),
+            replicas: BTreeMap::new(),
+            names: BTreeMap::new(),
+            damaged: Vec::new(),
+        }
+    }
+
+    /// Adds a replica that recovery found on the disk, whether or not its log could be opened.
+    pub fn recovered(&mut self, partition: NamedPartition) {
+        self.names.entry(Arc::clone(&partition.name)).or_default();
+        let entry = Entry {
+            name: partition.name,
+            view: None,
+            configured_at: 0,
+            is_deferred: false,
+        };
+        self.replicas.insert(partition.id, entry);
+    }
+
+    /// Notes that recovery found damage in an open log.
+    pub fn damaged(&mut self, partition: TopicPartition) {
+        self.damaged.push(partition);
+    }
+
+    /// Notes a registration of this broker. Returns the replicas whose damage the registration has reported.
+    pub fn registered(&mut self, broker_epoch: BrokerEpoch) -> Vec<TopicPartition> {
+        self.broker_epoch = Some(broker_epoch);
+        std::mem::take(&mut self.damaged)
+    }
+
+    /// Whether the replica waits for its directory name.
+    pub fn is_deferred(&self, partition: TopicPartition) -> bool {
+        self.replicas.get(&partition).is_some_and(|entry| entry.is_deferred)
+    }
+
+    /// Applies an image. Images are ignored until one contains this broker's registration: an older image may lack
+    /// partitions that are on the disk, or show this broker's previous run.
+    pub fn apply(&mut self, image: &Arc<Image>, source: ImageSource) -> Changes {
+        let is_first = self.image.is_none();
+        if is_first && !self.is_registered_in(image) {
+            return Changes::default();
+        }
+        let before = self.image.replace(Arc::clone(image)).unwrap_or_default();
+        let delta = image.changes_since(&before);
+        let mut pass = Pass {
+            image,
+            disposal: match source {
+                ImageSource::Records => Disposal::Delete,
+                ImageSource::Snapshot => Disposal::Stray,
+            },
+            changes: Changes::default(),
+        };
+        let configured = self.configure(image, &delta);
+        if is_first || !delta.topics_deleted.is_empty() {
+            let disposal = if is_first { Disposal::Stray } else { pass.disposal };
+            let is_gone = |id: &TopicPartition| image.partition(id.topic, id.partition).is_none();
+            for id in self.replicas.keys().copied().filter(is_gone).collect::<Vec<_>>() {
+                pass.changes.orders.extend(self.release(id, disposal));
+            }
+        }
+        // Changed partitions come first, because a failover waits for their new leaders.
+        for change in &delta.partitions {
+            if let Some(topic) = image.topic(change.topic) {
+                self.compare(&mut pass, topic, change.partition, &change.after);
+            }
+        }
+        for topic in &configured {
+            self.compare_topic(&mut pass, topic);
+        }
+        if changes_views_of_brokers(&delta) {
+            for topic in image.topics().values() {
+                self.compare_topic(&mut pass, topic);
+            }
+        }
+        Changes {
+            configured,
+            deleted: delta.topics_deleted.iter().map(|topic| topic.id).collect(),
+            brokers: delta.brokers.iter().map(|change| change.broker).collect(),
+            ..pass.changes
+        }
+    }
+
+    /// Frees the directory name of a released replica. Returns the order for the next replica that waits for the name.
+    pub fn released(&mut self, name: &str) -> Option<Order> {
+        let Some(id) = self.names.get_mut(name)?.pop_front() else {
+            self.names.remove(name);
+            return None;
+        };
+        let entry = self.replicas.get_mut(&id)?;
+        entry.is_deferred = false;
+        let name = Arc::clone(&entry.name);
+        Some(Order::Host(NamedPartition { id, name }, Box::new(entry.view.clone()?)))
+    }
+
+    fn is_registered_in(&self, image: &Image) -> bool {
+        let Some(broker) = image.broker(self.node) else {
+            return false;
+        };
+        Some(broker.epoch) == self.broker_epoch || (is_planted(Bug::LeadUnregistered) && self.knows_all(image))
+    }
+
+    fn knows_all(&self, image: &Image) -> bool {
+        self.replicas.keys().all(|id| image.topic(id.topic).is_some())
+    }
+
+    /// Resolves the settings of new and reconfigured topics, and returns these topics.
+    fn configure(&mut self, image: &Image, delta: &Delta) -> Vec<Arc<Topic>> {
+        for topic in &delta.topics_deleted {
+            self.topics.remove(&topic.id);
+        }
+        let topics: Vec<Arc<Topic>> = if delta.configs.contains(&Resource::ClusterDefaults) {
+            image.topics().values().cloned().collect()
+        } else {
+            let named = delta.configs.iter().filter_map(|resource| match resource {
+                Resource::Topic(name) => image.topic_by_name(name),
+                Resource::Broker(_) | Resource::ClusterDefaults | Resource::Group(_) => None,
+            });
+            let reconfigured = named.filter(|topic| self.topics.contains_key(&topic.id));
+            delta.topics_created.iter().chain(reconfigured).cloned().collect()
+        };
+        for topic in &topics {
+            let configured = Configured {
+                settings: replication_settings(image, &image.effective_config(&topic.name)),
+                at: image.applied_index(),
+            };
+            self.topics.insert(topic.id, configured);
+        }
+        topics
+    }
+
+    fn compare_topic(&mut self, pass: &mut Pass<'_>, topic: &Topic) {
+        for (state, number) in topic.partitions.iter().zip(0..) {
+            self.compare(pass, topic, PartitionId(number), state);
+        }
+    }
+
+    /// Compares one partition of the image with the view that its replica has.
+    fn compare(&mut self, pass: &mut Pass<'_>, topic: &Topic, number: PartitionId, state: &PartitionState) {
+        let id = TopicPartition {
+            topic: topic.id,
+            partition: number,
+        };
+        if !state.replicas.contains(&self.node) {
+            return pass.changes.orders.extend(self.release(id, pass.disposal));
+        }
+        let Some(&configured) = self.topics.get(&topic.id) else {
+            return;
+        };
+        let view = view_of(pass.image, state, configured.settings);
+        let entry = self.replicas.get_mut(&id);
+        if view.leader == Some(self.node) {
+            let before = entry.as_ref().and_then(|entry| entry.view.as_ref());
+            pass.changes.counts.add(before, &view);
+        }
+        match entry {
+            Some(entry) if entry.view.as_ref() == Some(&view) && entry.configured_at == configured.at => {}
+            Some(entry) => {
+                if !entry.is_deferred {
+                    pass.changes.orders.push(Order::Update(id, Box::new(view.clone())));
+                }
+                (entry.view, entry.configured_at) = (Some(view), configured.at);
+            }
+            None => {
+                let name: Arc<str> = directory_name(&topic.name, number).into();
+                let entry = Entry {
+                    name: Arc::clone(&name),
+                    view: Some(view.clone()),
+                    configured_at: configured.at,
+                    is_deferred: self.names.contains_key(&name),
+                };
+                let waiting = self.names.entry(Arc::clone(&name)).or_default();
+                if entry.is_deferred {
+                    waiting.push_back(id);
+                    pass.changes.deferred.push(id);
+                } else {
+                    let order = Order::Host(NamedPartition { id, name }, Box::new(view));
+                    pass.changes.orders.push(order);
+                }
+                self.replicas.insert(id, entry);
+            }
+        }
+    }
+
+    /// Removes a replica. A deferred replica has no directory yet, so it needs no order.
+    fn release(&mut self, id: TopicPartition, disposal: Disposal) -> Option<Order> {
+        let Entry { name, is_deferred, .. } = self.replicas.remove(&id)?;
+        if is_deferred {
+            self.names.get_mut(&name)?.retain(|waiting| *waiting != id);
+            return None;
+        }
+        Some(Order::Release(NamedPartition { id, name }, disposal))
+    }
+}
+
+/// Whether a broker has changed in a way that shows in a [`PartitionView`].
+fn changes_views_of_brokers(delta: &Delta) -> bool {
+    let standing = |state: &Option<Arc<BrokerState>>| {
+        let state = state.as_ref();
+        state.map(|state| (state.epoch, state.fenced, state.in_controlled_shutdown))
+    };
+    let mut brokers = delta.brokers.iter();
+    brokers.any(|change| standing(&change.before) != standing(&change.after))
+}

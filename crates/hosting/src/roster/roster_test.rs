@@ -1,0 +1,157 @@
+//! The orders that follow from sequences of images.
+
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{self as records, MetadataBatch, MetadataRecord};
+
+use super::*;
+
+const NOTHING: [&str; 0] = [];
+
+/// Broker 1 and the metadata that it follows.
+struct Stage {
+    roster: Roster,
+    image: Image,
+    source: ImageSource,
+}
+
+impl Stage {
+    fn new() -> Stage {
+        Stage {
+            roster: Roster::new(NodeId(1)),
+            image: Image::new(),
+            source: ImageSource::Records,
+        }
+    }
+
+    fn registered() -> Stage {
+        let mut stage = Stage::new();
+        stage.roster.registered(BrokerEpoch(1));
+        assert_eq!(stage.apply([register(1, 1), register(2, 2)]), NOTHING);
+        stage
+    }
+
+    fn apply(&mut self, changes: impl IntoIterator<Item = Vec<Record>>) -> Vec<String> {
+        let records = changes.into_iter().flatten().map(|record| MetadataRecord {
+            version: 1,
+            record: Some(record),
+        });
+        let batch = MetadataBatch {
+            records: records.collect(),
+            decided_at_ms: 0,
+        };
+        let index = self.image.applied_index() + 1;
+        self.image.apply_batch(index, 1, &batch).unwrap();
+        let changes = self.roster.apply(&Arc::new(self.image.clone()), self.source);
+        changes.orders.iter().map(describe).collect()
+    }
+}
+
+fn describe(order: &Order) -> String {
+    let topic = (1..10).find(|&topic| id(topic) == order.partition()).unwrap();
+    match order {
+        Order::Host(partition, _) => format!("host {topic} in {}", partition.name),
+        Order::Update(..) => format!("update {topic}"),
+        Order::Release(partition, disposal) => format!("release {topic} in {}: {disposal:?}", partition.name),
+    }
+}
+
+fn id(topic: u128) -> TopicPartition {
+    TopicPartition {
+        topic: TopicId::from_u128(topic),
+        partition: PartitionId(0),
+    }
+}
+
+fn register(broker: i32, broker_epoch: i64) -> Vec<Record> {
+    vec![Record::RegisterBroker(records::RegisterBroker {
+        broker,
+        broker_epoch,
+        incarnation: id_bytes(&[1; 16]),
+        ..Default::default()
+    })]
+}
+
+fn create(topic: u128, name: &str, broker: i32) -> Vec<Record> {
+    let topic_id = id_bytes(id(topic).topic.as_bytes());
+    let partition = records::Partition {
+        topic_id: topic_id.clone(),
+        replicas: vec![broker],
+        directories: vec![id_bytes(&[1; 16])],
+        leadership: Some(records::Leadership {
+            leader: broker,
+            isr: vec![broker],
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    let name = name.to_owned();
+    vec![
+        Record::Topic(records::Topic { topic_id, name }),
+        Record::Partition(partition),
+    ]
+}
+
+fn delete(topic: u128) -> Vec<Record> {
+    let topic_id = id_bytes(id(topic).topic.as_bytes());
+    vec![Record::RemoveTopic(records::RemoveTopic { topic_id })]
+}
+
+fn set(topic: &str, name: &str, value: &str) -> Vec<Record> {
+    vec![Record::Config(records::Config {
+        resource_type: records::ResourceType::Topic.into(),
+        resource_name: topic.to_owned(),
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+    })]
+}
+
+#[test]
+fn images_count_from_the_brokers_own_registration_on() {
+    let mut stage = Stage::new();
+    for (topic, name) in [(1, "a-0"), (2, "unknown-0")] {
+        let (id, name) = (id(topic), name.into());
+        stage.roster.recovered(NamedPartition { id, name });
+    }
+    stage.roster.damaged(id(1));
+    assert_eq!(stage.apply([register(1, 1), create(1, "a", 1)]), NOTHING);
+    assert_eq!(stage.roster.registered(BrokerEpoch(2)), [id(1)]);
+    assert_eq!(stage.apply([create(3, "b", 1)]), NOTHING);
+    assert_eq!(
+        stage.apply([register(1, 2)]),
+        ["release 2 in unknown-0: Stray", "update 1", "host 3 in b-0"]
+    );
+    assert_eq!(stage.roster.registered(BrokerEpoch(3)), []);
+}
+
+#[test]
+fn only_changes_to_own_replicas_cause_orders() {
+    let mut stage = Stage::registered();
+    let created = stage.apply([create(1, "a", 1), set("a", "retention.ms", "5"), create(2, "b", 2)]);
+    assert_eq!(created, ["host 1 in a-0"]);
+    assert_eq!(stage.apply([set("b", "retention.ms", "6"), register(2, 3)]), NOTHING);
+    assert_eq!(stage.apply([set("a", "retention.ms", "6")]), ["update 1"]);
+    stage.source = ImageSource::Snapshot;
+    assert_eq!(stage.apply([delete(1), delete(2)]), ["release 1 in a-0: Stray"]);
+}
+
+#[test]
+fn a_recreated_topic_waits_for_its_directory_name() {
+    let mut stage = Stage::registered();
+    stage.apply([create(1, "a", 1)]);
+    assert_eq!(
+        stage.apply([delete(1), create(2, "a", 1)]),
+        ["release 1 in a-0: Delete"]
+    );
+    assert_eq!(stage.apply([delete(2), create(3, "a", 1)]), NOTHING);
+    assert_eq!(stage.apply([set("a", "min.insync.replicas", "7")]), NOTHING);
+    assert!(stage.roster.is_deferred(id(3)));
+
+    let Some(Order::Host(partition, view)) = stage.roster.released("a-0") else {
+        panic!("the waiting replica is hosted");
+    };
+    assert_eq!((partition.id, view.settings.min_insync_replicas), (id(3), 7));
+    assert_eq!(stage.apply([delete(3)]), ["release 3 in a-0: Delete"]);
+    assert_eq!(stage.roster.released("a-0"), None);
+    assert_eq!(stage.apply([create(4, "a", 1)]), ["host 4 in a-0"]);
+}

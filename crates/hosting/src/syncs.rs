@@ -1,0 +1,269 @@
+//! Decides how and when the logs of one worker become durable.
+//!
+//! A *flush* is requested by a replica, which waits for the result. Small flushes share one *round* of the journal, and
+//! large flushes sync their segments. One round is written at a time, so a slow disk makes rounds larger instead of
+//! more numerous. A *background sync* later writes journalled batches to their segments, so that the journal can reuse
+//! its space.
+
+#[cfg(test)]
+mod syncs_test;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use klamm_replication::{FlushId, Lane};
+use klamm_types::planted::{Bug, is_planted};
+use klamm_types::{Moment, TopicPartition};
+
+/// The thresholds of the scheduler.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// Above this size, writing a partition's batches twice costs more than syncing its segment.
+    pub partition_bytes_max: usize,
+    /// A round takes no further flushes once it has this many bytes.
+    pub round_bytes_max: usize,
+    /// A log with more unsynced bytes is synced at once, because a large sync delays all other I/O on the disk.
+    pub unsynced_bytes_max: u64,
+    /// The interval between background syncs while rounds are being written. A file system such as ext4 blocks appends
+    /// while it commits, and frequent commits are short.
+    pub sync_interval: Duration,
+}
+
+impl Default for Limits {
+    fn default() -> Limits {
+        Limits {
+            partition_bytes_max: 128 << 10,
+            round_bytes_max: 4 << 20,
+            unsynced_bytes_max: 1 << 20,
+            sync_interval: Duration::from_millis(50),
+        }
+    }
+}
+
+/// A flush that a replica has requested.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FlushOrder {
+    pub partition: TopicPartition,
+    pub flush: FlushId,
+    pub lane: Lane,
+}
+
+/// The state of one log, as far as the scheduler needs it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogState {
+    /// The worker does not host the partition.
+    Gone,
+    /// Another thread is opening or truncating the log.
+    Busy,
+    /// The segments are synced up to the log end.
+    Synced,
+    /// The segments have `bytes` that are not synced.
+    Unsynced { bytes: u64, backlog: Backlog },
+}
+
+/// The batches of a log that a power failure would lose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Backlog {
+    /// The journal holds every unsynced batch.
+    Empty,
+    /// The batches have this size, and the journal could take them.
+    InMemory(usize),
+    /// Only a sync makes the batches durable, for example because they begin a segment.
+    NeedsSync,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Event {
+    JournalOpened,
+    /// The worker has handled a group of commands, so the requested flushes may start.
+    Start,
+    /// The journal has no room for the planned round until more segments are synced.
+    RoundRefused,
+    RoundWritten,
+    RoundFailed,
+    /// The journal needs the space of this partition's batches, or the partition has become idle.
+    SyncDue(TopicPartition),
+    Synced(TopicPartition),
+    SyncFailed(TopicPartition),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Tell the replica up to which offset its log is durable.
+    Complete(FlushOrder),
+    /// Sync the segments, and then tell the replica.
+    Flush(FlushOrder),
+    /// Write the backlogs of [`Scheduler::round`] to the journal. One of the three round events MUST follow.
+    WriteRound,
+    /// Sync the segments in the background. `Synced` or `SyncFailed` MUST follow.
+    Sync(TopicPartition),
+    /// The journal may overwrite this partition's batches.
+    Forget(TopicPartition),
+    /// Stop writing to the journal. Its content must stay for the next start.
+    CloseJournal,
+}
+
+/// The flushes and background syncs of one worker.
+#[derive(Debug)]
+pub struct Scheduler {
+    limits: Limits,
+    has_journal: bool,
+    /// Flushes requested since the last [`Event::Start`].
+    requested: Vec<FlushOrder>,
+    /// Flushes that wait for the next round.
+    waiting: Vec<FlushOrder>,
+    /// The flushes of the round in progress.
+    round: Vec<FlushOrder>,
+    syncing: BTreeSet<TopicPartition>,
+    last_sync: Moment,
+}
+
+/// Looks up the current state of a log. MUST NOT do I/O.
+pub type LogStates<'a> = &'a dyn Fn(TopicPartition) -> LogState;
+
+impl Scheduler {
+    pub fn new(limits: Limits) -> Scheduler {
+        Scheduler {
+            limits,
+            has_journal: false,
+            requested: Vec::new(),
+            waiting: Vec::new(),
+            round: Vec::new(),
+            syncing: BTreeSet::new(),
+            last_sync: Moment::default(),
+        }
+    }
+
+    /// Queues a flush until the next [`Event::Start`], so that it also covers the appends made until then.
+    pub fn request(&mut self, order: FlushOrder) {
+        self.requested.push(order);
+    }
+
+    /// The flushes that the round in progress completes.
+    pub fn round(&self) -> &[FlushOrder] {
+        &self.round
+    }
+
+    pub fn step(&mut self, now: Moment, event: Event, logs: LogStates<'_>, effects: &mut Vec<Effect>) {
+        match event {
+            Event::JournalOpened => self.has_journal = true,
+            Event::Start => self.start(logs, effects),
+            Event::RoundWritten if self.has_journal => self.round_written(now, logs, effects),
+            Event::RoundWritten | Event::RoundRefused => self.abandon_round(logs, effects),
+            Event::RoundFailed => {
+                self.close_journal(effects);
+                self.abandon_round(logs, effects);
+            }
+            Event::SyncDue(partition) => self.sync(now, partition, logs(partition), effects),
+            Event::Synced(partition) => {
+                self.syncing.remove(&partition);
+            }
+            Event::SyncFailed(partition) => {
+                self.syncing.remove(&partition);
+                // The journal may have the only durable copy of the log's newest batches.
+                if logs(partition) != LogState::Gone {
+                    self.close_journal(effects);
+                }
+            }
+        }
+    }
+
+    fn start(&mut self, logs: LogStates<'_>, effects: &mut Vec<Effect>) {
+        for order in self.requested.drain(..) {
+            match order.lane {
+                Lane::InSync if self.has_journal => self.waiting.push(order),
+                Lane::InSync | Lane::CatchUp => effects.extend(without_journal(order, logs(order.partition))),
+            }
+        }
+        if self.round.is_empty() {
+            self.plan_round(logs, effects);
+        }
+    }
+
+    fn plan_round(&mut self, logs: LogStates<'_>, effects: &mut Vec<Effect>) {
+        let (first, mut round_bytes) = (effects.len(), 0);
+        self.waiting.retain(|&order| {
+            let state = logs(order.partition);
+            let backlog = match state {
+                LogState::Unsynced { backlog, .. } if self.has_journal => backlog,
+                _ => Backlog::NeedsSync,
+            };
+            match backlog {
+                Backlog::Empty => effects.push(Effect::Complete(order)),
+                Backlog::InMemory(bytes) if bytes <= self.limits.partition_bytes_max => {
+                    if round_bytes >= self.limits.round_bytes_max {
+                        return true;
+                    }
+                    round_bytes += bytes;
+                    self.round.push(order);
+                }
+                Backlog::InMemory(_) | Backlog::NeedsSync => effects.extend(without_journal(order, state)),
+            }
+            false
+        });
+        if !self.round.is_empty() {
+            // The small write reaches the disk before the large syncs do.
+            effects.insert(first, Effect::WriteRound);
+        }
+    }
+
+    fn round_written(&mut self, now: Moment, logs: LogStates<'_>, effects: &mut Vec<Effect>) {
+        let mut round = std::mem::take(&mut self.round);
+        let mut largest = None;
+        for order in round.drain(..) {
+            let state = logs(order.partition);
+            if !matches!(state, LogState::Gone | LogState::Busy) {
+                effects.push(Effect::Complete(order));
+            }
+            if let LogState::Unsynced { bytes, .. } = state {
+                largest = largest.max(Some((bytes, order.partition)));
+                if bytes > self.limits.unsynced_bytes_max {
+                    self.sync(now, order.partition, state, effects);
+                }
+            }
+        }
+        self.round = round;
+        if let Some((_, partition)) = largest
+            && now.since(self.last_sync) >= self.limits.sync_interval
+        {
+            self.sync(now, partition, logs(partition), effects);
+        }
+    }
+
+    fn abandon_round(&mut self, logs: LogStates<'_>, effects: &mut Vec<Effect>) {
+        for order in self.round.drain(..) {
+            effects.extend(without_journal(order, logs(order.partition)));
+        }
+    }
+
+    fn close_journal(&mut self, effects: &mut Vec<Effect>) {
+        if std::mem::take(&mut self.has_journal) {
+            effects.push(Effect::CloseJournal);
+        }
+    }
+
+    fn sync(&mut self, now: Moment, partition: TopicPartition, state: LogState, effects: &mut Vec<Effect>) {
+        match state {
+            _ if self.syncing.contains(&partition) => {}
+            LogState::Busy => {}
+            LogState::Gone | LogState::Synced => effects.push(Effect::Forget(partition)),
+            LogState::Unsynced { .. } => {
+                self.syncing.insert(partition);
+                self.last_sync = now;
+                effects.push(Effect::Sync(partition));
+                if is_planted(Bug::FreeJournalEarly) {
+                    effects.push(Effect::Forget(partition));
+                }
+            }
+        }
+    }
+}
+
+/// A replica truncates its log only when it waits for no flush, so a flush of a busy log needs no answer.
+fn without_journal(order: FlushOrder, state: LogState) -> Option<Effect> {
+    match state {
+        LogState::Gone | LogState::Busy => None,
+        LogState::Synced => Some(Effect::Complete(order)),
+        LogState::Unsynced { .. } => Some(Effect::Flush(order)),
+    }
+}

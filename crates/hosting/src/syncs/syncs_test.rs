@@ -1,0 +1,155 @@
+//! The scheduler's effects, compared as values.
+
+use klamm_types::{PartitionId, TopicId};
+
+use super::Effect::{CloseJournal, Complete, Flush, Forget, Sync, WriteRound};
+use super::*;
+
+const LIMITS: Limits = Limits {
+    partition_bytes_max: 100,
+    round_bytes_max: 150,
+    unsynced_bytes_max: 1000,
+    sync_interval: Duration::from_millis(50),
+};
+
+struct Stage {
+    scheduler: Scheduler,
+    /// By partition number.
+    logs: Vec<LogState>,
+    now: Moment,
+}
+
+impl Stage {
+    fn with_journal(logs: &[LogState]) -> Stage {
+        let mut stage = Stage {
+            scheduler: Scheduler::new(LIMITS),
+            logs: logs.to_vec(),
+            now: Moment(0),
+        };
+        assert_eq!(stage.step(Event::JournalOpened), []);
+        stage
+    }
+
+    fn step(&mut self, event: Event) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        let logs = |id: TopicPartition| self.logs[id.partition.0 as usize];
+        self.scheduler.step(self.now, event, &logs, &mut effects);
+        effects
+    }
+
+    fn flush(&mut self, partitions: impl IntoIterator<Item = i32>) -> Vec<Effect> {
+        for number in partitions {
+            self.scheduler.request(order(number));
+        }
+        self.step(Event::Start)
+    }
+}
+
+fn id(number: i32) -> TopicPartition {
+    TopicPartition {
+        topic: TopicId::from_u128(1),
+        partition: PartitionId(number),
+    }
+}
+
+fn order(number: i32) -> FlushOrder {
+    FlushOrder {
+        partition: id(number),
+        flush: FlushId(1),
+        lane: Lane::InSync,
+    }
+}
+
+fn unsynced(bytes: u64, backlog: Backlog) -> LogState {
+    LogState::Unsynced { bytes, backlog }
+}
+
+fn appended(bytes: usize) -> LogState {
+    unsynced(bytes as u64, Backlog::InMemory(bytes))
+}
+
+#[test]
+fn only_small_flushes_of_in_sync_replicas_use_the_journal() {
+    let mut stage = Stage::with_journal(&[
+        appended(101),
+        appended(100),
+        unsynced(10, Backlog::NeedsSync),
+        unsynced(10, Backlog::Empty),
+        LogState::Synced,
+        LogState::Busy,
+        LogState::Gone,
+        appended(1),
+    ]);
+    let expected = [
+        WriteRound,
+        Flush(order(0)),
+        Flush(order(2)),
+        Complete(order(3)),
+        Complete(order(4)),
+    ];
+    assert_eq!(stage.flush(0..7), expected);
+    assert_eq!(stage.scheduler.round(), [order(1)]);
+
+    let lane = Lane::CatchUp;
+    let catch_up = FlushOrder { lane, ..order(7) };
+    stage.scheduler.request(catch_up);
+    assert_eq!(stage.step(Event::Start), [Flush(catch_up)]);
+}
+
+#[test]
+fn one_round_of_limited_size_is_written_at_a_time() {
+    let mut stage = Stage::with_journal(&[appended(80); 4]);
+    assert_eq!(stage.flush(0..3), [WriteRound]);
+    assert_eq!(stage.flush([3]), []);
+    assert_eq!(
+        stage.step(Event::RoundWritten),
+        [Complete(order(0)), Complete(order(1))]
+    );
+    assert_eq!(stage.step(Event::Start), [WriteRound]);
+    stage.logs[2] = LogState::Busy;
+    assert_eq!(stage.step(Event::RoundWritten), [Complete(order(3))]);
+    assert_eq!(stage.step(Event::Start), []);
+}
+
+#[test]
+fn segments_take_over_when_the_journal_is_full_or_fails() {
+    let mut stage = Stage::with_journal(&[appended(10); 3]);
+    assert_eq!(stage.flush([0]), [WriteRound]);
+    assert_eq!(stage.step(Event::RoundRefused), [Flush(order(0))]);
+    assert_eq!(stage.flush([1]), [WriteRound]);
+    assert_eq!(stage.flush([2]), []);
+    assert_eq!(stage.step(Event::RoundFailed), [CloseJournal, Flush(order(1))]);
+    assert_eq!(stage.flush([0]), [Flush(order(0)), Flush(order(2))]);
+}
+
+#[test]
+fn background_syncs_follow_time_and_size() {
+    let mut stage = Stage::with_journal(&[appended(10), appended(20)]);
+    let syncs_after_round = |stage: &mut Stage| {
+        assert_eq!(stage.flush(0..2), [WriteRound]);
+        let mut effects = stage.step(Event::RoundWritten);
+        effects.retain(|effect| !matches!(effect, Complete(_)));
+        effects
+    };
+    assert_eq!(syncs_after_round(&mut stage), []);
+    stage.now = Moment(0) + LIMITS.sync_interval;
+    assert_eq!(syncs_after_round(&mut stage), [Sync(id(1))], "the largest log");
+    stage.logs[0] = unsynced(1001, Backlog::InMemory(10));
+    assert_eq!(syncs_after_round(&mut stage), [Sync(id(0))]);
+    assert_eq!(syncs_after_round(&mut stage), [], "one sync per log at a time");
+    assert_eq!(stage.step(Event::Synced(id(0))), []);
+    assert_eq!(syncs_after_round(&mut stage), [Sync(id(0))]);
+}
+
+#[test]
+fn the_journal_keeps_batches_that_no_synced_segment_has() {
+    let mut stage = Stage::with_journal(&[appended(10), LogState::Busy, LogState::Synced, LogState::Gone]);
+    let effects: Vec<_> = (0..4)
+        .flat_map(|number| stage.step(Event::SyncDue(id(number))))
+        .collect();
+    assert_eq!(effects, [Sync(id(0)), Forget(id(2)), Forget(id(3))]);
+    assert_eq!(stage.step(Event::SyncFailed(id(3))), []);
+    assert_eq!(stage.flush([0]), [WriteRound]);
+    assert_eq!(stage.step(Event::SyncFailed(id(0))), [CloseJournal]);
+    assert_eq!(stage.step(Event::RoundWritten), [Flush(order(0))]);
+}

@@ -1,0 +1,133 @@
+//! A data directory: creates, truncates, closes and retires the logs in it, and keeps their checkpoints in step.
+//!
+//! Every method may wait for the disk. The caller MUST NOT work on one directory name from two threads at once; the
+//! roster of `klamm-hosting` issues its orders accordingly.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use klamm_hosting::{Disposal, NamedPartition};
+use klamm_log::{ChangeError, Disk, DiskError, FlushError, Log, LogConfig};
+use klamm_replication::{Event, OpenedLog, Replica};
+use klamm_types::{Offset, Timestamp};
+
+use crate::checkpoint::Checkpoints;
+use crate::directory::{self, DirectoryError};
+use crate::open::{OpenError, Opening, open};
+use crate::{Cut, CutError, Marks, chain};
+
+/// Why a partition cannot be hosted.
+#[derive(Debug, thiserror::Error)]
+pub enum HostError {
+    #[error("making the directory of a partition")]
+    Directory(#[from] DirectoryError),
+    #[error("removing the marks of a partition")]
+    Marks(#[from] DiskError),
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error("flushing what a journal holds")]
+    Flush(#[from] FlushError),
+}
+
+/// An open log and the initial state of its replica, or the reason why the log is unusable.
+pub type Opened = Result<(Log, OpenedLog), HostError>;
+
+#[derive(Debug)]
+pub struct DataDir {
+    pub disk: Arc<dyn Disk>,
+    pub path: PathBuf,
+    pub checkpoints: Checkpoints,
+}
+
+impl DataDir {
+    /// Reads the checkpoints. [`crate::Recovery`] opens the logs.
+    pub fn open(disk: Arc<dyn Disk>, path: &Path) -> Result<DataDir, DiskError> {
+        Ok(DataDir {
+            checkpoints: Checkpoints::open(Arc::clone(&disk), path)?,
+            disk,
+            path: path.to_owned(),
+        })
+    }
+
+    /// Creates the directory and the log of a new replica.
+    pub fn create(&self, partition: &NamedPartition, config: LogConfig, now: Timestamp) -> Opened {
+        self.checkpoints.forget(partition.id)?;
+        directory::create(self.disk.as_ref(), &self.path, &partition.name, partition.id.topic)?;
+        let opening = Opening {
+            disk: Arc::clone(&self.disk),
+            config,
+            marks: None,
+            clean_stop: false,
+            now,
+            journals: Vec::new(),
+            make_room: &|| (),
+        };
+        Ok(open(&self.path, partition, opening)?)
+    }
+
+    /// Truncates a log, and returns the events for its replica.
+    pub fn cut(
+        &self,
+        partition: &NamedPartition,
+        log: &mut Log,
+        cut: Cut,
+        now: Timestamp,
+    ) -> Result<Vec<Event>, CutError> {
+        let lower = |to| self.checkpoints.lower(partition.id, to);
+        crate::cut::cut(log, &partition.name, cut, now, lower)
+    }
+
+    /// Closes a log cleanly, and returns its recovery point. The next write of the checkpoints stores its marks.
+    pub fn close(&self, partition: &NamedPartition, replica: &Replica, log: Log) -> Result<Offset, ChangeError> {
+        let marks = Marks::of(replica, &log);
+        let recovery_point = crate::write::close(log, &partition.name, replica.producers())?;
+        if let Some(marks) = marks {
+            self.checkpoints.update(
+                partition.id,
+                Marks {
+                    recovery_point,
+                    ..marks
+                },
+            );
+        }
+        Ok(recovery_point)
+    }
+
+    /// Renames the directory of a released replica, which has no `log` if opening failed. Returns the new path if the
+    /// directory is to be deleted. After a failure, the next start or the next replica of that name renames it.
+    pub fn retire(&self, partition: &NamedPartition, log: Option<Log>, disposal: Disposal) -> Option<PathBuf> {
+        if let Some(log) = log {
+            log.abandon();
+        }
+        let name = &*partition.name;
+        let renamed = directory::retire(self.disk.as_ref(), &self.path, partition, disposal);
+        if let Err(error) = self.checkpoints.forget(partition.id) {
+            let error = chain(&error);
+            tracing::error!(
+                partition = name,
+                error,
+                "removing a partition from the checkpoints failed"
+            );
+        }
+        let path = renamed.unwrap_or_else(|error| {
+            let error = chain(&error);
+            tracing::error!(
+                partition = name,
+                error,
+                "renaming the directory of a released partition failed"
+            );
+            None
+        })?;
+        if disposal == Disposal::Stray {
+            tracing::warn!(path = %path.display(), "renamed and kept a partition that is not in the metadata");
+        }
+        (disposal == Disposal::Delete).then_some(path)
+    }
+
+    /// Deletes a retired directory. `rest` is called after each piece of a large file.
+    pub fn remove(&self, path: &Path, rest: &mut dyn FnMut()) {
+        if let Err(error) = directory::remove(self.disk.as_ref(), path, rest) {
+            tracing::warn!(error = chain(&error), "removing a deleted partition failed");
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Opens the replicas of a data directory when a broker starts.
+//!
+//! The caller takes four steps: [`Recovery::begin`], [`Recovery::scan`], [`Recovery::open`] for each partition, in
+//! parallel if it has threads, and [`Recovery::finish`].
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use klamm_hosting::{NamedPartition, Roster};
+use klamm_log::{Disk, DiskError, LogConfig};
+use klamm_types::{LeaderEpoch, Offset, Timestamp, TopicId, TopicPartition};
+
+use crate::chain;
+use crate::data_dir::{DataDir, Opened};
+use crate::directory::{self, DirectoryError, Found, Nameless};
+use crate::journals::{JournalLayout, LastStop, OldJournals, UsableJournal};
+use crate::open::{Opening, open};
+
+/// What recovery found, for the broker's registration.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RecoveryReport {
+    pub replicas: Vec<RecoveredReplica>,
+}
+
+/// One replica as recovery found it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecoveredReplica {
+    pub partition: TopicPartition,
+    /// Why the replica must not be used, if it is damaged.
+    pub damage: Option<String>,
+    /// The highest leader epoch known to the log; `NONE` in an empty one.
+    pub highest_leader_epoch: LeaderEpoch,
+    /// Leader epoch of the last record; `NONE` in an empty log.
+    pub last_epoch: LeaderEpoch,
+    pub log_end_offset: Offset,
+    /// The log may hold records that were acknowledged before they were flushed.
+    pub unflushed: bool,
+}
+
+/// The directories in a data directory.
+#[derive(Debug)]
+pub struct Scan {
+    pub partitions: Vec<NamedPartition>,
+    /// Retired directories that the last run did not get to delete.
+    pub leftovers: Vec<PathBuf>,
+}
+
+/// The outcome of a recovery.
+#[derive(Debug)]
+pub struct Recovered {
+    pub report: RecoveryReport,
+    pub journals: Vec<UsableJournal>,
+    /// False if a journal may have the only copy of some records, because a clean stop would make that journal void.
+    pub may_stop_cleanly: bool,
+}
+
+/// A recovery in progress.
+#[derive(Clone)]
+pub struct Recovery {
+    dir: Arc<DataDir>,
+    last_stop: LastStop,
+    journals: OldJournals,
+}
+
+impl Recovery {
+    /// Reads the journals.
+    pub fn begin(dir: Arc<DataDir>, last_stop: LastStop, layout: &JournalLayout<'_>) -> Result<Recovery, DiskError> {
+        let journals = OldJournals::find(&dir, last_stop, layout)?;
+        Ok(Recovery {
+            dir,
+            last_stop,
+            journals,
+        })
+    }
+
+    /// Lists the partitions, and cleans up directories without a topic id.
+    pub fn scan(&self) -> Result<Scan, DirectoryError> {
+        let (disk, data) = (self.dir.disk.as_ref(), self.dir.path.as_path());
+        // A copied directory has the id of its original, and a partition is hosted only once.
+        let (mut partitions, mut leftovers) = (BTreeMap::new(), Vec::new());
+        for found in directory::list(disk, data)? {
+            match found {
+                Found::Partition { name, partition: id } => {
+                    partitions
+                        .entry(id)
+                        .or_insert_with(|| NamedPartition { id, name: name.into() });
+                }
+                Found::Deleted { name } => leftovers.push(data.join(name)),
+                Found::Nameless { name } => put_aside(disk, data, &name)?,
+            }
+        }
+        let partitions = partitions.into_values().collect();
+        Ok(Scan { partitions, leftovers })
+    }
+
+    /// Opens one log. `make_room` is called if the disk has no space for batches that only a journal has.
+    pub fn open(&self, partition: &NamedPartition, config: LogConfig, now: Timestamp, make_room: &dyn Fn()) -> Opened {
+        let opening = Opening {
+            disk: Arc::clone(&self.dir.disk),
+            config,
+            marks: self.dir.checkpoints.get(partition.id),
+            clean_stop: self.last_stop == LastStop::Clean,
+            now,
+            journals: self.journals.contents(),
+            make_room,
+        };
+        let (mut log, state) = open(&self.dir.path, partition, opening)?;
+        if self.journals.needs_sync(partition.id) {
+            log.flush()?;
+        }
+        self.dir.checkpoints.found_end(partition.id, log.log_end_offset());
+        Ok((log, state))
+    }
+
+    /// Enters the replicas in the roster. All clones of this value MUST have been dropped.
+    pub fn finish(self, logs: &[(NamedPartition, Opened)], roster: &mut Roster) -> Result<Recovered, DiskError> {
+        // Checkpoints above a recovered log end must be lowered on the disk before anything new is appended.
+        self.dir.checkpoints.write()?;
+        let (mut report, mut unopened) = (RecoveryReport::default(), Vec::new());
+        for (partition, opened) in logs {
+            report.replicas.push(describe(partition.id, opened, &self.journals));
+            roster.recovered(partition.clone());
+            match opened {
+                Ok((_, state)) if state.damaged_from.is_some() => roster.damaged(partition.id),
+                Ok(_) => {}
+                Err(error) => {
+                    let error = chain(error);
+                    tracing::error!(partition = &*partition.name, error, "a partition cannot be recovered");
+                    unopened.push(partition.id);
+                }
+            }
+        }
+        Ok(Recovered {
+            report,
+            may_stop_cleanly: unopened.is_empty() || self.last_stop == LastStop::Clean,
+            journals: self.journals.into_usable(&self.dir, &unopened),
+        })
+    }
+}
+
+/// Handles a directory without a readable topic id: removes what an interrupted creation left, renames a log so that an
+/// operator can inspect it, and leaves anything else alone.
+fn put_aside(disk: &dyn Disk, data: &Path, name: &str) -> Result<(), DirectoryError> {
+    let path = data.join(name);
+    match directory::judge_nameless(disk, &path)? {
+        Nameless::Unfinished => directory::remove(disk, &path, &mut || ()),
+        Nameless::Log => {
+            let path = directory::mark_stray(disk, data, name, TopicId::ZERO)?;
+            tracing::warn!(path = %path.display(), "renamed and kept a partition directory without partition.metadata");
+            Ok(())
+        }
+        Nameless::Foreign => {
+            tracing::warn!(path = %path.display(), "this directory only has the name of a partition; it is left alone");
+            Ok(())
+        }
+    }
+}
+
+fn describe(partition: TopicPartition, opened: &Opened, journals: &OldJournals) -> RecoveredReplica {
+    match opened {
+        Ok((log, opened)) => RecoveredReplica {
+            partition,
+            damage: opened
+                .damaged_from
+                .map(|from| format!("the log is damaged from offset {from} on")),
+            highest_leader_epoch: log.epochs().last().map_or(LeaderEpoch::NONE, |last| last.epoch),
+            last_epoch: log.last_epoch().unwrap_or(LeaderEpoch::NONE),
+            log_end_offset: log.log_end_offset(),
+            unflushed: opened.unflushed_mark || journals.is_damaged(),
+        },
+        Err(error) => RecoveredReplica {
+            partition,
+            damage: Some(chain(error)),
+            highest_leader_epoch: LeaderEpoch::NONE,
+            last_epoch: LeaderEpoch::NONE,
+            log_end_offset: Offset(0),
+            unflushed: true,
+        },
+    }
+}
