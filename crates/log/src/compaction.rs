@@ -166,7 +166,11 @@ impl Log {
             end: segment.end,
             size: segment.size,
             first_timestamp: segment.first_timestamp,
-            max_timestamp: segment.max_timestamp,
+            // Only a minimum lag is worth a look at the file's time.
+            max_timestamp: match rules.lag_min_ms {
+                0 => segment.max_timestamp,
+                _ => segment.newest_time(&*self.disk),
+            },
             is_settled: segment.are_indexes_durable(),
         });
         let facts: Vec<Facts> = facts.collect();

@@ -18,6 +18,8 @@ use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::sync::Arc;
 
+use klamm_types::Timestamp;
+
 mod real;
 pub mod sim;
 
@@ -84,6 +86,15 @@ pub trait Disk: Send + Sync + fmt::Debug {
 
     /// Gives a file a second name, which no file may have yet. Not every file system can.
     fn link(&self, _path: &Path, _other: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// When a file was last changed. A disk without a clock does not know.
+    fn modified(&self, _path: &Path) -> io::Result<Timestamp> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn set_modified(&self, _path: &Path, _time: Timestamp) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 

@@ -140,10 +140,11 @@ impl Log {
             Some(max) => self.size_bytes().saturating_sub(max),
             None => 0,
         };
-        let is_old = |segment: &Segment| match self.config.retention_ms {
-            // The age of a segment without timestamps is unknown.
-            Some(max) if !segment.max_timestamp.is_none() => now.0.saturating_sub(segment.max_timestamp.0) > max,
-            _ => false,
+        let is_old = |segment: &Segment| {
+            self.config.retention_ms.is_some_and(|max| {
+                let newest = segment.newest_time(&*self.disk);
+                !newest.is_none() && now.0.saturating_sub(newest.0) > max
+            })
         };
         let open = self.segments.len() - 1;
         let mut count = 0;

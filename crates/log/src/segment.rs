@@ -9,6 +9,7 @@ use klamm_record::BatchHeader;
 use klamm_types::{Offset, Timestamp};
 
 use crate::config::LogConfig;
+use crate::disk::Disk;
 use crate::error::DiskError;
 use crate::files::{Part, SegmentFiles, disk_error};
 use crate::index::{Entry, Found, Index, OffsetEntry, TimeEntry, read_entry, search_file};
@@ -70,6 +71,15 @@ impl Segment {
 
     pub fn is_empty(&self) -> bool {
         self.size == 0
+    }
+
+    /// The time from which the age of the segment's records is counted: their largest timestamp or, as in Kafka, the last
+    /// change of the file if no record has a timestamp. `NONE` if the disk cannot tell.
+    pub fn newest_time(&self, disk: &dyn Disk) -> Timestamp {
+        match self.max_timestamp.is_none() {
+            true => disk.modified(&self.files.path(Part::Log)).unwrap_or(Timestamp::NONE),
+            false => self.max_timestamp,
+        }
     }
 
     pub fn are_indexes_durable(&self) -> bool {

@@ -10,6 +10,7 @@ mod recovery;
 mod retention;
 mod timestamps;
 mod twin;
+mod without_timestamps;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -189,7 +189,15 @@ pub(super) fn rewrite<'a>(
         Ok(rewritten)
     });
     match named {
-        Ok(Some(rewritten)) => Ok(Some(rewritten)),
+        Ok(Some(rewritten)) => {
+            // The file's time is the age of a segment without timestamps. After a failure, such a segment expires later.
+            if rewritten.segment.max_timestamp.is_none()
+                && let Ok(time) = disk.modified(&last.files.path(Part::Log))
+            {
+                let _ = disk.set_modified(&names::replacement(&writer.dir, first.base, names::LOG), time);
+            }
+            Ok(Some(rewritten))
+        }
         other => {
             // Files that cannot be removed now are removed at the next start.
             let _ = discard(&**disk, &writer.dir, first.base);

@@ -8,7 +8,9 @@ use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
+use klamm_types::Timestamp;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags, fadvise, fallocate, flock, statvfs};
 use rustix::io::{Errno, ReadWriteFlags};
 
@@ -67,6 +69,19 @@ impl Disk for RealDisk {
 
     fn link(&self, path: &Path, other: &Path) -> io::Result<()> {
         fs::hard_link(path, other)
+    }
+
+    fn modified(&self, path: &Path) -> io::Result<Timestamp> {
+        let since = fs::metadata(path)?
+            .modified()?
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
+        Ok(Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX)))
+    }
+
+    fn set_modified(&self, path: &Path, time: Timestamp) -> io::Result<()> {
+        let since = Duration::from_millis(u64::try_from(time.0).unwrap_or(0));
+        File::open(path)?.set_modified(UNIX_EPOCH + since)
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
