@@ -107,11 +107,21 @@ impl Log {
         now: Timestamp,
         high_watermark: HighWatermark,
     ) -> Result<Option<Retired>, ChangeError> {
+        self.delete_oldest_segments(now, high_watermark, usize::MAX)
+    }
+
+    /// Like [`Log::delete_old_segments`], but deletes at most `count_max` segments. Each costs a sync of the directory.
+    pub fn delete_oldest_segments(
+        &mut self,
+        now: Timestamp,
+        high_watermark: HighWatermark,
+        count_max: usize,
+    ) -> Result<Option<Retired>, ChangeError> {
         // Old segments are deleted even if the disk is full or the log is damaged.
         if self.failure() == Some(Failure::Flush) {
             return Err(ChangeError::Failed(Failure::Flush));
         }
-        let mut count = self.expired(now, high_watermark);
+        let mut count = self.expired(now, high_watermark, count_max);
         if count == 0 {
             return Ok(None);
         }
@@ -135,7 +145,7 @@ impl Log {
     }
 
     /// How many segments may be deleted from the front. The open one is included only if it has expired.
-    fn expired(&self, now: Timestamp, high_watermark: HighWatermark) -> usize {
+    fn expired(&self, now: Timestamp, high_watermark: HighWatermark, count_max: usize) -> usize {
         let mut surplus = match self.config.retention_bytes {
             Some(max) => self.size_bytes().saturating_sub(max),
             None => 0,
@@ -148,7 +158,7 @@ impl Log {
         };
         let open = self.segments.len() - 1;
         let mut count = 0;
-        for segment in &self.segments {
+        for segment in self.segments.iter().take(count_max) {
             let committed = segment.end <= Offset(high_watermark.0) && !segment.is_empty();
             let end = match is_planted(Bug::DeleteOneSegmentMore) {
                 true => Offset(segment.base.0 + 1),
