@@ -35,7 +35,10 @@ impl Disk for RealDisk {
             OpenMode::Create => options.write(true).create(true).truncate(false),
             OpenMode::New => options.write(true).create_new(true),
         };
-        Ok(Arc::new(RealFile(options.open(path)?)))
+        Ok(Arc::new(RealFile {
+            file: options.open(path)?,
+            trusts_write_flags: true,
+        }))
     }
 
     fn open_direct(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
@@ -51,7 +54,10 @@ impl Disk for RealDisk {
             opened => opened?,
         };
         lock(&file, path)?;
-        Ok(Arc::new(RealFile(file)))
+        Ok(Arc::new(RealFile {
+            trusts_write_flags: !is_on_fuse(&file),
+            file,
+        }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -142,7 +148,18 @@ fn lock(file: &File, path: &Path) -> io::Result<()> {
 }
 
 #[derive(Debug)]
-struct RealFile(File);
+struct RealFile {
+    file: File,
+    /// Whether a write with `RWF_DSYNC` is durable. Only [`Disk::open_direct`] checks the file system for that.
+    trusts_write_flags: bool,
+}
+
+/// FUSE passes the flags of a direct write to its daemon instead of sending a sync, and virtiofsd ignores these flags.
+fn is_on_fuse(file: &File) -> bool {
+    const FUSE_SUPER_MAGIC: i128 = 0x6573_5546;
+    // A file system that cannot be identified gets the safe treatment.
+    !rustix::fs::fstatfs(file).is_ok_and(|system| i128::from(system.f_type) != FUSE_SUPER_MAGIC)
+}
 
 impl RealFile {
     /// Writes the rest after the kernel took only `written` bytes of the buffers, which is rare.
@@ -150,7 +167,7 @@ impl RealFile {
         for buffer in buffers {
             let rest = &buffer[skip.min(buffer.len())..];
             skip -= buffer.len() - rest.len();
-            self.0.write_all_at(rest, position)?;
+            self.file.write_all_at(rest, position)?;
             position += rest.len() as u64;
         }
         Ok(())
@@ -162,7 +179,7 @@ impl DiskFile for RealFile {
         for group in buffers.chunks(BUFFERS_MAX) {
             let size: usize = group.iter().map(|buffer| buffer.len()).sum();
             let written = loop {
-                match rustix::io::pwritev(&self.0, group, position) {
+                match rustix::io::pwritev(&self.file, group, position) {
                     Err(Errno::INTR) => {}
                     other => break other?,
                 }
@@ -176,10 +193,14 @@ impl DiskFile for RealFile {
     }
 
     fn write_durably(&self, bytes: &[u8], position: u64) -> io::Result<()> {
+        if !self.trusts_write_flags {
+            self.write_at(&[IoSlice::new(bytes)], position)?;
+            return self.sync_data();
+        }
         let mut written = 0;
         while written < bytes.len() {
             let rest = [IoSlice::new(&bytes[written..])];
-            match rustix::io::pwritev2(&self.0, &rest, position + written as u64, ReadWriteFlags::DSYNC) {
+            match rustix::io::pwritev2(&self.file, &rest, position + written as u64, ReadWriteFlags::DSYNC) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(count) => written += count,
                 Err(Errno::INTR) => {}
@@ -194,13 +215,13 @@ impl DiskFile for RealFile {
     }
 
     fn direct(&self) -> Option<BorrowedFd<'_>> {
-        Some(self.0.as_fd())
+        self.trusts_write_flags.then(|| self.file.as_fd())
     }
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let mut filled = 0;
         while filled < buffer.len() {
-            match self.0.read_at(&mut buffer[filled..], position + filled as u64) {
+            match self.file.read_at(&mut buffer[filled..], position + filled as u64) {
                 Ok(0) => break,
                 Ok(count) => filled += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -213,7 +234,7 @@ impl DiskFile for RealFile {
     fn read_at_nowait(&self, buffer: &mut [u8], position: u64) -> io::Result<Option<usize>> {
         loop {
             let mut buffers = [IoSliceMut::new(buffer)];
-            match rustix::io::preadv2(&self.0, &mut buffers, position, ReadWriteFlags::NOWAIT) {
+            match rustix::io::preadv2(&self.file, &mut buffers, position, ReadWriteFlags::NOWAIT) {
                 Ok(count) => return Ok(Some(count)),
                 // Some file systems do not support this; the caller then reads on a thread that may wait.
                 Err(Errno::AGAIN | Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => return Ok(None),
@@ -226,27 +247,27 @@ impl DiskFile for RealFile {
     fn drop_cached(&self, bytes: Range<u64>) {
         // Without a length it would mean the whole rest.
         if let Some(length) = NonZeroU64::new(bytes.end.saturating_sub(bytes.start)) {
-            let _ = fadvise(&self.0, bytes.start, Some(length), Advice::DontNeed);
+            let _ = fadvise(&self.file, bytes.start, Some(length), Advice::DontNeed);
         }
     }
 
     fn size(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file.metadata()?.len())
     }
 
     fn set_size(&self, size: u64) -> io::Result<()> {
-        self.0.set_len(size)
+        self.file.set_len(size)
     }
 
     fn allocate(&self, size: u64) -> io::Result<()> {
-        match fallocate(&self.0, FallocateFlags::empty(), 0, size) {
+        match fallocate(&self.file, FallocateFlags::empty(), 0, size) {
             Ok(()) => Ok(()),
             // If the file system cannot reserve space, zeros are written.
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
                 let zeros = vec![0; ZEROS_BYTES];
                 for position in (self.size()?..size).step_by(ZEROS_BYTES) {
                     let length = (size - position).min(ZEROS_BYTES as u64) as usize;
-                    self.0.write_all_at(&zeros[..length], position)?;
+                    self.file.write_all_at(&zeros[..length], position)?;
                 }
                 Ok(())
             }
@@ -255,6 +276,6 @@ impl DiskFile for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.file.sync_data()
     }
 }
