@@ -31,7 +31,7 @@ use bytes::Bytes;
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{LeaderEpoch, Offset, TopicPartition};
 
-use self::format::{BLOCK, FileHeader, PART_HEADER, ROUND_HEADER, first_of, part_header, seal};
+use self::format::{BLOCK, FileHeader, PART_HEADER, ROUND_HEADER, SECTOR, first_of, part_header, seal};
 use crate::disk::{Disk, DiskFile, OpenMode, remove_if_present};
 use crate::error::DiskError;
 use crate::log::Log;
@@ -320,9 +320,14 @@ impl JournalWrite {
     /// find those behind it.
     pub fn run(self) -> std::io::Result<Spare> {
         let bytes = self.bytes();
-        if self.begins_half && self.size > BLOCK {
-            // If the power fails during the rest, recovery sees by the new number that the older rounds behind are void.
-            self.file.write_durably(&bytes[..BLOCK], self.position)?;
+        if self.begins_half {
+            // The first write changes only one sector, so it cannot tear. If the power fails during the second write,
+            // recovery sees from the new round number that the older rounds behind it are void.
+            let mut first = Buffer::default();
+            let block = first.take(BLOCK);
+            self.file.read_at(block, self.position)?;
+            block[..SECTOR].copy_from_slice(&bytes[..SECTOR]);
+            self.file.write_durably(block, self.position)?;
         }
         self.file.write_durably(bytes, self.position)?;
         Ok(Spare(self.buffer))

@@ -9,7 +9,7 @@ use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd};
 use io_uring::{IoUring, opcode, types};
 use rustix::io::ReadWriteFlags;
 
-use super::{BLOCK, JournalWrite, Spare};
+use super::{JournalWrite, Spare};
 
 /// Writes one round at a time.
 pub struct JournalRing {
@@ -54,8 +54,8 @@ impl JournalRing {
         let Some(file) = write.file.direct() else {
             return Err(write);
         };
-        let is_two_writes = write.begins_half && write.size > BLOCK;
-        if self.is_broken || self.writing.is_some() || is_two_writes {
+        // The first round of a half takes two writes.
+        if self.is_broken || self.writing.is_some() || write.begins_half {
             return Err(write);
         }
         let entry = entry(file, &write);
@@ -124,6 +124,7 @@ mod tests {
     use super::*;
     use crate::disk::{Disk, DiskFile, OpenMode, RealDisk, SimDisk};
     use crate::journal::Buffer;
+    use crate::journal::format::BLOCK;
 
     fn write(file: Arc<dyn DiskFile>, content: u8, position: u64) -> JournalWrite {
         let mut buffer = Buffer::default();

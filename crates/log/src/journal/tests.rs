@@ -202,7 +202,7 @@ fn a_damaged_round_is_noticed_and_a_torn_one_is_not_damage() {
 
 #[test]
 fn a_round_torn_where_a_half_is_used_again_is_not_damage() {
-    for seed in 0..50 {
+    for seed in 0..400 {
         let (disk, mut rng) = (SimDisk::new(), StdRng::seed_from_u64(seed));
         let mut journal = create(&disk);
         let mut logs = vec![open(&disk, 0, Offset(0))];
@@ -215,9 +215,10 @@ fn a_round_torn_where_a_half_is_used_again_is_not_damage() {
         }
         logs[0].flush().unwrap();
         journal.segments_synced(partition(0), &logs[0]);
-        append(&mut logs[0], 1, 3000);
+        // A round of one block or of several, torn in its first or in its second write.
+        append(&mut logs[0], 1, if seed % 4 < 2 { 3000 } else { 700 });
         disk.inject(Fault {
-            skip: 1,
+            skip: seed % 2,
             ..Fault::next(Operation::Write, "journal", Effect::PowerCut)
         });
         assert!(
