@@ -39,6 +39,7 @@ mod join;
 mod keys;
 mod one_pass;
 mod pace;
+pub(crate) mod progress;
 mod rewrite;
 mod transactions;
 
@@ -132,6 +133,8 @@ pub struct CompactionJob {
     aborted: AbortedLookup,
     compacted_to: Offset,
     now: Timestamp,
+    /// The limit on the size of all new files.
+    space_bytes: u64,
 }
 
 /// A run ends early once its new files have this size: until they are exchanged, the old ones take room as well.
@@ -195,11 +198,17 @@ impl Log {
             aborted: self.aborted(closed[0].base),
             compacted_to: self.compacted_to,
             now,
+            space_bytes: u64::MAX,
         })
     }
 }
 
 impl CompactionJob {
+    /// Limits the disk space for new files. A run that reaches the limit ends, and keeps its finished segments.
+    pub fn within(self, space_bytes: u64) -> CompactionJob {
+        CompactionJob { space_bytes, ..self }
+    }
+
     /// Reads the segments and writes compacted copies, as long as `go_on` returns true. It is called with the number of
     /// bytes that were read since the last call, and may wait, to leave the disk to others. The log does not change.
     ///
@@ -215,7 +224,9 @@ impl CompactionJob {
             disk: self.disk.clone(),
             dir: self.dir.clone(),
         };
-        match self.rewrite_all(go_on, &mut done) {
+        // After a truncation or release, the result would be discarded anyway.
+        let go_on = |bytes| go_on(bytes) && self.generation == self.shared.generation();
+        match self.rewrite_all(&go_on, &mut done) {
             Ok(()) => Ok(done),
             Err(error) => {
                 done.discard();
@@ -237,23 +248,29 @@ impl CompactionJob {
             aborted: Aborted::default(),
             with_records: WithRecords::default(),
             pace: Pace::new(go_on),
+            space_bytes: self.space_bytes,
         };
         let mut rest = &self.segments[..self.segments.partition_point(|view| view.base < keys_end)];
         while !rest.is_empty() {
             if !go_on(0) {
                 return Err(ReadError::Changed);
             }
-            let (views, later) = rest.split_at(joinable(rest, &self.config));
+            let (views, later) = rest.split_at(joinable(rest, &self.config, judge.space_bytes));
             rest = later;
             done.outcome.bytes_read += views.iter().map(|view| view.size).sum::<u64>();
             let aborted = self.aborted.between(views[0].base..views[views.len() - 1].end)?;
             match rewrite((&self.disk, &self.config), views, aborted, &mut judge) {
                 Ok(rewritten) => done.rewritten.extend(rewritten),
                 Err((RewriteFault::Read(fault), view)) => return Err(self.explain(fault, view)),
+                Err((RewriteFault::OutOfSpace, _)) => {
+                    done.outcome.is_out_of_space = true;
+                    return Ok(());
+                }
                 Err((RewriteFault::Write(error), _)) => return Err(ReadError::Disk(error)),
             }
             views.iter().for_each(|view| view.files.release_log());
             let new: u64 = done.rewritten.iter().map(|rewritten| rewritten.segment.size).sum();
+            judge.space_bytes = self.space_bytes.saturating_sub(new);
             if new >= NEW_BYTES_MAX && !rest.is_empty() {
                 // The next run finds these segments compacted, and goes on with the rest.
                 return Ok(());

@@ -20,7 +20,7 @@ use klamm_types::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
 
 use crate::aborted::{self, Scanned};
-use crate::compaction::finish_joining;
+use crate::compaction::{finish_joining, progress};
 use crate::config::LogConfig;
 use crate::disk::{Disk, EntryKind, read_small};
 use crate::epochs::{EPOCHS_FILE, EpochCache};
@@ -108,6 +108,7 @@ struct Inventory {
     /// The segments with a transaction index.
     aborted: Vec<Offset>,
     snapshots: Vec<Offset>,
+    has_compacted_offset: bool,
 }
 
 /// A log being opened.
@@ -165,6 +166,7 @@ impl Opening {
         }
         finish_joining(&*self.disk, dir)?;
         let entries = self.disk.list(dir).map_err(DiskError::at("listing", dir))?;
+        let has_compacted_offset = entries.iter().any(|entry| entry.name == progress::FILE);
         let (mut bases, mut snapshots, mut indexes) = (Vec::new(), Vec::new(), Vec::new());
         for entry in entries.into_iter().filter(|entry| entry.kind == EntryKind::File) {
             match names::kind(&entry.name) {
@@ -187,6 +189,7 @@ impl Opening {
             bases,
             aborted,
             snapshots,
+            has_compacted_offset,
         })
     }
 
@@ -391,6 +394,7 @@ impl Opening {
         }
         let (aborted, aborted_from) =
             aborted::recover(&self.segments, &self.scanned, &found.aborted, |path| self.remove(path))?;
+        let compacted_to = self.compacted_offset(&found, end)?;
         let (snapshots, producer_snapshot) = self.choose_snapshot(found.snapshots, start, end)?;
         self.shared.sync_dir(&*self.disk, &self.dir)?;
         if !hint.clean_stop {
@@ -403,6 +407,7 @@ impl Opening {
         };
         let replayed_from = producer_snapshot.as_ref().map_or(start, |snapshot| snapshot.offset);
         let mut log = Log {
+            compacted_to: compacted_to.max(start),
             tail: Tail::new(self.config.tail_bytes_max),
             disk: self.disk,
             dir: self.dir,
@@ -420,7 +425,6 @@ impl Opening {
             snapshots,
             // The one that was due when the last segment began may have been lost.
             snapshot_due: replayed_from < last_base,
-            compacted_to: start,
             replaced: Vec::new(),
             recent: Mutex::default(),
         };
@@ -435,6 +439,13 @@ impl Opening {
             replay: log.replay(replayed_from),
         };
         Ok((log, recovery))
+    }
+
+    fn compacted_offset(&self, found: &Inventory, end: Offset) -> Result<Offset, DiskError> {
+        match found.has_compacted_offset {
+            true => Ok(progress::load(&*self.disk, &self.dir, end)?.unwrap_or(Offset(0))),
+            false => Ok(Offset(0)),
+        }
     }
 
     /// The newest snapshot that fits the log. Snapshots that do not fit are removed, unless the log is damaged.

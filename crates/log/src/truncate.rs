@@ -7,6 +7,7 @@ use std::path::Path;
 
 use klamm_types::Offset;
 
+use crate::compaction::progress;
 use crate::disk::{Disk, remove_if_present};
 use crate::epochs::{EPOCHS_FILE, save_epochs};
 use crate::error::{ChangeError, DiskError, Failure};
@@ -74,6 +75,9 @@ impl Log {
 
     /// Truncates a segment and removes those after it.
     fn cut(&mut self, keep: usize, place: CutPlace) -> Result<(), DiskError> {
+        if place.end < self.compacted_to {
+            progress::remove(&*self.disk, &self.dir)?;
+        }
         self.tail.truncate(place.end);
         for base in std::mem::take(&mut self.beyond_damage).into_iter().rev() {
             self.remove_segment(base)?;
@@ -135,6 +139,7 @@ impl Log {
     }
 
     fn start_again(&mut self, offset: Offset) -> Result<(), DiskError> {
+        progress::remove(&*self.disk, &self.dir)?;
         self.tail.clear();
         self.forget_above(Offset::NONE)?;
         let path = self.dir.join(EPOCHS_FILE);

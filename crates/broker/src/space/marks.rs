@@ -46,6 +46,17 @@ impl Marks {
         }
     }
 
+    /// The space that a compaction run may fill with new files: three quarters of the way to the next mark that refuses
+    /// writes. The last quarter is left to producers.
+    pub fn for_compaction(self, available: u64) -> u64 {
+        let next = if available >= self.full {
+            self.full
+        } else {
+            self.read_only
+        };
+        available.saturating_sub(next) / 4 * 3
+    }
+
     /// The level for this much free space. A level ends only an eighth above its mark, so that it does not change with
     /// every segment.
     pub fn level(self, before: Level, available: u64) -> Level {
@@ -106,5 +117,18 @@ mod tests {
         let small = MARKS.on(1000);
         assert_eq!((small.low, small.full, small.read_only), (200, 100, 50));
         assert_eq!(MARKS.on(1 << 40), MARKS);
+    }
+
+    #[test]
+    fn compaction_stays_above_the_next_mark() {
+        let marks = Marks {
+            low: 2000,
+            full: 1000,
+            read_only: 500,
+        };
+        assert_eq!(
+            [5000, 1000, 900, 400].map(|free| marks.for_compaction(free)),
+            [3000, 0, 300, 0]
+        );
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::rewrite::{NewIndex, REPLACED, Rewritten};
-use super::{CompactedTo, join};
+use super::{CompactedTo, join, progress};
 use crate::error::{ChangeError, DiskError, Failure};
 use crate::files::Part;
 use crate::log::Log;
@@ -20,6 +20,8 @@ pub struct CompactionOutcome {
     pub bytes_freed: u64,
     /// How many bytes the run has read.
     pub bytes_read: u64,
+    /// The run ended early because it had used its disk space.
+    pub is_out_of_space: bool,
 }
 
 /// How far the exchange has come.
@@ -46,7 +48,10 @@ impl Log {
             return Ok(done.given_up());
         }
         let Some(rewritten) = done.rewritten.pop_front() else {
-            self.compacted_to = self.compacted_to.max(done.offset);
+            if done.offset > self.compacted_to {
+                self.compacted_to = done.offset;
+                progress::store(&*self.disk, &self.dir, done.offset);
+            }
             return Ok(Exchanged::Wholly(done.outcome));
         };
         let count = rewritten.old.len();

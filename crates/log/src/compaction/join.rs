@@ -19,14 +19,14 @@ use crate::truncate::remove_segment_files;
 
 const JOINING: &str = "joining-segments";
 
-/// How many segments, from the first on, fit into one. At least one.
-pub(super) fn joinable(views: &[SegmentView], config: &LogConfig) -> usize {
+/// How many segments, from the first on, fit into one and into the free space. At least one.
+pub(super) fn joinable(views: &[SegmentView], config: &LogConfig, space_bytes: u64) -> usize {
     let (mut bytes, mut index, mut times) = (0, 0, 0);
     let fits = |view: &&SegmentView| {
         bytes += view.size;
         index += (view.index_entries + 1) * OffsetEntry::SIZE as u64;
         times += (view.time_entries + 1) * TimeEntry::SIZE as u64;
-        bytes <= config.segment_bytes.min(i32::MAX as u64)
+        bytes <= config.segment_bytes.min(i32::MAX as u64).min(space_bytes)
             && index.max(times) <= config.segment_index_bytes
             && view.end.0 - views[0].base.0 <= i64::from(i32::MAX)
     };

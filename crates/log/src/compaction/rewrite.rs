@@ -40,6 +40,8 @@ pub(super) struct Judge<'a> {
     pub aborted: Aborted,
     pub with_records: WithRecords,
     pub pace: Pace<'a>,
+    /// The disk space that is left for new files.
+    pub space_bytes: u64,
 }
 
 /// What is left of a batch.
@@ -148,6 +150,8 @@ pub(super) enum NewIndex {
 pub(super) enum RewriteFault {
     Read(ReadFault),
     Write(DiskError),
+    /// The new files would exceed the space that the run may use.
+    OutOfSpace,
 }
 
 /// Writes what is left of neighbouring segments to the new files of one. `aborted` are the aborted transactions that
@@ -239,6 +243,9 @@ fn copy(view: &SegmentView, judge: &mut Judge<'_>, writer: &mut SegmentWriter) -
         match left {
             Left::Batch(_) if is_later && is_planted(Bug::LoseKeysInJoin) => {
                 writer.skip(&batch).map_err(RewriteFault::Write)?;
+            }
+            Left::Batch(left) if writer.segment.size + left.size() as u64 > judge.space_bytes => {
+                return Err(RewriteFault::OutOfSpace);
             }
             Left::Batch(left) => {
                 writer.is_changed |= left != batch;

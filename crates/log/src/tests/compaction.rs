@@ -1,6 +1,7 @@
 //! Compaction: which records stay, what readers see, and what a power cut at any operation leaves.
 
 mod large;
+mod progress;
 mod removal;
 mod transactions;
 mod twin;
@@ -128,6 +129,7 @@ fn only_the_newest_record_of_a_key_stays() {
         bytes_freed: before - log.size_bytes(),
         // Read once for the keys and once to rewrite it.
         bytes_read: 2 * before - 2 * log.segments.last().unwrap().size,
+        is_out_of_space: false,
     };
     assert_eq!(outcome, expected);
     let expected = [

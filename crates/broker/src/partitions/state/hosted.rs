@@ -106,6 +106,11 @@ pub(crate) struct Hosted {
 pub(crate) enum Compaction {
     Resting,
     UnderWay,
+    /// The last run could not finish one segment with this much disk space.
+    OutOfSpace {
+        space_bytes: u64,
+        retry_at: Moment,
+    },
 }
 
 pub(crate) struct PendingProduce {

@@ -23,6 +23,8 @@ use crate::space::Level;
 
 /// Shorter pauses are added to the next one.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
+/// The wait after a run that had too little disk space, unless more space becomes free.
+const OUT_OF_SPACE_WAIT: Duration = Duration::from_secs(600);
 
 /// Starts compacting the logs that are worth it.
 pub(crate) fn compact(slots: &mut Slots, ctx: &mut Context) {
@@ -31,7 +33,14 @@ pub(crate) fn compact(slots: &mut Slots, ctx: &mut Context) {
         let Slot::Ready(hosted, log) = slot else {
             continue;
         };
-        if hosted.compaction == Compaction::UnderWay || log.config().compaction.is_none() {
+        let may_start = match hosted.compaction {
+            Compaction::Resting => true,
+            Compaction::UnderWay => false,
+            Compaction::OutOfSpace { space_bytes, retry_at } => {
+                ctx.now.moment >= retry_at || usable_space(&ctx.shared) > space_bytes.saturating_add(space_bytes / 8)
+            }
+        };
+        if !may_start || log.config().compaction.is_none() {
             continue;
         }
         // Nobody knows yet whether the records of an open transaction are committed.
@@ -67,7 +76,7 @@ fn begin(ctx: &Context, partition: TopicPartition, job: CompactionJob) -> bool {
     let (shared, inbox) = (Arc::clone(&ctx.shared), ctx.inbox());
     let submitted = ctx.shared.threads.compactions.submit(move || {
         let pauses = Pauses::new(&shared);
-        let result = job.run(&|bytes| {
+        let result = job.within(usable_space(&shared)).run(&|bytes| {
             pauses.after(bytes);
             // The new files are removed when a run is stopped.
             !shared.threads.ending.load(Ordering::Relaxed) && shared.space.level() < Level::ReadOnly
@@ -76,6 +85,15 @@ fn begin(ctx: &Context, partition: TopicPartition, job: CompactionJob) -> bool {
         let _ = inbox.push(Command::Compacted(Box::new(CompactionResult { partition, result })));
     });
     submitted.is_ok()
+}
+
+/// The disk space that a run may use now.
+fn usable_space(shared: &Shared) -> u64 {
+    let room = shared.space.room();
+    // The housekeeper's last measurement does not include the files of the previous run.
+    let measured = shared.data.disk.space(&shared.data.path);
+    room.marks
+        .for_compaction(measured.map_or(room.available, |space| space.available))
 }
 
 /// Pauses a run between its pieces.
@@ -127,6 +145,17 @@ fn exchange(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, done: Compact
             let _ = ctx
                 .inbox()
                 .push(Command::Compacted(Box::new(CompactionResult { partition, result })));
+            None
+        }
+        Ok(Exchanged::Wholly(outcome)) if outcome.is_out_of_space && outcome.segments == 0 => {
+            let (space_bytes, retry_at) = (usable_space(&ctx.shared), ctx.now.moment + OUT_OF_SPACE_WAIT);
+            hosted.compaction = Compaction::OutOfSpace { space_bytes, retry_at };
+            ctx.shared.metrics.compaction_failures.add(1);
+            tracing::warn!(
+                partition = &*hosted.name,
+                space_bytes,
+                "too little disk space to compact one segment"
+            );
             None
         }
         Ok(Exchanged::Wholly(outcome)) => {
