@@ -5,6 +5,7 @@
 //! A broken promise stops the replica's thread; the cluster continues without it.
 
 use klamm_invariants::{Broken, Held, HighWatermarkMonotonic, SingleLeaderPerEpoch, isr_superset};
+use klamm_types::planted::is_any_planted;
 use klamm_types::{HighWatermark, LeaderEpoch, NodeId};
 
 /// The promises checked for one replica.
@@ -16,7 +17,8 @@ pub(crate) struct Promises {
 
 fn held<T>(result: Result<T, Broken>) {
     if let Err(broken) = result {
-        debug_assert!(false, "{broken}");
+        // A planted bug tests the simulation's own checks, so it must get past this one.
+        debug_assert!(is_any_planted(), "{broken}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! Every planted bug is caught: each is put back into the cores, and must then break an invariant in several seeds.
 //!
-//! Needs the feature `planted-bugs`, which only this test turns on; `scripts/test` runs it, in release mode. It prints
+//! Needs the feature `planted-bugs`, which `scripts/test` turns on. It prints
 //! which invariant catches which bug, and within how many seeds.
 
 use std::collections::BTreeMap;

@@ -116,8 +116,14 @@ pub const fn is_planted(_: Bug) -> bool {
     false
 }
 
+/// Whether the current thread has any planted bug.
+#[cfg(not(feature = "planted-bugs"))]
+pub const fn is_any_planted() -> bool {
+    false
+}
+
 #[cfg(feature = "planted-bugs")]
-pub use self::planting::{is_planted, plant};
+pub use self::planting::{is_any_planted, is_planted, plant};
 
 #[cfg(feature = "planted-bugs")]
 mod planting {
@@ -132,6 +138,11 @@ mod planting {
     /// Whether the current thread should behave as if it had this bug.
     pub fn is_planted(bug: Bug) -> bool {
         PLANTED.get() == Some(bug)
+    }
+
+    /// Whether the current thread has any planted bug.
+    pub fn is_any_planted() -> bool {
+        PLANTED.get().is_some()
     }
 
     /// Switches this bug on for the current thread, and all others off. `None` switches all off.
