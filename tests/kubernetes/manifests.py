@@ -56,7 +56,7 @@ def environment(stateful_set, ordinal, namespace=NAMESPACE):
 
 def default_settings():
     """The key and default of each setting, as printed by `klamm config example`."""
-    source = (ROOT / "crates/broker/src/config/declared.rs").read_text()
+    source = (ROOT / "crates/node/src/config/declared.rs").read_text()
     table = source[source.index("\nsettings! {") :]
     return {key: default for key, default in re.findall(r'^    (\w+): [^=]+ = "?([^",]*)', table, re.MULTILINE)}
 

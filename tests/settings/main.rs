@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use klamm_broker::config::{NodeConfig, load};
 use klamm_client::Security;
+use klamm_node::config::{NodeConfig, load};
 use klamm_tests::damage::{begin, mix, mutate};
 use rand::RngExt;
 use rand::rngs::StdRng;

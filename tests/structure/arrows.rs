@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
+use crate::files::{read, root, tracked};
+
 /// Each crate with those of ours that it may use, without `klamm-`. A row may only name crates of the rows above it.
 const ALLOWED: &[(&str, &str)] = &[
     ("klamm-types", ""),
@@ -10,7 +12,8 @@ const ALLOWED: &[(&str, &str)] = &[
     ("klamm-wire", "types"),
     ("klamm-metadata-records", "types"),
     ("klamm-invariants", "types"),
-    ("klamm-security", ""),
+    ("klamm-http-client", ""),
+    ("klamm-security", "http-client"),
     ("klamm-proto", "metadata-records"),
     ("klamm-trace", "proto"),
     ("klamm-metadata", "types metadata-records"),
@@ -24,18 +27,30 @@ const ALLOWED: &[(&str, &str)] = &[
     ),
     (
         "klamm-broker",
-        "types record wire metadata-records proto metadata replication coordinator log partition controller security trace",
+        "types record metadata-records proto metadata replication coordinator log partition controller security trace",
     ),
-    ("klamm-kafka", "types record wire security broker trace"),
+    (
+        "klamm-kafka",
+        "types record wire metadata-records security metadata coordinator trace controller broker",
+    ),
+    (
+        "klamm-node",
+        "types metadata-records security proto metadata replication coordinator trace log controller broker",
+    ),
     ("klamm-serdes", ""),
-    ("klamm-client", "types record wire security serdes"),
+    ("klamm-client", "types record wire http-client security serdes"),
     ("klamm-registry", "types client serdes"),
     ("klamm-console", "types client serdes registry"),
-    ("klamm-http", "types security broker kafka client registry console"),
-    ("klamm-http-client", ""),
+    (
+        "klamm-http",
+        "types security metadata broker kafka node client registry console",
+    ),
     ("klamm-verify", "client invariants types"),
     ("klamm-beside-kafka", "types record wire"),
-    ("klamm-testkit", "security broker controller kafka client"),
+    (
+        "klamm-testkit",
+        "metadata-records security metadata broker kafka node client",
+    ),
     (
         "klamm-sim",
         "types record wire metadata-records metadata replication coordinator log partition invariants",
@@ -44,7 +59,7 @@ const ALLOWED: &[(&str, &str)] = &[
     (
         "klamm",
         "types record wire metadata-records security proto trace metadata replication coordinator log partition controller \
-         broker kafka http serdes client registry console http-client verify faults testkit",
+         broker kafka node http serdes client registry console http-client verify faults testkit",
     ),
     ("klamm-tests", ""),
     // Takes the place of a dependency of openraft.
@@ -63,7 +78,13 @@ const FOREIGN: &[(&str, &[&str])] = &[
     ("sled", &["klamm-controller"]),
     (
         "tonic",
-        &["klamm-proto", "klamm-trace", "klamm-controller", "klamm-broker"],
+        &[
+            "klamm-proto",
+            "klamm-trace",
+            "klamm-controller",
+            "klamm-broker",
+            "klamm-node",
+        ],
     ),
 ];
 
@@ -141,6 +162,48 @@ fn every_arrow_is_in_the_table() {
         .flat_map(|(name, list)| forbidden(name, list))
         .collect();
     assert!(wrong.is_empty(), "forbidden arrows:\n{}", wrong.join("\n"));
+}
+
+/// The workspace crates that a source file re-exports whole: by name, as `self` or with a glob.
+fn reexported_crates(text: &str) -> Vec<&str> {
+    let mut crates = Vec::new();
+    for rest in ["pub use ", "pub extern crate "]
+        .into_iter()
+        .flat_map(|start| text.split(start).skip(1))
+    {
+        let path = rest.split(';').next().unwrap_or(rest).trim_start_matches("::");
+        let (name, items) = path.split_once("::").unwrap_or((path, "self"));
+        let mut items = items.trim_matches(['{', '}']).split(',');
+        let is_whole = items.any(|item| matches!(item.split_whitespace().next(), Some("self" | "*")));
+        if name.starts_with("klamm_") && is_whole {
+            crates.extend(name.split_whitespace().next());
+        }
+    }
+    crates
+}
+
+/// A re-exported crate could be used without a dependency, and so without an entry in the import table.
+#[test]
+fn no_crate_reexports_another() {
+    let mut wrong = Vec::new();
+    for path in tracked(".rs")
+        .iter()
+        .filter(|path| path.starts_with(root().join("crates")))
+    {
+        for name in reexported_crates(&read(path)) {
+            wrong.push(format!("{} re-exports {name}", path.display()));
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn a_reexported_crate_is_found() {
+    for whole in ["", " as log", "::*", "::{self as log, Disk}"] {
+        assert_eq!(reexported_crates(&format!("pub use klamm_log{whole};")), ["klamm_log"]);
+    }
+    let allowed = "use klamm_log as log; pub use klamm_log::{Disk, Log}; pub use bytes;";
+    assert_eq!(reexported_crates(allowed), [""; 0]);
 }
 
 #[test]

@@ -14,11 +14,11 @@ const ROOMS: &[&str] = &[
     "data_threads",
     "disk_threads",
     "space",
-    "config",
+    "access",
+    "published_image",
     "closing",
-    "places",
+    "connection_limit",
     "grpc",
-    "transactional",
     "backend",
     "controllers",
     "producer_ids",
@@ -53,9 +53,8 @@ const ROOMS: &[&str] = &[
     "partitions",
     // Requests from clients, before and after the worker.
     "partitions/requests",
-    "lifecycle",
     "coordinator",
-    "node",
+    "services",
 ];
 
 fn sources() -> PathBuf {
@@ -115,6 +114,6 @@ fn an_arrow_downwards_is_found() {
         downwards("partitions/read", text),
         ["partitions/read may not use partitions/worker"]
     );
-    assert_eq!(downwards("node", text), [""; 0]);
+    assert_eq!(downwards("services", text), [""; 0]);
     assert_eq!(room("partitions/start"), Some("partitions"));
 }

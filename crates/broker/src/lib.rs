@@ -1,27 +1,23 @@
-//! The broker: partitions, replica streams and the broker's life cycle, as thin shells around the pure cores.
+//! The broker: partitions, replica streams and coordinators, as thin shells around the pure cores.
+//!
+//! `klamm-node` reads the settings, and starts and stops these parts.
 
+pub mod access;
 pub mod api;
 pub mod backend;
 pub(crate) mod clock;
 pub mod closing;
-pub mod config;
+pub mod connection_limit;
 pub mod controllers;
 pub mod coordinator;
 pub mod data_threads;
 pub mod disk_threads;
 pub mod grpc;
-pub mod lifecycle;
 pub mod metrics;
-pub mod node;
 pub mod pace;
 pub mod partitions;
-pub mod places;
 pub mod producer_ids;
+pub mod published_image;
 pub mod replica;
+pub mod services;
 pub mod space;
-pub mod transactional;
-
-pub use klamm_controller::cut;
-pub use klamm_coordinator as group;
-pub use klamm_metadata as metadata;
-pub use klamm_metadata_records as schema;

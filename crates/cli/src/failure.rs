@@ -4,12 +4,12 @@
 
 use std::fmt;
 
-use klamm_broker::config::ConfigError;
 use klamm_client::admin::AdminError;
 use klamm_client::{
     AddressError, CommitError, ConnectError, ConsumeError, ErrorCode, GroupError, MetadataError, Obstacle,
     ProduceError, ProducerConfigError, PropertiesError, RequestError, SecurityError, SendError,
 };
+use klamm_node::config::ConfigError;
 
 /// The exit codes as shown in the help text; `docs/operations.md` has the same table.
 pub const EXIT_CODES: &str = "\

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context;
-use klamm_broker::lifecycle::directory::{DataDirectory, kernel_boot_id};
+use klamm_node::lifecycle::directory::{DataDirectory, kernel_boot_id};
 use klamm_types::{ClusterId, DirectoryId, NodeId};
 use serde_json::json;
 

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context;
-use klamm_broker::config;
+use klamm_node::config;
 
 use crate::failure::Failure;
 use crate::output;

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use klamm_broker::config::SETTINGS;
-use klamm_broker::metadata::config::{CLUSTER_SETTINGS, GROUP_SETTINGS, Kind, TOPIC_SETTINGS};
 use klamm_http::metrics;
+use klamm_metadata::config::{CLUSTER_SETTINGS, GROUP_SETTINGS, Kind, TOPIC_SETTINGS};
+use klamm_node::config::SETTINGS;
 
 /// Compares the table that begins with `head` with `rows`. If `KLAMM_WRITE_DOCS` is set, writes the page instead.
 fn has_table(page: &str, head: &str, rows: String) {
@@ -103,7 +103,7 @@ fn settings_of_groups() {
     let rows = GROUP_SETTINGS.iter().map(|setting| {
         let (name, node_name, default) = (setting.name, setting.node_name, setting.default);
         let (min, max) = setting.range;
-        let accepted = klamm_broker::metadata::config::Bounds::Range(min, max).accepted(Kind::Int);
+        let accepted = klamm_metadata::config::Bounds::Range(min, max).accepted(Kind::Int);
         format!(
             "| `{name}` | `{node_name}` | `{default}` | {accepted} | {} |\n",
             setting.doc

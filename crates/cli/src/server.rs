@@ -1,5 +1,7 @@
 //! `klamm server`: runs one node from its start to its orderly stop.
 
+mod logging;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -7,10 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use klamm_broker::config::{self, AccessMode, NodeConfig, Role};
+use klamm_broker::access::AccessMode;
 use klamm_broker::data_threads::DataThreads;
-use klamm_broker::node::{AdvertisedListener, Clients, Node, Runtimes};
-use klamm_kafka::{AccessSettings, Bound, BoundListener, ListenerSettings, Settings, TokenSettings};
+use klamm_kafka::{Bound, BoundListener, ListenerSettings, Settings, TokenSettings};
+use klamm_node::config::{self, NodeConfig, Role};
+use klamm_node::{AdvertisedListener, Clients, Node, Runtimes};
 use klamm_security::sasl::Mechanism;
 use klamm_security::sasl::provider::Location;
 use klamm_security::sasl::token::Expected;
@@ -19,11 +22,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setpriority_process, setrlimi
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::timeout;
-use tracing_subscriber::EnvFilter;
 
 use crate::addresses;
 use crate::failure::Failure;
-use crate::output;
 use crate::runtime::StopSignals;
 
 /// How long clients wait for a node that has just started to receive current metadata.
@@ -60,7 +61,7 @@ pub fn run(args: Args) -> Result<ExitCode, Failure> {
         end_with_parent()?;
     }
     let config = load(&args)?;
-    start_log(&config.log_level, &config.log_format)?;
+    logging::start(&config.log_level, &config.log_format)?;
     if args.dev_faults {
         crate::dev::obey()?;
     }
@@ -368,7 +369,7 @@ fn front_end_settings(config: &NodeConfig) -> anyhow::Result<Settings> {
         tokens: token_settings(config)?,
         session_max: (config.connections_max_reauth_ms > 0)
             .then(|| Duration::from_millis(config.connections_max_reauth_ms)),
-        access: AccessSettings::of(config),
+        access: config.access_settings(),
         connections_per_address_max: config.max_connections_per_ip,
         connections_max: config.connections_max,
         request_bytes_max: config.socket_request_bytes_max,
@@ -377,31 +378,6 @@ fn front_end_settings(config: &NodeConfig) -> anyhow::Result<Settings> {
         fetch_sessions_max: config.max_incremental_fetch_session_cache_slots,
         ..Settings::default()
     })
-}
-
-fn log_filter(level: &str) -> anyhow::Result<EnvFilter> {
-    // openraft logs every step at INFO. The controller logs what matters of that.
-    let quiet = if level.contains("openraft") {
-        level.to_owned()
-    } else {
-        format!("{level},openraft=error")
-    };
-    EnvFilter::try_new(quiet).with_context(|| format!("log_level {level:?} is not a valid filter"))
-}
-
-/// Sets up logging to standard error, as text or JSON. Standard output is for results.
-fn start_log(level: &str, format: &str) -> anyhow::Result<()> {
-    let builder = tracing_subscriber::fmt()
-        .with_env_filter(log_filter(level)?)
-        .with_writer(std::io::stderr);
-    let started = match format {
-        "json" => builder.json().flatten_event(true).try_init(),
-        _ => builder
-            .with_ansi(output::takes_colour(&std::io::stderr()))
-            .with_target(false)
-            .try_init(),
-    };
-    started.map_err(|error| anyhow::anyhow!("starting the log: {error}"))
 }
 
 /// Raises the limit on open files and connections to the maximum allowed for the process. The default is low (1024
@@ -435,14 +411,5 @@ mod tests {
         setrlimit(Resource::Nofile, low).unwrap();
         raise_open_files();
         assert_eq!(getrlimit(Resource::Nofile).current, maximum);
-    }
-
-    #[test]
-    fn openraft_is_quiet_unless_it_is_named() {
-        let filter = |level| log_filter(level).unwrap().to_string();
-        for level in ["debug", "info,klamm_broker=debug"] {
-            assert!(filter(level).contains("openraft=error"), "{level}");
-        }
-        assert_eq!(filter("openraft=info"), "openraft=info");
     }
 }

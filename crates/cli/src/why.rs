@@ -11,9 +11,9 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use klamm_broker::group::history;
-use klamm_broker::node::why::{Answer, Entry, GroupAnswer, Happened};
+use klamm_coordinator::history;
 use klamm_http_client as http;
+use klamm_node::why::{Answer, Entry, GroupAnswer, Happened};
 use klamm_security::tls::{ClientFiles, client_config};
 use klamm_types::Timestamp;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -50,15 +50,15 @@ impl Args {
 
 /// `NAME` or `NAME/PARTITION`. Topic names contain no slash.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct TopicOrPartition {
     topic: String,
     partition: Option<i32>,
 }
 
-impl std::str::FromStr for Place {
+impl std::str::FromStr for TopicOrPartition {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Place, String> {
+    fn from_str(text: &str) -> Result<TopicOrPartition, String> {
         let (topic, partition) = match text.split_once('/') {
             None => (text, None),
             Some((topic, number)) => {
@@ -68,18 +68,18 @@ impl std::str::FromStr for Place {
         };
         klamm_types::validate_topic_name(topic).map_err(|error| error.to_string())?;
         let topic = topic.to_owned();
-        Ok(Place { topic, partition })
+        Ok(TopicOrPartition { topic, partition })
     }
 }
 
-pub async fn topic(common: &Common, place: &Place, args: &Args) -> Result<(), Failure> {
-    let topic = &place.topic;
-    let path = match place.partition {
+pub async fn topic(common: &Common, subject: &TopicOrPartition, args: &Args) -> Result<(), Failure> {
+    let topic = &subject.topic;
+    let path = match subject.partition {
         Some(partition) => format!("/why/partition?topic={topic}&partition={partition}"),
         None => path_of_topic(topic),
     };
     let answer = ask(common, &args.places, &args.limited(path)).await?;
-    print(common, &answer, |entries| match place.partition {
+    print(common, &answer, |entries| match subject.partition {
         Some(_) => lines(entries),
         None => lines_of_partitions(topic, entries),
     })
@@ -384,20 +384,20 @@ pub fn at_http_port(host: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use klamm_broker::node::why::{Leadership, Why};
+    use klamm_node::why::{Leadership, Why};
 
     use super::*;
 
     #[test]
-    fn a_place_is_a_topic_or_a_partition() {
-        let place = |topic: &str, partition| {
+    fn a_subject_is_a_topic_or_a_partition() {
+        let subject = |topic: &str, partition| {
             let topic = topic.to_owned();
-            Ok(Place { topic, partition })
+            Ok(TopicOrPartition { topic, partition })
         };
-        assert_eq!("orders".parse(), place("orders", None));
-        assert_eq!("orders/12".parse(), place("orders", Some(12)));
+        assert_eq!("orders".parse(), subject("orders", None));
+        assert_eq!("orders/12".parse(), subject("orders", Some(12)));
         for wrong in ["", "/1", "orders/", "orders/-1", "orders/x", "a b", "a/1/2"] {
-            assert!(wrong.parse::<Place>().is_err(), "{wrong}");
+            assert!(wrong.parse::<TopicOrPartition>().is_err(), "{wrong}");
         }
     }
 

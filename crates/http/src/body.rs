@@ -9,7 +9,7 @@ use axum::body::{Body, Bytes, to_bytes};
 use axum::response::Response;
 use futures_util::{StreamExt, stream};
 use hyper::body::Body as _;
-use klamm_broker::places::{Place, Places};
+use klamm_broker::connection_limit::{ConnectionLimit, ConnectionPermit};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -19,7 +19,7 @@ use crate::refusal::Refusal;
 
 /// A record of a megabyte, written as text.
 const BYTES_MAX: usize = 4 << 20;
-/// Larger bodies need a place.
+/// Larger bodies need a permit.
 const SMALL_BYTES_MAX: u64 = 64 << 10;
 const LARGE_MAX: usize = 16;
 const LARGE_PER_ADDRESS_MAX: usize = 4;
@@ -28,27 +28,31 @@ const READ_MAX: Duration = Duration::from_secs(30);
 /// Parts of an answer that wait for the client.
 const PARTS_MAX: usize = 2;
 
-/// The places for large bodies that are being read.
-pub(crate) fn places() -> Arc<Places> {
-    Places::new(LARGE_MAX, LARGE_PER_ADDRESS_MAX)
+/// The limit on large bodies that are being read.
+pub(crate) fn limit() -> Arc<ConnectionLimit> {
+    ConnectionLimit::new(LARGE_MAX, LARGE_PER_ADDRESS_MAX)
 }
 
-/// Reads the body of a request. Returns also the place that a large one takes.
-pub(crate) async fn read(body: Body, places: &Arc<Places>, address: IpAddr) -> Result<(Bytes, Option<Place>), Refusal> {
+/// Reads the body of a request. Returns also the permit that a large one takes.
+pub(crate) async fn read(
+    body: Body,
+    limit: &Arc<ConnectionLimit>,
+    address: IpAddr,
+) -> Result<(Bytes, Option<ConnectionPermit>), Refusal> {
     let announced = body.size_hint();
     if announced.lower() > BYTES_MAX as u64 {
         return Err(Refusal::TooLarge { bytes_max: BYTES_MAX });
     }
     let is_small = announced.upper().is_some_and(|bytes| bytes <= SMALL_BYTES_MAX);
-    let place = match is_small {
+    let permit = match is_small {
         true => None,
-        false => Some(places.take(address).ok_or(Refusal::TooMany)?),
+        false => Some(limit.take(address).ok_or(Refusal::TooMany)?),
     };
     match timeout(READ_MAX, to_bytes(body, BYTES_MAX)).await {
         // One whose length was not announced may turn out to be small.
         Ok(Ok(bytes)) => {
-            let place = place.filter(|_| bytes.len() as u64 > SMALL_BYTES_MAX);
-            Ok((bytes, place))
+            let permit = permit.filter(|_| bytes.len() as u64 > SMALL_BYTES_MAX);
+            Ok((bytes, permit))
         }
         // The client has left, or has sent more than it announced.
         Ok(Err(_)) => Err(Refusal::TooLarge { bytes_max: BYTES_MAX }),

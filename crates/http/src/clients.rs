@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use klamm_broker::grpc::kafka::Requester;
-use klamm_broker::node::Node;
 use klamm_client::{ByteStream, Client, ClientConfig, Connecting, Connector};
+use klamm_node::Node;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 

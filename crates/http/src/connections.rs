@@ -1,7 +1,7 @@
 //! The connections of the port: as they are, or inside TLS.
 //!
 //! ```text
-//!   client ─► a place ─► TLS, if the port uses it ─► requests, one after another ─► the threads that answer them
+//!   client ─► a permit ─► TLS, if the port uses it ─► requests, one after another ─► the threads that answer them
 //! ```
 //!
 //! Strangers can connect, too. So everything that a connection takes has a limit: in all, so that the node can go on,
@@ -23,7 +23,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use klamm_broker::closing::{self, OrderlyStream};
-use klamm_broker::places::{Place, Places};
+use klamm_broker::connection_limit::{ConnectionLimit, ConnectionPermit};
 use klamm_kafka::{LogLimit, certified};
 use klamm_security::{Certificates, Principal};
 use socket2::SockRef;
@@ -71,10 +71,10 @@ pub(crate) struct Peer {
     pub is_brief: bool,
 }
 
-/// How long a connection may stay. Its place is free again afterwards.
+/// How long a connection may stay. Its permit is free again afterwards.
 enum Stay {
-    Long(#[expect(dead_code, reason = "kept until the connection ends")] Place),
-    Brief(#[expect(dead_code, reason = "kept until the connection ends")] Place),
+    Long(#[expect(dead_code, reason = "kept until the connection ends")] ConnectionPermit),
+    Brief(#[expect(dead_code, reason = "kept until the connection ends")] ConnectionPermit),
 }
 
 impl Stay {
@@ -93,9 +93,9 @@ pub(crate) struct Port {
     answering: Handle,
     /// Set if the port uses TLS.
     certificates: Option<Arc<Certificates>>,
-    connections: Arc<Places>,
-    brief: Arc<Places>,
-    handshakes: Arc<Places>,
+    connections: Arc<ConnectionLimit>,
+    brief: Arc<ConnectionLimit>,
+    handshakes: Arc<ConnectionLimit>,
     log: LogLimit,
 }
 
@@ -105,9 +105,9 @@ impl Port {
             routes,
             answering,
             certificates,
-            connections: Places::new(CONNECTIONS_MAX, CONNECTIONS_PER_ADDRESS_MAX),
-            brief: Places::new(BRIEF_MAX, BRIEF_PER_ADDRESS_MAX),
-            handshakes: Places::new(HANDSHAKES_MAX, HANDSHAKES_PER_ADDRESS_MAX),
+            connections: ConnectionLimit::new(CONNECTIONS_MAX, CONNECTIONS_PER_ADDRESS_MAX),
+            brief: ConnectionLimit::new(BRIEF_MAX, BRIEF_PER_ADDRESS_MAX),
+            handshakes: ConnectionLimit::new(HANDSHAKES_MAX, HANDSHAKES_PER_ADDRESS_MAX),
             log: LogLimit::default(),
         })
     }
@@ -119,10 +119,10 @@ impl Port {
         }
         loop {
             let (stream, address) = Listener::accept(&mut listener).await;
-            if let Some(place) = self.connections.take(address.ip()) {
-                tokio::spawn(self.clone().connected(stream, address, Stay::Long(place)));
-            } else if let Some(place) = self.brief.take(address.ip()) {
-                tokio::spawn(self.clone().connected(stream, address, Stay::Brief(place)));
+            if let Some(permit) = self.connections.take(address.ip()) {
+                tokio::spawn(self.clone().connected(stream, address, Stay::Long(permit)));
+            } else if let Some(permit) = self.brief.take(address.ip()) {
+                tokio::spawn(self.clone().connected(stream, address, Stay::Brief(permit)));
             } else if let Some(missed) = self.log.may_log() {
                 tracing::warn!(peer = %address, missed, "too many connections to the HTTP port, dropping one");
             }
@@ -157,8 +157,8 @@ impl Port {
         address: IpAddr,
         config: Arc<ServerConfig>,
     ) -> io::Result<TlsStream<OrderlyStream>> {
-        let place = self.handshakes.take(address);
-        let _place = place.ok_or_else(|| io::Error::other("too many clients are setting up TLS"))?;
+        let permit = self.handshakes.take(address);
+        let _permit = permit.ok_or_else(|| io::Error::other("too many clients are setting up TLS"))?;
         timeout(HANDSHAKE_MAX, shake_hands(stream, config)).await?
     }
 

@@ -8,10 +8,10 @@ mod clients;
 mod connections;
 pub mod metrics;
 mod names;
-mod people;
 mod permits;
 mod recent;
 mod refusal;
+mod routes;
 mod security;
 mod why;
 
@@ -22,7 +22,8 @@ use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router, middleware};
-use klamm_broker::node::{NoMetrics, Node, Status};
+use futures_util::future::BoxFuture;
+use klamm_node::{NoMetrics, Node, Status};
 use klamm_types::NodeId;
 use std::sync::{Arc, OnceLock};
 use tokio::net::TcpListener;
@@ -30,7 +31,7 @@ use tokio::runtime::Handle;
 
 use connections::Port;
 pub use names::is_of_other_site;
-pub use people::protect;
+pub use routes::protect;
 pub use security::Security;
 
 const STARTING: &str = "the node is starting: it opens its data directory and checks its logs\n";
@@ -75,28 +76,30 @@ impl FromRequestParts<Served> for Started {
 
 /// Answers requests; does not return. `answering`: the threads that do so, while connections and TLS are the work of the
 /// runtime that polls this.
-pub async fn serve(listener: TcpListener, served: Served, answering: Handle) {
-    let certificates = served.security.certificates.clone();
-    let for_people = people::routes(&served, served.console_thread.as_ref().unwrap_or(&answering));
-    let routes = Router::new()
-        .route("/healthz", get(healthz))
-        .route("/readyz", get(readyz))
-        .route("/available", get(available))
-        .route("/in-sync", get(in_sync))
-        .route("/status", get(status))
-        .route("/metrics", get(scrape))
-        .route("/metadata/backup", get(backup))
-        .route("/cluster/programs", get(programs))
-        .route("/cluster/metrics/{node}", get(scrape_other))
-        .route("/why/topic", get(why::topic))
-        .route("/why/partition", get(why::partition))
-        .route("/why/cluster", get(why::cluster))
-        .route("/why/group", get(why::group))
-        .layer(middleware::from_fn_with_state(served.clone(), security::guard))
-        .with_state(served);
-    // In this order, paths that don't exist are those of the node.
-    let routes = for_people.merge(routes);
-    Port::new(routes, answering, certificates).serve(listener).await;
+pub fn serve(listener: TcpListener, served: Served, answering: Handle) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let certificates = served.security.certificates.clone();
+        let console_and_registry = routes::router(&served, served.console_thread.as_ref().unwrap_or(&answering));
+        let routes = Router::new()
+            .route("/healthz", get(healthz))
+            .route("/readyz", get(readyz))
+            .route("/available", get(available))
+            .route("/in-sync", get(in_sync))
+            .route("/status", get(status))
+            .route("/metrics", get(scrape))
+            .route("/metadata/backup", get(backup))
+            .route("/cluster/programs", get(programs))
+            .route("/cluster/metrics/{node}", get(scrape_other))
+            .route("/why/topic", get(why::topic))
+            .route("/why/partition", get(why::partition))
+            .route("/why/cluster", get(why::cluster))
+            .route("/why/group", get(why::group))
+            .layer(middleware::from_fn_with_state(served.clone(), security::guard))
+            .with_state(served);
+        // In this order, paths that don't exist are those of the node.
+        let routes = console_and_registry.merge(routes);
+        Port::new(routes, answering, certificates).serve(listener).await;
+    })
 }
 
 /// Whether the process works; if not, a restart may help.

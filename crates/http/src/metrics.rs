@@ -18,7 +18,7 @@ pub fn render(families: &[Family]) -> String {
 
 /// All metrics that a node can have, sorted by name.
 pub fn catalogue() -> Vec<&'static Definition> {
-    let mut all = klamm_broker::node::metric_definitions();
+    let mut all = klamm_node::metric_definitions();
     all.extend(klamm_kafka::Metrics::definitions());
     all.sort_by_key(|definition| definition.name);
     all

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use axum::http::uri::Authority;
-use klamm_broker::config::{ControllerAddress, NodeConfig};
+use klamm_node::config::{ControllerAddress, NodeConfig};
 use tokio_rustls::rustls::client::verify_server_name;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
@@ -123,7 +123,7 @@ mod tests {
             ("http_ssl_keystore_location", keystore.to_str().unwrap()),
         ];
         let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        let config = klamm_broker::config::read(None, &Default::default(), &settings).unwrap();
+        let config = klamm_node::config::read(None, &Default::default(), &settings).unwrap();
         let names = Names::of(&config, "Machine");
         for (host, is_known) in [
             ("127.0.0.1:7080", true),

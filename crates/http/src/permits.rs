@@ -1,9 +1,9 @@
 //! What somebody may do with the subjects of the schema registry: what the access rules say about the topics whose
 //! records the schemas are for.
 
-use klamm_broker::config::AccessMode;
-use klamm_broker::metadata::access::Operation;
+use klamm_broker::access::AccessMode;
 use klamm_kafka::Resource;
+use klamm_metadata::access::Operation;
 use klamm_registry::Permits;
 
 use crate::Served;

@@ -31,10 +31,11 @@ use axum::middleware::Next;
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use klamm_broker::config::{AccessMode, HttpConsole, NodeConfig, Role};
-use klamm_broker::metadata::access::Operation;
-use klamm_broker::node::Node;
-use klamm_kafka::{Access, AccessSettings, LogLimit, Logins, Metrics, Resource};
+use klamm_broker::access::{AccessMode, AccessSettings};
+use klamm_kafka::{Access, LogLimit, Logins, Metrics, Resource};
+use klamm_metadata::access::Operation;
+use klamm_node::Node;
+use klamm_node::config::{HttpConsole, NodeConfig, Role};
 use klamm_security::tls::{ClientAuth, ServerFiles, TlsError};
 use klamm_security::{Certificates, Principal, Secret};
 use tokio::time::timeout;
@@ -87,7 +88,7 @@ impl Security {
         Ok(Security {
             certificates: files.map(Certificates::of_server).transpose()?.map(Arc::new),
             login,
-            access: AccessSettings::of(config),
+            access: config.access_settings(),
             metrics,
             names: Names::of(config, machine),
             console: config.http_console,

@@ -15,16 +15,15 @@ mod refusals;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use klamm_broker::config::{AccessMode, NodeConfig};
-use klamm_broker::group::call::Reader;
-use klamm_broker::metadata::Image;
-use klamm_broker::metadata::access::{AccessRules, Asker, CLUSTER_NAME, Operation, ResourceType, Verdict};
+use klamm_broker::access::{AccessMode, AccessSettings};
+use klamm_coordinator::call::Reader;
+use klamm_metadata::Image;
+use klamm_metadata::access::{AccessRules, Asker, CLUSTER_NAME, Operation, ResourceType, Verdict};
 use klamm_security::Principal;
 use klamm_types::ErrorCode;
 
 use crate::context::Client;
 use crate::metrics::Metrics;
-use crate::settings::AccessSettings;
 use crate::topics::OPERATIONS_NOT_ASKED;
 
 pub(crate) use refusals::Refusals;
@@ -114,17 +113,6 @@ struct Limited<'a> {
     principal: String,
     host: IpAddr,
     rules: Arc<AccessRules>,
-}
-
-impl AccessSettings {
-    /// What the settings of a node say.
-    pub fn of(config: &NodeConfig) -> AccessSettings {
-        AccessSettings {
-            mode: config.authorization,
-            super_users: config.super_users.0.clone(),
-            everyone_if_no_rule: config.allow_everyone_if_no_acl_found,
-        }
-    }
 }
 
 impl Client {

@@ -4,9 +4,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use klamm_broker::backend::Backend;
-use klamm_broker::metadata::Image;
-use klamm_broker::places::Places;
+use klamm_broker::backend::{Backend, Groups, LocalNode, Metadata, Producers, Quorum, Records, Transactions};
+use klamm_broker::connection_limit::ConnectionLimit;
+use klamm_metadata::Image;
 use klamm_security::sasl::token::TOKEN_BYTES_MAX;
 use klamm_security::{Principal, SecurityProtocol};
 use klamm_trace::Tracer;
@@ -28,19 +28,20 @@ use crate::settings::Settings;
 /// tokens fit.
 const LOGIN_MEMORY_BYTES: usize = 16 << 20;
 /// Connections that may show a longer token at the same time: as many as that memory is enough for.
-const TOKEN_PLACES: usize = LOGIN_MEMORY_BYTES / TOKEN_BYTES_MAX;
-/// Clients that were refused keep their place until they have the answer, and others may be behind the same address.
-const TOKEN_PLACES_PER_ADDRESS: usize = TOKEN_PLACES / 4;
+const TOKEN_PERMITS: usize = LOGIN_MEMORY_BYTES / TOKEN_BYTES_MAX;
+/// Clients that were refused keep their permit until they have the answer, and others may be behind the same address.
+const TOKEN_PERMITS_PER_ADDRESS: usize = TOKEN_PERMITS / 4;
 
 /// Shared by all connections.
 pub(crate) struct Shared {
-    pub backend: Arc<dyn Backend>,
+    /// Private, so that handlers ask [`Client`] for the part that they need.
+    backend: Arc<dyn Backend>,
     pub settings: Settings,
     pub budget: Budget,
     /// For clients that have not logged in, so that strangers take no memory from others.
     pub login_budget: Budget,
-    /// For those of them that show a long token. Each address has only a few places.
-    pub token_places: Arc<Places>,
+    /// For those of them that show a long token. Each address has only a few permits.
+    pub token_limit: Arc<ConnectionLimit>,
     /// `None`: tokens are not accepted.
     pub token_keys: Option<Arc<TokenKeys>>,
     pub auto_create: AutoCreate,
@@ -70,7 +71,7 @@ impl Shared {
             backend,
             budget,
             login_budget: Budget::new(LOGIN_MEMORY_BYTES, settings.request_memory_wait_max),
-            token_places: Places::new(TOKEN_PLACES, TOKEN_PLACES_PER_ADDRESS),
+            token_limit: ConnectionLimit::new(TOKEN_PERMITS, TOKEN_PERMITS_PER_ADDRESS),
             token_keys: settings.tokens.clone().map(|tokens| Arc::new(TokenKeys::new(tokens))),
             settings,
             auto_create: AutoCreate::default(),
@@ -127,7 +128,31 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub fn backend(&self) -> &dyn Backend {
+    pub fn local_node(&self) -> &dyn LocalNode {
+        self.shared.backend.as_ref()
+    }
+
+    pub fn metadata(&self) -> &dyn Metadata {
+        self.shared.backend.as_ref()
+    }
+
+    pub fn records(&self) -> &dyn Records {
+        self.shared.backend.as_ref()
+    }
+
+    pub fn producers(&self) -> &dyn Producers {
+        self.shared.backend.as_ref()
+    }
+
+    pub fn groups(&self) -> &dyn Groups {
+        self.shared.backend.as_ref()
+    }
+
+    pub fn transactions(&self) -> &dyn Transactions {
+        self.shared.backend.as_ref()
+    }
+
+    pub fn quorum(&self) -> &dyn Quorum {
         self.shared.backend.as_ref()
     }
 

@@ -31,4 +31,4 @@ pub use log_limit::LogLimit;
 pub use logins::Logins;
 pub use metrics::Metrics;
 pub use net::{BindError, Bound, BoundListener, Server, certified};
-pub use settings::{AccessSettings, ListenerSettings, Settings, TokenSettings};
+pub use settings::{ListenerSettings, Settings, TokenSettings};

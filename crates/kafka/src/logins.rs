@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use klamm_broker::metadata::Image;
+use klamm_metadata::Image;
 use klamm_security::Secret;
 use klamm_security::sasl::scram::Credential;
 use klamm_types::Moment;

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use klamm_broker::metadata::Image;
-use klamm_broker::metadata::access::{ScramCredential, ScramMechanism};
+use klamm_metadata::Image;
+use klamm_metadata::access::{ScramCredential, ScramMechanism};
 use klamm_security::Secret;
 use klamm_security::sasl::scram::{Credential, HashFunction};
 use parking_lot::Mutex;
@@ -51,13 +51,13 @@ impl Passwords {
             let nobody = || stored.pattern.nobody(hash, user);
             known.cloned().unwrap_or_else(nobody)
         });
-        let Ok(place) = self.checks.clone().acquire_owned().await else {
+        let Ok(permit) = self.checks.clone().acquire_owned().await else {
             return false;
         };
         let check = move || {
             let is_right = compared.iter().any(|credential| credential.matches(&password));
             // Not before: the client may have gone meanwhile, and others would compute at the same time.
-            drop((turn, place));
+            drop((turn, permit));
             is_right
         };
         tokio::task::spawn_blocking(check).await.unwrap_or(false)

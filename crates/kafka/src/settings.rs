@@ -4,13 +4,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use klamm_broker::config::AccessMode;
+use klamm_broker::access::AccessSettings;
+use klamm_security::SecurityProtocol;
 use klamm_security::sasl::Mechanism;
 use klamm_security::sasl::provider::Location;
 use klamm_security::sasl::scram::HashFunction;
 use klamm_security::sasl::token::Expected;
 use klamm_security::tls::ServerFiles;
-use klamm_security::{Principal, SecurityProtocol};
 
 /// Where a listener binds, and which address it advertises to clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,16 +94,6 @@ impl TokenSettings {
             expected,
         }
     }
-}
-
-/// Who may do what.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AccessSettings {
-    pub mode: AccessMode,
-    /// Who may do everything, whatever the access rules say.
-    pub super_users: Vec<Principal>,
-    /// Whether everybody may use what no access rule is about.
-    pub everyone_if_no_rule: bool,
 }
 
 impl Default for Settings {

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use klamm_broker::api::topic_partition;
-use klamm_broker::metadata::Image;
-use klamm_broker::metadata::access::Operation;
-use klamm_broker::metadata::image::Topic;
+use klamm_metadata::Image;
+use klamm_metadata::access::Operation;
+use klamm_metadata::image::Topic;
 use klamm_types::{ErrorCode, PartitionId, TopicId, TopicPartition, Uuid};
 
 use crate::access::{Access, Resource};

@@ -17,14 +17,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
-use klamm_broker::config;
+use futures_util::future::BoxFuture;
 use klamm_broker::data_threads::DataThreads;
-use klamm_broker::metadata::feature::METADATA_LEVEL_MAX;
-use klamm_broker::node::{AdvertisedListener, Node, Runtimes};
-use klamm_broker::schema::requests::{
+use klamm_kafka::{Bound, ListenerSettings, Server, Settings};
+use klamm_metadata::feature::METADATA_LEVEL_MAX;
+use klamm_metadata_records::requests::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest, controller_request,
 };
-use klamm_kafka::{Bound, ListenerSettings, Server, Settings};
+use klamm_node::config;
+use klamm_node::{AdvertisedListener, Node, Runtimes};
 use klamm_security::SecurityProtocol;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -49,18 +50,18 @@ pub struct Cluster {
 
 impl Cluster {
     /// Starts one node, which is enough for most tests. Topics get one replica.
-    pub async fn start() -> anyhow::Result<Cluster> {
-        Cluster::with_nodes(1).await
+    pub fn start() -> BoxFuture<'static, anyhow::Result<Cluster>> {
+        Cluster::with_nodes(1)
     }
 
     /// Starts several nodes with replication.
-    pub async fn with_nodes(count: i32) -> anyhow::Result<Cluster> {
-        Cluster::found(count, METADATA_LEVEL_MAX).await
+    pub fn with_nodes(count: i32) -> BoxFuture<'static, anyhow::Result<Cluster>> {
+        Box::pin(Cluster::found(count, METADATA_LEVEL_MAX))
     }
 
     /// Starts one node in a cluster that is founded at this metadata level, as an older version would have done.
-    pub async fn at_level(level: u32) -> anyhow::Result<Cluster> {
-        Cluster::found(1, level).await
+    pub fn at_level(level: u32) -> BoxFuture<'static, anyhow::Result<Cluster>> {
+        Box::pin(Cluster::found(1, level))
     }
 
     async fn found(count: i32, level: u32) -> anyhow::Result<Cluster> {
@@ -119,13 +120,15 @@ impl Cluster {
     }
 
     /// Stops every node cleanly.
-    pub async fn stop(self) {
-        for (node, server) in self.nodes {
-            server.stop().await;
-            if let Err(error) = node.stop().await {
-                tracing::warn!(%error, "a node did not stop cleanly");
+    pub fn stop(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            for (node, server) in self.nodes {
+                server.stop().await;
+                if let Err(error) = node.stop().await {
+                    tracing::warn!(%error, "a node did not stop cleanly");
+                }
             }
-        }
+        })
     }
 
     /// Sets defaults for tests: groups don't wait for further members.

@@ -31,12 +31,12 @@ pub(super) struct Surroundings {
 }
 
 impl Surroundings {
-    /// What a leader in this epoch may conclude from a missing topic. The image shown here may be older than the one
-    /// that made this broker the leader.
+    /// What a leader in this epoch may conclude from a missing topic. The image published here may be older than the
+    /// one that made this broker the leader.
     fn topics_age(&self, source: &Source) -> TopicsAge {
         let number = usize::try_from(source.partition.partition.0).ok();
-        let shown = number.and_then(|number| self.epochs.get(number));
-        TopicsAge::of(shown.copied(), source.leader_epoch)
+        let published = number.and_then(|number| self.epochs.get(number));
+        TopicsAge::of(published.copied(), source.leader_epoch)
     }
 }
 
@@ -166,7 +166,7 @@ impl Seen {
     }
 
     pub fn look(&mut self, inner: &Inner) -> Surroundings {
-        let image = inner.shown.image();
+        let image = inner.published.image();
         self.see(&image);
         let delay = image.cluster_config().group_initial_rebalance_delay_ms;
         let mut settings = Settings {

@@ -95,7 +95,7 @@ impl Historian {
         if self.waiting.is_empty() {
             return;
         }
-        let image = inner.shown.image();
+        let image = inner.published.image();
         if image.topic_by_name(HISTORY_TOPIC).is_none() {
             inner.internal_topics.create_history_topic(&image);
         }
@@ -135,7 +135,7 @@ impl Historian {
 
     /// Deletes expired entries.
     async fn sweep(&mut self, inner: &Arc<Inner>) {
-        let image = inner.shown.image();
+        let image = inner.published.image();
         let retention = i64::try_from(inner.config.history_retention.as_millis()).unwrap_or(i64::MAX);
         let oldest = Timestamp(inner.partitions.clock().now().wall.0.saturating_sub(retention));
         for partition in (0..inner.shard_count(&image)).map(PartitionId) {
@@ -180,7 +180,7 @@ impl Historian {
 /// It takes a whole partition to find out, and anybody who may see a group can ask. So only one is read at a time, on
 /// the thread that the partition belongs to, and no longer than somebody waits for it.
 pub(super) async fn read(inner: &Inner, group: &str) -> Result<Vec<Entry>, ErrorCode> {
-    let image = inner.shown.image();
+    let image = inner.published.image();
     if image.applied_index() == 0 {
         return Err(ErrorCode::BrokerNotAvailable);
     }

@@ -37,7 +37,7 @@ type Answered = (String, i32, MarkerAnswer);
 
 /// Asks all leaders at the same time, and reports each answer as soon as it is there.
 pub(super) async fn carry_out(inner: Arc<Inner>, source: Source, order: Order, answers: mpsc::UnboundedSender<Event>) {
-    let image = inner.shown.image();
+    let image = inner.published.image();
     let (by_leader, at_once) = sort(&image, &source, &order.partitions);
     let tell = |partitions: Vec<Answered>| {
         let answered = MarkersAnswered {
@@ -80,9 +80,9 @@ pub(super) async fn carry_out(inner: Arc<Inner>, source: Source, order: Order, a
 /// The partitions by their leaders, and the answers for those that have none.
 fn sort(image: &Image, source: &Source, partitions: &Partitions) -> (BTreeMap<NodeId, Vec<Named>>, Vec<Answered>) {
     // A missing topic was deleted, unless the image is older than this broker's leadership: then it may be new.
-    let shown = image.topic_by_name(TRANSACTIONS_TOPIC);
-    let shown = shown.and_then(|topic| topic.partition(source.partition.partition));
-    let missing = match TopicsAge::of(shown.map(|state| state.leader_epoch), source.leader_epoch) {
+    let published = image.topic_by_name(TRANSACTIONS_TOPIC);
+    let published = published.and_then(|topic| topic.partition(source.partition.partition));
+    let missing = match TopicsAge::of(published.map(|state| state.leader_epoch), source.leader_epoch) {
         TopicsAge::Current => MarkerAnswer::Deleted,
         TopicsAge::MayBeOlder => MarkerAnswer::Failed(ErrorCode::UnknownTopicOrPartition),
     };
@@ -114,7 +114,7 @@ pub(super) async fn write(
     generation: Generation,
     partitions: &[TopicPartition],
 ) -> Vec<ErrorCode> {
-    let image = inner.shown.image();
+    let image = inner.published.image();
     let offsets = image.topic_by_name(OFFSETS_TOPIC).map(|topic| topic.id);
     let written = partitions.iter().map(|&partition| async move {
         match Some(partition.topic) == offsets {

@@ -48,12 +48,11 @@ use klamm_types::{ErrorCode, NodeId, TopicPartition};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc, watch};
 
-use crate::config::NodeConfig;
+use crate::backend::TransactionalOffsets;
 use crate::controllers::Controllers;
-use crate::node::Shown;
 use crate::partitions::Partitions;
 use crate::producer_ids::ProducerIds;
-use crate::transactional::TransactionalOffsets;
+use crate::published_image::PublishedImage;
 use groups::Groups;
 use internal_topics::InternalTopics;
 use peers::Peers;
@@ -62,7 +61,8 @@ use supervisor::led_partitions;
 use transactions::Transactions;
 
 pub use metrics::Metrics;
-pub(crate) use service::{PeerService, Started};
+pub(crate) use service::PeerService;
+pub use service::Started;
 
 /// The topic whose partitions are the shards of groups.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -97,49 +97,12 @@ pub struct CoordinatorConfig {
     pub brokers_expected: usize,
 }
 
-impl CoordinatorConfig {
-    pub fn from_node(config: &NodeConfig) -> CoordinatorConfig {
-        let milliseconds = Duration::from_millis;
-        CoordinatorConfig {
-            groups: klamm_coordinator::Settings {
-                session_timeout_min: milliseconds(config.group_min_session_timeout_ms),
-                session_timeout_max: milliseconds(config.group_max_session_timeout_ms),
-                members_max: config.group_max_size,
-                consumer_session_timeout: milliseconds(config.group_consumer_session_timeout_ms),
-                consumer_heartbeat_interval: milliseconds(config.group_consumer_heartbeat_interval_ms),
-                consumer_reconcile_interval: milliseconds(config.group_consumer_reconcile_interval_ms),
-                consumer_resting_interval: milliseconds(config.group_consumer_resting_interval_ms),
-                consumer_members_max: config.group_consumer_max_size,
-                consumer_assignment_interval: milliseconds(config.group_consumer_assignment_interval_ms),
-                offset_metadata_bytes_max: config.offset_metadata_max_bytes,
-                offsets_retention: Duration::from_secs(config.offsets_retention_minutes * 60),
-                offsets_retention_check: milliseconds(config.offsets_retention_check_interval_ms),
-                ..klamm_coordinator::Settings::default()
-            },
-            offsets_partitions: config.offsets_topic_num_partitions,
-            offsets_replication_factor: config.offsets_topic_replication_factor,
-            transactions: txn::Settings {
-                timeout_max: milliseconds(config.transaction_max_timeout_ms),
-                id_expiration: milliseconds(config.transactional_id_expiration_ms),
-                ..txn::Settings::default()
-            },
-            transactions_partitions: config.transaction_state_log_num_partitions,
-            transactions_replication_factor: config.transaction_state_log_replication_factor,
-            commit_timeout: milliseconds(config.offsets_commit_timeout_ms),
-            history_entries: config.group_history_entries,
-            history_retention: Duration::from_secs(config.group_history_retention_minutes * 60),
-            unowned_patience: milliseconds(config.group_unowned_warning_ms),
-            brokers_expected: config.controllers.len(),
-        }
-    }
-}
-
 /// What the runtime needs.
-pub(crate) struct Parts {
+pub struct Parts {
     pub node: NodeId,
     pub config: CoordinatorConfig,
     pub partitions: Partitions,
-    pub shown: Shown,
+    pub published: PublishedImage,
     pub controllers: Arc<dyn Controllers>,
     pub producer_ids: ProducerIds,
     pub data_runtime: Handle,
@@ -153,7 +116,7 @@ pub(crate) struct Inner {
     node: NodeId,
     config: CoordinatorConfig,
     partitions: Partitions,
-    shown: Shown,
+    published: PublishedImage,
     internal_topics: InternalTopics,
     groups: Shards<Groups>,
     transactions: Shards<Transactions>,
@@ -168,15 +131,15 @@ pub(crate) struct Inner {
 
 impl Coordinators {
     /// Starts the runtime. It ends when the node stops.
-    pub(crate) fn start(parts: Parts) -> Coordinators {
+    pub fn start(parts: Parts) -> Coordinators {
         let internal_topics = InternalTopics::new(&parts);
         let (history, entries) = mpsc::channel(historian::QUEUE_MAX);
         let inner = Arc::new(Inner {
             node: parts.node,
             config: parts.config,
-            peers: Peers::new(parts.shown.clone(), parts.partitions.dialer().clone()),
+            peers: Peers::new(parts.published.clone(), parts.partitions.dialer().clone()),
             partitions: parts.partitions,
-            shown: parts.shown,
+            published: parts.published,
             internal_topics,
             groups: Shards::default(),
             transactions: Shards::default(),
@@ -196,7 +159,7 @@ impl Coordinators {
     /// The broker that coordinates a group; COORDINATOR_NOT_AVAILABLE while there is none. If the internal topic is
     /// missing, starts to create it.
     pub fn locate(&self, group: &str) -> Result<NodeId, ErrorCode> {
-        let image = self.0.shown.image();
+        let image = self.0.published.image();
         if image.topic_by_name(OFFSETS_TOPIC).is_none() {
             self.0.internal_topics.create_offsets_topic(&image);
         }
@@ -232,7 +195,7 @@ impl Coordinators {
 
     /// The broker that coordinates a transactional id, like [`Coordinators::locate`].
     pub fn locate_transaction(&self, id: &str) -> Result<NodeId, ErrorCode> {
-        let image = self.0.shown.image();
+        let image = self.0.published.image();
         if !image.has_transactions() {
             // Any broker can tell the client that there are no transactions.
             return Ok(self.0.node);

@@ -8,7 +8,7 @@ use klamm_types::ErrorCode;
 
 use super::verification::{self, Question};
 use super::{Inner, OFFSETS_TOPIC, shard_number};
-use crate::transactional::TransactionalOffsets;
+use crate::backend::TransactionalOffsets;
 
 /// Makes sure that the group's offsets belong to the transaction, and commits them.
 pub(super) async fn commit(inner: &Inner, asked: TransactionalOffsets) -> Result<Vec<CommittedTopic>, ErrorCode> {
@@ -18,7 +18,7 @@ pub(super) async fn commit(inner: &Inner, asked: TransactionalOffsets) -> Result
         generation,
         offsets,
     } = asked;
-    let image = inner.shown.image();
+    let image = inner.published.image();
     let topic = image.topic_by_name(OFFSETS_TOPIC).ok_or(ErrorCode::NotCoordinator)?;
     let number = shard_number(&offsets.group, topic).ok_or(ErrorCode::NotCoordinator)?;
     // Asked first: the transaction may end while its coordinator is asked.

@@ -12,7 +12,7 @@ use klamm_types::{ErrorCode, NodeId, TopicPartition};
 use parking_lot::Mutex;
 use tonic::transport::Channel;
 
-use super::Shown;
+use super::PublishedImage;
 use super::verification::Question;
 use crate::grpc;
 
@@ -22,7 +22,7 @@ const VERIFY_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// See the module.
 pub(super) struct Peers {
-    shown: Shown,
+    published: PublishedImage,
     dialer: Dialer,
     connections: Mutex<BTreeMap<NodeId, Connection>>,
 }
@@ -33,9 +33,9 @@ struct Connection {
 }
 
 impl Peers {
-    pub fn new(shown: Shown, dialer: Dialer) -> Peers {
+    pub fn new(published: PublishedImage, dialer: Dialer) -> Peers {
         Peers {
-            shown,
+            published,
             dialer,
             connections: Mutex::default(),
         }
@@ -115,7 +115,7 @@ impl Peers {
 
     /// A client for this broker; `None` if the broker is unknown.
     fn client(&self, node: NodeId) -> Option<PeerClient<Channel>> {
-        let image = self.shown.image();
+        let image = self.published.image();
         let address = &image.broker(node)?.grpc_address;
         let mut connections = self.connections.lock();
         if let Some(known) = connections.get(&node)

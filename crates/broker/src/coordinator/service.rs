@@ -13,7 +13,7 @@ use super::verification::Question;
 use super::{Coordinators, Inner, markers, verification};
 
 /// The coordinators of a node, once they have been started.
-pub(crate) type Started = Arc<OnceLock<Coordinators>>;
+pub type Started = Arc<OnceLock<Coordinators>>;
 
 /// See the module.
 pub(crate) struct PeerService(Started);

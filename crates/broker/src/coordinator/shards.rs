@@ -65,7 +65,7 @@ impl<K: Kind> Shards<K> {
         name: &str,
         call: <K::Shard as Coordinator>::Call,
     ) -> Result<ReplyOf<K>, ErrorCode> {
-        let image = inner.shown.image();
+        let image = inner.published.image();
         let topic = image.topic_by_name(K::TOPIC).ok_or(ErrorCode::NotCoordinator)?;
         let number = shard_number(name, topic).ok_or(ErrorCode::NotCoordinator)?;
         let asks = self.find(inner.node, topic, number)?;
@@ -79,7 +79,7 @@ impl<K: Kind> Shards<K> {
         number: PartitionId,
         call: <K::Shard as Coordinator>::Call,
     ) -> Result<ReplyOf<K>, ErrorCode> {
-        let image = inner.shown.image();
+        let image = inner.published.image();
         let topic = image.topic_by_name(K::TOPIC).ok_or(ErrorCode::NotCoordinator)?;
         let asks = self.find(inner.node, topic, number)?;
         ask(&asks, call).await

@@ -14,7 +14,7 @@ use crate::api::topic_partition;
 /// Runs until the node stops.
 pub(super) async fn run(inner: Weak<Inner>) {
     let Some(strong) = inner.upgrade() else { return };
-    let (mut shown, mut roles) = (strong.shown.watch(), strong.partitions.roles_changed());
+    let (mut published, mut roles) = (strong.published.watch(), strong.partitions.roles_changed());
     let mut stopping = strong.stopping.subscribe();
     let mut seen = Seen::default();
     let (surroundings, watched) = watch::channel(seen.look(&strong));
@@ -23,7 +23,7 @@ pub(super) async fn run(inner: Weak<Inner>) {
     loop {
         {
             let Some(inner) = inner.upgrade() else { return };
-            if seen.has_news(&inner.shown.image()) {
+            if seen.has_news(&inner.published.image()) {
                 surroundings.send_replace(seen.look(&inner));
             }
             inner
@@ -36,7 +36,7 @@ pub(super) async fn run(inner: Weak<Inner>) {
         tokio::select! {
             // An error means that the last handle is gone.
             _ = stopping.changed() => return,
-            changed = shown.changed() => if changed.is_err() { return },
+            changed = published.changed() => if changed.is_err() { return },
             changed = roles.changed() => if changed.is_err() { return },
             // A shard has ended by itself. If this broker still leads, another one is started.
             _ = endings.recv() => {}
@@ -46,7 +46,7 @@ pub(super) async fn run(inner: Weak<Inner>) {
 
 /// The partitions of an internal topic that this broker leads.
 pub(super) fn led_partitions(inner: &Inner, topic: &str) -> BTreeMap<PartitionId, (TopicPartition, LeaderEpoch)> {
-    let image = inner.shown.image();
+    let image = inner.published.image();
     let Some(topic) = image.topic_by_name(topic) else {
         return BTreeMap::new();
     };

@@ -29,7 +29,7 @@ impl Controllers for NoControllers {
     }
 }
 
-/// The coordinators of node 0, and the metadata that they are shown.
+/// The coordinators of node 0, and the metadata that they see.
 struct Bench {
     cluster: Cluster,
     coordinators: Coordinators,
@@ -74,7 +74,7 @@ impl Bench {
         (self.coordinators, self.image, self.index) = start(&self.cluster);
     }
 
-    /// Changes the metadata of the brokers and what the coordinators are shown.
+    /// Changes the metadata of the brokers and what the coordinators see.
     async fn change(&self, change: impl FnOnce(&mut Meta)) {
         self.cluster.change(change).await;
         self.show();
@@ -158,13 +158,13 @@ pub(super) fn config() -> CoordinatorConfig {
 
 fn start(cluster: &Cluster) -> (Coordinators, Arc<ArcSwap<Image>>, watch::Sender<u64>) {
     let image = cluster.meta.lock().image();
-    let (index, shown) = watch::channel(image.applied_index());
-    let (shown, image) = Shown::new(image, shown);
+    let (index, published) = watch::channel(image.applied_index());
+    let (published, image) = PublishedImage::new(image, published);
     let coordinators = Coordinators::start(Parts {
         node: NodeId(0),
         config: config(),
         partitions: cluster.node(0).partitions.clone(),
-        shown,
+        published,
         controllers: Arc::new(NoControllers),
         producer_ids: ProducerIds::start(NodeId(0), watch::channel(BrokerEpoch(1)).1, Arc::new(NoControllers)),
         data_runtime: Handle::current(),
@@ -278,7 +278,7 @@ async fn a_disk_that_fails_ends_the_coordination() {
     bench.stop().await;
 }
 
-/// A broker may learn that it leads before it shows the image that says so.
+/// A broker may learn that it leads before it publishes the image that says so.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn by_an_older_image_no_offset_is_deleted() {
     let bench = Bench::on_real_disks().await;

@@ -43,7 +43,7 @@ impl Controllers for GivesIds {
     }
 }
 
-/// One broker's coordinators, and the metadata that they are shown.
+/// One broker's coordinators, and the metadata that they see.
 struct Broker {
     coordinators: Coordinators,
     image: Arc<ArcSwap<Image>>,
@@ -71,8 +71,8 @@ impl Bench {
         let ids = Arc::new(GivesIds::default());
         let brokers = cluster.nodes.iter().map(|node| {
             let image = cluster.meta.lock().image();
-            let (index, shown) = watch::channel(image.applied_index());
-            let (shown, image) = Shown::new(image, shown);
+            let (index, published) = watch::channel(image.applied_index());
+            let (published, image) = PublishedImage::new(image, published);
             let coordinators = Coordinators::start(Parts {
                 node: node.id,
                 config: CoordinatorConfig {
@@ -80,7 +80,7 @@ impl Bench {
                     ..super::tests::config()
                 },
                 partitions: node.partitions.clone(),
-                shown,
+                published,
                 controllers: ids.clone(),
                 producer_ids: ProducerIds::start(node.id, watch::channel(BrokerEpoch(1)).1, ids.clone()),
                 data_runtime: Handle::current(),

@@ -43,7 +43,7 @@ pub(super) async fn run(inner: Weak<Inner>) {
             asked = partitions.unverified() => asked,
         };
         let Some(inner) = inner.upgrade() else { return };
-        for (question, asking) in grouped(&inner.shown.image(), asked) {
+        for (question, asking) in grouped(&inner.published.image(), asked) {
             tokio::spawn(answer(inner.clone(), question, asking));
         }
     }
@@ -118,7 +118,7 @@ pub(super) async fn ask(inner: &Inner, question: &Question) -> Result<(), ErrorC
 }
 
 async fn ask_once(inner: &Inner, question: &Question) -> Result<(), ErrorCode> {
-    let coordinator = leader_of(&inner.shown.image(), TRANSACTIONS_TOPIC, &question.id)?;
+    let coordinator = leader_of(&inner.published.image(), TRANSACTIONS_TOPIC, &question.id)?;
     match coordinator == inner.node {
         true => ask_here(inner, question).await,
         false => inner.peers.verify(coordinator, question).await,
@@ -128,7 +128,7 @@ async fn ask_once(inner: &Inner, question: &Question) -> Result<(), ErrorCode> {
 /// Asks the coordinator on this broker.
 pub(super) async fn ask_here(inner: &Inner, question: &Question) -> Result<(), ErrorCode> {
     // A transaction gets only partitions that its coordinator knows. So a partition that is missing later was deleted.
-    let image = inner.shown.image();
+    let image = inner.published.image();
     if !question.partitions.iter().all(|(topic, numbers)| {
         let topic = image.topic_by_name(topic);
         topic.is_some_and(|topic| {

@@ -19,9 +19,8 @@ use tokio::time::timeout;
 
 use super::kafka::{FrontEnd, KAFKA_PREFACE};
 use super::strangers::{Admission, Stranger};
-use super::{Accepted, DATA_PREFACE, DataServers, Incoming, NodeTls, UNSENT_BYTES_MAX};
+use super::{Accepted, DATA_PREFACE, DataServers, GrpcTls, Incoming, NodeTls, UNSENT_BYTES_MAX};
 use crate::closing::OrderlyStream;
-use crate::config::GrpcTls;
 use crate::data_threads::DataThreads;
 
 /// A connection that has not shown by then which kind it is gets closed.
@@ -47,7 +46,7 @@ pub(super) struct Acceptor {
     threads: DataThreads,
     tls: NodeTls,
     handshakes: Admission,
-    places: Admission,
+    admission: Admission,
 }
 
 /// The servers that connections are sorted to.
@@ -102,7 +101,7 @@ impl Acceptor {
             kafka: servers.kafka,
             threads: servers.threads,
             handshakes: Admission::new(HANDSHAKES_MAX, Arc::clone(&tls.nodes)),
-            places: Admission::new(STRANGERS_MAX, Arc::clone(&tls.nodes)),
+            admission: Admission::new(STRANGERS_MAX, Arc::clone(&tls.nodes)),
             tls,
         }
     }
@@ -146,9 +145,9 @@ impl Acceptor {
                 Ok(())
             }
             Ok(stream) => match (&self.strangers, target) {
-                (Some(strangers), Target::Control) => match self.places.take(peer.ip()) {
-                    Some(place) => {
-                        drop(strangers.send(Ok(Stranger::new(stream, place))).await);
+                (Some(strangers), Target::Control) => match self.admission.take(peer.ip()) {
+                    Some(permit) => {
+                        drop(strangers.send(Ok(Stranger::new(stream, permit))).await);
                         Ok(())
                     }
                     None => Err(Refusal::TooManyStrangers),
@@ -187,7 +186,7 @@ impl Acceptor {
         if first.map_err(|_| Refusal::Silent)?? != TLS_HANDSHAKE {
             return Ok(NodeStream::Plain(watched(stream)));
         }
-        let _place = self.handshakes.take(peer.ip()).ok_or(Refusal::TooMany)?;
+        let _permit = self.handshakes.take(peer.ip()).ok_or(Refusal::TooMany)?;
         let accepted = timeout(HANDSHAKE_TIMEOUT, tls::accept(certificates, watched(stream))).await;
         accepted.map_err(|_| Refusal::Slow)?.map_err(Refusal::Tls)
     }

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use klamm_controller::Dialer;
 use klamm_controller::tls::{NodeAddresses, NodeCertificates, NodeStream};
 use klamm_controller::traffic::Watched;
@@ -43,7 +44,6 @@ pub use dial::{data_channel, dial_data};
 use kafka::FrontEnd;
 
 use crate::closing::OrderlyStream;
-use crate::config::{GrpcTls, NodeConfig};
 use crate::data_threads::DataThreads;
 
 const DATA_PREFACE: &[u8; 6] = b"KDATA\n";
@@ -73,6 +73,18 @@ pub struct Services {
     pub tls: NodeTls,
 }
 
+/// Whether nodes use TLS with each other. In this order, each step works with nodes that are one step behind or ahead.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum GrpcTls {
+    #[default]
+    Off,
+    /// Nodes that connect with TLS are accepted, too.
+    Accepted,
+    /// This node connects with TLS; others may connect without.
+    Used,
+    Required,
+}
+
 /// How this node uses TLS with others. Clones share the certificates.
 #[derive(Clone, Default)]
 pub struct NodeTls {
@@ -85,23 +97,17 @@ pub struct NodeTls {
 }
 
 impl NodeTls {
-    /// Reads the certificates, if the settings ask for TLS.
+    /// Reads the certificates, unless TLS is off.
     ///
     /// # Errors
     /// The files can't be used.
-    pub fn open(config: &NodeConfig) -> Result<NodeTls, TlsError> {
-        if config.grpc_tls == GrpcTls::Off {
+    pub fn open(mode: GrpcTls, files: NodeFiles) -> Result<NodeTls, TlsError> {
+        if mode == GrpcTls::Off {
             return Ok(NodeTls::default());
         }
-        // Both are set then; an empty path can't be read.
-        let certificates = NodeCertificates::of_node(NodeFiles {
-            node: config.node_id,
-            keystore: config.grpc_ssl_keystore_location.clone().unwrap_or_default(),
-            truststore: config.grpc_ssl_truststore_location.clone().unwrap_or_default(),
-        })?;
         Ok(NodeTls {
-            mode: config.grpc_tls,
-            certificates: Some(Arc::new(certificates)),
+            mode,
+            certificates: Some(Arc::new(NodeCertificates::of_node(files)?)),
             ..NodeTls::default()
         })
     }
@@ -124,38 +130,40 @@ impl NodeTls {
 }
 
 /// Serves until `stop` changes, on the control runtime. Accepted connections end then too.
-pub async fn serve(listener: TcpListener, services: Services, stop: watch::Receiver<bool>) {
-    let strangers = services.tls.certificates.as_ref().map(|certificates| {
-        tokio::spawn(until_stopped(Arc::clone(certificates).watch(), stop.clone()));
-        let routes = strangers::refusing(services.open, Arc::clone(&services.tls.refused));
-        start(strangers::server(), routes, &stop)
-    });
-    let servers = Servers {
-        control: start(server(), services.control, &stop),
-        strangers,
-        data: DataServers::start(services.data, &services.data_threads, &stop),
-        kafka: services.kafka,
-        threads: services.data_threads,
-    };
-    let acceptor = Arc::new(Acceptor::new(servers, services.tls));
-    let mut stop = stop;
-    loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
-            _ = stop.changed() => return,
+pub fn serve(listener: TcpListener, services: Services, stop: watch::Receiver<bool>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let strangers = services.tls.certificates.as_ref().map(|certificates| {
+            tokio::spawn(until_stopped(Arc::clone(certificates).watch(), stop.clone()));
+            let routes = strangers::refusing(services.open, Arc::clone(&services.tls.refused));
+            start(strangers::server(), routes, &stop)
+        });
+        let servers = Servers {
+            control: start(server(), services.control, &stop),
+            strangers,
+            data: DataServers::start(services.data, &services.data_threads, &stop),
+            kafka: services.kafka,
+            threads: services.data_threads,
         };
-        match accepted {
-            Ok((stream, peer)) => {
-                crate::cut::connected().await;
-                tokio::spawn(Arc::clone(&acceptor).sort(stream, peer));
-            }
-            // Most likely the process is out of file descriptors: give it time to close some.
-            Err(error) => {
-                tracing::warn!(%error, "accepting a gRPC connection failed");
-                tokio::time::sleep(Duration::from_millis(20)).await;
+        let acceptor = Arc::new(Acceptor::new(servers, services.tls));
+        let mut stop = stop;
+        loop {
+            let accepted = tokio::select! {
+                accepted = listener.accept() => accepted,
+                _ = stop.changed() => return,
+            };
+            match accepted {
+                Ok((stream, peer)) => {
+                    klamm_controller::cut::connected().await;
+                    tokio::spawn(Arc::clone(&acceptor).sort(stream, peer));
+                }
+                // Most likely the process is out of file descriptors: give it time to close some.
+                Err(error) => {
+                    tracing::warn!(%error, "accepting a gRPC connection failed");
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
             }
         }
-    }
+    })
 }
 
 async fn until_stopped(work: impl Future<Output = ()>, mut stop: watch::Receiver<bool>) {

@@ -1,7 +1,7 @@
 //! Connections that have not shown the certificate of a node: how many there may be, and what they are served.
 //!
-//! Where nodes were met, there are places of their own for such connections, so that strangers at other addresses can't
-//! keep nodes from connecting, nor from finding out who is alive.
+//! Addresses where nodes were met have a separate limit for such connections, so that strangers at other addresses
+//! can't keep nodes from connecting, nor from finding out who is alive.
 
 use std::io;
 use std::net::IpAddr;
@@ -20,7 +20,7 @@ use tonic::transport::Server;
 use tonic::transport::server::Connected;
 
 use super::Accepted;
-use crate::places::{Place, Places};
+use crate::connection_limit::{ConnectionLimit, ConnectionPermit};
 
 /// What those are told who ask for more than they may.
 pub(super) const REFUSAL: &str =
@@ -33,11 +33,11 @@ const END_TIMEOUT: Duration = Duration::from_secs(1);
 /// How much may be sent before it is read. HTTP/2 allows no less for a connection.
 const WINDOW_BYTES: u32 = 65_535;
 
-/// The places for one kind of such connections.
+/// The limits for one kind of such connections.
 pub(super) struct Admission {
     nodes: Arc<NodeAddresses>,
-    at_nodes: Arc<Places>,
-    elsewhere: Arc<Places>,
+    at_nodes: Arc<ConnectionLimit>,
+    elsewhere: Arc<ConnectionLimit>,
 }
 
 impl Admission {
@@ -45,13 +45,13 @@ impl Admission {
     pub fn new(max: usize, nodes: Arc<NodeAddresses>) -> Admission {
         Admission {
             nodes,
-            at_nodes: Places::new(4 * max, max),
-            elsewhere: Places::new(max, per_address(max)),
+            at_nodes: ConnectionLimit::new(4 * max, max),
+            elsewhere: ConnectionLimit::new(max, per_address(max)),
         }
     }
 
     /// `None` if there are too many already.
-    pub fn take(&self, address: IpAddr) -> Option<Place> {
+    pub fn take(&self, address: IpAddr) -> Option<ConnectionPermit> {
         match self.nodes.has(address) {
             true => self.at_nodes.take(address),
             false => self.elsewhere.take(address),
@@ -59,20 +59,23 @@ impl Admission {
     }
 }
 
-/// How many of the places may be taken from one address at which no node was met.
+/// How many of the permits may be taken from one address at which no node was met.
 pub(super) const fn per_address(max: usize) -> usize {
     max / 8
 }
 
-/// A connection that keeps its place until it ends.
+/// A connection that keeps its permit until it ends.
 pub(super) struct Stranger {
     stream: Accepted,
-    _place: Place,
+    _permit: ConnectionPermit,
 }
 
 impl Stranger {
-    pub fn new(stream: Accepted, place: Place) -> Stranger {
-        Stranger { stream, _place: place }
+    pub fn new(stream: Accepted, permit: ConnectionPermit) -> Stranger {
+        Stranger {
+            stream,
+            _permit: permit,
+        }
     }
 }
 
@@ -129,12 +132,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn strangers_leave_places_to_nodes() {
+    fn strangers_leave_permits_to_nodes() {
         let nodes = Arc::new(NodeAddresses::default());
         let node = IpAddr::from([10, 0, 0, 1]);
         nodes.add(node);
-        let places = Admission::new(16, nodes);
-        let take_all = |address: IpAddr| std::iter::from_fn(|| places.take(address)).collect::<Vec<_>>();
+        let admission = Admission::new(16, nodes);
+        let take_all = |address: IpAddr| std::iter::from_fn(|| admission.take(address)).collect::<Vec<_>>();
         let taken: Vec<_> = (1..=9).map(|host| take_all([10, 0, 1, host].into())).collect();
         let counts: Vec<usize> = taken.iter().map(Vec::len).collect();
         assert_eq!(counts, [2, 2, 2, 2, 2, 2, 2, 2, 0]);

@@ -110,14 +110,12 @@ impl Files {
     }
 
     fn tls(&self, mode: GrpcTls) -> NodeTls {
-        let config = NodeConfig {
-            node_id: SERVER.0,
-            grpc_tls: mode,
-            grpc_ssl_keystore_location: Some(self.at("server")),
-            grpc_ssl_truststore_location: Some(self.truststore()),
-            ..NodeConfig::default()
+        let files = NodeFiles {
+            node: SERVER.0,
+            keystore: self.at("server"),
+            truststore: self.truststore(),
         };
-        NodeTls::open(&config).unwrap()
+        NodeTls::open(mode, files).unwrap()
     }
 
     /// Connects with this certificate, whether or not a node would use it.
@@ -297,11 +295,11 @@ async fn only_nodes_ask_a_broker_on_behalf_of_others() {
 
 #[test]
 fn files_that_are_missing_are_named() {
-    let config = NodeConfig {
-        grpc_tls: GrpcTls::Accepted,
-        grpc_ssl_keystore_location: Some(PathBuf::from("/nowhere/node.pem")),
-        ..NodeConfig::default()
+    let files = NodeFiles {
+        node: SERVER.0,
+        keystore: PathBuf::from("/nowhere/node.pem"),
+        truststore: PathBuf::new(),
     };
-    let error = NodeTls::open(&config).err().unwrap();
+    let error = NodeTls::open(GrpcTls::Accepted, files).err().unwrap();
     assert_eq!(error.to_string(), "reading /nowhere/node.pem");
 }

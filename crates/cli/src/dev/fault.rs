@@ -5,7 +5,8 @@
 use std::io::{BufRead, Write};
 
 use anyhow::Context;
-use klamm_broker::{cut, space};
+use klamm_broker::space;
+use klamm_controller::cut;
 
 /// What a node simulates. It has one fault at a time, and none after a start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -75,7 +75,7 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
             let admin = connect(common).await?.admin();
             alter(&admin, &whose, &changes).await?;
         }
-        Command::Example => output::print_out(klamm_broker::config::example_file().trim_end())?,
+        Command::Example => output::print_out(klamm_node::config::example_file().trim_end())?,
     }
     Ok(ExitCode::SUCCESS)
 }

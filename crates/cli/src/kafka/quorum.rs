@@ -6,9 +6,9 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, ensure};
 use futures_util::future::join_all;
-use klamm_broker::lifecycle::directory::{DataDirectory, kernel_boot_id, stored_cluster};
 use klamm_client::admin::{QuorumReplica, Voter};
 use klamm_controller::backup::{self, Backup};
+use klamm_node::lifecycle::directory::{DataDirectory, kernel_boot_id, stored_cluster};
 use klamm_types::{DirectoryId, NodeId};
 use serde_json::json;
 

@@ -78,15 +78,15 @@ pub enum Command {
     Why {
         /// A topic, or one of its partitions.
         #[arg(value_name = "NAME[/PARTITION]")]
-        place: why::Place,
+        subject: why::TopicOrPartition,
         #[command(flatten)]
         args: why::Args,
     },
 }
 
 pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure> {
-    if let Command::Why { place, args } = &command {
-        why::topic(common, place, args).await?;
+    if let Command::Why { subject, args } = &command {
+        why::topic(common, subject, args).await?;
         return Ok(ExitCode::SUCCESS);
     }
     let admin = connect(common).await?.admin();

@@ -2,9 +2,9 @@
 //! all of them do. A node is asked by HTTP, because Kafka has no request for it.
 
 use anyhow::{Context, anyhow};
-use klamm_broker::metadata::feature::{LEVELS, METADATA_LEVEL};
-use klamm_broker::node::programs::{NodeProgram, Programs};
 use klamm_client::admin::FeatureUpdate;
+use klamm_metadata::feature::{LEVELS, METADATA_LEVEL};
+use klamm_node::programs::{NodeProgram, Programs};
 use serde_json::json;
 
 use super::connect;

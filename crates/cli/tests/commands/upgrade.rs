@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, OnceLock};
 
-use klamm_broker::metadata::feature::METADATA_LEVEL_MAX as MAX;
 use klamm_http::Served;
+use klamm_metadata::feature::METADATA_LEVEL_MAX as MAX;
 use klamm_testkit::Cluster;
 use serde_json::json;
 use tokio::net::TcpListener;

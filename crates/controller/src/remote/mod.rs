@@ -39,10 +39,10 @@ struct Inner {
     identity: NodeIdentity,
     dialer: Dialer,
     /// The configured controllers.
-    configured: BTreeMap<NodeId, Place>,
+    configured: BTreeMap<NodeId, RemoteController>,
     /// Controllers that joined the quorum later, as other controllers reported them. A newer report replaces an older
     /// one.
-    learned: Mutex<BTreeMap<NodeId, Place>>,
+    learned: Mutex<BTreeMap<NodeId, RemoteController>>,
     active: watch::Sender<Option<NodeId>>,
     /// Where the next search for the active controller begins.
     turn: AtomicUsize,
@@ -50,15 +50,15 @@ struct Inner {
 
 /// The address of a controller, and a channel to it.
 #[derive(Clone)]
-struct Place {
+struct RemoteController {
     address: String,
     /// For single calls. It connects again after a failure.
     channel: Channel,
 }
 
-impl Place {
-    fn new(dialer: &Dialer, node: NodeId, address: &str) -> Result<Place, BadAddress> {
-        Ok(Place {
+impl RemoteController {
+    fn new(dialer: &Dialer, node: NodeId, address: &str) -> Result<RemoteController, BadAddress> {
+        Ok(RemoteController {
             address: address.to_owned(),
             channel: dialer.lazy(node, address)?,
         })
@@ -84,7 +84,7 @@ impl ControllerClient {
     ) -> Result<ControllerClient, BadAddress> {
         let mut configured = BTreeMap::new();
         for (node, address) in &addresses {
-            configured.insert(*node, Place::new(&dialer, *node, address)?);
+            configured.insert(*node, RemoteController::new(&dialer, *node, address)?);
         }
         let active = watch::Sender::new(None);
         let turn = AtomicUsize::new(0);
@@ -129,11 +129,11 @@ impl ControllerClient {
     }
 
     fn channel(&self, node: NodeId) -> Option<Channel> {
-        self.place(node).map(|place| place.channel)
+        self.remote(node).map(|remote| remote.channel)
     }
 
     /// Configured addresses override learned ones: an operator may have had to change them.
-    fn place(&self, node: NodeId) -> Option<Place> {
+    fn remote(&self, node: NodeId) -> Option<RemoteController> {
         let configured = self.inner.configured.get(&node).cloned();
         configured.or_else(|| self.inner.learned.lock().get(&node).cloned())
     }
@@ -141,7 +141,7 @@ impl ControllerClient {
     /// Opens a separate connection to `node`. It is for streams, where the end of the connection must mean the end of
     /// the process. The reader of a stream decides by the traffic whether the other end is silent.
     async fn connect(&self, node: NodeId) -> Result<(GrpcClient<Channel>, Arc<Traffic>), String> {
-        let Place { address, .. } = self.place(node).ok_or("it is not among the controllers")?;
+        let RemoteController { address, .. } = self.remote(node).ok_or("it is not among the controllers")?;
         let endpoint = channel::endpoint(&address).map_err(|error| error.to_string())?;
         let endpoint = endpoint
             .initial_stream_window_size(WINDOW_BYTES)
@@ -174,14 +174,14 @@ impl ControllerClient {
         }
         let mut learned = self.inner.learned.lock();
         match learned.get(&node) {
-            Some(place) if place.address == address => return,
+            Some(remote) if remote.address == address => return,
             None if learned.len() >= LEARNED_MAX => return,
             _ => {}
         }
-        match Place::new(&self.inner.dialer, node, address) {
-            Ok(place) => {
+        match RemoteController::new(&self.inner.dialer, node, address) {
+            Ok(remote) => {
                 tracing::info!(%node, address, "learned of a controller that is not configured here");
-                learned.insert(node, place);
+                learned.insert(node, remote);
             }
             Err(error) => tracing::warn!(%node, address, %error, "a controller has an invalid address"),
         }

@@ -14,7 +14,7 @@ use klamm_types::{Incarnation, NodeId};
 use prost::Message;
 
 use super::clients::{History, Kind};
-use super::node::Shown;
+use super::node::ObservedState;
 use super::report::Timeline;
 use crate::raft::{Next, RaftId, StoreId};
 
@@ -51,15 +51,15 @@ impl Judge {
         self.positions.get(&id).map_or(0, |(_, index)| *index)
     }
 
-    pub fn look(&mut self, id: NodeId, shown: &Shown) -> Result<(), String> {
-        let Some(controller) = &shown.controller else {
+    pub fn look(&mut self, id: NodeId, observed: &ObservedState) -> Result<(), String> {
+        let Some(controller) = &observed.controller else {
             return Ok(());
         };
-        self.look_at_leadership(id, shown)?;
+        self.look_at_leadership(id, observed)?;
         let store_id = controller.node.stored().store_id;
         let known = self.positions.get(&id).copied();
         let (life, mut position) = known.unwrap_or_default();
-        if life != shown.life {
+        if life != observed.life {
             position = 0;
         }
         let before = position;
@@ -83,7 +83,7 @@ impl Judge {
                 }
             }
         }
-        self.positions.insert(id, (shown.life, position));
+        self.positions.insert(id, (observed.life, position));
         let furthest = self.furthest.entry(store_id).or_default();
         *furthest = position.max(*furthest);
         if position != before && position.is_multiple_of(32) {
@@ -131,15 +131,15 @@ impl Judge {
         }
     }
 
-    fn look_at_leadership(&mut self, id: NodeId, shown: &Shown) -> Result<(), String> {
-        let running = shown
+    fn look_at_leadership(&mut self, id: NodeId, observed: &ObservedState) -> Result<(), String> {
+        let running = observed
             .controller
             .as_ref()
             .and_then(|controller| controller.node.running());
         let Some(leader) = running.and_then(|running| running.leadership()) else {
             return Ok(());
         };
-        let (key, holder) = ((leader.term, leader.node_id), (id, shown.life));
+        let (key, holder) = ((leader.term, leader.node_id), (id, observed.life));
         match self.leaders.get(&key) {
             None => {
                 self.timeline.say(format!("{id} leads in term {} as {}", key.0, key.1));

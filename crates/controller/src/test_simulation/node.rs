@@ -15,7 +15,7 @@ use crate::{Controller, ControllerConfig, Dialer, IdentityService, NodeIdentity,
 
 /// What the simulation sees of a node.
 #[derive(Default)]
-pub struct Shown {
+pub struct ObservedState {
     pub controller: Option<Controller>,
     /// Counts the runs of this node's process.
     pub life: u64,
@@ -29,7 +29,7 @@ pub struct Setup {
     pub folder: PathBuf,
     pub founders: BTreeMap<NodeId, String>,
     pub timing: Timing,
-    pub shown: Rc<RefCell<Shown>>,
+    pub observed: Rc<RefCell<ObservedState>>,
 }
 
 impl Setup {
@@ -39,28 +39,28 @@ impl Setup {
             folder: folder.join(name(id)),
             founders: founders.clone(),
             timing,
-            shown: Rc::default(),
+            observed: Rc::default(),
         }
     }
 
     /// The process's Raft id, if it is a member.
     pub fn raft_id(&self) -> Option<RaftId> {
-        let shown = self.shown.borrow();
-        Some(shown.controller.as_ref()?.node.running()?.raft_id)
+        let observed = self.observed.borrow();
+        Some(observed.controller.as_ref()?.node.running()?.raft_id)
     }
 
     /// The quorum's members as this one knows them.
     pub fn members(&self) -> Option<StoredMembership> {
-        let shown = self.shown.borrow();
-        let running = shown.controller.as_ref()?.node.running()?;
+        let observed = self.observed.borrow();
+        let running = observed.controller.as_ref()?.node.running()?;
         let members = running.raft.server_metrics().borrow_watched().membership_config.clone();
         Some(StoredMembership::clone(&members))
     }
 
     /// The age of the store on which a member runs.
     pub fn age(&self) -> Option<u64> {
-        let shown = self.shown.borrow();
-        let node = &shown.controller.as_ref()?.node;
+        let observed = self.observed.borrow();
+        let node = &observed.controller.as_ref()?.node;
         node.running()?;
         Some(node.stored().age)
     }
@@ -91,14 +91,14 @@ pub async fn run(setup: Setup) -> turmoil::Result {
     let controller = match Controller::start(config).await {
         Ok(controller) => controller,
         Err(error) => {
-            setup.shown.borrow_mut().failure = Some(format!("{error}: {:?}", std::error::Error::source(&error)));
+            setup.observed.borrow_mut().failure = Some(format!("{error}: {:?}", std::error::Error::source(&error)));
             return Ok(());
         }
     };
     {
-        let mut shown = setup.shown.borrow_mut();
-        shown.life += 1;
-        shown.controller = Some(controller.clone());
+        let mut observed = setup.observed.borrow_mut();
+        observed.life += 1;
+        observed.controller = Some(controller.clone());
     }
     let server = Server::builder()
         .add_routes(controller.services())
@@ -107,7 +107,7 @@ pub async fn run(setup: Setup) -> turmoil::Result {
     let failed = controller.failed();
     tokio::select! {
         ended = server.serve_with_incoming(incoming) => ended?,
-        reason = failed => setup.shown.borrow_mut().failure = Some(reason),
+        reason = failed => setup.observed.borrow_mut().failure = Some(reason),
     }
     Ok(())
 }

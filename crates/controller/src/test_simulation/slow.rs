@@ -78,7 +78,7 @@ fn tell<Story: Future<Output = ()> + 'static>(story: impl FnOnce(Quorum) -> Stor
 
 impl Quorum {
     fn controller(&self, id: NodeId) -> Option<Controller> {
-        self.nodes[&id].shown.borrow().controller.clone()
+        self.nodes[&id].observed.borrow().controller.clone()
     }
 
     fn leader(&self) -> Controller {

@@ -139,8 +139,8 @@ impl World {
     fn leader(&self) -> Option<NodeId> {
         let mut nodes = self.nodes.iter();
         let found = nodes.find(|(_, setup)| {
-            let shown = setup.shown.borrow();
-            shown.controller.as_ref().is_some_and(crate::Controller::is_active)
+            let observed = setup.observed.borrow();
+            observed.controller.as_ref().is_some_and(crate::Controller::is_active)
         });
         found.map(|(id, _)| *id)
     }
@@ -207,8 +207,8 @@ impl World {
         }
         self.sim.crash(name(id));
         let setup = &self.nodes[&id];
-        let life = setup.shown.borrow().life;
-        setup.shown.borrow_mut().controller = None;
+        let life = setup.observed.borrow().life;
+        setup.observed.borrow_mut().controller = None;
         let (unflushed, lost) = super::crash(&setup.folder, loss);
         if life > 0 {
             let copies = &mut self.weather.copies;
@@ -230,7 +230,7 @@ impl World {
             return;
         };
         let setup = &self.nodes[&id];
-        let later = setup.shown.borrow().life > *life;
+        let later = setup.observed.borrow().life > *life;
         let Some(age) = setup.age().filter(|_| later) else {
             return;
         };

@@ -195,18 +195,18 @@ impl World {
         self.at_ms += TICK_MS;
         self.timeline.set_now(self.at_ms);
         for (id, setup) in &self.nodes {
-            let shown = setup.shown.borrow();
-            if let Some(failure) = &shown.failure {
+            let observed = setup.observed.borrow();
+            if let Some(failure) = &observed.failure {
                 return Err(format!("{id} stopped: {failure}"));
             }
-            let refused = shown
+            let refused = observed
                 .controller
                 .as_ref()
                 .is_some_and(|controller| controller.node.stored().replaces_lost);
             if refused && !self.weather.replaced.contains(id) {
                 return Err(format!("{id} refuses a store that only crashed"));
             }
-            self.judge.look(*id, &shown)?;
+            self.judge.look(*id, &observed)?;
         }
         if let Some(broken) = self.history.borrow_mut().broken.take() {
             return Err(broken);
@@ -227,8 +227,8 @@ impl World {
         let heard = self.history.borrow().heard;
         let mut known = Vec::new();
         for (id, setup) in &self.nodes {
-            let shown = setup.shown.borrow();
-            let running = shown
+            let observed = setup.observed.borrow();
+            let running = observed
                 .controller
                 .as_ref()
                 .and_then(|controller| controller.node.running());
@@ -251,8 +251,8 @@ impl World {
     fn describe(&self) -> String {
         let heard = self.history.borrow().heard;
         let nodes = self.nodes.iter().map(|(id, setup)| {
-            let shown = setup.shown.borrow();
-            let running = shown
+            let observed = setup.observed.borrow();
+            let running = observed
                 .controller
                 .as_ref()
                 .and_then(|controller| controller.node.running());
@@ -271,7 +271,7 @@ impl World {
                     metrics.membership_config.log_id(),
                 )
             });
-            let acts = shown.controller.as_ref().is_some_and(crate::Controller::is_active);
+            let acts = observed.controller.as_ref().is_some_and(crate::Controller::is_active);
             format!(
                 "\n  {id}: applied {}, acts: {acts}, {members:?}",
                 self.judge.applied(*id)

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use klamm_faults::SlowLink;
 use klamm_metadata::Image;
 use klamm_metadata::history::render;
 use klamm_metadata_records::requests::controller_reply::Reply;
@@ -11,6 +10,7 @@ use klamm_metadata_records::requests::controller_request::Request;
 use klamm_metadata_records::requests::{CreatableTopic, CreateTopicsRequest, DeletableTopic, DeleteTopicsRequest};
 use klamm_proto::controller::v1::SubmitRequest;
 use klamm_proto::controller::v1::controller_server::Controller;
+use klamm_tests::slow_link::SlowLink;
 use klamm_types::{ErrorCode, NodeId, PartitionId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tonic::Code;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use klamm_broker::metadata::access::Operation;
+use klamm_metadata::access::Operation;
 
 use super::Resource;
 use crate::log_limit::Repeats;

@@ -3,11 +3,11 @@
 //! As long as the broker's settings turn access rules off, each is answered as Apache Kafka does without an authorizer.
 //! Tools such as MirrorMaker then go on without them.
 
+use klamm_broker::access::AccessMode;
 use klamm_broker::backend::RequestError;
-use klamm_broker::config::AccessMode;
-use klamm_broker::metadata::access::{AccessRule, FILTERS_MAX};
-use klamm_broker::schema::metadata;
-use klamm_broker::schema::requests::{self, AccessRuleFilter, DeletedAccessRules};
+use klamm_metadata::access::{AccessRule, FILTERS_MAX};
+use klamm_metadata_records::metadata;
+use klamm_metadata_records::requests::{self, AccessRuleFilter, DeletedAccessRules};
 use klamm_types::ErrorCode;
 use klamm_wire::create_acls_response::AclCreationResult;
 use klamm_wire::delete_acls_request::DeleteAclsFilter;

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_broker::backend::{NodeSetting, RequestError};
-use klamm_broker::metadata::Image;
-use klamm_broker::metadata::access::Operation;
-use klamm_broker::metadata::config::{cluster_setting, suggest};
-use klamm_broker::metadata::image::Resource;
-use klamm_broker::schema::requests::{
+use klamm_metadata::Image;
+use klamm_metadata::access::Operation;
+use klamm_metadata::config::{cluster_setting, suggest};
+use klamm_metadata::image::Resource;
+use klamm_metadata_records::requests::{
     self as schema, AlterConfigsResource, AlterConfigsResourceResult, AlterOperation, AlterableConfig,
 };
 use klamm_types::ErrorCode;
@@ -145,7 +145,7 @@ async fn perform(
         *times_named.entry(key).or_default() += 1;
     }
     let access = client.access();
-    let node = client.backend().node_settings();
+    let node = client.local_node().node_settings();
     let answered = asked.resources.iter().map(|resource| {
         let key = (resource.resource_type, resource.resource_name.as_str());
         if times_named.get(&key) != Some(&1) {
@@ -218,8 +218,8 @@ fn answer_here(
     let invalid = |text: &str| Some(Err(refusal(ErrorCode::InvalidRequest, text)));
     match (kind, name) {
         (BROKER, "") => set.find_map(|config| of_node(node, &config.name)).map(Err),
-        (BROKER | BROKER_LOGGER, _) if name.parse() != Ok(client.backend().node_id().0) => {
-            let own = client.backend().node_id();
+        (BROKER | BROKER_LOGGER, _) if name.parse() != Ok(client.local_node().node_id().0) => {
+            let own = client.local_node().node_id();
             invalid(&format!(
                 "settings of broker {name:?} are not here: this is broker {own}"
             ))

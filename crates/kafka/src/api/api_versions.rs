@@ -1,7 +1,7 @@
 //! ApiVersions (18): the APIs and features of this broker. Nearly every client sends it first, and clients of any age
 //! must be able to read the response.
 
-use klamm_broker::metadata::Image;
+use klamm_metadata::Image;
 use klamm_types::ErrorCode;
 use klamm_wire::ApiKey;
 use klamm_wire::api_versions_request::ApiVersionsRequest;

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use klamm_broker::api::{LeaderHint, PartitionError};
 use klamm_broker::grpc::kafka;
-use klamm_broker::metadata::Image;
-use klamm_broker::metadata::image::{BrokerState, PartitionState};
+use klamm_metadata::Image;
+use klamm_metadata::image::{BrokerState, PartitionState};
 use klamm_types::{NodeId, TopicPartition};
 
 use crate::context::Client;
@@ -79,7 +79,7 @@ fn has_listener(client: &Client, broker: &BrokerState) -> bool {
 /// The broker to name as the controller. Every broker forwards requests to the controller, so it is this one if it is
 /// live.
 pub(crate) fn controller(client: &Client, live: &[Endpoint<'_>]) -> i32 {
-    let own = client.backend().node_id();
+    let own = client.local_node().node_id();
     let chosen = live
         .iter()
         .find(|endpoint| endpoint.node == own)
@@ -98,7 +98,7 @@ fn endpoint<'a>(client: &Client, node: NodeId, broker: &'a BrokerState) -> Optio
         });
     }
     let registered = broker.listener(&client.listener.name)?;
-    let (host, port) = if node == client.backend().node_id() {
+    let (host, port) = if node == client.local_node().node_id() {
         let own = &client.listener;
         (own.advertised_host.as_deref().unwrap_or(""), own.advertised_port)
     } else {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use klamm_broker::backend::RequestError;
-use klamm_broker::schema::requests::{self, controller_reply, controller_request};
+use klamm_metadata_records::requests::{self, controller_reply, controller_request};
 use klamm_types::ErrorCode;
 
 use crate::context::Client;
@@ -76,7 +76,7 @@ pub(crate) async fn submit<R: Decided>(
     request: R,
     timeout: Duration,
 ) -> Result<R::Reply, RequestError> {
-    match client.backend().submit(request.request(), timeout).await {
+    match client.metadata().submit(request.request(), timeout).await {
         // To clients every broker is the controller, so this error would confuse them. A timeout makes them try again.
         Err(error) if error.code == ErrorCode::NotController => Err(timed_out("no controller has answered")),
         Err(error) if error.code == ErrorCode::RequestTimedOut => Err(timed_out(&error.message)),

@@ -5,8 +5,8 @@
 //! internal topic for them.
 
 use futures_util::future::join_all;
-use klamm_broker::group::{Call, Reply};
-use klamm_broker::metadata::access::Operation;
+use klamm_coordinator::{Call, Reply};
+use klamm_metadata::access::Operation;
 use klamm_types::ErrorCode;
 use klamm_wire::find_coordinator_request::FindCoordinatorRequest;
 use klamm_wire::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
@@ -117,8 +117,8 @@ fn locate(
     };
     permitted.map_err(told)?;
     let located = match kind {
-        KeyType::Group => client.backend().locate_group(key),
-        KeyType::Transaction => client.backend().locate_transaction(key),
+        KeyType::Group => client.groups().locate_group(key),
+        KeyType::Transaction => client.transactions().locate_transaction(key),
         KeyType::Share if version >= SHARE_FROM => return Err(told(ErrorCode::CoordinatorNotAvailable)),
         KeyType::Share => return Err(told(ErrorCode::InvalidRequest)),
     };
@@ -136,7 +136,7 @@ fn locate(
 pub(super) async fn coordinate(client: &Client, operation: Operation, call: Call) -> Result<Reply, ErrorCode> {
     let group = call.group().unwrap_or_default();
     client.access().check(operation, Resource::Group(group))?;
-    client.backend().coordinate(call).await
+    client.groups().coordinate(call).await
 }
 
 /// Makes a call for each group, a limited number at a time. The results are in the order of the groups.

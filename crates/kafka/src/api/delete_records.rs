@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use klamm_broker::api::{DeleteRecordsRequest as Deletion, PartitionError};
-use klamm_broker::metadata::Image;
-use klamm_broker::metadata::access::Operation;
-use klamm_broker::metadata::config::is_internal_topic;
-use klamm_broker::metadata::image::Topic;
+use klamm_metadata::Image;
+use klamm_metadata::access::Operation;
+use klamm_metadata::config::is_internal_topic;
+use klamm_metadata::image::Topic;
 use klamm_types::{ErrorCode, LogStartOffset, Offset};
 use klamm_wire::delete_records_request::DeleteRecordsRequest;
 use klamm_wire::delete_records_response::{
@@ -81,12 +81,12 @@ fn delete(
     }
     let leads = image
         .partition(partition.topic, partition.partition)
-        .is_some_and(|state| state.leader == Some(client.backend().node_id()));
+        .is_some_and(|state| state.leader == Some(client.local_node().node_id()));
     // Any other broker answers NOT_LEADER_OR_FOLLOWER first.
     if leads && !image.effective_config(&topic.name).cleanup_delete {
         return refused(ErrorCode::PolicyViolation);
     }
-    client.backend().delete_records(Deletion {
+    client.records().delete_records(Deletion {
         partition,
         before: (offset != HIGH_WATERMARK).then_some(Offset(offset)),
         timeout,

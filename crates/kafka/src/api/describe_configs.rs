@@ -1,9 +1,9 @@
 //! DescribeConfigs (32) and ListConfigResources (74): the settings of a resource, and the resources that have settings.
 
 use klamm_broker::backend::{NodeSetting, SettingKind};
-use klamm_broker::metadata::Image;
-use klamm_broker::metadata::access::Operation;
-use klamm_broker::metadata::config::{ConfigEntry, ConfigSynonym};
+use klamm_metadata::Image;
+use klamm_metadata::access::Operation;
+use klamm_metadata::config::{ConfigEntry, ConfigSynonym};
 use klamm_types::{ErrorCode, validate_topic_name};
 use klamm_wire::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use klamm_wire::describe_configs_response::{
@@ -104,18 +104,18 @@ fn settings_of(client: &Client, image: &Image, resource: &DescribeConfigsResourc
             shared: image.describe_cluster_defaults(),
             ..Settings::default()
         }),
-        (BROKER | BROKER_LOGGER, _) if name.parse() != Ok(client.backend().node_id().0) => {
-            let own = client.backend().node_id();
+        (BROKER | BROKER_LOGGER, _) if name.parse() != Ok(client.local_node().node_id().0) => {
+            let own = client.local_node().node_id();
             Err(invalid(format!(
                 "the settings of broker {name:?} are not here: this is broker {own}"
             )))
         }
         (BROKER, _) => Ok(Settings {
             shared: image.describe_cluster(),
-            node: client.backend().node_settings(),
+            node: client.local_node().node_settings(),
         }),
         (BROKER_LOGGER, _) => Ok(Settings {
-            node: root_logger(client.backend().node_settings()),
+            node: root_logger(client.local_node().node_settings()),
             ..Settings::default()
         }),
         (GROUP | CLIENT_METRICS, "") => Err(invalid("the name is empty".to_owned())),
@@ -138,7 +138,7 @@ fn root_logger(node: Vec<NodeSetting>) -> Vec<NodeSetting> {
 }
 
 fn group(client: &Client, image: &Image, name: &str) -> Settings {
-    let node = client.backend().node_settings();
+    let node = client.local_node().node_settings();
     let of_node = |name: &str| {
         let setting = node.iter().find(|setting| setting.name == name)?;
         Some((setting.value.clone()?, setting.value == setting.default))

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use klamm_broker::metadata::Image;
-use klamm_broker::metadata::access::Operation;
-use klamm_broker::metadata::config::is_internal_topic;
-use klamm_broker::metadata::image::{PartitionState, Topic};
+use klamm_metadata::Image;
+use klamm_metadata::access::Operation;
+use klamm_metadata::config::is_internal_topic;
+use klamm_metadata::image::{PartitionState, Topic};
 use klamm_types::{ErrorCode, validate_topic_name};
 use klamm_wire::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 use klamm_wire::describe_topic_partitions_response::{

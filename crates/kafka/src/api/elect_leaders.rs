@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use klamm_broker::backend::RequestError;
-use klamm_broker::metadata::Image;
-use klamm_broker::metadata::access::Operation;
-use klamm_broker::schema::id_bytes;
-use klamm_broker::schema::requests::{self, OperatorElection};
+use klamm_metadata::Image;
+use klamm_metadata::access::Operation;
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::requests::{self, OperatorElection};
 use klamm_types::{ErrorCode, TopicId};
 use klamm_wire::elect_leaders_request::ElectLeadersRequest;
 use klamm_wire::elect_leaders_response::{ElectLeadersResponse, PartitionResult, ReplicaElectionResult};

@@ -4,10 +4,10 @@
 //! the broker with the newest list for all others. So it always comes from the metadata, never from this program alone.
 
 use klamm_broker::backend::RequestError;
-use klamm_broker::metadata::Image;
-use klamm_broker::metadata::access::Operation;
-use klamm_broker::metadata::feature;
-use klamm_broker::schema::requests::{self, FeatureUpdate, UpgradeType};
+use klamm_metadata::Image;
+use klamm_metadata::access::Operation;
+use klamm_metadata::feature;
+use klamm_metadata_records::requests::{self, FeatureUpdate, UpgradeType};
 use klamm_types::ErrorCode;
 use klamm_wire::api_versions_response::{FinalizedFeatureKey, SupportedFeatureKey};
 use klamm_wire::update_features_request::FeatureUpdateKey;

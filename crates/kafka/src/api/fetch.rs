@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_broker::api::{self, FetchedData, FollowerReads, Isolation};
-use klamm_broker::metadata::Image;
-use klamm_broker::metadata::access::Operation;
-use klamm_broker::metadata::image::Topic;
+use klamm_metadata::Image;
+use klamm_metadata::access::Operation;
+use klamm_metadata::image::Topic;
 use klamm_types::{ErrorCode, LeaderEpoch, Offset, TopicPartition, Uuid};
 use klamm_wire::fetch_request::{FetchPartition, FetchRequest};
 
@@ -59,7 +59,7 @@ pub(crate) async fn answer(client: &Client, request: &Request) -> Answer {
     let (mut parts, wanted) = resolve(client, request.version, &fetch, &asked);
     let any_refused = parts.iter().any(|part| part.partition.is_none());
     let fetched = client
-        .backend()
+        .records()
         .fetch(api::FetchRequest {
             partitions: wanted,
             // With an error to report, the response is not delayed.

@@ -2,14 +2,14 @@
 //! ConsumerGroupHeartbeat (68), which does all of it for KIP-848 groups.
 
 use bytes::Bytes;
-use klamm_broker::group::call::{
+use klamm_coordinator::call::{
     ConsumerHeartbeat, Heartbeat, Join, Leave, LeavingMember, MemberIdChoice, MemberIdRule, PartitionsByTopic,
     SkipAssignment, Sync, SyncProtocol,
 };
-use klamm_broker::group::consumer::refuse_heartbeat;
-use klamm_broker::group::reply::{ConsumerHeartbeatReply, Joined, Left, Synced};
-use klamm_broker::group::{Call, Client as GroupClient, Reply};
-use klamm_broker::metadata::access::Operation;
+use klamm_coordinator::consumer::refuse_heartbeat;
+use klamm_coordinator::reply::{ConsumerHeartbeatReply, Joined, Left, Synced};
+use klamm_coordinator::{Call, Client as GroupClient, Reply};
+use klamm_metadata::access::Operation;
 use klamm_types::{ErrorCode, TopicId};
 use klamm_wire::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use klamm_wire::join_group_response::JoinGroupResponseMember;
@@ -255,7 +255,7 @@ async fn coordinated(client: &Client, call: ConsumerHeartbeat) -> ConsumerHeartb
                 Some(reader) => Call::ConsumerHeartbeatOf(reader, call),
                 None => Call::ConsumerHeartbeat(call),
             };
-            client.backend().coordinate(call).await
+            client.groups().coordinate(call).await
         }
         Err(code) => Err(code),
     };

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use klamm_broker::group::call::{
+use klamm_coordinator::call::{
     CommitOffsets, CommitPartition, CommitTopic, DeleteOffsets, FetchOffsets, FetchTopic, Stability,
 };
-use klamm_broker::group::reply::{CommittedTopic, DeletedOffsets, FetchedOffsets, FetchedPartition, FetchedTopic};
-use klamm_broker::group::{Call, Reply};
-use klamm_broker::metadata::Image;
-use klamm_broker::metadata::access::Operation;
-use klamm_broker::metadata::image::Topic;
+use klamm_coordinator::reply::{CommittedTopic, DeletedOffsets, FetchedOffsets, FetchedPartition, FetchedTopic};
+use klamm_coordinator::{Call, Reply};
+use klamm_metadata::Image;
+use klamm_metadata::access::Operation;
+use klamm_metadata::image::Topic;
 use klamm_types::{ErrorCode, PartitionId, TopicId};
 use klamm_wire::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use klamm_wire::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
@@ -149,7 +149,7 @@ async fn commit_known(
         version: request.version,
         topics: topics.clone(),
     }));
-    match client.backend().coordinate(call).await {
+    match client.groups().coordinate(call).await {
         Ok(Reply::CommitOffsets(committed)) => committed,
         other => {
             let code = error_of(other);
@@ -328,7 +328,7 @@ async fn fetched(client: &Client, mut call: FetchOffsets) -> FetchedOffsets {
             permitted.is_ok()
         });
     }
-    match client.backend().coordinate(Call::FetchOffsets(call)).await {
+    match client.groups().coordinate(Call::FetchOffsets(call)).await {
         Ok(Reply::FetchOffsets(mut fetched)) if !fetched.error.is_error() => {
             if asks_for_all {
                 let is_visible = |topic: &FetchedTopic| access.is_visible(Resource::Topic(&topic.name));

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use klamm_broker::group::call::ListGroups;
-use klamm_broker::group::reply::{
+use klamm_coordinator::call::ListGroups;
+use klamm_coordinator::reply::{
     DescribedConsumerGroup, DescribedConsumerMember, DescribedGroup, MemberKind, NamedPartitions,
 };
-use klamm_broker::group::{Call, Reply, reply};
-use klamm_broker::metadata::access::Operation;
+use klamm_coordinator::{Call, Reply, reply};
+use klamm_metadata::access::Operation;
 use klamm_types::ErrorCode;
 use klamm_wire::consumer_group_describe_response::{Assignment, Member, TopicPartitions};
 use klamm_wire::delete_groups_response::DeletableGroupResult;
@@ -214,7 +214,7 @@ pub(crate) async fn list(client: &Client, request: &Request) -> Answer {
         states: texts(&asked.states_filter),
         types: texts(&asked.types_filter),
     };
-    let (error, groups) = match client.backend().list_groups(filter).await {
+    let (error, groups) = match client.groups().list_groups(filter).await {
         Ok(groups) => (ErrorCode::None, groups),
         Err(code) => (code, Vec::new()),
     };

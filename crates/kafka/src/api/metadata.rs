@@ -9,11 +9,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_broker::metadata::Image;
-use klamm_broker::metadata::access::Operation;
-use klamm_broker::metadata::config::is_internal_topic;
-use klamm_broker::metadata::image::{PartitionState, Topic};
-use klamm_broker::schema::requests::{CreatableTopic, CreateTopicsRequest, controller_request};
+use klamm_metadata::Image;
+use klamm_metadata::access::Operation;
+use klamm_metadata::config::is_internal_topic;
+use klamm_metadata::image::{PartitionState, Topic};
+use klamm_metadata_records::requests::{CreatableTopic, CreateTopicsRequest, controller_request};
 use klamm_types::{ErrorCode, Uuid, validate_topic_name};
 use klamm_wire::DescribeClusterRequest;
 use klamm_wire::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
@@ -72,7 +72,7 @@ pub(crate) fn metadata(client: &Client, request: &Request) -> Answer {
         port: broker.port,
         rack: broker.rack,
     });
-    let cluster_id = client.backend().cluster_id().to_string();
+    let cluster_id = client.local_node().cluster_id().to_string();
     let with_cluster = asked.include_cluster_authorized_operations && CLUSTER_OPERATIONS_VERSIONS.contains(&version);
     request.answer(&MetadataResponse {
         brokers: brokers.collect(),
@@ -289,7 +289,7 @@ impl AutoCreate {
             topics,
             validate_only: false,
         });
-        let creation = client.backend().submit(request, CREATION_TIMEOUT);
+        let creation = client.metadata().submit(request, CREATION_TIMEOUT);
         let under_way = self.under_way.clone();
         tokio::spawn(async move {
             if let Err(error) = creation.await {
@@ -328,7 +328,7 @@ pub(crate) fn describe_cluster(client: &Client, request: &Request) -> Answer {
     if request.version < FENCED_FROM || !asked.include_fenced_brokers {
         brokers.retain(|broker| !broker.fenced);
     }
-    let cluster_id = client.backend().cluster_id().to_string();
+    let cluster_id = client.local_node().cluster_id().to_string();
     let listed = brokers.iter().map(|broker| DescribeClusterBroker {
         broker_id: broker.node.0,
         host: &broker.host,

@@ -8,8 +8,8 @@ use futures_util::future::{BoxFuture, join_all};
 use klamm_broker::api::{
     EpochEnd, EpochEndRequest, FollowerReads, Isolation, ListOffsetRequest, ListedOffset, OffsetSpec, PartitionError,
 };
-use klamm_broker::metadata::access::Operation;
-use klamm_broker::metadata::image::Topic;
+use klamm_metadata::access::Operation;
+use klamm_metadata::image::Topic;
 use klamm_types::{ErrorCode, LeaderEpoch, Timestamp};
 use klamm_wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
 use klamm_wire::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse};
@@ -98,7 +98,7 @@ fn lookup(
     } else {
         FollowerReads::Refused
     };
-    client.backend().list_offset(ListOffsetRequest {
+    client.records().list_offset(ListOffsetRequest {
         partition: found,
         current_leader_epoch: LeaderEpoch(partition.current_leader_epoch),
         spec,
@@ -173,7 +173,7 @@ pub(crate) async fn epoch_ends(client: &Client, request: &Request) -> Answer {
             lookups.push(
                 match found.and_then(|found| topics::partition(found, partition.partition)) {
                     Err(code) => refused(code),
-                    Ok(found) => client.backend().epoch_end(EpochEndRequest {
+                    Ok(found) => client.records().epoch_end(EpochEndRequest {
                         partition: found,
                         current_leader_epoch: LeaderEpoch(partition.current_leader_epoch),
                         leader_epoch: LeaderEpoch(partition.leader_epoch),

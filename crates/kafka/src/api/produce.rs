@@ -13,11 +13,11 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use klamm_broker::api::{self, Acks, Generation, PartitionError, ProduceError, Produced, Transaction};
 use klamm_broker::backend::ProduceTicket;
-use klamm_broker::group::Producer;
-use klamm_broker::metadata::Image;
-use klamm_broker::metadata::access::Operation;
-use klamm_broker::metadata::config::is_internal_topic;
-use klamm_broker::metadata::image::Topic;
+use klamm_coordinator::Producer;
+use klamm_metadata::Image;
+use klamm_metadata::access::Operation;
+use klamm_metadata::config::is_internal_topic;
+use klamm_metadata::image::Topic;
 use klamm_record::{Attributes, BatchError, BatchHeader, Compression};
 use klamm_types::{ErrorCode, LeaderEpoch, TopicPartition, Uuid};
 use klamm_wire::init_producer_id_request::InitProducerIdRequest;
@@ -200,7 +200,7 @@ async fn start_partition(
                 timeout: rules.timeout,
                 transaction: rules.transaction.clone(),
             };
-            part.outcome = Outcome::Waiting(client.backend().produce(batch).await);
+            part.outcome = Outcome::Waiting(client.records().produce(batch).await);
         }
     }
     part
@@ -290,7 +290,7 @@ async fn finish(client: Arc<Client>, request: Request, acks: Option<Acks>, mut t
 
 /// The partitions that refused a batch although they know of no other leader than this broker, with its leader epoch.
 fn ended_epochs(client: &Client, topics: &[TopicPart], results: &Results) -> Vec<(TopicPartition, LeaderEpoch)> {
-    let me = client.backend().node_id();
+    let me = client.local_node().node_id();
     let parts = topics.iter().flat_map(|topic| &topic.parts);
     let ended = parts.zip(results.iter().flatten()).filter_map(|(part, result)| {
         let hint = result.as_ref().err()?.error.leader?;
@@ -314,7 +314,7 @@ async fn wait_for_next_leaders(client: &Client, ended: Vec<(TopicPartition, Lead
             if has_next(&image) {
                 return;
             }
-            client.backend().newer_image(image.applied_index()).await;
+            client.metadata().newer_image(image.applied_index()).await;
         }
     };
     // Without news, the client has to look for the leader itself.
@@ -428,7 +428,7 @@ pub(crate) async fn init_producer_id(client: &Client, request: &Request) -> Answ
 
 async fn new_producer(client: &Client) -> Result<Producer, ErrorCode> {
     client.access().check_idempotent_producer()?;
-    let id = client.backend().allocate_producer_id().await?;
+    let id = client.producers().allocate_producer_id().await?;
     Ok(transactions::producer(id.0, 0))
 }
 

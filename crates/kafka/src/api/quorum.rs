@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use klamm_broker::backend::{Endpoint, QuorumDescription, QuorumNode, QuorumReplica, RequestError, VoterChange};
-use klamm_broker::metadata::access::Operation;
+use klamm_metadata::access::Operation;
 use klamm_types::{DirectoryId, ErrorCode, NodeId, Uuid};
 use klamm_wire::describe_quorum_request::DescribeQuorumRequest;
 use klamm_wire::describe_quorum_response::{
@@ -34,7 +34,7 @@ pub(crate) async fn describe(client: &Client, request: &Request) -> Answer {
     if !asks_for_metadata(&asked) {
         return request.answer(&unknown(&asked));
     }
-    match client.backend().describe_quorum().await {
+    match client.quorum().describe_quorum().await {
         Ok(quorum) => request.answer(&described(&quorum, request.version)),
         Err(error) => request.answer(&DescribeQuorumResponse {
             error_code: error.code.code(),
@@ -178,7 +178,7 @@ async fn change_voters(
     change: VoterChange,
 ) -> Result<(), RequestError> {
     client.access().check(Operation::Alter, Resource::Cluster)?;
-    let own = client.backend().cluster_id().to_string();
+    let own = client.local_node().cluster_id().to_string();
     if cluster_id.is_some_and(|named| named != own) {
         return Err(RequestError {
             code: ErrorCode::InconsistentClusterId,
@@ -191,7 +191,7 @@ async fn change_voters(
             message: "a voter's id is 0 or more".to_owned(),
         });
     }
-    client.backend().change_voters(change).await
+    client.quorum().change_voters(change).await
 }
 
 fn parts(result: &Result<(), RequestError>) -> (i16, Option<&str>) {

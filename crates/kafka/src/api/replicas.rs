@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_broker::metadata::access::Operation;
+use klamm_metadata::access::Operation;
 use klamm_wire::describe_log_dirs_request::DescribeLogDirsRequest;
 use klamm_wire::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -24,7 +24,7 @@ pub(crate) async fn describe_directory(client: &Client, request: &Request) -> An
             ..Default::default()
         });
     }
-    let directory = client.backend().describe_data_directory().await;
+    let directory = client.local_node().describe_data_directory().await;
     let image = client.image();
     let wanted = wanted(&asked);
     let mut topics: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use klamm_broker::backend::RequestError;
-use klamm_broker::metadata::Image;
-use klamm_broker::metadata::access::Operation;
-use klamm_broker::schema::requests::{
+use klamm_metadata::Image;
+use klamm_metadata::access::Operation;
+use klamm_metadata_records::requests::{
     self, CreatableTopic, CreatePartitionsTopic, DeletableTopic, ReplicaAssignment, TopicSetting,
 };
-use klamm_broker::schema::{id_bytes, uuid};
+use klamm_metadata_records::{id_bytes, uuid};
 use klamm_types::{ErrorCode, TopicId, Uuid};
 use klamm_wire::create_partitions_request::CreatePartitionsAssignment;
 use klamm_wire::create_partitions_response::CreatePartitionsTopicResult;

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use klamm_broker::api::ActiveProducer;
-use klamm_broker::group::transactions::{Call, Described, Generation, Reply, TransactionFilter};
-use klamm_broker::group::{Marker, Outcome, Producer};
-use klamm_broker::metadata::access::Operation;
-use klamm_broker::metadata::image::Topic;
+use klamm_coordinator::transactions::{Call, Described, Generation, Reply, TransactionFilter};
+use klamm_coordinator::{Marker, Outcome, Producer};
+use klamm_metadata::access::Operation;
+use klamm_metadata::image::Topic;
 use klamm_types::{ErrorCode, TopicPartition};
 use klamm_wire::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
 use klamm_wire::describe_transactions_response::{TopicData, TransactionState};
@@ -103,7 +103,10 @@ async fn write_marker<'a>(client: &Client, asked: &'a WritableTxnMarker<'_>) -> 
             }
         }
     }
-    let written = client.backend().write_markers(marker, generation, partitions).await;
+    let written = client
+        .transactions()
+        .write_markers(marker, generation, partitions)
+        .await;
     for ((topic, number), code) in named.into_iter().zip(written) {
         codes.entry(topic).or_default().push((number, code));
     }
@@ -139,7 +142,7 @@ async fn describe_partition(
     number: i32,
 ) -> PartitionResponse<'static> {
     let found = match topic.and_then(|topic| topics::partition(topic, number)) {
-        Ok(partition) => client.backend().describe_producers(partition).await,
+        Ok(partition) => client.producers().describe_producers(partition).await,
         Err(code) => Err(code.into()),
     };
     let (code, producers) = match found {
@@ -197,7 +200,7 @@ pub(crate) async fn describe(client: &Client, request: &Request) -> Answer {
 async fn describe_one(client: &Client, access: &Access<'_>, id: &str) -> Described {
     let call = Call::Describe { id: id.to_owned() };
     let reply = match access.check(Operation::Describe, Resource::TransactionalId(id)) {
-        Ok(()) => client.backend().coordinate_transaction(call).await,
+        Ok(()) => client.transactions().coordinate_transaction(call).await,
         Err(code) => Err(code),
     };
     let error = match reply {
@@ -226,7 +229,7 @@ pub(crate) async fn list(client: &Client, request: &Request) -> Answer {
         open_longer_than_ms: (asked.duration_filter >= 0).then_some(asked.duration_filter),
         pattern: owned(asked.transactional_id_pattern),
     };
-    let listed = match client.backend().list_transactions(filter).await {
+    let listed = match client.transactions().list_transactions(filter).await {
         Ok(listed) => listed,
         Err(code) => {
             return request.answer(&ListTransactionsResponse {

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use klamm_broker::group::call::{CommitOffsets, CommitPartition, CommitTopic};
-use klamm_broker::group::reply::CommittedTopic;
-use klamm_broker::group::transactions::Generation;
-use klamm_broker::metadata::access::Operation;
-use klamm_broker::transactional::TransactionalOffsets;
+use klamm_broker::backend::TransactionalOffsets;
+use klamm_coordinator::call::{CommitOffsets, CommitPartition, CommitTopic};
+use klamm_coordinator::reply::CommittedTopic;
+use klamm_coordinator::transactions::Generation;
+use klamm_metadata::access::Operation;
 use klamm_types::ErrorCode;
 use klamm_wire::txn_offset_commit_response::{TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic};
 use klamm_wire::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
@@ -122,7 +122,7 @@ async fn commit_known(
             topics,
         },
     };
-    client.backend().commit_in_transaction(offsets).await
+    client.transactions().commit_in_transaction(offsets).await
 }
 
 /// The error as the producer's version knows it. What passes by itself is reported as a coordinator that is loading, so

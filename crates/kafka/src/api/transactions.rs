@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use klamm_broker::coordinator::OFFSETS_TOPIC;
-use klamm_broker::group::transactions::{AddPartitions, Call, End, Generation, Init, Partitions, Reply, Verify};
-use klamm_broker::group::{Outcome, Producer};
-use klamm_broker::metadata::access::Operation;
+use klamm_coordinator::transactions::{AddPartitions, Call, End, Generation, Init, Partitions, Reply, Verify};
+use klamm_coordinator::{Outcome, Producer};
+use klamm_metadata::access::Operation;
 use klamm_types::{ErrorCode, ProducerEpoch, ProducerId};
 use klamm_wire::add_partitions_to_txn_request::AddPartitionsToTxnTransaction;
 use klamm_wire::add_partitions_to_txn_response::{
@@ -57,7 +57,7 @@ pub(super) async fn init(
         current: producer(asked.producer_id, asked.producer_epoch),
         version,
     });
-    match client.backend().coordinate_transaction(call).await? {
+    match client.transactions().coordinate_transaction(call).await? {
         Reply::Init(ErrorCode::None, producer) => Ok(producer),
         Reply::Init(code, _) => Err(code),
         _ => Err(ErrorCode::UnknownServerError),
@@ -133,7 +133,7 @@ async fn add_one(client: &Client, version: i16, asked: &AddPartitionsToTxnTransa
             version,
         }),
     };
-    let code = match client.backend().coordinate_transaction(call).await {
+    let code = match client.transactions().coordinate_transaction(call).await {
         Ok(Reply::Verify(answers)) => return by_topic(answers),
         Ok(Reply::AddPartitions(code)) | Err(code) => code,
         Ok(_) => ErrorCode::UnknownServerError,
@@ -227,7 +227,7 @@ async fn add_group(client: &Client, version: i16, asked: &AddOffsetsToTxnRequest
     };
     let add = add.of_group(asked.group_id, offsets_partitions(client, asked.group_id)?);
     match client
-        .backend()
+        .transactions()
         .coordinate_transaction(Call::AddPartitions(add))
         .await?
     {
@@ -241,7 +241,7 @@ async fn add_group(client: &Client, version: i16, asked: &AddOffsetsToTxnRequest
 fn offsets_partitions(client: &Client, group: &str) -> Result<i32, ErrorCode> {
     let image = client.image();
     let Some(topic) = image.topic_by_name(OFFSETS_TOPIC) else {
-        client.backend().locate_group(group)?;
+        client.groups().locate_group(group)?;
         return Err(ErrorCode::CoordinatorNotAvailable);
     };
     i32::try_from(topic.partitions.len()).map_err(|_| ErrorCode::UnknownServerError)
@@ -264,7 +264,7 @@ pub(crate) async fn end(client: &Client, request: &Request) -> Answer {
     let id = Resource::TransactionalId(asked.transactional_id);
     let permitted = client.access().check(Operation::Write, id);
     let reply = match permitted {
-        Ok(()) => client.backend().coordinate_transaction(call).await,
+        Ok(()) => client.transactions().coordinate_transaction(call).await,
         Err(code) => Err(code),
     };
     let (code, next) = match reply {

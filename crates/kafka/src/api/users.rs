@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_broker::backend::RequestError;
-use klamm_broker::metadata::Image;
-use klamm_broker::metadata::access::ScramMechanism;
-use klamm_broker::schema::metadata::{RemoveUserScramCredential, UserScramCredential};
-use klamm_broker::schema::requests;
+use klamm_metadata::Image;
+use klamm_metadata::access::ScramMechanism;
+use klamm_metadata_records::metadata::{RemoveUserScramCredential, UserScramCredential};
+use klamm_metadata_records::requests;
 use klamm_security::sasl::scram::{Credential, HashFunction};
 use klamm_types::ErrorCode;
 use klamm_wire::alter_user_scram_credentials_request::ScramCredentialUpsertion;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use bytes::Bytes;
-use klamm_broker::metadata::access::{CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
+use klamm_metadata::access::{CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
 use klamm_types::{ErrorCode, Uuid};
 use klamm_wire::{
     AddRaftVoterRequest, AlterConfigsRequest, AlterUserScramCredentialsRequest, ApiKey, CreateAclsRequest,

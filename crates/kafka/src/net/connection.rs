@@ -20,7 +20,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, StreamExt};
-use klamm_broker::places::Place;
+use klamm_broker::connection_limit::ConnectionPermit;
 use klamm_security::sasl::token::TOKEN_BYTES_MAX;
 use klamm_wire::ApiKey;
 use tokio::time::{Instant, Sleep};
@@ -101,7 +101,7 @@ pub(crate) struct Connection {
     /// Until when the client must have logged in. `None` once it has.
     login_until: Option<Instant>,
     /// Lets the client send a token of more than `LOGIN_BYTES_MAX`, until it has logged in.
-    token_place: Option<Place>,
+    token_permit: Option<ConnectionPermit>,
 }
 
 impl Connection {
@@ -123,7 +123,7 @@ impl Connection {
             ending: None,
             last_active: Instant::now(),
             login_until,
-            token_place: None,
+            token_permit: None,
         }
     }
 
@@ -151,7 +151,7 @@ impl Connection {
                 timer.as_mut().reset(self.deadline());
             }
             let event = self.wait(timer.as_mut(), stop.as_mut()).await;
-            klamm_broker::cut::connected().await;
+            klamm_controller::cut::connected().await;
             match event {
                 Event::Answered(answer) => self.send(answer).await?,
                 Event::Filled(Ok(Filled::More)) => self.filled()?,
@@ -283,12 +283,12 @@ impl Connection {
     fn go_on_with_login(&mut self) {
         let (shared, session) = (&self.client.shared, &self.client.session);
         if session.is_open() {
-            (self.login_until, self.token_place) = (None, None);
+            (self.login_until, self.token_permit) = (None, None);
             self.reader.allow(shared.settings.request_bytes_max, &shared.budget);
-        } else if session.awaits_token() && self.token_place.is_none() {
-            // Without a place, only a short token can be shown.
-            self.token_place = shared.token_places.take(self.client.peer.ip());
-            if self.token_place.is_some() {
+        } else if session.awaits_token() && self.token_permit.is_none() {
+            // Without a permit, only a short token can be shown.
+            self.token_permit = shared.token_limit.take(self.client.peer.ip());
+            if self.token_permit.is_some() {
                 self.reader.allow(TOKEN_BYTES_MAX, &shared.login_budget);
             }
         }

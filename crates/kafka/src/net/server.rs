@@ -8,9 +8,9 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use klamm_broker::backend::Backend;
 use klamm_broker::closing;
+use klamm_broker::connection_limit::{ConnectionLimit, ConnectionPermit};
 use klamm_broker::data_threads::DataThreads;
 use klamm_broker::grpc::kafka::{ByteStream, KafkaServer, Requester};
-use klamm_broker::places::{Place, Places};
 use klamm_security::tls::{ClientAuth, ServerFiles, TlsError};
 use klamm_security::{Certificates, Principal, SecurityProtocol};
 use socket2::{SockRef, TcpKeepalive};
@@ -86,39 +86,41 @@ pub struct Bound {
 
 impl Bound {
     /// Binds every listener, or none.
-    pub async fn bind(settings: Settings) -> Result<Bound, BindError> {
-        if settings.listeners.is_empty() {
-            return Err(BindError::NoListener);
-        }
-        let certificates = certificates(&settings)?;
-        let (mut sockets, mut listeners) = (Vec::new(), Vec::new());
-        for listener in &settings.listeners {
-            let (socket, address) = bind(listener).await?;
-            let advertised_port = listener
-                .advertised_port
-                .filter(|&port| port != 0)
-                .unwrap_or(address.port());
-            let info = Listener {
-                name: listener.name.clone(),
-                protocol: listener.protocol,
-                advertised_host: listener.advertised_host.clone(),
-                advertised_port,
-                is_inside: false,
-            };
-            sockets.push((Arc::new(info), socket));
-            listeners.push(BoundListener {
-                name: listener.name.clone(),
-                address,
-                advertised_host: listener.advertised_host.clone(),
-                advertised_port,
-            });
-        }
-        Ok(Bound {
-            sockets,
-            listeners,
-            settings,
-            certificates,
-            metrics: Arc::default(),
+    pub fn bind(settings: Settings) -> BoxFuture<'static, Result<Bound, BindError>> {
+        Box::pin(async move {
+            if settings.listeners.is_empty() {
+                return Err(BindError::NoListener);
+            }
+            let certificates = certificates(&settings)?;
+            let (mut sockets, mut listeners) = (Vec::new(), Vec::new());
+            for listener in &settings.listeners {
+                let (socket, address) = bind(listener).await?;
+                let advertised_port = listener
+                    .advertised_port
+                    .filter(|&port| port != 0)
+                    .unwrap_or(address.port());
+                let info = Listener {
+                    name: listener.name.clone(),
+                    protocol: listener.protocol,
+                    advertised_host: listener.advertised_host.clone(),
+                    advertised_port,
+                    is_inside: false,
+                };
+                sockets.push((Arc::new(info), socket));
+                listeners.push(BoundListener {
+                    name: listener.name.clone(),
+                    address,
+                    advertised_host: listener.advertised_host.clone(),
+                    advertised_port,
+                });
+            }
+            Ok(Bound {
+                sockets,
+                listeners,
+                settings,
+                certificates,
+                metrics: Arc::default(),
+            })
         })
     }
 
@@ -134,7 +136,7 @@ impl Bound {
 
     /// Starts serving: accepts connections on the current runtime, and lets them take turns on the threads.
     pub fn serve(self, backend: Arc<dyn Backend>, threads: DataThreads) -> Server {
-        let places = Places::new(self.settings.connections_max, self.settings.connections_per_address_max);
+        let limit = ConnectionLimit::new(self.settings.connections_max, self.settings.connections_per_address_max);
         let shared = Arc::new(Shared::new(backend, self.settings, self.metrics));
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         for certificates in self.certificates.values() {
@@ -148,7 +150,7 @@ impl Bound {
             Arc::new(Acceptor {
                 shared: shared.clone(),
                 certificates,
-                places: places.clone(),
+                limit: limit.clone(),
                 listener,
                 refusals: Arc::new(Semaphore::new(REFUSALS_MAX)),
                 stop: stop.clone(),
@@ -203,7 +205,7 @@ struct Acceptor {
     listener: Arc<Listener>,
     /// Set if the listener uses TLS.
     certificates: Option<Arc<Certificates>>,
-    places: Arc<Places>,
+    limit: Arc<ConnectionLimit>,
     refusals: Arc<Semaphore>,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -218,7 +220,7 @@ impl Acceptor {
                 () = self.stop.cancelled() => return,
                 accepted = socket.accept() => accepted,
             };
-            klamm_broker::cut::connected().await;
+            klamm_controller::cut::connected().await;
             match accepted {
                 Ok((stream, peer)) => self.begin(stream, peer),
                 Err(error) => {
@@ -232,7 +234,7 @@ impl Acceptor {
     }
 
     fn begin(self: &Arc<Self>, stream: TcpStream, peer: SocketAddr) {
-        let Some(place) = self.places.take(peer.ip()) else {
+        let Some(permit) = self.limit.take(peer.ip()) else {
             self.shared.metrics.refused.add(1);
             if let Some(missed) = self.log.may_log() {
                 tracing::warn!(listener = self.listener.name, %peer, missed, "too many connections, refusing one");
@@ -246,10 +248,10 @@ impl Acceptor {
         };
         self.shared.metrics.connections.add(1);
         self.tasks
-            .spawn_on(self.clone().serve(stream, Ends { local, peer }, place), runtime);
+            .spawn_on(self.clone().serve(stream, Ends { local, peer }, permit), runtime);
     }
 
-    async fn serve(self: Arc<Self>, stream: TcpStream, ends: Ends, place: Place) {
+    async fn serve(self: Arc<Self>, stream: TcpStream, ends: Ends, permit: ConnectionPermit) {
         let (closed, stream) = match self.secured(stream).await {
             Ok(stream) => {
                 let client = self.client(&ends, self.session(&stream));
@@ -264,7 +266,7 @@ impl Acceptor {
         if let Some(stream) = stream.filter(|_| !matches!(closed, Closed::Write(_))) {
             stream.close().await;
         }
-        drop(place);
+        drop(permit);
         self.shared.metrics.closed.add(1);
     }
 
@@ -281,14 +283,14 @@ impl Acceptor {
     /// Serves a client that runs inside a node. Connections of people count as if they had connected themselves.
     async fn serve_inside(self: Arc<Self>, stream: Box<dyn ByteStream>, requester: Requester) {
         let nowhere = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
-        let (session, peer, place) = match requester {
+        let (session, peer, permit) = match requester {
             Requester::Node => (Session::of_node(), nowhere, None),
             Requester::User { principal, address } => {
-                let Some(place) = self.places.take(address) else {
+                let Some(permit) = self.limit.take(address) else {
                     self.shared.metrics.refused.add(1);
                     return;
                 };
-                (Session::of(principal), SocketAddr::new(address, 0), Some(place))
+                (Session::of(principal), SocketAddr::new(address, 0), Some(permit))
             }
         };
         self.shared.metrics.connections.add(1);
@@ -297,7 +299,7 @@ impl Acceptor {
         let (closed, stream) = connection.run(self.stop.clone()).await;
         self.log_close(peer, &closed);
         stream.close().await;
-        drop(place);
+        drop(permit);
         self.shared.metrics.closed.add(1);
     }
 
@@ -321,10 +323,10 @@ impl Acceptor {
     }
 
     fn refuse(&self, stream: TcpStream) {
-        if let Ok(place) = self.refusals.clone().try_acquire_owned() {
+        if let Ok(permit) = self.refusals.clone().try_acquire_owned() {
             self.tasks.spawn(async move {
                 closing::close(stream).await;
-                drop(place);
+                drop(permit);
             });
         }
     }

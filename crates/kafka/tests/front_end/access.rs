@@ -3,15 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_broker::config::AccessMode;
+use klamm_broker::access::{AccessMode, AccessSettings};
 use klamm_broker::coordinator::OFFSETS_TOPIC;
-use klamm_broker::group::reply::ListedGroup;
-use klamm_broker::group::{Call, Reply};
-use klamm_broker::metadata::access::{Operation, Permission, ResourceType};
-use klamm_broker::metadata::feature::SECURITY_LEVEL;
-use klamm_broker::schema::metadata::metadata_record::Record;
-use klamm_kafka::AccessSettings;
+use klamm_coordinator::reply::ListedGroup;
+use klamm_coordinator::{Call, Reply};
 use klamm_kafka::advertised::ADVERTISED;
+use klamm_metadata::access::{Operation, Permission, ResourceType};
+use klamm_metadata::feature::SECURITY_LEVEL;
+use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_security::Principal;
 use klamm_types::{ErrorCode, ProducerId};
 use klamm_wire::{

@@ -5,11 +5,11 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_util::future::{FutureExt, LocalBoxFuture};
-use klamm_broker::group::Reply;
-use klamm_broker::group::reply::{DeletedOffsets, FetchedOffsets};
-use klamm_broker::metadata::access::CLUSTER_NAME;
-use klamm_broker::metadata::access::Operation::{self, *};
-use klamm_broker::metadata::access::ResourceType::{self, *};
+use klamm_coordinator::Reply;
+use klamm_coordinator::reply::{DeletedOffsets, FetchedOffsets};
+use klamm_metadata::access::CLUSTER_NAME;
+use klamm_metadata::access::Operation::{self, *};
+use klamm_metadata::access::ResourceType::{self, *};
 use klamm_types::ErrorCode;
 use klamm_wire::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use klamm_wire::create_partitions_request::CreatePartitionsTopic;

@@ -1,13 +1,13 @@
 //! DescribeAcls, CreateAcls and DeleteAcls: refused while access rules are off, and otherwise passed on to the
 //! controller.
 
+use klamm_broker::access::AccessMode;
 use klamm_broker::backend::RequestError;
-use klamm_broker::config::AccessMode;
-use klamm_broker::metadata::access::FILTERS_MAX;
-use klamm_broker::metadata::feature::SECURITY_LEVEL;
-use klamm_broker::schema::metadata::AccessRule;
-use klamm_broker::schema::metadata::metadata_record::Record;
-use klamm_broker::schema::requests::{self, controller_reply as reply, controller_request as request};
+use klamm_metadata::access::FILTERS_MAX;
+use klamm_metadata::feature::SECURITY_LEVEL;
+use klamm_metadata_records::metadata::AccessRule;
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::requests::{self, controller_reply as reply, controller_request as request};
 use klamm_security::Principal;
 use klamm_types::ErrorCode;
 use klamm_wire::create_acls_request::AclCreation;

@@ -1,7 +1,7 @@
 //! ApiVersions: readable by a client of any age.
 
-use klamm_broker::metadata::feature::{METADATA_LEVEL, METADATA_LEVEL_MAX};
 use klamm_kafka::advertised;
+use klamm_metadata::feature::{METADATA_LEVEL, METADATA_LEVEL_MAX};
 use klamm_wire::ApiVersionsRequest;
 use klamm_wire::api_versions_response::{ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey};
 

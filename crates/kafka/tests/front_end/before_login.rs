@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use klamm_broker::metadata::feature::SECURITY_LEVEL;
-use klamm_broker::schema::id_bytes;
-use klamm_broker::schema::metadata::metadata_record::Record;
-use klamm_broker::schema::metadata::{ClusterIdentity, UserScramCredential};
 use klamm_kafka::TokenSettings;
+use klamm_metadata::feature::SECURITY_LEVEL;
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{ClusterIdentity, UserScramCredential};
 use klamm_security::sasl::Mechanism;
 use klamm_security::sasl::oauthbearer::{ClientFirst, REFUSAL};
 use klamm_security::sasl::provider::Location;

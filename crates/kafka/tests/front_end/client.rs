@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use klamm_broker::data_threads::DataThreads;
-use klamm_broker::schema::requests::controller_request;
 use klamm_kafka::{Bound, ListenerSettings, Server, Settings};
+use klamm_metadata_records::requests::controller_request;
 use klamm_security::SecurityProtocol;
 use klamm_wire::{Decode, MetadataRequest, Reader, Request, encode_request, read_response_header};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

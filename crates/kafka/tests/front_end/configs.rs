@@ -1,7 +1,7 @@
 //! DescribeConfigs: effective values, their sources and their documentation. AlterConfigs and IncrementalAlterConfigs:
 //! what reaches the controller, and what comes back.
 
-use klamm_broker::schema::requests::{self, controller_reply as reply, controller_request as request};
+use klamm_metadata_records::requests::{self, controller_reply as reply, controller_request as request};
 use klamm_wire::alter_configs_request as replace;
 use klamm_wire::describe_configs_request::DescribeConfigsResource;
 use klamm_wire::describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsSynonym};

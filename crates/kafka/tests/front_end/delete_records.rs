@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use klamm_broker::api::DeleteRecordsRequest as Deletion;
-use klamm_broker::metadata::feature::TRANSACTIONS_LEVEL;
+use klamm_metadata::feature::TRANSACTIONS_LEVEL;
 use klamm_types::{ErrorCode, LogStartOffset, Offset};
 use klamm_wire::DeleteRecordsRequest;
 use klamm_wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};

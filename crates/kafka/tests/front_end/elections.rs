@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use klamm_broker::schema::id_bytes;
-use klamm_broker::schema::requests::{self, controller_reply as reply, controller_request as request};
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::requests::{self, controller_reply as reply, controller_request as request};
 use klamm_types::TopicId;
 use klamm_wire::ElectLeadersRequest;
 use klamm_wire::elect_leaders_request::TopicPartitions;
@@ -40,7 +40,7 @@ fn preferred(results: &[(i32, i32, &str)]) -> reply::Reply {
     })
 }
 
-fn topic_id() -> klamm_broker::schema::Bytes {
+fn topic_id() -> klamm_metadata_records::Bytes {
     id_bytes(TopicId::from_u128(1).as_bytes())
 }
 

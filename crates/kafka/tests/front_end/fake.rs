@@ -12,14 +12,14 @@ use klamm_broker::api::{
     Produced,
 };
 use klamm_broker::backend::{
-    Backend, DataDirectory, NodeSetting, ProduceTicket, QuorumDescription, RequestError, SettingKind, VoterChange,
+    Backend, DataDirectory, Groups, LocalNode, Metadata, NodeSetting, ProduceTicket, Producers, Quorum,
+    QuorumDescription, Records, RequestError, SettingKind, TransactionalOffsets, Transactions, VoterChange,
 };
-use klamm_broker::group::call::ListGroups;
-use klamm_broker::group::reply::{CommittedTopic, ListedGroup};
-use klamm_broker::group::{self, Call, Marker, transactions};
-use klamm_broker::metadata::Image;
-use klamm_broker::schema::requests::{controller_reply, controller_request};
-use klamm_broker::transactional::{Transactional, TransactionalOffsets};
+use klamm_coordinator::call::ListGroups;
+use klamm_coordinator::reply::{CommittedTopic, ListedGroup};
+use klamm_coordinator::{Call, Marker, Reply, transactions};
+use klamm_metadata::Image;
+use klamm_metadata_records::requests::{controller_reply, controller_request};
 use klamm_record::Batch;
 use klamm_types::{
     ClusterId, ErrorCode, HighWatermark, LeaderEpoch, LogStartOffset, NodeId, Offset, ProducerId, Timestamp,
@@ -60,7 +60,7 @@ pub struct State {
     pub voter_changes: Vec<VoterChange>,
     pub coordinators: BTreeMap<String, NodeId>,
     pub calls: Vec<Call>,
-    pub group_replies: VecDeque<Result<group::Reply, ErrorCode>>,
+    pub group_replies: VecDeque<Result<Reply, ErrorCode>>,
     pub aborted: Vec<AbortedTransaction>,
     pub transaction_calls: Vec<transactions::Call>,
     pub transaction_replies: VecDeque<Result<transactions::Reply, ErrorCode>>,
@@ -210,23 +210,15 @@ fn end_of(batches: &[Bytes]) -> Offset {
 /// The backend for tests, which can still access the fake itself.
 pub struct FakeBackend(pub Arc<Fake>);
 
-impl Backend for FakeBackend {
+impl Backend for FakeBackend {}
+
+impl LocalNode for FakeBackend {
     fn node_id(&self) -> NodeId {
         NodeId(1)
     }
 
     fn cluster_id(&self) -> ClusterId {
         ClusterId::from_u128(CLUSTER)
-    }
-
-    fn image(&self) -> Arc<Image> {
-        self.0.with(|state| Arc::new(state.world.image.clone()))
-    }
-
-    fn newer_image(&self, index: u64) -> BoxFuture<'static, ()> {
-        let fake = self.0.clone();
-        fake.with(|state| state.image_awaited = true);
-        async move { fake.until(|state| state.world.image.applied_index() > index).await }.boxed()
     }
 
     fn node_settings(&self) -> Vec<NodeSetting> {
@@ -248,7 +240,37 @@ impl Backend for FakeBackend {
         let directory = self.0.with(|state| state.data_directory.clone());
         std::future::ready(directory).boxed()
     }
+}
 
+impl Metadata for FakeBackend {
+    fn image(&self) -> Arc<Image> {
+        self.0.with(|state| Arc::new(state.world.image.clone()))
+    }
+
+    fn newer_image(&self, index: u64) -> BoxFuture<'static, ()> {
+        let fake = self.0.clone();
+        fake.with(|state| state.image_awaited = true);
+        async move { fake.until(|state| state.world.image.applied_index() > index).await }.boxed()
+    }
+
+    fn submit(
+        &self,
+        request: controller_request::Request,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Result<controller_reply::Reply, RequestError>> {
+        let (reply, hang) = self.0.with(|state| {
+            state.submitted.push((request, timeout));
+            (state.replies.pop_front(), state.submits_hang)
+        });
+        match reply {
+            Some(reply) => std::future::ready(reply).boxed(),
+            None if hang => std::future::pending().boxed(),
+            None => std::future::ready(Err(ErrorCode::RequestTimedOut.into())).boxed(),
+        }
+    }
+}
+
+impl Records for FakeBackend {
     fn produce(&self, request: ProduceRequest) -> BoxFuture<'static, ProduceTicket> {
         let ticket = self.0.with(|state| state.append(request));
         std::future::ready(ticket).boxed()
@@ -312,14 +334,28 @@ impl Backend for FakeBackend {
         });
         std::future::ready(deleted).boxed()
     }
+}
 
+impl Producers for FakeBackend {
+    fn allocate_producer_id(&self) -> BoxFuture<'static, Result<ProducerId, ErrorCode>> {
+        let id = self.0.with(|state| state.producer_ids.pop_front());
+        std::future::ready(id.unwrap_or(Err(ErrorCode::CoordinatorLoadInProgress))).boxed()
+    }
+
+    fn describe_producers(&self, _: TopicPartition) -> BoxFuture<'static, Result<Vec<ActiveProducer>, PartitionError>> {
+        let producers = self.0.with(|state| state.producers.clone());
+        std::future::ready(Ok(producers)).boxed()
+    }
+}
+
+impl Groups for FakeBackend {
     fn locate_group(&self, group: &str) -> Result<NodeId, ErrorCode> {
         self.0
             .with(|state| state.coordinators.get(group).copied())
             .ok_or(ErrorCode::CoordinatorNotAvailable)
     }
 
-    fn coordinate(&self, call: Call) -> BoxFuture<'static, Result<group::Reply, ErrorCode>> {
+    fn coordinate(&self, call: Call) -> BoxFuture<'static, Result<Reply, ErrorCode>> {
         let reply = self.0.with(|state| {
             state.calls.push(call);
             state
@@ -334,47 +370,16 @@ impl Backend for FakeBackend {
         let answer = self.0.with(|state| {
             state.calls.push(Call::ListGroups(filter));
             match state.group_replies.pop_front() {
-                Some(Ok(group::Reply::ListGroups(groups))) => Ok(groups),
+                Some(Ok(Reply::ListGroups(groups))) => Ok(groups),
                 Some(Err(code)) => Err(code),
                 _ => Ok(Vec::new()),
             }
         });
         std::future::ready(answer).boxed()
     }
-
-    fn submit(
-        &self,
-        request: controller_request::Request,
-        timeout: Duration,
-    ) -> BoxFuture<'static, Result<controller_reply::Reply, RequestError>> {
-        let (reply, hang) = self.0.with(|state| {
-            state.submitted.push((request, timeout));
-            (state.replies.pop_front(), state.submits_hang)
-        });
-        match reply {
-            Some(reply) => std::future::ready(reply).boxed(),
-            None if hang => std::future::pending().boxed(),
-            None => std::future::ready(Err(ErrorCode::RequestTimedOut.into())).boxed(),
-        }
-    }
-
-    fn allocate_producer_id(&self) -> BoxFuture<'static, Result<ProducerId, ErrorCode>> {
-        let id = self.0.with(|state| state.producer_ids.pop_front());
-        std::future::ready(id.unwrap_or(Err(ErrorCode::CoordinatorLoadInProgress))).boxed()
-    }
-
-    fn describe_quorum(&self) -> BoxFuture<'static, Result<QuorumDescription, RequestError>> {
-        let quorum = self.0.with(|state| state.quorum.clone());
-        std::future::ready(quorum.ok_or(ErrorCode::RequestTimedOut.into())).boxed()
-    }
-
-    fn change_voters(&self, change: VoterChange) -> BoxFuture<'static, Result<(), RequestError>> {
-        self.0.with(|state| state.voter_changes.push(change));
-        std::future::ready(Ok(())).boxed()
-    }
 }
 
-impl Transactional for FakeBackend {
+impl Transactions for FakeBackend {
     fn locate_transaction(&self, transactional_id: &str) -> Result<NodeId, ErrorCode> {
         self.locate_group(transactional_id)
     }
@@ -433,9 +438,16 @@ impl Transactional for FakeBackend {
             .with(|state| state.markers.push((marker, generation, partitions)));
         std::future::ready(codes).boxed()
     }
+}
 
-    fn describe_producers(&self, _: TopicPartition) -> BoxFuture<'static, Result<Vec<ActiveProducer>, PartitionError>> {
-        let producers = self.0.with(|state| state.producers.clone());
-        std::future::ready(Ok(producers)).boxed()
+impl Quorum for FakeBackend {
+    fn describe_quorum(&self) -> BoxFuture<'static, Result<QuorumDescription, RequestError>> {
+        let quorum = self.0.with(|state| state.quorum.clone());
+        std::future::ready(quorum.ok_or(ErrorCode::RequestTimedOut.into())).boxed()
+    }
+
+    fn change_voters(&self, change: VoterChange) -> BoxFuture<'static, Result<(), RequestError>> {
+        self.0.with(|state| state.voter_changes.push(change));
+        std::future::ready(Ok(())).boxed()
     }
 }

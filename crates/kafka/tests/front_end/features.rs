@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use klamm_broker::metadata::feature::{METADATA_LEVEL, METADATA_LEVEL_MAX};
-use klamm_broker::schema::requests::{self, UpgradeType, controller_reply as reply, controller_request as request};
+use klamm_metadata::feature::{METADATA_LEVEL, METADATA_LEVEL_MAX};
+use klamm_metadata_records::requests::{self, UpgradeType, controller_reply as reply, controller_request as request};
 use klamm_wire::update_features_request::FeatureUpdateKey;
 use klamm_wire::update_features_response::{UpdatableFeatureResult, UpdateFeaturesResponse};
 use klamm_wire::{ApiVersionsRequest, UpdateFeaturesRequest};

@@ -1,8 +1,8 @@
 //! The APIs for committed offsets: what the coordinator receives, and how its reply is encoded in each version.
 
-use klamm_broker::group::call::{CommitPartition, CommitTopic, FetchOffsets, FetchTopic, Stability};
-use klamm_broker::group::reply::{CommittedTopic, DeletedOffsets, FetchedOffsets, FetchedPartition, FetchedTopic};
-use klamm_broker::group::{Call, Reply};
+use klamm_coordinator::call::{CommitPartition, CommitTopic, FetchOffsets, FetchTopic, Stability};
+use klamm_coordinator::reply::{CommittedTopic, DeletedOffsets, FetchedOffsets, FetchedPartition, FetchedTopic};
+use klamm_coordinator::{Call, Reply};
 use klamm_types::{ErrorCode, TopicId, Uuid};
 use klamm_wire::*;
 

@@ -1,15 +1,15 @@
 //! The group APIs: what the coordinator receives, and how its reply is encoded in each version.
 
 use bytes::Bytes;
-use klamm_broker::group::call::{
+use klamm_coordinator::call::{
     ConsumerHeartbeat, Heartbeat, Join, Leave, LeavingMember, ListGroups, MemberIdChoice, MemberIdRule,
     PartitionsByTopic, SkipAssignment, Sync, SyncProtocol,
 };
-use klamm_broker::group::reply::{
+use klamm_coordinator::reply::{
     ConsumerHeartbeatReply, DescribedGroup, DescribedMember, Joined, JoinedMember, Left, LeftMember, ListedGroup,
     Synced,
 };
-use klamm_broker::group::{Call, Client, Reply};
+use klamm_coordinator::{Call, Client, Reply};
 use klamm_types::{ErrorCode, NodeId, TopicId, Uuid};
 use klamm_wire::*;
 

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use klamm_broker::config::AccessMode;
+use klamm_broker::access::{AccessMode, AccessSettings};
 use klamm_broker::grpc::kafka::{KafkaServer, Requester};
-use klamm_broker::metadata::access::{Operation, Permission, ResourceType};
-use klamm_broker::metadata::feature::SECURITY_LEVEL;
-use klamm_kafka::AccessSettings;
+use klamm_metadata::access::{Operation, Permission, ResourceType};
+use klamm_metadata::feature::SECURITY_LEVEL;
 use klamm_security::Principal;
 use klamm_wire::metadata_response::MetadataResponse;
 use klamm_wire::{Decode, MetadataRequest, Reader, Request, encode_request, read_response_header};

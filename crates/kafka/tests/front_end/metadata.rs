@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use klamm_broker::backend::RequestError;
-use klamm_broker::schema::requests::{CreatableTopic, CreateTopicsReply, CreateTopicsRequest};
-use klamm_broker::schema::requests::{controller_reply, controller_request};
 use klamm_kafka::ListenerSettings;
+use klamm_metadata_records::requests::{CreatableTopic, CreateTopicsReply, CreateTopicsRequest};
+use klamm_metadata_records::requests::{controller_reply, controller_request};
 use klamm_security::SecurityProtocol;
 use klamm_types::{ErrorCode, Uuid};
 use klamm_wire::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};

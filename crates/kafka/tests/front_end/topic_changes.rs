@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use klamm_broker::backend::RequestError;
-use klamm_broker::schema::id_bytes;
-use klamm_broker::schema::requests::{self, controller_reply as reply, controller_request as request};
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::requests::{self, controller_reply as reply, controller_request as request};
 use klamm_types::{ErrorCode, Uuid};
 use klamm_wire::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
 use klamm_wire::create_partitions_response::CreatePartitionsTopicResult;

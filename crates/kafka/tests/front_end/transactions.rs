@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_broker::api::{AbortedTransaction, ActiveProducer, Generation};
 use klamm_broker::coordinator::OFFSETS_TOPIC;
-use klamm_broker::group::transactions::{self, AddPartitions, Call, End, Init, Partitions, Reply};
-use klamm_broker::group::{Outcome, Producer};
-use klamm_broker::metadata::feature::TRANSACTIONS_LEVEL;
+use klamm_coordinator::transactions::{self, AddPartitions, Call, End, Init, Partitions, Reply};
+use klamm_coordinator::{Outcome, Producer};
+use klamm_metadata::feature::TRANSACTIONS_LEVEL;
 use klamm_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 use klamm_wire::*;
 

@@ -1,11 +1,11 @@
 //! DescribeUserScramCredentials and AlterUserScramCredentials: what is told of passwords, and what leaves the broker.
 
 use bytes::Bytes;
-use klamm_broker::metadata::feature::SECURITY_LEVEL;
-use klamm_broker::schema::Message;
-use klamm_broker::schema::metadata::metadata_record::Record;
-use klamm_broker::schema::metadata::{RemoveUserScramCredential, UserScramCredential};
-use klamm_broker::schema::requests::{self, controller_reply as reply, controller_request as request};
+use klamm_metadata::feature::SECURITY_LEVEL;
+use klamm_metadata_records::Message;
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{RemoveUserScramCredential, UserScramCredential};
+use klamm_metadata_records::requests::{self, controller_reply as reply, controller_request as request};
 use klamm_security::Secret;
 use klamm_security::sasl::scram::{Credential, HashFunction};
 use klamm_types::ErrorCode;

@@ -1,12 +1,12 @@
 //! Builds metadata images by applying records, as a broker would.
 
 use klamm_broker::api::{LeaderHint, topic_partition};
-use klamm_broker::metadata::Image;
-use klamm_broker::metadata::access::{Operation, PatternType, Permission, ResourceType};
-use klamm_broker::metadata::feature::{METADATA_LEVEL, RECORD_VERSION};
-use klamm_broker::schema::id_bytes;
-use klamm_broker::schema::metadata::metadata_record::Record;
-use klamm_broker::schema::metadata::{
+use klamm_metadata::Image;
+use klamm_metadata::access::{Operation, PatternType, Permission, ResourceType};
+use klamm_metadata::feature::{METADATA_LEVEL, RECORD_VERSION};
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{
     AccessRule, Config, FeatureLevel, Leadership, Listener, MetadataBatch, MetadataRecord, Partition, PartitionChange,
     RegisterBroker, Topic,
 };

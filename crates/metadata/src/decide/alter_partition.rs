@@ -8,9 +8,9 @@ use klamm_metadata_records::requests::{
     AlterPartition, AlterPartitionReply, AlterPartitionRequest, AlterPartitionResult, IsrMember,
 };
 use klamm_types::planted::{Bug, is_planted};
-use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, PartitionEpoch};
+use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, PartitionEpoch, TopicPartition};
 
-use super::leadership::{Draft, Place};
+use super::leadership::{Draft, read_partition};
 use super::overlay::{Overlay, Refusal, Why, error_fields};
 use crate::image::PartitionState;
 
@@ -30,11 +30,11 @@ pub(super) fn alter_partitions(overlay: &mut Overlay, request: &AlterPartitionRe
 }
 
 fn alter_one(overlay: &mut Overlay, leader: NodeId, asked: &AlterPartition) -> AlterPartitionResult {
-    let (outcome, leadership) = match Place::read(&asked.topic_id, asked.partition) {
+    let (outcome, leadership) = match read_partition(&asked.topic_id, asked.partition) {
         Err(error) => (Err(error.into()), None),
-        Ok(place) => {
-            let outcome = alter(overlay, leader, place, asked);
-            let state = overlay.image().partition(place.topic, place.partition);
+        Ok(key) => {
+            let outcome = alter(overlay, leader, key, asked);
+            let state = overlay.image().partition(key.topic, key.partition);
             (outcome, state.map(|state| state.to_leadership()))
         }
     };
@@ -48,10 +48,10 @@ fn alter_one(overlay: &mut Overlay, leader: NodeId, asked: &AlterPartition) -> A
     }
 }
 
-fn alter(overlay: &mut Overlay, leader: NodeId, place: Place, asked: &AlterPartition) -> Result<(), Refusal> {
-    let topic = overlay.image().topic(place.topic);
+fn alter(overlay: &mut Overlay, leader: NodeId, key: TopicPartition, asked: &AlterPartition) -> Result<(), Refusal> {
+    let topic = overlay.image().topic(key.topic);
     let topic = topic.ok_or_else(|| Refusal::new(ErrorCode::UnknownTopicId, ""))?;
-    let state = topic.partition(place.partition);
+    let state = topic.partition(key.partition);
     let state = state.ok_or_else(|| Refusal::new(ErrorCode::UnknownTopicOrPartition, ""))?;
     if !is_planted(Bug::AcceptStaleEpoch) {
         check_epochs(state, leader, asked)?;
@@ -96,7 +96,7 @@ fn alter(overlay: &mut Overlay, leader: NodeId, place: Place, asked: &AlterParti
         "a replica's log lacks committed records"
     };
     let why = Why::new(cause, evidence).about(leader);
-    match overlay.write_draft(place, &draft, why) {
+    match overlay.write_draft(key, &draft, why) {
         Some(outcome) if outcome.state.leader != Some(leader) => Err(Refusal::new(
             ErrorCode::NewLeaderElected,
             "the ISR was changed, and another broker leads now",

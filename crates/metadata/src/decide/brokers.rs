@@ -5,13 +5,13 @@
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{BrokerChange, Cause, UnregisterBroker};
 use klamm_metadata_records::requests::{
-    ControlledShutdownReply, ControlledShutdownRequest, ReportDamageReply, ReportDamageRequest, TopicPartition,
+    self, ControlledShutdownReply, ControlledShutdownRequest, ReportDamageReply, ReportDamageRequest,
     UnregisterBrokerReply, UnregisterBrokerRequest,
 };
 use klamm_metadata_records::{id_bytes, uuid};
-use klamm_types::{BrokerEpoch, DirectoryId, ErrorCode, NodeId, Timestamp};
+use klamm_types::{BrokerEpoch, DirectoryId, ErrorCode, NodeId, Timestamp, TopicPartition};
 
-use super::leadership::Place;
+use super::leadership::read_partition;
 use super::overlay::{Overlay, Refusal, Why, error_fields};
 use crate::image::{Image, directory_bytes};
 
@@ -57,8 +57,8 @@ pub fn fence(overlay: &mut Overlay, fence: &Fence) -> bool {
     };
     change_broker(overlay, broker, why, |change| change.fenced = true);
     // This also deposes it.
-    for place in overlay.places(|_, state| state.isr.contains(&broker)) {
-        overlay.change(place, why, |draft| draft.leave_isr(broker));
+    for key in overlay.partitions_where(|_, state| state.isr.contains(&broker)) {
+        overlay.change(key, why, |draft| draft.leave_isr(broker));
     }
     true
 }
@@ -72,8 +72,8 @@ pub fn unfence(overlay: &mut Overlay, broker: NodeId, broker_epoch: BrokerEpoch,
     let why = Why::new(cause, "").about(broker);
     change_broker(overlay, broker, why, |change| change.fenced = false);
     let why = Why::new(cause, "the leaderless partition has a candidate again").about(broker);
-    for place in overlay.places(|_, state| state.leader.is_none() && state.replicas.contains(&broker)) {
-        overlay.change(place, why, |_| {});
+    for key in overlay.partitions_where(|_, state| state.leader.is_none() && state.replicas.contains(&broker)) {
+        overlay.change(key, why, |_| {});
     }
     true
 }
@@ -90,10 +90,10 @@ pub(super) fn controlled_shutdown(
     let mut still_led = Vec::new();
     if checked.is_ok() {
         relieve(overlay, broker);
-        for place in overlay.places(|_, state| state.leader == Some(broker)) {
-            still_led.push(TopicPartition {
-                topic_id: id_bytes(place.topic.as_bytes()),
-                partition: place.partition.0,
+        for key in overlay.partitions_where(|_, state| state.leader == Some(broker)) {
+            still_led.push(requests::TopicPartition {
+                topic_id: id_bytes(key.topic.as_bytes()),
+                partition: key.partition.0,
             });
         }
     }
@@ -110,9 +110,9 @@ fn relieve(overlay: &mut Overlay, broker: NodeId) {
     if stopping == Some(false) {
         change_broker(overlay, broker, why, |change| change.in_controlled_shutdown = true);
     }
-    for place in overlay.places(|_, state| state.isr.contains(&broker)) {
-        let leaves = can_do_without(overlay.image(), place, broker);
-        overlay.change(place, why, |draft| {
+    for key in overlay.partitions_where(|_, state| state.isr.contains(&broker)) {
+        let leaves = can_do_without(overlay.image(), key, broker);
+        overlay.change(key, why, |draft| {
             if leaves {
                 draft.leave_isr(broker);
             }
@@ -122,11 +122,11 @@ fn relieve(overlay: &mut Overlay, broker: NodeId) {
 
 /// Whether enough members of the ISR remain without the broker, and one of them may lead or another broker leads
 /// already.
-fn can_do_without(image: &Image, place: Place, broker: NodeId) -> bool {
-    let Some(topic) = image.topic(place.topic) else {
+fn can_do_without(image: &Image, key: TopicPartition, broker: NodeId) -> bool {
+    let Some(topic) = image.topic(key.topic) else {
         return false;
     };
-    topic.partition(place.partition).is_some_and(|state| {
+    topic.partition(key.partition).is_some_and(|state| {
         let mut rest = state.isr.iter().filter(|&&member| member != broker);
         let enough = rest.clone().count() >= image.effective_min_isr(topic, state);
         let led_by_other = state.leader.is_some_and(|leader| leader != broker);
@@ -152,8 +152,8 @@ fn unregister(overlay: &mut Overlay, id: NodeId) -> Result<(), Refusal> {
     let broker_epoch = broker.epoch.0;
     // Its replicas are given up: they leave the ELR first, so that no partition waits for the broker.
     let why = Why::new(Cause::Unregistered, "an operator unregistered the broker").about(id);
-    for place in overlay.places(|_, state| state.replicas.contains(&id)) {
-        disqualify(overlay, place, id, why);
+    for key in overlay.partitions_where(|_, state| state.replicas.contains(&id)) {
+        disqualify(overlay, key, id, why);
     }
     overlay.write(Record::UnregisterBroker(UnregisterBroker {
         broker: id.0,
@@ -176,37 +176,37 @@ fn take_out_damaged(overlay: &mut Overlay, request: &ReportDamageRequest) -> Res
     overlay.check_broker_epoch(broker, BrokerEpoch(request.broker_epoch))?;
     let mut damaged = Vec::with_capacity(request.replicas.len());
     for replica in &request.replicas {
-        let place = Place::read(&replica.topic_id, replica.partition)?;
-        damaged.push((place, replica.reason.as_str()));
+        let key = read_partition(&replica.topic_id, replica.partition)?;
+        damaged.push((key, replica.reason.as_str()));
     }
     let mut failed = Vec::with_capacity(request.failed_directories.len());
     for directory in &request.failed_directories {
         failed.push(DirectoryId(uuid("failed_directories", directory)?));
     }
     drop_directories(overlay, broker, &failed);
-    let in_failed = overlay.places(|_, state| {
+    let in_failed = overlay.partitions_where(|_, state| {
         let directory = state.directory_of(broker);
         directory.is_some_and(|directory| failed.contains(&directory))
     });
-    for place in in_failed {
+    for key in in_failed {
         let evidence = "the broker reports that the replica's directory failed";
         let why = Why::new(Cause::Directory, evidence).about(broker);
-        disqualify(overlay, place, broker, why);
+        disqualify(overlay, key, broker, why);
     }
-    for (place, reason) in damaged {
+    for (key, reason) in damaged {
         let why = Why::new(Cause::Damage, reason).about(broker);
-        disqualify(overlay, place, broker, why);
+        disqualify(overlay, key, broker, why);
     }
     Ok(())
 }
 
-fn disqualify(overlay: &mut Overlay, place: Place, broker: NodeId, why: Why<'_>) {
+fn disqualify(overlay: &mut Overlay, key: TopicPartition, broker: NodeId, why: Why<'_>) {
     // Nothing to do if the replica was deleted or moved in the meantime.
-    let holds = overlay.image().partition(place.topic, place.partition);
+    let holds = overlay.image().partition(key.topic, key.partition);
     if !holds.is_some_and(|state| state.replicas.contains(&broker)) {
         return;
     }
-    overlay.change(place, why, |draft| {
+    overlay.change(key, why, |draft| {
         draft.disqualified.insert(broker, None);
     });
 }

@@ -248,19 +248,20 @@ fn settle_partitions(overlay: &mut Overlay, before: &ElectionRules) {
         let allows = |rules: &ElectionRules| rules.get(&topic).is_some_and(|(_, unclean)| *unclean);
         allows(&after) && !allows(before)
     };
-    let concerned = overlay
-        .places(|topic, state| lowered(topic.id, state) || (state.leader.is_none() && unclean_now_allowed(topic.id)));
-    for place in concerned {
-        let Some(state) = overlay.image().partition(place.topic, place.partition) else {
+    let concerned = overlay.partitions_where(|topic, state| {
+        lowered(topic.id, state) || (state.leader.is_none() && unclean_now_allowed(topic.id))
+    });
+    for key in concerned {
+        let Some(state) = overlay.image().partition(key.topic, key.partition) else {
             continue;
         };
-        let empty_elr = lowered(place.topic, state);
+        let empty_elr = lowered(key.topic, state);
         let cause = if empty_elr {
             Cause::MinIsrLowered
         } else {
             Cause::UncleanElection
         };
         let why = Why::new(cause, "a setting was changed");
-        overlay.change(place, why, |draft| draft.empty_elr = empty_elr);
+        overlay.change(key, why, |draft| draft.empty_elr = empty_elr);
     }
 }

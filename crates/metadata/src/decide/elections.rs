@@ -8,36 +8,36 @@ use klamm_metadata_records::requests::{
     ElectLeadersReply, ElectLeadersRequest, OperatorElectReply, OperatorElectRequest, OperatorElection, PartitionResult,
 };
 use klamm_metadata_records::{Bytes, id_bytes};
-use klamm_types::{ErrorCode, NodeId};
+use klamm_types::{ErrorCode, NodeId, TopicPartition};
 
-use super::leadership::{Place, furthest_log};
+use super::leadership::{furthest_log, read_partition};
 use super::overlay::{Overlay, Refusal, Why, error_fields};
 use crate::image::{Image, PartitionState};
 
 pub(super) fn elect_leaders(overlay: &mut Overlay, request: &ElectLeadersRequest) -> ElectLeadersReply {
     let mut partitions = Vec::new();
     if request.all {
-        for place in overlay.places(|_, _| true) {
-            let outcome = elect_preferred(overlay, place);
+        for key in overlay.partitions_where(|_, _| true) {
+            let outcome = elect_preferred(overlay, key);
             // If all partitions were requested, the reply leaves out those that need no election.
             if !outcome
                 .as_ref()
                 .is_err_and(|refusal| refusal.code == ErrorCode::ElectionNotNeeded)
             {
-                partitions.push(result(id_bytes(place.topic.as_bytes()), place.partition.0, &outcome));
+                partitions.push(result(id_bytes(key.topic.as_bytes()), key.partition.0, &outcome));
             }
         }
     }
     for asked in &request.partitions {
-        let place = Place::read(&asked.topic_id, asked.partition).map_err(Refusal::from);
-        let outcome = place.and_then(|place| elect_preferred(overlay, place));
+        let key = read_partition(&asked.topic_id, asked.partition).map_err(Refusal::from);
+        let outcome = key.and_then(|key| elect_preferred(overlay, key));
         partitions.push(result(asked.topic_id.clone(), asked.partition, &outcome));
     }
     ElectLeadersReply { partitions }
 }
 
-fn elect_preferred(overlay: &mut Overlay, place: Place) -> Result<(), Refusal> {
-    let state = find(overlay.image(), place)?;
+fn elect_preferred(overlay: &mut Overlay, key: TopicPartition) -> Result<(), Refusal> {
+    let state = find(overlay.image(), key)?;
     let preferred = state.replicas.first().copied();
     if state.leader == preferred {
         return Err(Refusal::new(
@@ -52,7 +52,7 @@ fn elect_preferred(overlay: &mut Overlay, place: Place) -> Result<(), Refusal> {
         ));
     };
     let why = Why::new(Cause::PreferredElection, "asked for");
-    overlay.change(place, why, |draft| draft.prefer = Some(preferred));
+    overlay.change(key, why, |draft| draft.prefer = Some(preferred));
     Ok(())
 }
 
@@ -74,7 +74,7 @@ pub fn balance_leaders(overlay: &mut Overlay, balance: Balance) -> usize {
     if !overlay.image().cluster_config().auto_leader_rebalance_enable {
         return 0;
     }
-    let mut wanted: BTreeMap<NodeId, (u64, Vec<Place>)> = BTreeMap::new();
+    let mut wanted: BTreeMap<NodeId, (u64, Vec<TopicPartition>)> = BTreeMap::new();
     for (topic, partition, state) in overlay.image().partitions() {
         let Some(&preferred) = state.replicas.first() else {
             continue;
@@ -82,7 +82,7 @@ pub fn balance_leaders(overlay: &mut Overlay, balance: Balance) -> usize {
         let (total, lacking) = wanted.entry(preferred).or_default();
         *total += 1;
         if state.leader != Some(preferred) && can_take_over(overlay.image(), state, preferred) {
-            lacking.push(Place {
+            lacking.push(TopicPartition {
                 topic: topic.id,
                 partition,
             });
@@ -95,11 +95,11 @@ pub fn balance_leaders(overlay: &mut Overlay, balance: Balance) -> usize {
         if !lacks_too_many {
             continue;
         }
-        for place in lacking {
+        for key in lacking {
             if moved == balance.moves_max {
                 return moved;
             }
-            overlay.change(place, why, |draft| draft.prefer = Some(broker));
+            overlay.change(key, why, |draft| draft.prefer = Some(broker));
             moved += 1;
         }
     }
@@ -116,8 +116,8 @@ pub(super) fn operator_elect(overlay: &mut Overlay, request: &OperatorElectReque
 }
 
 fn operator_elect_one(overlay: &mut Overlay, asked: &OperatorElection) -> Result<(), Refusal> {
-    let place = Place::read(&asked.topic_id, asked.partition)?;
-    let state = find(overlay.image(), place)?;
+    let key = read_partition(&asked.topic_id, asked.partition)?;
+    let state = find(overlay.image(), key)?;
     if state.leader.is_some() {
         return Err(Refusal::new(ErrorCode::ElectionNotNeeded, "the partition has a leader"));
     }
@@ -133,12 +133,12 @@ fn operator_elect_one(overlay: &mut Overlay, asked: &OperatorElection) -> Result
         Refusal::new(ErrorCode::EligibleLeadersNotAvailable, text)
     })?;
     let why = Why::new(Cause::OperatorElection, "an operator chose the leader").about(chosen);
-    overlay.change(place, why, |draft| draft.force = Some(chosen));
+    overlay.change(key, why, |draft| draft.force = Some(chosen));
     Ok(())
 }
 
-fn find(image: &Image, place: Place) -> Result<&PartitionState, Refusal> {
-    let state = image.partition(place.topic, place.partition);
+fn find(image: &Image, key: TopicPartition) -> Result<&PartitionState, Refusal> {
+    let state = image.partition(key.topic, key.partition);
     state
         .map(AsRef::as_ref)
         .ok_or_else(|| Refusal::new(ErrorCode::UnknownTopicOrPartition, ""))

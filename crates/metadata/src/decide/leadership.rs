@@ -15,7 +15,7 @@ use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{Cause, PartitionChange};
 use klamm_metadata_records::{BadField, id_bytes, uuid};
 use klamm_types::planted::{Bug, is_planted};
-use klamm_types::{DirectoryId, LeaderEpoch, NodeId, PartitionId, TopicId};
+use klamm_types::{DirectoryId, LeaderEpoch, NodeId, PartitionId, TopicId, TopicPartition};
 
 use super::overlay::{Overlay, Why};
 use crate::image::{Image, LastKnown, LogEnd, PartitionState, Topic, directory_bytes};
@@ -242,29 +242,20 @@ pub(super) fn furthest_log(state: &PartitionState, eligible: impl Fn(NodeId) -> 
     best.map(|(_, broker)| broker)
 }
 
-/// Identifies one partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
-    pub topic: TopicId,
-    pub partition: PartitionId,
-}
-
-impl Place {
-    /// The partition that a request names.
-    pub fn read(topic_id: &[u8], partition: i32) -> Result<Place, BadField> {
-        Ok(Place {
-            topic: TopicId(uuid("topic_id", topic_id)?),
-            partition: PartitionId(partition),
-        })
-    }
+/// The partition that a request names.
+pub(super) fn read_partition(topic_id: &[u8], partition: i32) -> Result<TopicPartition, BadField> {
+    Ok(TopicPartition {
+        topic: TopicId(uuid("topic_id", topic_id)?),
+        partition: PartitionId(partition),
+    })
 }
 
 impl Overlay {
     /// Finishes a draft and writes its record. Returns the outcome; `None` if there was nothing to write. The cause of
     /// an election with loss replaces the given one.
-    pub(super) fn write_draft(&mut self, place: Place, draft: &Draft, why: Why<'_>) -> Option<Outcome> {
-        let topic = self.image().topic(place.topic)?;
-        let old = topic.partition(place.partition)?;
+    pub(super) fn write_draft(&mut self, key: TopicPartition, draft: &Draft, why: Why<'_>) -> Option<Outcome> {
+        let topic = self.image().topic(key.topic)?;
+        let old = topic.partition(key.partition)?;
         let outcome = draft.finish(self.image(), topic, old)?;
         let directories = if outcome.state.directories == old.directories {
             Vec::new()
@@ -272,8 +263,8 @@ impl Overlay {
             directory_bytes(&outcome.state.directories)
         };
         let change = PartitionChange {
-            topic_id: id_bytes(place.topic.as_bytes()),
-            partition: place.partition.0,
+            topic_id: id_bytes(key.topic.as_bytes()),
+            partition: key.partition.0,
             leadership: Some(outcome.state.to_leadership()),
             directories,
             possible_loss: outcome.possible_loss,
@@ -287,13 +278,13 @@ impl Overlay {
     }
 
     /// All partitions that `wanted` selects. They are collected first, so that drafts can be written while iterating.
-    pub(super) fn places(&self, wanted: impl Fn(&Topic, &PartitionState) -> bool) -> Vec<Place> {
+    pub(super) fn partitions_where(&self, wanted: impl Fn(&Topic, &PartitionState) -> bool) -> Vec<TopicPartition> {
         let picked = self
             .image()
             .partitions()
             .filter(|(topic, _, state)| wanted(topic, state));
         picked
-            .map(|(topic, partition, _)| Place {
+            .map(|(topic, partition, _)| TopicPartition {
                 topic: topic.id,
                 partition,
             })
@@ -301,11 +292,11 @@ impl Overlay {
     }
 
     /// Changes one partition as `edit` asks, if the partition exists.
-    pub(super) fn change(&mut self, place: Place, why: Why<'_>, edit: impl FnOnce(&mut Draft)) {
-        if let Some(state) = self.image().partition(place.topic, place.partition) {
+    pub(super) fn change(&mut self, key: TopicPartition, why: Why<'_>, edit: impl FnOnce(&mut Draft)) {
+        if let Some(state) = self.image().partition(key.topic, key.partition) {
             let mut draft = Draft::new(state);
             edit(&mut draft);
-            self.write_draft(place, &draft, why);
+            self.write_draft(key, &draft, why);
         }
     }
 }

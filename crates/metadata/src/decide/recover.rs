@@ -33,15 +33,15 @@ pub fn recover_quorum(overlay: &mut Overlay, raise_by: u16, basis: Basis) {
         Basis::Logs => forget_processes(overlay),
     }
     let why = Why::new(Cause::QuorumRecovered, evidence(basis));
-    for place in overlay.places(|_, _| true) {
-        let Some(state) = overlay.image().partition(place.topic, place.partition) else {
+    for key in overlay.partitions_where(|_, _| true) {
+        let Some(state) = overlay.image().partition(key.topic, key.partition) else {
             continue;
         };
         let floor = LeaderEpoch(state.leader_epoch.0.saturating_add(i32::from(raise_by)));
         // Replicas on unregistered brokers are not waited for.
         let registered = |replica: &NodeId| overlay.image().broker(*replica).is_some();
         let replicas = state.replicas.iter().copied().filter(registered).collect();
-        overlay.change(place, why, |draft| {
+        overlay.change(key, why, |draft| {
             // All members leave the ISR at once, so that all are equally eligible.
             draft.isr.clear();
             draft.depose = true;

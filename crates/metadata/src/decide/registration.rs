@@ -13,9 +13,10 @@ use klamm_metadata_records::{Bytes, id_bytes, uuid};
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{
     BrokerEpoch, ClusterId, DirectoryId, ErrorCode, Incarnation, LeaderEpoch, LogEndOffset, NodeId, TopicId,
+    TopicPartition,
 };
 
-use super::leadership::{Draft, Place};
+use super::leadership::{Draft, read_partition};
 use super::overlay::{Overlay, Refusal, Why, error_fields};
 use super::recover::{Basis, is_of_no_process};
 use crate::config::Durability;
@@ -156,8 +157,8 @@ struct Report {
     directory_order: Vec<DirectoryId>,
     /// The broker epoch stored in each directory; `NONE` in a new one.
     directories: BTreeMap<DirectoryId, BrokerEpoch>,
-    damaged: BTreeSet<Place>,
-    logs: BTreeMap<Place, ReportedLog>,
+    damaged: BTreeSet<TopicPartition>,
+    logs: BTreeMap<TopicPartition, ReportedLog>,
 }
 
 struct ReportedLog {
@@ -208,7 +209,7 @@ impl Report {
         for damaged in &request.damaged {
             report
                 .damaged
-                .insert(Place::read(&damaged.topic_id, damaged.partition).map_err(malformed)?);
+                .insert(read_partition(&damaged.topic_id, damaged.partition).map_err(malformed)?);
         }
         for log in &request.replica_logs {
             if log.highest_leader_epoch > LEADER_EPOCH_MAX || log.last_epoch > log.highest_leader_epoch {
@@ -222,8 +223,8 @@ impl Report {
                 },
                 unflushed: log.unflushed,
             };
-            let place = Place::read(&log.topic_id, log.partition).map_err(malformed)?;
-            report.logs.insert(place, reported);
+            let key = read_partition(&log.topic_id, log.partition).map_err(malformed)?;
+            report.logs.insert(key, reported);
         }
         Ok(report)
     }
@@ -246,23 +247,23 @@ impl Report {
 fn settle_partitions(overlay: &mut Overlay, report: &Report, (basis, last_unfenced_epoch): (Basis, BrokerEpoch)) {
     let broker = report.broker;
     let mut durability: Option<(TopicId, Durability)> = None;
-    for place in overlay.places(|_, state| state.replicas.contains(&broker)) {
-        let Some(topic) = overlay.image().topic(place.topic) else {
+    for key in overlay.partitions_where(|_, state| state.replicas.contains(&broker)) {
+        let Some(topic) = overlay.image().topic(key.topic) else {
             continue;
         };
         let level = match durability {
-            Some((topic, level)) if topic == place.topic => level,
+            Some((topic, level)) if topic == key.topic => level,
             _ => overlay.image().durability(&topic.name),
         };
-        durability = Some((place.topic, level));
-        let Some(state) = topic.partition(place.partition) else {
+        durability = Some((key.topic, level));
+        let Some(state) = topic.partition(key.partition) else {
             continue;
         };
         let (draft, why) = match basis {
-            Basis::Members => settle_partition(report, place, state, (level, last_unfenced_epoch)),
-            Basis::Logs => settle_by_log(report, place, state),
+            Basis::Members => settle_partition(report, key, state, (level, last_unfenced_epoch)),
+            Basis::Logs => settle_by_log(report, key, state),
         };
-        overlay.write_draft(place, &draft, why);
+        overlay.write_draft(key, &draft, why);
     }
 }
 
@@ -281,7 +282,7 @@ fn lost_with_the_machine(report: &Report, log: Option<&ReportedLog>, durability:
 
 fn settle_partition(
     report: &Report,
-    place: Place,
+    key: TopicPartition,
     state: &PartitionState,
     (durability, last_unfenced_epoch): (Durability, BrokerEpoch),
 ) -> (Draft, Why<'static>) {
@@ -289,7 +290,7 @@ fn settle_partition(
     let mut draft = Draft::new(state);
     draft.leave_isr(broker);
     draft.depose = state.leader == Some(broker);
-    let log = report.logs.get(&place);
+    let log = report.logs.get(&key);
     let mut why = Why::new(Cause::Registration, report.last_run_text()).about(broker);
     if let Some(log) = log.filter(|log| log.highest_leader_epoch > state.leader_epoch) {
         draft.epoch_floor = log.highest_leader_epoch;
@@ -305,7 +306,7 @@ fn settle_partition(
         draft.disqualified.insert(broker, None);
         why.cause = Cause::Directory;
         why.evidence = "the replica's directory is new, gone or older than the broker's last epoch";
-    } else if report.damaged.contains(&place) {
+    } else if report.damaged.contains(&key) {
         draft.disqualified.insert(broker, None);
         why.cause = Cause::Damage;
         why.evidence = "the replica was found damaged at start";
@@ -327,11 +328,11 @@ fn settle_partition(
 
 /// Used when the metadata come from a backup. Directories may have been replaced since, and members of the ISR may not
 /// have been up to date at the end. So only the log end of the replica counts; a missing replica counts as empty.
-fn settle_by_log(report: &Report, place: Place, state: &PartitionState) -> (Draft, Why<'static>) {
+fn settle_by_log(report: &Report, key: TopicPartition, state: &PartitionState) -> (Draft, Why<'static>) {
     let broker = report.broker;
     let mut draft = Draft::new(state);
     draft.leave_isr(broker);
-    let log = report.logs.get(&place);
+    let log = report.logs.get(&key);
     if let Some(log) = log.filter(|log| log.highest_leader_epoch > state.leader_epoch) {
         draft.epoch_floor = log.highest_leader_epoch;
     }
@@ -339,7 +340,7 @@ fn settle_by_log(report: &Report, place: Place, state: &PartitionState) -> (Draf
         last_epoch: LeaderEpoch::NONE,
         end_offset: LogEndOffset(0),
     };
-    let claim = match report.damaged.contains(&place) {
+    let claim = match report.damaged.contains(&key) {
         true => None,
         false => Some(log.map_or(empty, |log| log.end)),
     };

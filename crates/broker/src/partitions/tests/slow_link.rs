@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use klamm_faults::SlowLink;
+use klamm_tests::slow_link::SlowLink;
 
 use super::harness::*;
 

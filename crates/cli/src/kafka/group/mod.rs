@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use klamm_broker::coordinator::HISTORY_TOPIC;
-use klamm_broker::group::history::render::{render, sentence};
-use klamm_broker::group::history::{Entry, GroupEntries};
-use klamm_broker::group::record::partition_for;
 use klamm_client::admin::{Admin, AdminError, GroupDescription, GroupMember};
 use klamm_client::{Client, ConsumerConfig, OffsetReset, Start, TopicPartition};
+use klamm_coordinator::history::render::{render, sentence};
+use klamm_coordinator::history::{Entry, GroupEntries};
+use klamm_coordinator::record::partition_for;
 use klamm_types::ErrorCode;
 use serde_json::{Value, json};
 

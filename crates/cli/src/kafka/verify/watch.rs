@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_broker::node::why::{Answer, Entry};
 use klamm_client::admin::Admin;
+use klamm_node::why::{Answer, Entry};
 use klamm_verify::{Cause, Change, Changes, Mark};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
@@ -176,7 +176,7 @@ fn told(of_topic: &Answer, of_cluster: &Answer, started_ms: i64) -> (Vec<Cause>,
 mod tests {
     use std::io::Write;
 
-    use klamm_broker::node::why::{Happened, Why};
+    use klamm_node::why::{Happened, Why};
 
     use super::*;
 

@@ -11,7 +11,7 @@ use crate::call::PartitionsByTopic;
 use super::{Input, number};
 
 /// (topic index, partition)
-type Place = (usize, usize);
+type PartitionKey = (usize, usize);
 
 pub fn assign(input: &Input<'_>) -> Vec<PartitionsByTopic> {
     let members = input.members.len();
@@ -22,7 +22,7 @@ pub fn assign(input: &Input<'_>) -> Vec<PartitionsByTopic> {
         .map(|topic| vec![false; topic.racks.len()])
         .collect();
     let total: usize = topics.iter().map(|topic| input.topics[*topic].racks.len()).sum();
-    let mut kept: Vec<Vec<Place>> = (0..members)
+    let mut kept: Vec<Vec<PartitionKey>> = (0..members)
         .map(|member| {
             let mut former = input.former(member);
             former.retain(|(topic, partition)| !std::mem::replace(&mut taken[*topic][*partition], true));
@@ -47,12 +47,12 @@ pub fn assign(input: &Input<'_>) -> Vec<PartitionsByTopic> {
         .collect();
     let free = place_by_rack(input, free, &mut room, &mut kept);
     place_in_turn(free, &mut room, &mut kept);
-    kept.into_iter().map(|places| target(input, places)).collect()
+    kept.into_iter().map(|keys| target(input, keys)).collect()
 }
 
 /// How many partitions each member gets. Members that already have more than the even share are the first to get one of
 /// the remainder.
-fn quotas(total: usize, kept: &[Vec<Place>]) -> Vec<usize> {
+fn quotas(total: usize, kept: &[Vec<PartitionKey>]) -> Vec<usize> {
     if kept.is_empty() {
         return Vec::new();
     }
@@ -72,13 +72,13 @@ fn quotas(total: usize, kept: &[Vec<Place>]) -> Vec<usize> {
 
 /// Reduces a member's partitions to its quota and returns the others: first those without a replica in its rack, then
 /// evenly from all topics.
-fn trim(input: &Input<'_>, member: usize, kept: &mut Vec<Place>, quota: usize) -> Vec<Place> {
+fn trim(input: &Input<'_>, member: usize, kept: &mut Vec<PartitionKey>, quota: usize) -> Vec<PartitionKey> {
     if kept.len() <= quota {
         return Vec::new();
     }
     let rack = input.members[member].rack;
     let mut rank: BTreeMap<usize, usize> = BTreeMap::new();
-    let mut keyed: Vec<(bool, usize, Place)> = kept
+    let mut keyed: Vec<(bool, usize, PartitionKey)> = kept
         .iter()
         .map(|(topic, partition)| {
             let rank = rank.entry(*topic).or_default();
@@ -88,13 +88,18 @@ fn trim(input: &Input<'_>, member: usize, kept: &mut Vec<Place>, quota: usize) -
         })
         .collect();
     keyed.sort_unstable();
-    let cut = keyed.split_off(quota).into_iter().map(|(_, _, place)| place).collect();
-    *kept = keyed.into_iter().map(|(_, _, place)| place).collect();
+    let cut = keyed.split_off(quota).into_iter().map(|(_, _, key)| key).collect();
+    *kept = keyed.into_iter().map(|(_, _, key)| key).collect();
     cut
 }
 
 /// Gives partitions to members in the rack of a replica where possible; returns the rest.
-fn place_by_rack(input: &Input<'_>, free: Vec<Place>, room: &mut [usize], kept: &mut [Vec<Place>]) -> Vec<Place> {
+fn place_by_rack(
+    input: &Input<'_>,
+    free: Vec<PartitionKey>,
+    room: &mut [usize],
+    kept: &mut [Vec<PartitionKey>],
+) -> Vec<PartitionKey> {
     let mut queues: BTreeMap<&str, VecDeque<usize>> = BTreeMap::new();
     for (member, room) in room.iter().enumerate() {
         if let Some(rack) = input.members[member].rack
@@ -127,13 +132,13 @@ fn place_by_rack(input: &Input<'_>, free: Vec<Place>, room: &mut [usize], kept: 
     rest
 }
 
-fn place_in_turn(free: Vec<Place>, room: &mut [usize], kept: &mut [Vec<Place>]) {
+fn place_in_turn(free: Vec<PartitionKey>, room: &mut [usize], kept: &mut [Vec<PartitionKey>]) {
     let mut queue: VecDeque<usize> = (0..room.len()).filter(|member| room[*member] > 0).collect();
-    for place in free {
+    for key in free {
         let Some(member) = queue.pop_front() else {
             return;
         };
-        kept[member].push(place);
+        kept[member].push(key);
         room[member] -= 1;
         if room[member] > 0 {
             queue.push_back(member);
@@ -141,10 +146,10 @@ fn place_in_turn(free: Vec<Place>, room: &mut [usize], kept: &mut [Vec<Place>]) 
     }
 }
 
-fn target(input: &Input<'_>, mut places: Vec<Place>) -> PartitionsByTopic {
-    places.sort_unstable();
+fn target(input: &Input<'_>, mut keys: Vec<PartitionKey>) -> PartitionsByTopic {
+    keys.sort_unstable();
     let mut target = PartitionsByTopic::new();
-    for (topic, partition) in places {
+    for (topic, partition) in keys {
         target
             .entry(input.topics[topic].id)
             .or_default()

@@ -1,0 +1,24 @@
+//! The authorization settings that all front ends of a node share. The access rules themselves are in the metadata.
+
+use klamm_security::Principal;
+
+/// Who may do what.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AccessSettings {
+    pub mode: AccessMode,
+    /// Who may do everything, whatever the access rules say.
+    pub super_users: Vec<Principal>,
+    /// Whether everybody may use what no access rule is about.
+    pub everyone_if_no_rule: bool,
+}
+
+/// Whether access rules count.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum AccessMode {
+    /// Everybody may do everything, and there are no rules.
+    #[default]
+    Off,
+    /// Everybody may do everything; what the rules would refuse is logged and counted.
+    Report,
+    On,
+}

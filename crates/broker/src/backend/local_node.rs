@@ -1,0 +1,69 @@
+//! The part of the backend for information about the node itself.
+
+use futures_util::future::BoxFuture;
+use klamm_trace::Tracer;
+use klamm_types::{ClusterId, NodeId, TopicPartition};
+
+/// This node's identity, tracer, settings and data directory.
+pub trait LocalNode: Send + Sync {
+    /// This node's id.
+    fn node_id(&self) -> NodeId;
+
+    /// The cluster that this node belongs to.
+    fn cluster_id(&self) -> ClusterId;
+
+    /// Creates the spans of traced requests.
+    fn tracer(&self) -> Tracer {
+        Tracer::off()
+    }
+
+    /// The settings of this node's process, in the order of their reference.
+    fn node_settings(&self) -> Vec<NodeSetting>;
+
+    /// Where this node keeps its replicas, and how large they are, ordered by topic id and partition.
+    fn describe_data_directory(&self) -> BoxFuture<'static, DataDirectory>;
+}
+
+/// One setting of this node, as DescribeConfigs shows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeSetting {
+    pub name: String,
+    /// `None` if the value must not be shown.
+    pub value: Option<String>,
+    pub default: Option<String>,
+    pub kind: SettingKind,
+    pub documentation: String,
+}
+
+/// A directory with the replicas in it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DataDirectory {
+    /// The absolute path, for people and tools.
+    pub path: String,
+    /// The size of its disk.
+    pub total_bytes: Option<u64>,
+    /// Free space there, without the reserve.
+    pub usable_bytes: Option<u64>,
+    pub replicas: Vec<StoredReplica>,
+}
+
+/// One replica on disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoredReplica {
+    pub partition: TopicPartition,
+    /// The size of all segments together.
+    pub size_bytes: u64,
+}
+
+/// The type of a setting, in Kafka's terms.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SettingKind {
+    Boolean,
+    String,
+    Int,
+    Short,
+    Long,
+    Double,
+    List,
+    Password,
+}

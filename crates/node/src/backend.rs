@@ -1,0 +1,262 @@
+//! [`Backend`] for a real node: requests from the front end go to the partitions, or to the active controller.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use klamm_broker::api::{
+    ActiveProducer, DeleteRecordsRequest, EpochEnd, EpochEndRequest, FetchRequest, FetchedPartition, ListOffsetRequest,
+    ListedOffset, PartitionError, ProduceRequest,
+};
+use klamm_broker::backend::{
+    Backend, DataDirectory, Groups, LocalNode, Metadata, NodeSetting, ProduceTicket, Producers, Quorum,
+    QuorumDescription, Records, RequestError, SettingKind, StoredReplica, TransactionalOffsets, Transactions,
+    VoterChange,
+};
+use klamm_broker::controllers::Controllers;
+use klamm_broker::coordinator::Coordinators;
+use klamm_broker::partitions::Partitions;
+use klamm_broker::producer_ids::ProducerIds;
+use klamm_broker::published_image::PublishedImage;
+use klamm_controller::{ControllerClient, NodeIdentity, spans};
+use klamm_coordinator::call::ListGroups;
+use klamm_coordinator::reply::{CommittedTopic, ListedGroup};
+use klamm_coordinator::transactions::{self, Generation, Listed, TransactionFilter};
+use klamm_coordinator::{Call, Marker, Reply};
+use klamm_metadata::Image;
+use klamm_metadata_records::requests::{controller_reply, controller_request};
+use klamm_trace::{Kind, Span, Tracer, current, within};
+use klamm_types::{ClusterId, ErrorCode, LogStartOffset, NodeId, ProducerId, TopicPartition};
+use tokio::time::Instant;
+
+use crate::config::{NodeConfig, SETTINGS};
+
+pub(crate) struct NodeBackend {
+    pub identity: NodeIdentity,
+    pub config: NodeConfig,
+    pub partitions: Partitions,
+    pub controllers: Arc<dyn Controllers>,
+    pub client: ControllerClient,
+    pub published: PublishedImage,
+    pub producer_ids: ProducerIds,
+    pub coordinators: Coordinators,
+    pub tracer: Tracer,
+}
+
+impl Backend for NodeBackend {}
+
+impl LocalNode for NodeBackend {
+    fn node_id(&self) -> NodeId {
+        self.identity.node_id()
+    }
+
+    fn cluster_id(&self) -> ClusterId {
+        // Until the node has joined its cluster it is not registered anywhere, so no client is sent to it.
+        self.identity.cluster_id().unwrap_or_default()
+    }
+
+    fn tracer(&self) -> Tracer {
+        self.tracer.clone()
+    }
+
+    fn node_settings(&self) -> Vec<NodeSetting> {
+        let values = self.config.values();
+        SETTINGS
+            .iter()
+            .zip(values)
+            .map(|(setting, (name, value))| NodeSetting {
+                name: name.replace('_', "."),
+                value: Some(value),
+                default: Some((setting.default)()),
+                kind: match (setting.kind)() {
+                    "integer" => SettingKind::Long,
+                    "number" => SettingKind::Double,
+                    "list" => SettingKind::List,
+                    _ => SettingKind::String,
+                },
+                documentation: setting.text.trim().to_owned(),
+            })
+            .collect()
+    }
+
+    fn describe_data_directory(&self) -> BoxFuture<'static, DataDirectory> {
+        let partitions = self.partitions.clone();
+        let path = &self.config.data_dir;
+        let path = std::path::absolute(path).unwrap_or_else(|_| path.clone());
+        async move {
+            let statuses = partitions.statuses().await;
+            let replicas = statuses.iter().map(|status| StoredReplica {
+                partition: status.partition,
+                size_bytes: status.size_bytes,
+            });
+            let room = partitions.room();
+            DataDirectory {
+                path: path.display().to_string(),
+                total_bytes: Some(room.capacity),
+                usable_bytes: Some(room.available),
+                replicas: replicas.collect(),
+            }
+        }
+        .boxed()
+    }
+}
+
+impl Metadata for NodeBackend {
+    fn image(&self) -> Arc<Image> {
+        self.published.image()
+    }
+
+    fn newer_image(&self, index: u64) -> BoxFuture<'static, ()> {
+        let published = self.published.clone();
+        async move { published.wait_for(index + 1).await }.boxed()
+    }
+
+    fn submit(
+        &self,
+        request: controller_request::Request,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Result<controller_reply::Reply, RequestError>> {
+        let mut span = current().map(|parent| parent.child("ask the controller", Kind::Client));
+        if let Some(span) = &mut span {
+            span.set("klamm.request", spans::request_name(&request));
+        }
+        let until = Instant::now() + timeout;
+        let decided = self.controllers.submit(request, timeout);
+        let published = self.published.clone();
+        let asked = async move {
+            let decided = decided.await?;
+            // The request has taken effect, but the next request here might not see it yet: the outcome counts as
+            // unknown.
+            let seen = tokio::time::timeout_at(until, published.wait_for(decided.applied_index)).await;
+            seen.map_err(|_| RequestError::from(ErrorCode::RequestTimedOut))?;
+            Ok(decided.reply)
+        };
+        in_span(span, asked)
+    }
+}
+
+impl Records for NodeBackend {
+    fn produce(&self, request: ProduceRequest) -> BoxFuture<'static, ProduceTicket> {
+        let partitions = self.partitions.clone();
+        let handed = async move { partitions.produce(request).await };
+        handed.map(|ticket| async move { ticket.wait().await }.boxed()).boxed()
+    }
+
+    fn fetch(&self, request: FetchRequest) -> BoxFuture<'static, Vec<FetchedPartition>> {
+        let partitions = self.partitions.clone();
+        async move { partitions.fetch(request).await }.boxed()
+    }
+
+    fn list_offset(&self, request: ListOffsetRequest) -> BoxFuture<'static, Result<ListedOffset, PartitionError>> {
+        let partitions = self.partitions.clone();
+        async move { partitions.list_offset(request).await }.boxed()
+    }
+
+    fn epoch_end(&self, request: EpochEndRequest) -> BoxFuture<'static, Result<EpochEnd, PartitionError>> {
+        let partitions = self.partitions.clone();
+        async move { partitions.epoch_end(request).await }.boxed()
+    }
+
+    fn delete_records(
+        &self,
+        request: DeleteRecordsRequest,
+    ) -> BoxFuture<'static, Result<LogStartOffset, PartitionError>> {
+        let partitions = self.partitions.clone();
+        async move { partitions.delete_records(request).await }.boxed()
+    }
+}
+
+impl Producers for NodeBackend {
+    fn allocate_producer_id(&self) -> BoxFuture<'static, Result<ProducerId, ErrorCode>> {
+        let ids = self.producer_ids.clone();
+        async move { ids.allocate().await }.boxed()
+    }
+
+    fn describe_producers(
+        &self,
+        partition: TopicPartition,
+    ) -> BoxFuture<'static, Result<Vec<ActiveProducer>, PartitionError>> {
+        let partitions = self.partitions.clone();
+        async move { partitions.producers(partition).await }.boxed()
+    }
+}
+
+impl Groups for NodeBackend {
+    fn locate_group(&self, group: &str) -> Result<NodeId, ErrorCode> {
+        self.coordinators.locate(group)
+    }
+
+    fn coordinate(&self, call: Call) -> BoxFuture<'static, Result<Reply, ErrorCode>> {
+        let coordinators = self.coordinators.clone();
+        let span = current().map(|parent| parent.child("coordinate", Kind::Internal));
+        in_span(span, async move { coordinators.call(call).await })
+    }
+
+    fn list_groups(&self, filter: ListGroups) -> BoxFuture<'static, Result<Vec<ListedGroup>, ErrorCode>> {
+        let coordinators = self.coordinators.clone();
+        async move { coordinators.list(filter).await }.boxed()
+    }
+}
+
+impl Transactions for NodeBackend {
+    fn locate_transaction(&self, transactional_id: &str) -> Result<NodeId, ErrorCode> {
+        self.coordinators.locate_transaction(transactional_id)
+    }
+
+    fn coordinate_transaction(
+        &self,
+        call: transactions::Call,
+    ) -> BoxFuture<'static, Result<transactions::Reply, ErrorCode>> {
+        let coordinators = self.coordinators.clone();
+        async move { coordinators.call_transaction(call).await }.boxed()
+    }
+
+    fn list_transactions(&self, filter: TransactionFilter) -> BoxFuture<'static, Result<Listed, ErrorCode>> {
+        let coordinators = self.coordinators.clone();
+        async move { coordinators.list_transactions(filter).await }.boxed()
+    }
+
+    fn commit_in_transaction(
+        &self,
+        offsets: TransactionalOffsets,
+    ) -> BoxFuture<'static, Result<Vec<CommittedTopic>, ErrorCode>> {
+        let coordinators = self.coordinators.clone();
+        async move { coordinators.commit_in_transaction(offsets).await }.boxed()
+    }
+
+    fn write_markers(
+        &self,
+        marker: Marker,
+        generation: Generation,
+        partitions: Vec<TopicPartition>,
+    ) -> BoxFuture<'static, Vec<ErrorCode>> {
+        let coordinators = self.coordinators.clone();
+        async move { coordinators.write_markers(marker, generation, &partitions).await }.boxed()
+    }
+}
+
+impl Quorum for NodeBackend {
+    fn describe_quorum(&self) -> BoxFuture<'static, Result<QuorumDescription, RequestError>> {
+        let client = self.client.clone();
+        async move { super::quorum::describe(&client).await }.boxed()
+    }
+
+    fn change_voters(&self, change: VoterChange) -> BoxFuture<'static, Result<(), RequestError>> {
+        let client = self.client.clone();
+        async move { super::quorum::change_voters(&client, change).await }.boxed()
+    }
+}
+
+/// Runs a future within a span, if there is one. Without a span, the future is returned as it is.
+fn in_span<T: 'static>(span: Option<Span>, asked: impl Future<Output = T> + Send + 'static) -> BoxFuture<'static, T> {
+    match span {
+        None => asked.boxed(),
+        Some(span) => async move {
+            let answer = within(span.parent(), asked).await;
+            drop(span);
+            answer
+        }
+        .boxed(),
+    }
+}

@@ -1,0 +1,65 @@
+//! Derives the settings of the broker's parts from a node's settings, so that those parts need not know [`NodeConfig`].
+
+use std::time::Duration;
+
+use klamm_broker::access::AccessSettings;
+use klamm_broker::coordinator::CoordinatorConfig;
+use klamm_coordinator::transactions;
+use klamm_security::node::NodeFiles;
+
+use super::declared::NodeConfig;
+
+impl NodeConfig {
+    /// The authorization settings for the Kafka and HTTP front ends.
+    pub fn access_settings(&self) -> AccessSettings {
+        AccessSettings {
+            mode: self.authorization,
+            super_users: self.super_users.0.clone(),
+            everyone_if_no_rule: self.allow_everyone_if_no_acl_found,
+        }
+    }
+
+    /// The certificate files for the gRPC port. Both paths are set unless `grpc_tls` is off.
+    pub(crate) fn grpc_tls_files(&self) -> NodeFiles {
+        NodeFiles {
+            node: self.node_id,
+            keystore: self.grpc_ssl_keystore_location.clone().unwrap_or_default(),
+            truststore: self.grpc_ssl_truststore_location.clone().unwrap_or_default(),
+        }
+    }
+
+    pub(crate) fn coordinator_config(&self) -> CoordinatorConfig {
+        let milliseconds = Duration::from_millis;
+        CoordinatorConfig {
+            groups: klamm_coordinator::Settings {
+                session_timeout_min: milliseconds(self.group_min_session_timeout_ms),
+                session_timeout_max: milliseconds(self.group_max_session_timeout_ms),
+                members_max: self.group_max_size,
+                consumer_session_timeout: milliseconds(self.group_consumer_session_timeout_ms),
+                consumer_heartbeat_interval: milliseconds(self.group_consumer_heartbeat_interval_ms),
+                consumer_reconcile_interval: milliseconds(self.group_consumer_reconcile_interval_ms),
+                consumer_resting_interval: milliseconds(self.group_consumer_resting_interval_ms),
+                consumer_members_max: self.group_consumer_max_size,
+                consumer_assignment_interval: milliseconds(self.group_consumer_assignment_interval_ms),
+                offset_metadata_bytes_max: self.offset_metadata_max_bytes,
+                offsets_retention: Duration::from_secs(self.offsets_retention_minutes * 60),
+                offsets_retention_check: milliseconds(self.offsets_retention_check_interval_ms),
+                ..klamm_coordinator::Settings::default()
+            },
+            offsets_partitions: self.offsets_topic_num_partitions,
+            offsets_replication_factor: self.offsets_topic_replication_factor,
+            transactions: transactions::Settings {
+                timeout_max: milliseconds(self.transaction_max_timeout_ms),
+                id_expiration: milliseconds(self.transactional_id_expiration_ms),
+                ..transactions::Settings::default()
+            },
+            transactions_partitions: self.transaction_state_log_num_partitions,
+            transactions_replication_factor: self.transaction_state_log_replication_factor,
+            commit_timeout: milliseconds(self.offsets_commit_timeout_ms),
+            history_entries: self.group_history_entries,
+            history_retention: Duration::from_secs(self.group_history_retention_minutes * 60),
+            unowned_patience: milliseconds(self.group_unowned_warning_ms),
+            brokers_expected: self.controllers.len(),
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! Settings that say who may connect, and what they may do.
+
+use klamm_broker::access::AccessMode;
+use klamm_broker::grpc::GrpcTls;
+use klamm_security::sasl::Mechanism;
+use klamm_security::tls::ClientAuth;
+use klamm_security::{Principal, SecurityProtocol};
+
+use super::declared::NodeConfig;
+use super::value::{Value, words};
+
+/// How the connections of a listener are protected: `CLIENTS:SASL_SSL`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListenerProtocol {
+    pub listener: String,
+    pub protocol: SecurityProtocol,
+}
+
+impl Value for ListenerProtocol {
+    const TYPE: &'static str = "NAME:PROTOCOL";
+
+    fn parse(text: &str) -> Result<Self, String> {
+        let (listener, protocol) = text.split_once(':').ok_or("expected NAME:PROTOCOL")?;
+        Ok(Self {
+            listener: listener.trim().to_ascii_uppercase(),
+            protocol: protocol.trim().parse().map_err(expected)?,
+        })
+    }
+
+    fn show(&self) -> String {
+        format!("{}:{}", self.listener, self.protocol)
+    }
+}
+
+words!(ClientAuth, "text": None = "none", Requested = "requested", Required = "required");
+
+impl Value for Mechanism {
+    const TYPE: &'static str = "text";
+
+    fn parse(text: &str) -> Result<Self, String> {
+        text.parse().map_err(expected)
+    }
+
+    fn show(&self) -> String {
+        self.name().to_owned()
+    }
+}
+
+words!(AccessMode, "text": Off = "off", Report = "report", On = "on");
+
+words!(GrpcTls, "text": Off = "off", Accepted = "accepted", Used = "used", Required = "required");
+
+/// Whether the HTTP port has the web console.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum HttpConsole {
+    #[default]
+    On,
+    /// Nobody can change anything in it.
+    ReadOnly,
+    Off,
+}
+
+words!(HttpConsole, "text": On = "on", ReadOnly = "read-only", Off = "off");
+
+/// Principals. Their names may contain commas, so semicolons stand between them, as in Kafka.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Principals(pub Vec<Principal>);
+
+impl Value for Principals {
+    const TYPE: &'static str = "User:NAME;…";
+
+    fn parse(text: &str) -> Result<Self, String> {
+        // The items of a TOML list arrive with commas between them.
+        let items = text.replace(",User:", ";User:");
+        let items = items.split(';').map(str::trim).filter(|item| !item.is_empty());
+        let principals: Result<Vec<Principal>, String> = items.map(|item| item.parse().map_err(expected)).collect();
+        principals.map(Principals)
+    }
+
+    fn show(&self) -> String {
+        let names: Vec<String> = self.0.iter().map(Principal::to_string).collect();
+        names.join(";")
+    }
+}
+
+/// Whether the settings of listeners, certificates and logins fit together; otherwise what is wrong.
+pub(super) fn check_security(config: &NodeConfig) -> Result<(), String> {
+    for entry in &config.listener_security_protocol_map {
+        if !config.listeners.iter().any(|listener| listener.name == entry.listener) {
+            let name = &entry.listener;
+            return Err(format!(
+                "listener_security_protocol_map names {name}, which is no listener"
+            ));
+        }
+    }
+    for listener in &config.listeners {
+        let name = listener.name.as_str();
+        let has_protocol = name.parse::<SecurityProtocol>().is_ok()
+            || config
+                .listener_security_protocol_map
+                .iter()
+                .any(|entry| entry.listener == name);
+        // Otherwise a slip of the pen would open it to everybody.
+        if !has_protocol && (name.starts_with("SSL") || name.starts_with("SASL")) {
+            return Err(format!(
+                "the listener {name} needs an entry in listener_security_protocol_map"
+            ));
+        }
+    }
+    let listeners = config.resolved_listeners();
+    let encrypted = listeners.iter().find(|listener| listener.protocol.has_tls());
+    if let (Some(listener), None) = (encrypted, &config.ssl_keystore_location) {
+        let (name, protocol) = (&listener.name, listener.protocol);
+        return Err(format!(
+            "the listener {name} uses {protocol}, but ssl_keystore_location is not set"
+        ));
+    }
+    let asks = listeners
+        .iter()
+        .any(|listener| listener.protocol == SecurityProtocol::Ssl);
+    if asks && config.ssl_client_auth != ClientAuth::None && config.ssl_truststore_location.is_none() {
+        return Err(
+            "clients are asked for certificates (ssl_client_auth), but ssl_truststore_location is not set".into(),
+        );
+    }
+    if config.grpc_tls != GrpcTls::Off
+        && (config.grpc_ssl_keystore_location.is_none() || config.grpc_ssl_truststore_location.is_none())
+    {
+        return Err(format!(
+            "grpc_tls is {}, but grpc_ssl_keystore_location or grpc_ssl_truststore_location is not set",
+            config.grpc_tls.show()
+        ));
+    }
+    check_tokens(config)
+}
+
+fn check_tokens(config: &NodeConfig) -> Result<(), String> {
+    if !config.sasl_enabled_mechanisms.contains(&Mechanism::OAuthBearer) {
+        return Ok(());
+    }
+    if config.sasl_oauthbearer_jwks_endpoint_url.is_empty() {
+        return Err("OAUTHBEARER is enabled, but sasl_oauthbearer_jwks_endpoint_url is not set".into());
+    }
+    // Otherwise a token that was made for another program would open the cluster.
+    if config.sasl_oauthbearer_expected_audience.is_empty() {
+        return Err("OAUTHBEARER is enabled, but sasl_oauthbearer_expected_audience is not set".into());
+    }
+    Ok(())
+}
+
+/// Whether the keys of an issuer may come from there. Without TLS, anybody on the way could exchange them.
+pub(super) fn is_key_url(text: &str) -> bool {
+    text.is_empty() || text.starts_with("https://") || text.starts_with("file:///")
+}
+
+fn expected(error: impl std::error::Error) -> String {
+    error.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn principals_with_commas_stay_whole() {
+        let parsed = Principals::parse("User:CN=alice,O=Example;User:bob").unwrap();
+        let names: Vec<&str> = parsed.0.iter().map(Principal::name).collect();
+        assert_eq!(names, ["CN=alice,O=Example", "bob"]);
+        assert_eq!(Principals::parse(&parsed.show()).unwrap(), parsed);
+        let of_a_list = Principals::parse("User:CN=alice,O=Example,User:bob").unwrap();
+        assert_eq!(of_a_list, parsed);
+        assert!(Principals::parse("alice").is_err());
+    }
+}

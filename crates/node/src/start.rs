@@ -1,0 +1,465 @@
+//! Starts a node, part by part.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use klamm_broker::controllers::Controllers;
+use klamm_broker::coordinator::{self, Coordinators, Started};
+use klamm_broker::grpc::kafka::FrontEnd;
+use klamm_broker::grpc::{self, NodeTls};
+use klamm_broker::partitions::{LastStop, Partitions, PartitionsConfig, RecoveryReport, StartError as PartitionsError};
+use klamm_broker::producer_ids::ProducerIds;
+use klamm_broker::published_image::PublishedImage;
+use klamm_broker::services::data_routes;
+use klamm_broker::space::{self, Marks, Space, SpaceConfig};
+use klamm_controller::{
+    Controller, ControllerClient, ControllerConfig, IdentityService, NodeIdentity, StartError as ControllerStartError,
+    Timing,
+};
+use klamm_log::RealDisk;
+use klamm_metadata::feature::{METADATA_LEVEL_MAX, supported};
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::metadata::Listener;
+use klamm_metadata_records::requests::{DirectoryReport, RegisterBrokerRequest};
+use klamm_replication::Limits;
+use klamm_security::tls::TlsError;
+use klamm_trace::Tracer;
+use klamm_types::{BrokerEpoch, ClusterId, DirectoryId, Incarnation, NodeId};
+use tokio::net::TcpListener;
+use tokio::runtime::Handle;
+use tokio::sync::{oneshot, watch};
+use tonic::service::Routes;
+
+use super::backend::NodeBackend;
+use super::copy::MetadataCopy;
+use super::images;
+use super::inside::Inside;
+use super::membership::{Membership, Standing};
+use super::quorum_port::QuorumPort;
+use super::recovered::{damaged, last_run, replica_log};
+use super::shared_metrics::MetricsService;
+use super::{AdvertisedListener, Broker, Clients, Node, Runtimes, controller_requests, suspects};
+use crate::config::{NodeConfig, Role};
+use crate::lifecycle::directory::{DataDirectory, DirectoryError, LastRun, kernel_boot_id};
+
+/// Why a node does not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
+    #[error("binding grpc_bind {address}")]
+    Bind {
+        address: String,
+        #[source]
+        source: std::io::Error,
+    },
+    #[error("preparing TLS for connections between nodes")]
+    Tls(#[from] TlsError),
+    #[error("opening the partitions")]
+    Partitions(#[from] PartitionsError),
+    #[error("watching the free space on the disk of the data directory")]
+    Space(#[source] std::io::Error),
+    #[error("starting the controller")]
+    Controller(#[from] ControllerStartError),
+    #[error("opening the partitions: the thread that did it ended")]
+    Thread(#[source] tokio::task::JoinError),
+    #[error("the address of a controller: {0}")]
+    Address(String),
+    #[error("starting to trace")]
+    Trace(#[from] klamm_trace::StartError),
+}
+
+/// What a broker is built from.
+struct Parts {
+    client: ControllerClient,
+    controllers: Arc<dyn Controllers>,
+    published: PublishedImage,
+    /// Gets the broker's coordinators, for requests of other brokers.
+    coordinators: Started,
+}
+
+/// What all parts of a starting node need.
+struct Starting {
+    first_level: u32,
+    config: NodeConfig,
+    listeners: Vec<AdvertisedListener>,
+    runtimes: Runtimes,
+    identity: NodeIdentity,
+    /// Whether a broker was registered in an earlier run, according to the data directory.
+    was_registered: bool,
+    boot_id: String,
+    failure: watch::Sender<Option<String>>,
+    tracer: Tracer,
+    tls: NodeTls,
+}
+
+impl Node {
+    /// Starts a node. Returns when it works, which may be before it has been registered. Call it on the control
+    /// runtime.
+    ///
+    /// Boxed, so that the parts of a node are compiled in this crate, not again in the one that polls this.
+    pub fn start(
+        config: NodeConfig,
+        listeners: Vec<AdvertisedListener>,
+        runtimes: Runtimes,
+    ) -> BoxFuture<'static, Result<Node, StartError>> {
+        Node::start_at(METADATA_LEVEL_MAX, config, listeners, runtimes)
+    }
+
+    /// For tests of upgrades: like `start`, but a new quorum is founded at this metadata level.
+    pub fn start_at(
+        first_level: u32,
+        config: NodeConfig,
+        listeners: Vec<AdvertisedListener>,
+        runtimes: Runtimes,
+    ) -> BoxFuture<'static, Result<Node, StartError>> {
+        start(first_level, config, listeners, runtimes).boxed()
+    }
+}
+
+async fn start(
+    first_level: u32,
+    config: NodeConfig,
+    listeners: Vec<AdvertisedListener>,
+    runtimes: Runtimes,
+) -> Result<Node, StartError> {
+    let (failure, failed) = watch::channel(None);
+    let id = NodeId(config.node_id);
+    let boot_id = kernel_boot_id();
+    let mut directory = DataDirectory::open(&config.data_dir, id, DirectoryId::from_u128(rand::random()), &boot_id)?;
+    if let Ok(cluster) = config.cluster_id.parse::<ClusterId>() {
+        directory.join(cluster)?;
+    }
+    let identity = NodeIdentity::new(id, Incarnation::from_u128(rand::random()), directory.cluster);
+    let grpc = TcpListener::bind(&config.grpc_bind).await;
+    let grpc = grpc.map_err(|source| StartError::Bind {
+        address: config.grpc_bind.clone(),
+        source,
+    })?;
+    let starting = Starting {
+        first_level,
+        tracer: tracer(&config, &runtimes.control)?,
+        tls: NodeTls::open(config.grpc_tls, config.grpc_tls_files())?,
+        config,
+        listeners,
+        runtimes,
+        identity,
+        was_registered: directory.stored_epoch != BrokerEpoch::NONE,
+        boot_id,
+        failure,
+    };
+    starting.assemble(id, directory, grpc, failed).await
+}
+
+fn tracer(config: &NodeConfig, runtime: &Handle) -> Result<Tracer, klamm_trace::StartError> {
+    if config.otlp_endpoint.is_empty() {
+        return Ok(Tracer::off());
+    }
+    let traced = klamm_trace::Config {
+        endpoint: config.otlp_endpoint.clone(),
+        ratio: config.otlp_sampling_ratio.as_f64(),
+        node_id: config.node_id,
+        version: env!("CARGO_PKG_VERSION"),
+    };
+    Tracer::start(&traced, runtime)
+}
+
+impl Starting {
+    async fn assemble(
+        self,
+        id: NodeId,
+        directory: DataDirectory,
+        grpc: TcpListener,
+        failure: watch::Receiver<Option<String>>,
+    ) -> Result<Node, StartError> {
+        let directory_id = directory.id;
+        let opened = if self.config.has_role(Role::Broker) {
+            directory.mark_running(&self.boot_id)?;
+            Some(self.open_partitions(&directory).await?)
+        } else {
+            None
+        };
+        // Before the controller's store is opened: on a full disk, the store may need the space of the reserve.
+        let space = match opened {
+            Some(_) => None,
+            None => Some(self.watch_disk()?),
+        };
+        let controller = match self.config.has_role(Role::Controller) {
+            true => Some(Controller::start(self.controller_config()).await?),
+            false => None,
+        };
+        let (stop_grpc, stopping) = watch::channel(false);
+        let (coordinators, front_end) = (Started::default(), FrontEnd::default());
+        let shared_metrics = MetricsService::new(id);
+        let services = grpc::Services {
+            open: Routes::new(IdentityService::server(self.identity.clone())),
+            control: self.control_services(controller.as_ref(), &shared_metrics),
+            data: opened
+                .as_ref()
+                .map(|(partitions, _)| data_routes(partitions, coordinators.clone())),
+            kafka: front_end.clone(),
+            data_threads: self.runtimes.data.clone(),
+            tls: self.tls.clone(),
+        };
+        tokio::spawn(grpc::serve(grpc, services, stopping));
+        let client = ControllerClient::new(self.controller_addresses(), self.identity.clone(), self.tls.dialer());
+        let client = client.map_err(|error| StartError::Address(error.to_string()))?;
+        let controllers: Arc<dyn Controllers> = Arc::new(QuorumPort(client.clone()));
+        let following = images::start(&client, opened.as_ref().map(|(partitions, _)| partitions.clone()));
+        self.watch_for_failure(following.ended, controller.as_ref());
+        let parts = Parts {
+            client: client.clone(),
+            controllers: controllers.clone(),
+            published: following.published.clone(),
+            coordinators,
+        };
+        let copy = self.keep_copy(&following.published);
+        let broker = opened.map(|(partitions, report)| self.start_broker(partitions, &report, directory, parts));
+        Ok(Node {
+            id,
+            directory: directory_id,
+            controllers,
+            controller,
+            broker,
+            published: following.published,
+            committed: following.committed,
+            failure,
+            clients: watch::Sender::new(Clients::Served),
+            data_threads: self.runtimes.data.clone(),
+            stop_grpc,
+            copy,
+            space,
+            tracer: self.tracer,
+            inside: Inside::new(front_end, self.tls.dialer(), &self.config.roles),
+            tls: self.tls,
+            shared_metrics,
+        })
+    }
+
+    fn control_services(&self, controller: Option<&Controller>, metrics: &MetricsService) -> Routes {
+        let routes = controller.map_or_else(Routes::default, Controller::services);
+        let routes = routes.add_service(IdentityService::server(self.identity.clone()));
+        routes.add_service(metrics.server())
+    }
+
+    /// Recovers every log, on a thread that may block.
+    async fn open_partitions(&self, directory: &DataDirectory) -> Result<(Partitions, RecoveryReport), StartError> {
+        let config = PartitionsConfig {
+            node: NodeId(self.config.node_id),
+            data_dir: self.config.data_dir.clone(),
+            flush_threads: self.config.flush_threads,
+            journal_bytes: self.config.journal_bytes,
+            catch_up_disk_percent: self.config.catch_up_disk_percent,
+            catch_up_bytes_per_second: self.config.catch_up_bytes_per_second_max,
+            compaction_bytes_per_second: self.config.compaction_bytes_per_second_max,
+            background_threads: self.config.background_threads,
+            inbox_bytes_max: self.config.partition_queue_bytes_max,
+            replica_bytes_max: self.config.replica_queue_bytes_max,
+            tail_bytes_max: self.config.tail_bytes_per_partition,
+            tails_bytes_max: self.config.tail_bytes_max,
+            checkpoint_interval: Duration::from_millis(self.config.checkpoint_interval_ms),
+            retention_interval: Duration::from_millis(self.config.retention_check_interval_ms),
+            space: self.space_config(),
+            limits: Limits::default(),
+            control_runtime: self.runtimes.control.clone(),
+            data_threads: self.runtimes.data.clone(),
+            dialer: self.tls.dialer(),
+        };
+        let last_stop = match directory.last_run {
+            LastRun::Clean => LastStop::Clean,
+            LastRun::DiedSameBoot | LastRun::DiedOtherBoot => LastStop::Unclean,
+        };
+        let started = move || Partitions::start(config, Arc::new(RealDisk), last_stop);
+        let started = tokio::task::spawn_blocking(started).await;
+        Ok(started.map_err(StartError::Thread)??)
+    }
+
+    fn space_config(&self) -> SpaceConfig {
+        SpaceConfig {
+            marks: Marks {
+                low: self.config.disk_low_bytes,
+                full: self.config.disk_full_bytes,
+                read_only: self.config.disk_read_only_bytes,
+            },
+            reserve_bytes: self.config.disk_reserve_bytes,
+        }
+    }
+
+    /// Watches the disk of a controller without a broker beside it. Otherwise, the broker's partitions do this.
+    fn watch_disk(&self) -> Result<Arc<Space>, StartError> {
+        let space = Space::open(Arc::new(RealDisk), &self.config.data_dir, self.space_config());
+        let space = Arc::new(space.map_err(StartError::Space)?);
+        space::keep(&space).map_err(StartError::Space)?;
+        Ok(space)
+    }
+
+    fn controller_addresses(&self) -> BTreeMap<NodeId, String> {
+        self.config
+            .controllers
+            .iter()
+            .map(|address| (address.node, address.authority()))
+            .collect()
+    }
+
+    /// Keeps a copy of the metadata on a broker without a controller beside it, where a controller would keep its
+    /// store.
+    fn keep_copy(&self, published: &PublishedImage) -> Option<MetadataCopy> {
+        if self.config.has_role(Role::Controller) {
+            return None;
+        }
+        let copy = MetadataCopy::new(self.quorum_folder(), published.clone());
+        tokio::spawn(copy.clone().keep());
+        Some(copy)
+    }
+
+    fn quorum_folder(&self) -> PathBuf {
+        self.config.data_dir.join("quorum")
+    }
+
+    fn controller_config(&self) -> ControllerConfig {
+        ControllerConfig {
+            identity: self.identity.clone(),
+            folder: self.quorum_folder(),
+            voters: self.controller_addresses(),
+            own_address: self.config.grpc_address(),
+            was_registered: self.was_registered,
+            timing: Timing::default(),
+            settings: klamm_metadata::core::Settings {
+                first_level: self.first_level,
+                ..Default::default()
+            },
+            tracer: self.tracer.clone(),
+            dialer: self.tls.dialer(),
+        }
+    }
+
+    fn watch_for_failure(&self, ended: oneshot::Receiver<String>, controller: Option<&Controller>) {
+        let failure = self.failure.clone();
+        tokio::spawn(async move {
+            if let Ok(reason) = ended.await {
+                failure.send_replace(Some(reason));
+            }
+        });
+        if let Some(controller) = controller {
+            let (failure, failed) = (self.failure.clone(), controller.failed());
+            tokio::spawn(async move {
+                let reason = failed.await;
+                failure.send_replace(Some(format!("the controller: {reason}")));
+            });
+        }
+    }
+
+    fn start_broker(
+        &self,
+        partitions: Partitions,
+        report: &RecoveryReport,
+        directory: DataDirectory,
+        parts: Parts,
+    ) -> Broker {
+        let id = NodeId(self.config.node_id);
+        let (epoch_sender, epoch) = watch::channel(BrokerEpoch::NONE);
+        let (standing_sender, standing) = watch::channel(Standing {
+            fenced: true,
+            ..Standing::default()
+        });
+        let (goodbye, goodbye_wish) = oneshot::channel();
+        let membership = Membership {
+            client: parts.client.clone(),
+            controllers: parts.controllers.clone(),
+            partitions: partitions.clone(),
+            published: parts.published.clone(),
+            registration: self.registration(report, &directory),
+            directory,
+            epoch: epoch_sender,
+            standing: standing_sender,
+            goodbye: goodbye_wish,
+        };
+        let failure = self.failure.clone();
+        tokio::spawn(async move {
+            if let Err(error) = membership.run().await {
+                failure.send_replace(Some(error.to_string()));
+            }
+        });
+        tokio::spawn(controller_requests::carry(
+            id,
+            epoch.clone(),
+            partitions.clone(),
+            parts.controllers.clone(),
+        ));
+        let producer_ids = ProducerIds::start(id, epoch.clone(), parts.controllers.clone());
+        let coordinators = self.start_coordinators(&partitions, &parts, &producer_ids);
+        tokio::spawn(suspects::carry(partitions.clone(), parts.client.clone()));
+        let backend = NodeBackend {
+            identity: self.identity.clone(),
+            config: self.config.clone(),
+            partitions: partitions.clone(),
+            controllers: parts.controllers,
+            client: parts.client.clone(),
+            published: parts.published,
+            producer_ids,
+            coordinators,
+            tracer: self.tracer.clone(),
+        };
+        Broker {
+            partitions,
+            backend: Arc::new(backend),
+            epoch,
+            standing,
+            goodbye: parking_lot::Mutex::new(Some(goodbye)),
+        }
+    }
+
+    fn start_coordinators(&self, partitions: &Partitions, parts: &Parts, producer_ids: &ProducerIds) -> Coordinators {
+        let coordinators = Coordinators::start(coordinator::Parts {
+            node: NodeId(self.config.node_id),
+            config: self.config.coordinator_config(),
+            partitions: partitions.clone(),
+            published: parts.published.clone(),
+            controllers: parts.controllers.clone(),
+            producer_ids: producer_ids.clone(),
+            data_runtime: self.runtimes.data.first().clone(),
+        });
+        // The cell is empty: a node starts one broker.
+        let _ = parts.coordinators.set(coordinators.clone());
+        coordinators
+    }
+
+    fn registration(&self, report: &RecoveryReport, directory: &DataDirectory) -> RegisterBrokerRequest {
+        let http_port = self
+            .config
+            .http_bind
+            .rsplit(':')
+            .next()
+            .and_then(|port| port.parse().ok());
+        let listeners = self.listeners.iter().map(|listener| Listener {
+            name: listener.name.clone(),
+            host: listener.host.clone(),
+            port: u32::from(listener.port),
+        });
+        RegisterBrokerRequest {
+            broker: self.config.node_id,
+            cluster_id: directory
+                .cluster
+                .map(|cluster| id_bytes(cluster.as_bytes()))
+                .unwrap_or_default(),
+            incarnation: id_bytes(self.identity.incarnation().as_bytes()),
+            listeners: listeners.collect(),
+            grpc_address: self.config.grpc_address(),
+            http_port: http_port.unwrap_or(0),
+            rack: self.config.rack.clone(),
+            directories: vec![DirectoryReport {
+                directory_id: id_bytes(directory.id.as_bytes()),
+                stored_broker_epoch: directory.stored_epoch.0,
+            }],
+            last_run: last_run(directory.last_run).into(),
+            boot_id: self.boot_id.clone(),
+            damaged: report.replicas.iter().filter_map(damaged).collect(),
+            replica_logs: report.replicas.iter().map(replica_log).collect(),
+            features: supported(),
+        }
+    }
+}
