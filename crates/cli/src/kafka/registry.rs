@@ -28,18 +28,21 @@ pub struct RegistryArgs {
 
 impl RegistryArgs {
     pub fn client(&self, common: &Common) -> Result<SchemaRegistry, Failure> {
-        let addresses = match &self.registry {
-            Some(addresses) => addresses.clone(),
-            None => Places::default().addresses(common)?.join(","),
+        let registry = match &self.registry {
+            Some(addresses) => SchemaRegistry::new(addresses, &security(common)?),
+            None => {
+                let nodes = Places::default().addresses(common)?.join(",");
+                SchemaRegistry::at_nodes(&nodes, &security(common)?)
+            }
         };
-        SchemaRegistry::new(&addresses, &security(common)?).map_err(refused)
+        registry.map_err(refused)
     }
 }
 
 /// The failure of a command, with the exit code that fits.
 pub fn refused(error: RegistryError) -> Failure {
     let code = match &error {
-        RegistryError::BadAddress { .. } | RegistryError::Tls(_) => Failure::USAGE,
+        RegistryError::BadAddress { .. } | RegistryError::BadProxy { .. } | RegistryError::Tls(_) => Failure::USAGE,
         error if error.is_retriable() => Failure::UNREACHABLE,
         RegistryError::Refused { .. } => Failure::REFUSED,
         _ => Failure::FAILED,

@@ -11,6 +11,8 @@ use klamm_serdes::{PayloadError, SchemaError};
 pub enum RegistryError {
     #[error("{address:?} is no address of a schema registry: it is http://HOST:PORT or https://HOST:PORT")]
     BadAddress { address: String },
+    #[error("{variable} is not a proxy URL of the form http[s]://[USER:PASSWORD@]HOST:PORT")]
+    BadProxy { variable: String },
     #[error("preparing TLS")]
     Tls(#[from] TlsError),
     #[error("asking the schema registry at {address}")]
@@ -50,6 +52,7 @@ impl RegistryError {
             RegistryError::Unreachable { .. } => true,
             RegistryError::Refused { status, .. } => matches!(*status, 408 | 429 | 500..),
             RegistryError::BadAddress { .. }
+            | RegistryError::BadProxy { .. }
             | RegistryError::Tls(_)
             | RegistryError::BadAnswer(_)
             | RegistryError::BadSchema { .. }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hyper::Method;
+use klamm_http_client::{Method, Proxies};
 use klamm_serdes::prefix::{SchemaId, uuid_text};
 use klamm_serdes::{Reference, Schema, SchemaType};
 use parking_lot::Mutex;
@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::error::RegistryError;
-use super::http::Http;
+use super::http::{Http, Servers};
 use crate::Security;
 
 /// Schemas that are remembered. A program that reads more of them begins anew.
@@ -173,11 +173,34 @@ impl SchemaRegistry {
     /// TLS files of `security` are used for `https`; its user and password are sent with each request, also without
     /// TLS.
     ///
+    /// Requests to a URL follow redirects, and honour `HTTP_PROXY`, `HTTPS_PROXY`, `ALL_PROXY` and `NO_PROXY` unless the
+    /// host is a loopback address. `HOST:PORT` is taken for a Klamm node, as in [`at_nodes`](Self::at_nodes).
+    ///
     /// # Errors
     /// An address is malformed, or a file can't be used.
     pub fn new(addresses: &str, security: &Security) -> Result<SchemaRegistry, RegistryError> {
+        SchemaRegistry::at(addresses, security, Servers::Any(Proxies::from_env()))
+    }
+
+    /// Like [`new`](Self::new), for the HTTP ports of Klamm's nodes: requests never use a proxy and follow no redirects.
+    ///
+    /// ```
+    /// use klamm_client::Security;
+    /// use klamm_client::schemas::SchemaRegistry;
+    ///
+    /// let registry = SchemaRegistry::at_nodes("http://node-1:7080,http://node-2:7080", &Security::default())?;
+    /// # Ok::<(), klamm_client::schemas::RegistryError>(())
+    /// ```
+    ///
+    /// # Errors
+    /// An address is malformed, or a file can't be used.
+    pub fn at_nodes(addresses: &str, security: &Security) -> Result<SchemaRegistry, RegistryError> {
+        SchemaRegistry::at(addresses, security, Servers::Nodes)
+    }
+
+    fn at(addresses: &str, security: &Security, servers: Servers) -> Result<SchemaRegistry, RegistryError> {
         let inner = Inner {
-            http: Http::new(addresses, security)?,
+            http: Http::new(addresses, security, servers)?,
             known: Mutex::default(),
         };
         Ok(SchemaRegistry { inner: Arc::new(inner) })

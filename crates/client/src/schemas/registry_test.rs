@@ -150,3 +150,16 @@ async fn another_address_is_asked_if_one_has_no_answer() {
     let none = registry(&format!("{gone},{busy}")).subjects().await.unwrap_err();
     assert_eq!(none.to_string(), "the schema registry refused (503): no leader");
 }
+
+#[tokio::test]
+async fn another_registry_is_asked_through_the_proxy() {
+    let answers = vec![(
+        "GET http://registry.test/subjects",
+        200,
+        r#"["orders-value"]"#.to_owned(),
+    )];
+    let (proxy, _asked) = server(answers.leak()).await;
+    let proxies = Proxies::from_variables(&|name| (name == "HTTP_PROXY").then(|| proxy.clone()));
+    let registry = SchemaRegistry::at("http://registry.test", &Security::default(), Servers::Any(proxies)).unwrap();
+    assert_eq!(registry.subjects().await.unwrap(), ["orders-value"]);
+}

@@ -5,26 +5,18 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use http_body_util::{BodyExt, LengthLimitError, Limited};
-use hyper::client::conn::http1;
-use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
-use hyper::{Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
+use klamm_http_client::header::{ACCEPT, CONTENT_TYPE};
+use klamm_http_client::{self as http, Method, Proxies, Request, StatusCode, Uri, without_credentials};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use rustls::pki_types::ServerName;
 use serde_json::Value;
 use tokio::io::AsyncReadExt;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 
 use super::oauthbearer::is_token;
 use crate::Secret;
 use crate::tls::{ClientFiles, TlsError, client_config};
 
-/// For everything from the host name to the end of the answer.
+/// For everything from the host name to the end of the answer, redirects included.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// Of a provider's own words, which go into a log.
@@ -46,7 +38,7 @@ impl FromStr for Location {
     type Err = BadLocation;
 
     fn from_str(text: &str) -> Result<Location, BadLocation> {
-        let bad = || BadLocation(text.to_owned());
+        let bad = || BadLocation(without_credentials(text));
         if let Some(path) = text.strip_prefix("file://") {
             let path = percent_decode_str(path).decode_utf8().map_err(|_| bad())?;
             return match path.starts_with('/') {
@@ -81,6 +73,9 @@ pub enum FetchError {
     Tls(#[from] TlsError),
     #[error("asking {0}")]
     Connection(String, #[source] io::Error),
+    /// A proxy variable is malformed, or a redirect can't be followed.
+    #[error("asking {0}")]
+    Route(String, #[source] http::Error),
     #[error("{host} answered {status}{reason}")]
     Refused {
         host: String,
@@ -100,13 +95,13 @@ impl FetchError {
         match self {
             FetchError::Connection(..) | FetchError::TimedOut(_) => true,
             FetchError::Refused { status, .. } => status.is_server_error() || *status == StatusCode::TOO_MANY_REQUESTS,
-            FetchError::File(..) | FetchError::Tls(_) | FetchError::TooLong(_) => false,
+            FetchError::File(..) | FetchError::Tls(_) | FetchError::Route(..) | FetchError::TooLong(_) => false,
         }
     }
 }
 
 /// Reads the file, or asks the server. With credentials it is asked for a token. `truststore` has the CAs of the server's
-/// certificate; without it, those of the system count.
+/// certificate; without it, those of the system count. The request honours the proxy variables and follows redirects.
 ///
 /// # Errors
 /// There is no answer, or it is a refusal, or it is too long.
@@ -146,7 +141,6 @@ async fn ask(
     credentials: Option<&ClientCredentials>,
 ) -> Result<Vec<u8>, FetchError> {
     let failed = |error: io::Error| FetchError::Connection(host.to_owned(), error);
-    let request = request(url, host, credentials).map_err(|error| failed(io::Error::other(error)))?;
     let files = ClientFiles {
         truststore: truststore.map(Path::to_owned),
         keystore: None,
@@ -155,29 +149,20 @@ async fn ask(
     // It reads files.
     let config = tokio::task::spawn_blocking(move || client_config(&files)).await;
     let config = config.map_err(|error| failed(io::Error::other(error)))??;
-    // Addresses of version 6 stand in brackets.
-    let name = host.trim_start_matches('[').trim_end_matches(']');
-    let port = url.port_u16().unwrap_or(443);
-    let stream = TcpStream::connect((name, port)).await.map_err(failed)?;
-    let name = ServerName::try_from(name.to_owned()).map_err(|error| failed(io::Error::other(error)))?;
-    let stream = TlsConnector::from(config).connect(name, stream).await.map_err(failed)?;
-    let broken = |error: hyper::Error| failed(io::Error::other(error));
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
-    let answered = async move {
-        let answer = sender.send_request(request).await.map_err(broken)?;
-        let status = answer.status();
-        let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| match error.is::<LengthLimitError>() {
-            true => FetchError::TooLong(format!("the answer of {host}")),
-            false => failed(io::Error::other(error)),
-        })?;
-        Ok::<_, FetchError>((status, body.to_bytes()))
+    let unanswered = |error| match error {
+        http::Error::TooLong(..) => FetchError::TooLong(format!("the answer of {host}")),
+        http::Error::BadProxy(_) | http::Error::Redirect(..) => FetchError::Route(host.to_owned(), error),
+        _ => failed(error.into()),
     };
-    // The connection ends once the sender is gone.
-    let (answered, _) = tokio::join!(answered, connection);
-    let (status, body) = answered?;
+    let (client, proxies) = (http::Client::with_tls(config), Proxies::from_env());
+    let response = client
+        .send(request(url, credentials), &proxies)
+        .await
+        .map_err(unanswered)?;
+    let status = response.status();
+    let body = response.read(ANSWER_BYTES_MAX, TIMEOUT).await.map_err(unanswered)?;
     match status {
-        StatusCode::OK => Ok(body.to_vec()),
+        StatusCode::OK => Ok(body),
         _ => Err(FetchError::Refused {
             host: host.to_owned(),
             status,
@@ -186,33 +171,18 @@ async fn ask(
     }
 }
 
-fn request(
-    url: &Uri,
-    host: &str,
-    credentials: Option<&ClientCredentials>,
-) -> Result<Request<String>, hyper::http::Error> {
-    let host = match url.port_u16() {
-        Some(port) => format!("{host}:{port}"),
-        None => host.to_owned(),
-    };
-    let path = url.path_and_query().map_or("/", |path| path.as_str());
-    let request = Request::builder()
-        .uri(path)
-        .header(HOST, host)
-        .header(USER_AGENT, "klamm")
-        .header(ACCEPT, "application/json");
+fn request(url: &Uri, credentials: Option<&ClientCredentials>) -> Request {
+    let request = |method| Request::new(method, url.clone()).header(ACCEPT, "application/json");
     let Some(ClientCredentials { id, secret, scope }) = credentials else {
-        return request.body(String::new());
+        return request(Method::GET);
     };
     let mut form = "grant_type=client_credentials".to_owned();
     if let Some(scope) = scope {
         form.push_str("&scope=");
         form.push_str(&url_encoded(scope));
     }
-    let basic = STANDARD.encode(format!("{id}:{}", secret.reveal()));
-    request
-        .method("POST")
-        .header(AUTHORIZATION, format!("Basic {basic}"))
+    request(Method::POST)
+        .login(id, secret.reveal())
         .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
         .body(form)
 }
@@ -289,8 +259,9 @@ mod tests {
                 "401 No\r\ncontent-length: 15\r\n\r\n{\"error\":\"bad\"}",
                 "localhost answered 401 Unauthorized: bad",
             ),
+            ("302 Elsewhere\r\nlocation: /keys\r\n\r\n|200 OK\r\n\r\nmoved", "moved"),
             (
-                "302 Elsewhere\r\nlocation: /\r\ncontent-length: 0\r\n\r\n",
+                "302 Nowhere\r\ncontent-length: 0\r\n\r\n",
                 "localhost answered 302 Found",
             ),
             (
@@ -299,14 +270,17 @@ mod tests {
             ),
         ] {
             let serve = async {
-                let (stream, _) = listener.accept().await.unwrap();
-                let mut stream = tls.accept(stream).await.unwrap();
-                let mut request = [0; 1000];
-                let length = stream.read(&mut request).await.unwrap();
-                assert!(request[..length].starts_with(b"GET /keys HTTP/1.1\r\nhost: localhost:"));
-                // Fails if the client has read enough.
-                let _ = stream.write_all(format!("HTTP/1.1 {answer}").as_bytes()).await;
-                let _ = stream.shutdown().await;
+                // A bar separates the answers to successive requests.
+                for answer in answer.split('|') {
+                    let (stream, _) = listener.accept().await.unwrap();
+                    let mut stream = tls.accept(stream).await.unwrap();
+                    let mut request = [0; 1000];
+                    let length = stream.read(&mut request).await.unwrap();
+                    assert!(request[..length].starts_with(b"GET /keys HTTP/1.1\r\nhost: localhost:"));
+                    // Fails if the client has read enough.
+                    let _ = stream.write_all(format!("HTTP/1.1 {answer}").as_bytes()).await;
+                    let _ = stream.shutdown().await;
+                }
             };
             let (told, ()) = tokio::join!(fetch(&location, Some(&keystore), None), serve);
             let told = told.map_or_else(|error| error.to_string(), |body| String::from_utf8(body).unwrap());
@@ -347,17 +321,13 @@ mod tests {
             secret: Secret::new("a secret"),
             scope: Some("kafka read&write".to_owned()),
         };
-        let asked = request(&url, "issuer.example", Some(&credentials)).unwrap();
-        assert_eq!(
-            (asked.method().as_str(), asked.uri().to_string()),
-            ("POST", "/token?v=1".to_owned())
-        );
-        assert_eq!(asked.headers()[HOST], "issuer.example");
-        assert_eq!(asked.headers()[AUTHORIZATION], "Basic cHJvZ3JhbTphIHNlY3JldA==");
-        assert_eq!(asked.body(), "grant_type=client_credentials&scope=kafka%20read%26write");
+        let asked = request(&url, Some(&credentials));
+        assert_eq!((&asked.method, &asked.url), (&Method::POST, &url));
+        assert_eq!(asked.headers["authorization"], "Basic cHJvZ3JhbTphIHNlY3JldA==");
+        assert_eq!(asked.body, "grant_type=client_credentials&scope=kafka%20read%26write");
         assert!(!format!("{credentials:?}").contains("a secret"));
-        let keys = request(&url, "issuer.example", None).unwrap();
-        assert_eq!((keys.method().as_str(), keys.body().as_str()), ("GET", ""));
+        let keys = request(&url, None);
+        assert_eq!((keys.method, keys.body.len()), (Method::GET, 0));
     }
 
     #[test]

@@ -6,11 +6,9 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::header::{CONNECTION, HOST, HeaderName, ORIGIN, TRANSFER_ENCODING, UPGRADE};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
+use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::Response;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
+use klamm_http_client::{Connection, Error};
 use tokio::time::timeout;
 
 const CONNECT_MAX: Duration = Duration::from_millis(500);
@@ -25,15 +23,19 @@ pub async fn pass_on(addresses: &[String], request: Request) -> Option<Response>
     let (parts, body) = request.into_parts();
     let may_repeat = matches!(parts.method, Method::GET | Method::HEAD);
     let (mut body, mut refused) = (Some(body), None);
+    let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
     for address in addresses {
-        let Ok(Ok(stream)) = timeout(CONNECT_MAX, TcpStream::connect(address)).await else {
+        let Ok(url) = format!("http://{address}{path}").parse() else {
+            continue;
+        };
+        let Ok(Ok(connection)) = timeout(CONNECT_MAX, Connection::open(&url, None)).await else {
             continue;
         };
         let body = match may_repeat {
             true => Body::empty(),
             false => body.take()?,
         };
-        match timeout(ANSWER_MAX, ask(stream, address, &parts, body)).await {
+        match timeout(ANSWER_MAX, ask(connection, url, &parts, body)).await {
             Ok(Ok(answer)) if may_repeat && is_for_others(answer.status()) => refused = Some(answer),
             Ok(Ok(answer)) => return Some(answer),
             Ok(Err(_)) | Err(_) if may_repeat => {}
@@ -51,17 +53,12 @@ fn is_for_others(status: StatusCode) -> bool {
     )
 }
 
-async fn ask(stream: TcpStream, address: &str, parts: &Parts, body: Body) -> anyhow::Result<Response> {
-    let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
+async fn ask(connection: Connection, url: Uri, parts: &Parts, body: Body) -> Result<Response, Error> {
     let mut request = Request::new(body);
     *request.method_mut() = parts.method.clone();
-    *request.uri_mut() = path.parse()?;
+    *request.uri_mut() = url;
     *request.headers_mut() = passed(parts.headers.clone());
-    request.headers_mut().insert(HOST, HeaderValue::try_from(address)?);
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    // It ends with the body of the answer.
-    tokio::spawn(connection);
-    let mut answer = sender.send_request(request).await?.map(Body::new);
+    let mut answer = connection.send(request).await?.into_hyper().map(Body::new);
     *answer.headers_mut() = passed(std::mem::take(answer.headers_mut()));
     Ok(answer)
 }
