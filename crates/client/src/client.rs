@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use futures_util::future::BoxFuture;
 use klamm_security::tls;
 use klamm_types::{ErrorCode, Moment, NodeId, Timestamp};
 use klamm_wire::Request;
@@ -351,8 +352,9 @@ impl Client {
     }
 
     /// The shared connection to the broker at this address.
-    async fn connection_at(&self, address: &HostPort) -> Result<Connection, RequestError> {
-        self.inner.pool.get(address).await.map_err(RequestError::Connect)
+    #[inline(never)]
+    fn connection_at<'a>(&'a self, address: &'a HostPort) -> BoxFuture<'a, Result<Connection, RequestError>> {
+        Box::pin(async move { self.inner.pool.get(address).await.map_err(RequestError::Connect) })
     }
 
     /// The addresses of all known brokers, then those of the bootstrap list.
@@ -377,9 +379,12 @@ impl Client {
     }
 
     /// A connection to any broker. `first` is tried before the others.
-    pub(crate) async fn any_connection(&self, first: Option<NodeId>) -> Result<Connection, RequestError> {
-        self.ask_any(first, |connection| std::future::ready(Ok(connection)))
-            .await
+    #[inline(never)]
+    pub(crate) fn any_connection(&self, first: Option<NodeId>) -> BoxFuture<'_, Result<Connection, RequestError>> {
+        Box::pin(async move {
+            self.ask_any(first, |connection| std::future::ready(Ok(connection)))
+                .await
+        })
     }
 
     /// Asks one broker after the other, starting with `first`. If one is slow to answer, the next is asked as well, so

@@ -19,6 +19,9 @@
 //! brokers that don't answer. Producing and fetching then continue there. Unacknowledged batches are sent again in
 //! order, with the same sequence numbers, so that none is written twice.
 
+// The body of an `async fn` is compiled again in each crate that awaits it. Large futures are therefore built by
+// non-generic `#[inline(never)]` functions that return a `BoxFuture`. None of these functions runs once per record.
+
 pub mod admin;
 mod client;
 mod consumer;

@@ -4,9 +4,9 @@ use klamm_types::NodeId;
 use klamm_wire::describe_configs_request::DescribeConfigsResource;
 use klamm_wire::describe_configs_response::DescribeConfigsResourceResult;
 use klamm_wire::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use klamm_wire::{ApiKey, DescribeConfigsRequest, IncrementalAlterConfigsRequest, Request};
+use klamm_wire::{ApiKey, DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 
-use super::{Admin, AdminError, Kind, accept, decode, required};
+use super::{Admin, AdminError, AnyRequest, Kind, accept, decode, required};
 use crate::net::Reply;
 
 /// What the settings belong to.
@@ -227,7 +227,7 @@ impl Admin {
     }
 
     /// Only a node itself knows its own settings.
-    async fn call_about<R: Request>(&self, asked: &Asked, kind: Kind, request: &R) -> Result<Reply, AdminError> {
+    async fn call_about(&self, asked: &Asked, kind: Kind, request: &dyn AnyRequest) -> Result<Reply, AdminError> {
         match asked.node {
             Some(node) => self.call_node(node, request).await,
             None => self.call_any(kind, request).await,

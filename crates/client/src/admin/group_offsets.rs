@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::BoxFuture;
 use klamm_types::ErrorCode;
 use klamm_wire::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
 use klamm_wire::{ApiKey, OffsetDeleteRequest};
@@ -69,24 +70,30 @@ impl Admin {
         self.retry(Kind::Read, || self.list_offsets_once(group_id)).await
     }
 
-    async fn list_offsets_once(&self, group_id: &str) -> Result<BTreeMap<TopicPartition, CommittedOffset>, AdminError> {
-        let what = format!("reading the offsets of group {group_id}");
-        let connection = self.coordinator(group_id).await?;
-        let timeout = self.client.config().request_timeout;
-        let found = committed(&connection, group_id, &nobody(), None, timeout)
-            .await
-            .map_err(failed(ApiKey::OffsetFetch))?;
-        let codes = std::iter::once(found.code).chain(found.parts.iter().map(|(_, code, _)| *code));
-        for code in codes {
-            if code.is_error() {
-                return Err(refused(&what, code, None));
+    #[inline(never)]
+    fn list_offsets_once<'a>(
+        &'a self,
+        group_id: &'a str,
+    ) -> BoxFuture<'a, Result<BTreeMap<TopicPartition, CommittedOffset>, AdminError>> {
+        Box::pin(async move {
+            let what = format!("reading the offsets of group {group_id}");
+            let connection = self.coordinator(group_id).await?;
+            let timeout = self.client.config().request_timeout;
+            let found = committed(&connection, group_id, &nobody(), None, timeout)
+                .await
+                .map_err(failed(ApiKey::OffsetFetch))?;
+            let codes = std::iter::once(found.code).chain(found.parts.iter().map(|(_, code, _)| *code));
+            for code in codes {
+                if code.is_error() {
+                    return Err(refused(&what, code, None));
+                }
             }
-        }
-        let offsets = found
-            .parts
-            .into_iter()
-            .filter_map(|(key, _, offset)| Some((key, offset?)));
-        Ok(offsets.collect())
+            let offsets = found
+                .parts
+                .into_iter()
+                .filter_map(|(key, _, offset)| Some((key, offset?)));
+            Ok(offsets.collect())
+        })
     }
 
     /// Sets offsets of a group without active members. Creates the group if it does not exist. Returns the partitions
@@ -104,25 +111,32 @@ impl Admin {
             .await
     }
 
-    async fn alter_offsets_once(&self, group_id: &str, offsets: &Offsets) -> Result<Codes, AdminError> {
-        let what = format!("setting offsets of group {group_id}");
-        let connection = self.coordinator(group_id).await?;
-        let timeout = self.client.config().request_timeout;
-        let parts = commit(&connection, group_id, &nobody(), offsets, timeout)
-            .await
-            .map_err(failed(ApiKey::OffsetCommit))?;
-        let as_a_whole = |code: &ErrorCode| {
-            let group = matches!(
-                code,
-                ErrorCode::UnknownMemberId | ErrorCode::GroupAuthorizationFailed | ErrorCode::InvalidGroupId
-            );
-            // An unknown partition is reported. Other retriable errors are retried.
-            group || (code.is_retriable() && *code != ErrorCode::UnknownTopicOrPartition)
-        };
-        match parts.iter().map(|(_, code)| code).find(|code| as_a_whole(code)) {
-            Some(&code) => Err(refused(&what, code, None)),
-            None => Ok(parts.into_iter().filter(|(_, code)| code.is_error()).collect()),
-        }
+    #[inline(never)]
+    fn alter_offsets_once<'a>(
+        &'a self,
+        group_id: &'a str,
+        offsets: &'a Offsets,
+    ) -> BoxFuture<'a, Result<Codes, AdminError>> {
+        Box::pin(async move {
+            let what = format!("setting offsets of group {group_id}");
+            let connection = self.coordinator(group_id).await?;
+            let timeout = self.client.config().request_timeout;
+            let parts = commit(&connection, group_id, &nobody(), offsets, timeout)
+                .await
+                .map_err(failed(ApiKey::OffsetCommit))?;
+            let as_a_whole = |code: &ErrorCode| {
+                let group = matches!(
+                    code,
+                    ErrorCode::UnknownMemberId | ErrorCode::GroupAuthorizationFailed | ErrorCode::InvalidGroupId
+                );
+                // An unknown partition is reported. Other retriable errors are retried.
+                group || (code.is_retriable() && *code != ErrorCode::UnknownTopicOrPartition)
+            };
+            match parts.iter().map(|(_, code)| code).find(|code| as_a_whole(code)) {
+                Some(&code) => Err(refused(&what, code, None)),
+                None => Ok(parts.into_iter().filter(|(_, code)| code.is_error()).collect()),
+            }
+        })
     }
 
     /// Deletes offsets of a group. Returns the partitions that were refused: `GROUP_SUBSCRIBED_TO_TOPIC` if members

@@ -42,6 +42,7 @@ mod users;
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use klamm_types::{ErrorCode, NodeId};
 use klamm_wire::{ApiKey, DecodeError, Request};
 use tokio::time::{Instant, sleep};
@@ -129,29 +130,36 @@ impl Admin {
     }
 
     /// Sends a request to any broker, starting with the one that the metadata name as controller.
-    async fn call_any<R: Request>(&self, kind: Kind, request: &R) -> Result<Reply, AdminError> {
-        let attempt = || async move {
-            let controller = self.client.cluster().controller;
-            let connection = self.client.any_connection(controller).await;
-            self.call(&connection.map_err(failed(R::KEY))?, request).await
-        };
-        self.retry(kind, attempt).await
+    #[inline(never)]
+    fn call_any<'a>(&'a self, kind: Kind, request: &'a dyn AnyRequest) -> BoxFuture<'a, Result<Reply, AdminError>> {
+        Box::pin(async move {
+            let attempt = || async move {
+                let controller = self.client.cluster().controller;
+                let connection = self.client.any_connection(controller).await;
+                self.call(&connection.map_err(failed(request.key()))?, request).await
+            };
+            self.retry(kind, attempt).await
+        })
     }
 
     /// Sends a request to this broker. A single attempt.
-    async fn call_node<R: Request>(&self, node: NodeId, request: &R) -> Result<Reply, AdminError> {
-        self.client.known_cluster().await?;
-        self.client.call(node, request).await.map_err(failed(R::KEY))
+    #[inline(never)]
+    fn call_node<'a>(&'a self, node: NodeId, request: &'a dyn AnyRequest) -> BoxFuture<'a, Result<Reply, AdminError>> {
+        Box::pin(async move {
+            self.client.known_cluster().await?;
+            let connection = self.client.connection(node).await;
+            self.call(&connection.map_err(failed(request.key()))?, request).await
+        })
     }
 
     /// Sends a request to the group's coordinator, which is looked up again each time. A single attempt.
-    async fn call_coordinator<R: Request>(&self, group_id: &str, request: &R) -> Result<Reply, AdminError> {
+    async fn call_coordinator(&self, group_id: &str, request: &dyn AnyRequest) -> Result<Reply, AdminError> {
         self.call(&self.coordinator(group_id).await?, request).await
     }
 
-    async fn call<R: Request>(&self, connection: &Connection, request: &R) -> Result<Reply, AdminError> {
-        let reply = connection.call(request, self.client.config().request_timeout).await;
-        reply.map_err(failed(R::KEY))
+    async fn call(&self, connection: &Connection, request: &dyn AnyRequest) -> Result<Reply, AdminError> {
+        let reply = request.send(connection, self.client.config().request_timeout).await;
+        reply.map_err(failed(request.key()))
     }
 
     /// The broker that coordinates the group with this id, whether or not the group exists.
@@ -163,16 +171,19 @@ impl Admin {
     }
 
     /// Looks up the coordinator. A single attempt.
-    async fn find_coordinator(&self, group_id: &str) -> Result<NodeId, AdminError> {
-        let timeout = self.client.config().request_timeout;
-        let ask = |anyone: Connection| async move { find_coordinator(&anyone, group_id, timeout).await };
-        let found = self.client.ask_any(None, ask).await;
-        let found = found.map_err(failed(ApiKey::FindCoordinator))?;
-        if found.code.is_error() {
-            let what = format!("finding the coordinator of group {group_id}");
-            return Err(refused(&what, found.code, Some(&found.message)));
-        }
-        Ok(found.node)
+    #[inline(never)]
+    fn find_coordinator<'a>(&'a self, group_id: &'a str) -> BoxFuture<'a, Result<NodeId, AdminError>> {
+        Box::pin(async move {
+            let timeout = self.client.config().request_timeout;
+            let ask = |anyone: Connection| async move { find_coordinator(&anyone, group_id, timeout).await };
+            let found = self.client.ask_any(None, ask).await;
+            let found = found.map_err(failed(ApiKey::FindCoordinator))?;
+            if found.code.is_error() {
+                let what = format!("finding the coordinator of group {group_id}");
+                return Err(refused(&what, found.code, Some(&found.message)));
+            }
+            Ok(found.node)
+        })
     }
 
     /// Connects to the group's coordinator. A single attempt.
@@ -180,6 +191,22 @@ impl Admin {
         let node = self.find_coordinator(group_id).await?;
         let connection = self.client.connection(node).await;
         connection.map_err(failed(ApiKey::FindCoordinator))
+    }
+}
+
+/// A request of any API, so that routing and retries are compiled once instead of once per request type.
+trait AnyRequest: Sync {
+    fn key(&self) -> ApiKey;
+    fn send<'a>(&'a self, connection: &'a Connection, timeout: Duration) -> BoxFuture<'a, Result<Reply, RequestError>>;
+}
+
+impl<R: Request + Sync> AnyRequest for R {
+    fn key(&self) -> ApiKey {
+        R::KEY
+    }
+
+    fn send<'a>(&'a self, connection: &'a Connection, timeout: Duration) -> BoxFuture<'a, Result<Reply, RequestError>> {
+        Box::pin(connection.call(self, timeout))
     }
 }
 

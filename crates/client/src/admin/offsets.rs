@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::BoxFuture;
 use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp};
 use klamm_wire::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use klamm_wire::list_offsets_response::ListOffsetsPartitionResponse;
 use klamm_wire::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
-use klamm_wire::{ApiKey, ListOffsetsRequest, OffsetForLeaderEpochRequest, Request};
+use klamm_wire::{ApiKey, ListOffsetsRequest, OffsetForLeaderEpochRequest};
 
-use super::{Admin, AdminError, Kind, accept, decode, refused, required};
+use super::{Admin, AdminError, AnyRequest, Kind, accept, decode, refused, required};
 use crate::consumer::TopicPartition;
 use crate::error::code_from_wire;
 use crate::net::Reply;
@@ -66,28 +67,40 @@ impl Admin {
         partition: PartitionId,
         spec: OffsetSpec,
     ) -> Result<Option<ListedOffset>, AdminError> {
-        let asked = ListOffsetsPartition {
-            partition_index: partition.0,
-            timestamp: spec.timestamp(),
-            ..Default::default()
-        };
-        let request = ListOffsetsRequest {
-            replica_id: -1,
-            topics: vec![ListOffsetsTopic {
-                name: topic,
-                partitions: vec![asked],
-            }],
-            ..Default::default()
-        };
-        let name = format!("{topic}-{partition}");
-        self.ask_leader(topic, partition, &request, |reply| {
-            let response = decode::<ListOffsetsRequest<'_>>(reply)?;
-            let found = response.topics.first().and_then(|topic| topic.partitions.first());
-            let found = required(found, ApiKey::ListOffsets, &name)?;
-            accept(&format!("looking up an offset in {name}"), found.error_code, None)?;
-            Ok(listed_offset(found))
+        self.list_offset_boxed(topic, partition, spec).await
+    }
+
+    #[inline(never)]
+    fn list_offset_boxed<'a>(
+        &'a self,
+        topic: &'a str,
+        partition: PartitionId,
+        spec: OffsetSpec,
+    ) -> BoxFuture<'a, Result<Option<ListedOffset>, AdminError>> {
+        Box::pin(async move {
+            let asked = ListOffsetsPartition {
+                partition_index: partition.0,
+                timestamp: spec.timestamp(),
+                ..Default::default()
+            };
+            let request = ListOffsetsRequest {
+                replica_id: -1,
+                topics: vec![ListOffsetsTopic {
+                    name: topic,
+                    partitions: vec![asked],
+                }],
+                ..Default::default()
+            };
+            let name = format!("{topic}-{partition}");
+            self.ask_leader(topic, partition, &request, |reply| {
+                let response = decode::<ListOffsetsRequest<'_>>(reply)?;
+                let found = response.topics.first().and_then(|topic| topic.partitions.first());
+                let found = required(found, ApiKey::ListOffsets, &name)?;
+                accept(&format!("looking up an offset in {name}"), found.error_code, None)?;
+                Ok(listed_offset(found))
+            })
+            .await
         })
-        .await
     }
 
     /// Looks up an offset in several partitions with the same leader. Sends a single request without retries.
@@ -206,11 +219,11 @@ impl Admin {
 
     /// Sends a request to a partition's current leader until it succeeds or `api_timeout` has passed. Only for requests
     /// that may be repeated even if their outcome is unknown.
-    pub(super) async fn ask_leader<R: Request, T>(
+    pub(super) async fn ask_leader<T>(
         &self,
         topic: &str,
         partition: PartitionId,
-        request: &R,
+        request: &dyn AnyRequest,
         read: impl Fn(&Reply) -> Result<T, AdminError>,
     ) -> Result<T, AdminError> {
         let read = &read;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::BoxFuture;
 use klamm_types::{NodeId, TopicId, Uuid};
 use klamm_wire::create_partitions_request::CreatePartitionsTopic;
 use klamm_wire::create_topics_request::{CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig};
@@ -129,29 +130,40 @@ impl Admin {
         topics: &[NewTopic],
         mode: CreateMode,
     ) -> Result<Vec<Result<CreatedTopic, AdminError>>, AdminError> {
-        let request = CreateTopicsRequest {
-            topics: topics.iter().map(NewTopic::to_wire).collect(),
-            timeout_ms: self.timeout_ms(),
-            validate_only: mode == CreateMode::ValidateOnly,
-        };
-        let reply = self.call_any(Kind::Change, &request).await?;
-        let response = decode::<CreateTopicsRequest<'_>>(&reply)?;
-        let result = |topic: &NewTopic| {
-            let found = response.topics.iter().find(|result| result.name == topic.name);
-            let found = required(found, ApiKey::CreateTopics, &topic.name)?;
-            accept(
-                &format!("creating topic {}", topic.name),
-                found.error_code,
-                found.error_message,
-            )?;
-            Ok(CreatedTopic {
-                name: topic.name.clone(),
-                id: TopicId(found.topic_id),
-                partitions: found.num_partitions,
-                replication_factor: found.replication_factor,
-            })
-        };
-        Ok(topics.iter().map(result).collect())
+        self.create_topics_boxed(topics, mode).await
+    }
+
+    #[inline(never)]
+    fn create_topics_boxed<'a>(
+        &'a self,
+        topics: &'a [NewTopic],
+        mode: CreateMode,
+    ) -> BoxFuture<'a, Result<Vec<Result<CreatedTopic, AdminError>>, AdminError>> {
+        Box::pin(async move {
+            let request = CreateTopicsRequest {
+                topics: topics.iter().map(NewTopic::to_wire).collect(),
+                timeout_ms: self.timeout_ms(),
+                validate_only: mode == CreateMode::ValidateOnly,
+            };
+            let reply = self.call_any(Kind::Change, &request).await?;
+            let response = decode::<CreateTopicsRequest<'_>>(&reply)?;
+            let result = |topic: &NewTopic| {
+                let found = response.topics.iter().find(|result| result.name == topic.name);
+                let found = required(found, ApiKey::CreateTopics, &topic.name)?;
+                accept(
+                    &format!("creating topic {}", topic.name),
+                    found.error_code,
+                    found.error_message,
+                )?;
+                Ok(CreatedTopic {
+                    name: topic.name.clone(),
+                    id: TopicId(found.topic_id),
+                    partitions: found.num_partitions,
+                    replication_factor: found.replication_factor,
+                })
+            };
+            Ok(topics.iter().map(result).collect())
+        })
     }
 
     /// Deletes a topic and all its records.
@@ -285,23 +297,26 @@ impl Admin {
         Ok(described)
     }
 
-    async fn topics_from_metadata<'n>(
-        &self,
-        names: Option<&[&'n str]>,
-    ) -> Result<Vec<Result<TopicDescription, AdminError>>, AdminError> {
-        let topic = |name: &&'n str| MetadataRequestTopic {
-            name: Some(*name),
-            ..Default::default()
-        };
-        let topics = names.map(|names| names.iter().map(topic).collect());
-        let request = MetadataRequest {
-            topics,
-            allow_auto_topic_creation: false,
-            ..Default::default()
-        };
-        let reply = self.call_any(Kind::Read, &request).await?;
-        let response = decode::<MetadataRequest<'_>>(&reply)?;
-        Ok(response.topics.iter().map(description).collect())
+    #[inline(never)]
+    fn topics_from_metadata<'a>(
+        &'a self,
+        names: Option<&'a [&'a str]>,
+    ) -> BoxFuture<'a, Result<Vec<Result<TopicDescription, AdminError>>, AdminError>> {
+        Box::pin(async move {
+            let topic = |name: &&'a str| MetadataRequestTopic {
+                name: Some(*name),
+                ..Default::default()
+            };
+            let topics = names.map(|names| names.iter().map(topic).collect());
+            let request = MetadataRequest {
+                topics,
+                allow_auto_topic_creation: false,
+                ..Default::default()
+            };
+            let reply = self.call_any(Kind::Read, &request).await?;
+            let response = decode::<MetadataRequest<'_>>(&reply)?;
+            Ok(response.topics.iter().map(description).collect())
+        })
     }
 }
 

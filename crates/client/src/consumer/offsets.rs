@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use klamm_types::{NodeId, Offset, Timestamp};
 use tokio::time::{Instant, sleep};
@@ -41,52 +42,55 @@ struct Open {
 }
 
 /// Asks for the start or end offset of each partition's log. Fails after the client's `api_timeout`.
-pub(super) async fn ask_all(
+#[inline(never)]
+pub(super) fn ask_all(
     client: &Client,
     partitions: Vec<TopicPartition>,
     end: LogEnd,
     isolation: IsolationLevel,
-) -> Result<BTreeMap<TopicPartition, Offset>, ConsumeError> {
-    let allowed = client.config().api_timeout;
-    let started = Instant::now();
-    let waiting = partitions
-        .into_iter()
-        .map(|partition| (partition, Obstacle::UnknownPartition))
-        .collect();
-    let mut open = Open {
-        waiting,
-        found: BTreeMap::new(),
-    };
-    loop {
-        let left = allowed.saturating_sub(started.elapsed());
-        let timeout = client
-            .config()
-            .request_timeout
-            .min(ATTEMPT_MAX)
-            .min(left.max(Duration::from_millis(1)));
-        let asked = by_leader(client, &mut open, end)
+) -> BoxFuture<'_, Result<BTreeMap<TopicPartition, Offset>, ConsumeError>> {
+    Box::pin(async move {
+        let allowed = client.config().api_timeout;
+        let started = Instant::now();
+        let waiting = partitions
             .into_iter()
-            .map(|(node, parts)| async move {
-                let listed = ask(client, node, &parts, isolation, timeout).await;
-                (parts, listed)
-            });
-        for (parts, listed) in join_all(asked).await {
-            open.add_answer(parts, listed)?;
-        }
-        let Some((partition, obstacle)) = open.waiting.first_key_value() else {
-            return Ok(open.found);
+            .map(|partition| (partition, Obstacle::UnknownPartition))
+            .collect();
+        let mut open = Open {
+            waiting,
+            found: BTreeMap::new(),
         };
-        let waited = started.elapsed();
-        if waited >= allowed {
-            return Err(ConsumeError::Unavailable {
-                partition: partition.clone(),
-                waited,
-                cause: obstacle.clone(),
-            });
+        loop {
+            let left = allowed.saturating_sub(started.elapsed());
+            let timeout = client
+                .config()
+                .request_timeout
+                .min(ATTEMPT_MAX)
+                .min(left.max(Duration::from_millis(1)));
+            let asked = by_leader(client, &mut open, end)
+                .into_iter()
+                .map(|(node, parts)| async move {
+                    let listed = ask(client, node, &parts, isolation, timeout).await;
+                    (parts, listed)
+                });
+            for (parts, listed) in join_all(asked).await {
+                open.add_answer(parts, listed)?;
+            }
+            let Some((partition, obstacle)) = open.waiting.first_key_value() else {
+                return Ok(open.found);
+            };
+            let waited = started.elapsed();
+            if waited >= allowed {
+                return Err(ConsumeError::Unavailable {
+                    partition: partition.clone(),
+                    waited,
+                    cause: obstacle.clone(),
+                });
+            }
+            client.refresh();
+            sleep(client.config().retry_backoff).await;
         }
-        client.refresh();
-        sleep(client.config().retry_backoff).await;
-    }
+    })
 }
 
 async fn ask(

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
 use klamm_types::{ErrorCode, LogStartOffset, NodeId, Offset};
 use tokio::time::{Instant, sleep};
@@ -65,34 +66,45 @@ impl Client {
         from: &BTreeMap<TopicPartition, Offset>,
         config: &ConsumerConfig,
     ) -> Result<Fetched, ConsumeError> {
-        let topics: BTreeSet<&Arc<str>> = from.keys().map(|partition| &partition.topic).collect();
-        for topic in topics {
-            let found = self.topic(topic).await;
-            found.map_err(|cause| ConsumeError::Topic(Arc::new(cause)))?;
-        }
-        let (started, allowed) = (Instant::now(), self.config().api_timeout);
-        let unknown = |partition: &TopicPartition| (partition.clone(), Obstacle::UnknownPartition);
-        let mut open = Open {
-            waiting: from.keys().map(unknown).collect(),
-            fetched: Fetched::new(),
-            bytes: 0,
-        };
-        loop {
-            let orders = self.orders(from, &mut open.waiting, config);
-            let asked = orders.iter().map(|order| self.fetch_at(order, config));
-            for (order, answer) in orders.iter().zip(join_all(asked).await) {
-                open.take(order, answer, config);
+        self.fetch_boxed(from, config).await
+    }
+
+    #[inline(never)]
+    fn fetch_boxed<'a>(
+        &'a self,
+        from: &'a BTreeMap<TopicPartition, Offset>,
+        config: &'a ConsumerConfig,
+    ) -> BoxFuture<'a, Result<Fetched, ConsumeError>> {
+        Box::pin(async move {
+            let topics: BTreeSet<&Arc<str>> = from.keys().map(|partition| &partition.topic).collect();
+            for topic in topics {
+                let found = self.topic(topic).await;
+                found.map_err(|cause| ConsumeError::Topic(Arc::new(cause)))?;
             }
-            let waited = started.elapsed();
-            if waited >= allowed {
-                open.give_up(waited);
+            let (started, allowed) = (Instant::now(), self.config().api_timeout);
+            let unknown = |partition: &TopicPartition| (partition.clone(), Obstacle::UnknownPartition);
+            let mut open = Open {
+                waiting: from.keys().map(unknown).collect(),
+                fetched: Fetched::new(),
+                bytes: 0,
+            };
+            loop {
+                let orders = self.orders(from, &mut open.waiting, config);
+                let asked = orders.iter().map(|order| self.fetch_at(order, config));
+                for (order, answer) in orders.iter().zip(join_all(asked).await) {
+                    open.take(order, answer, config);
+                }
+                let waited = started.elapsed();
+                if waited >= allowed {
+                    open.give_up(waited);
+                }
+                if open.waiting.is_empty() {
+                    return Ok(open.fetched);
+                }
+                self.refresh();
+                sleep(self.config().retry_backoff).await;
             }
-            if open.waiting.is_empty() {
-                return Ok(open.fetched);
-            }
-            self.refresh();
-            sleep(self.config().retry_backoff).await;
-        }
+        })
     }
 
     /// One request for each leader of the waiting partitions.

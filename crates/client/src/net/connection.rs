@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use klamm_wire::{ApiKey, Decode, DecodeError, Frame, Reader, Request, encode_request, read_response_header};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
@@ -229,23 +230,26 @@ impl Connection {
     }
 
     /// Waits for a place in the queue, then for the response. Not generic, so that it is compiled only once.
-    async fn exchange(
+    #[inline(never)]
+    fn exchange(
         &self,
         outgoing: Outgoing,
         reply: PendingReply,
         timeout: Duration,
-    ) -> Result<Reply, RequestError> {
-        let api = reply.api;
-        let exchange = async {
-            match self.requests.send(outgoing).await {
-                Ok(()) => reply.wait().await,
-                Err(_) => Err(self.not_sent(api)),
+    ) -> BoxFuture<'_, Result<Reply, RequestError>> {
+        Box::pin(async move {
+            let api = reply.api;
+            let exchange = async {
+                match self.requests.send(outgoing).await {
+                    Ok(()) => reply.wait().await,
+                    Err(_) => Err(self.not_sent(api)),
+                }
+            };
+            match tokio::time::timeout(timeout, exchange).await {
+                Ok(result) => result,
+                Err(_) => Err(self.timed_out(api, timeout)),
             }
-        };
-        match tokio::time::timeout(timeout, exchange).await {
-            Ok(result) => result,
-            Err(_) => Err(self.timed_out(api, timeout)),
-        }
+        })
     }
 
     /// The error for a request that was not written.

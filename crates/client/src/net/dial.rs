@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use klamm_types::ErrorCode;
 use klamm_wire::{ApiKey, ApiVersionsRequest, Reader, Request, SaslHandshakeRequest, VersionRange};
 use parking_lot::Mutex;
@@ -39,17 +40,20 @@ pub(crate) struct Dialer {
 
 impl Dialer {
     /// Opens a connection and negotiates the API versions.
-    pub async fn dial(&self, address: &HostPort) -> Result<Connection, ConnectError> {
-        let deadline = Deadline::after(self.timeout);
-        if let Some(connector) = &self.connector {
-            let dialling = Box::pin(timeout_at(deadline.at, self.dial_over(connector.as_ref(), address)));
-            return dialling.await.unwrap_or_else(|_| Err(deadline.missed(address)));
-        }
-        let stream = open(address, deadline).await?;
-        match timeout_at(deadline.at, self.greet(stream, address)).await {
-            Ok(result) => result,
-            Err(_) => Err(deadline.missed(address)),
-        }
+    #[inline(never)]
+    pub fn dial<'a>(&'a self, address: &'a HostPort) -> BoxFuture<'a, Result<Connection, ConnectError>> {
+        Box::pin(async move {
+            let deadline = Deadline::after(self.timeout);
+            if let Some(connector) = &self.connector {
+                let dialling = Box::pin(timeout_at(deadline.at, self.dial_over(connector.as_ref(), address)));
+                return dialling.await.unwrap_or_else(|_| Err(deadline.missed(address)));
+            }
+            let stream = open(address, deadline).await?;
+            match timeout_at(deadline.at, self.greet(stream, address)).await {
+                Ok(result) => result,
+                Err(_) => Err(deadline.missed(address)),
+            }
+        })
     }
 
     async fn dial_over(&self, connector: &dyn Connector, address: &HostPort) -> Result<Connection, ConnectError> {

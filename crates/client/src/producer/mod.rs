@@ -140,6 +140,12 @@ impl Producer {
         tokio::task::coop::consume_budget().await;
         let topic = self.topic(&record.topic).await?;
         let size = self.reserve(&record).await?;
+        self.append(&topic, &record, size)
+    }
+
+    /// Adds a record, for which `size` bytes are reserved, to a batch. Separate from `send`, so that this work is compiled
+    /// here and not in the caller's crate.
+    fn append(&self, topic: &Arc<Topic>, record: &ProducerRecord, size: usize) -> Result<DeliveryFuture, SendError> {
         let timestamp = record.timestamp.unwrap_or_else(wall_clock);
         let new = NewRecord {
             partition: record.partition,
@@ -148,12 +154,12 @@ impl Producer {
             value: record.value.as_deref(),
             headers: &record.headers,
         };
-        let appended = self.shared.core().append(self.client.now(), &topic, new, Ticket::new);
+        let appended = self.shared.core().append(self.client.now(), topic, new, Ticket::new);
         let appended = match appended {
             Ok(appended) => appended,
             Err(failure) => {
                 self.shared.memory.add_permits(size);
-                return Err(refusal(failure, &topic));
+                return Err(refusal(failure, topic));
             }
         };
         if appended.wake {

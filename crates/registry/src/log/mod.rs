@@ -20,6 +20,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use klamm_client::{Client, Offset};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
@@ -76,10 +77,14 @@ impl Log {
         Arc::clone(&self.known.lock().state)
     }
 
-    /// A state with everything that was written before this call, by any node.
-    pub async fn read(&self) -> Result<Arc<State>, RegistryError> {
-        let read = timeout(PATIENCE, self.read_to_end()).await;
-        read.unwrap_or_else(|_| Err(unavailable("reading took too long")))
+    /// A state with everything that was written before this call, by any node. The future is boxed so that the
+    /// console does not compile the reader again.
+    #[inline(never)]
+    pub fn read(&self) -> BoxFuture<'_, Result<Arc<State>, RegistryError>> {
+        Box::pin(async move {
+            let read = timeout(PATIENCE, self.read_to_end()).await;
+            read.unwrap_or_else(|_| Err(unavailable("reading took too long")))
+        })
     }
 
     async fn read_to_end(&self) -> Result<Arc<State>, RegistryError> {

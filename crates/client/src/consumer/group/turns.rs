@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+
 use super::core::{Event, Turn, TurnKind};
 use super::link::{Link, Next};
 use super::listener::{AnyListener, Assigned, Revoked};
@@ -17,29 +19,32 @@ use crate::consumer::record::TopicPartition;
 const LEAVE_MAX: Duration = Duration::from_secs(30);
 
 impl Consumer {
-    pub(super) async fn leave(&mut self, reason: &str) -> Result<(), CommitError> {
-        let Some(link) = self.group.as_ref().map(|group| Arc::clone(&group.link)) else {
-            return Ok(());
-        };
-        while let Next::Turn(turn) = link.next() {
-            if turn.kind != TurnKind::Lose {
-                break;
+    #[inline(never)]
+    pub(super) fn leave<'a>(&'a mut self, reason: &'a str) -> BoxFuture<'a, Result<(), CommitError>> {
+        Box::pin(async move {
+            let Some(link) = self.group.as_ref().map(|group| Arc::clone(&group.link)) else {
+                return Ok(());
+            };
+            while let Next::Turn(turn) = link.next() {
+                if turn.kind != TurnKind::Lose {
+                    break;
+                }
+                self.take_turn(&link, turn).await;
             }
-            self.take_turn(&link, turn).await;
-        }
-        let (owned, lost) = link.look(|core| (core.owned().clone(), core.has_lost()));
-        let outcome = if lost && !owned.is_empty() {
-            self.lose(&owned).await;
-            // Wait for earlier asynchronous commits.
-            self.commit_offsets(BTreeMap::new()).await
-        } else {
-            self.revoke(&owned).await
-        };
-        let reason = reason.to_owned();
-        let left = link.ask(|waiter| Event::Leave { waiter, reason });
-        // The core gives up earlier. This only counts if its task has ended.
-        let _ = tokio::time::timeout(LEAVE_MAX, left).await;
-        outcome
+            let (owned, lost) = link.look(|core| (core.owned().clone(), core.has_lost()));
+            let outcome = if lost && !owned.is_empty() {
+                self.lose(&owned).await;
+                // Wait for earlier asynchronous commits.
+                self.commit_offsets(BTreeMap::new()).await
+            } else {
+                self.revoke(&owned).await
+            };
+            let reason = reason.to_owned();
+            let left = link.ask(|waiter| Event::Leave { waiter, reason });
+            // The core gives up earlier. This only counts if its task has ended.
+            let _ = tokio::time::timeout(LEAVE_MAX, left).await;
+            outcome
+        })
     }
 
     /// Carries out the open turns. Part of `poll`.
@@ -56,18 +61,21 @@ impl Consumer {
         }
     }
 
-    async fn take_turn(&mut self, link: &Link, turn: Turn) {
-        let mut begun = BTreeSet::new();
-        match turn.kind {
-            TurnKind::Revoke => {
-                if let Err(failure) = self.revoke(&turn.partitions).await {
-                    tracing::warn!(error = %failure, "offsets were not committed before partitions were revoked");
+    #[inline(never)]
+    fn take_turn<'a>(&'a mut self, link: &'a Link, turn: Turn) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let mut begun = BTreeSet::new();
+            match turn.kind {
+                TurnKind::Revoke => {
+                    if let Err(failure) = self.revoke(&turn.partitions).await {
+                        tracing::warn!(error = %failure, "offsets were not committed before partitions were revoked");
+                    }
                 }
+                TurnKind::Lose => self.lose(&turn.partitions).await,
+                TurnKind::Assign => begun = self.accept(&turn.partitions).await,
             }
-            TurnKind::Lose => self.lose(&turn.partitions).await,
-            TurnKind::Assign => begun = self.accept(&turn.partitions).await,
-        }
-        link.step(Event::TurnDone { turn: turn.id, begun });
+            link.step(Event::TurnDone { turn: turn.id, begun });
+        })
     }
 
     fn listener(&mut self) -> Option<&mut Box<dyn AnyListener>> {

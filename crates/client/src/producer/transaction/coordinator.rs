@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use klamm_types::{ErrorCode, NodeId};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -62,19 +63,22 @@ impl Coordinator {
     }
 
     /// Registers the producer. This aborts the open transaction of an earlier one and fences it.
-    pub async fn init(&self, current: Option<Identity>) -> Result<(Identity, Generation), TransactionError> {
-        let attempt = |connection: Connection| async move {
-            // An epoch that was given for one generation is valid in both, so it's enough to choose here.
-            let generation = match connection.versions().transaction_level() {
-                SECOND_GENERATION_LEVEL.. => Generation::Second,
-                _ => Generation::First,
+    #[inline(never)]
+    pub fn init(&self, current: Option<Identity>) -> BoxFuture<'_, Result<(Identity, Generation), TransactionError>> {
+        Box::pin(async move {
+            let attempt = |connection: Connection| async move {
+                // An epoch that was given for one generation is valid in both, so it's enough to choose here.
+                let generation = match connection.versions().transaction_level() {
+                    SECOND_GENERATION_LEVEL.. => Generation::Second,
+                    _ => Generation::First,
+                };
+                let timeout = self.timeout();
+                let asked = requests::init(&connection, &self.id, self.transaction_timeout, current, timeout);
+                let (code, identity) = asked.await?;
+                Ok((code, (identity, generation)))
             };
-            let timeout = self.timeout();
-            let asked = requests::init(&connection, &self.id, self.transaction_timeout, current, timeout);
-            let (code, identity) = asked.await?;
-            Ok((code, (identity, generation)))
-        };
-        Ok(self.call(Step::Init, self.own(), attempt).await?)
+            Ok(self.call(Step::Init, self.own(), attempt).await?)
+        })
     }
 
     pub async fn add_partitions(
@@ -88,25 +92,28 @@ impl Coordinator {
         Ok(self.call(Step::AddPartitions, self.own(), attempt).await?)
     }
 
-    pub(super) async fn commit_offsets(
-        &self,
+    #[inline(never)]
+    pub(super) fn commit_offsets<'a>(
+        &'a self,
         identity: Identity,
         generation: Generation,
-        commit: &GroupOffsets,
-    ) -> Result<(), TransactionError> {
-        let group_id = commit.group.group_id.as_str();
-        if generation == Generation::First {
+        commit: &'a GroupOffsets,
+    ) -> BoxFuture<'a, Result<(), TransactionError>> {
+        Box::pin(async move {
+            let group_id = commit.group.group_id.as_str();
+            if generation == Generation::First {
+                let attempt = |connection: Connection| async move {
+                    requests::add_offsets(&connection, &self.id, identity, group_id, self.timeout()).await
+                };
+                self.call(Step::AddOffsets, self.own(), attempt).await?;
+            }
+            let producer = (identity, generation);
             let attempt = |connection: Connection| async move {
-                requests::add_offsets(&connection, &self.id, identity, group_id, self.timeout()).await
+                requests::commit_offsets(&connection, &self.id, producer, commit, self.timeout()).await
             };
-            self.call(Step::AddOffsets, self.own(), attempt).await?;
-        }
-        let producer = (identity, generation);
-        let attempt = |connection: Connection| async move {
-            requests::commit_offsets(&connection, &self.id, producer, commit, self.timeout()).await
-        };
-        let group = (CoordinatorKind::Group, group_id.to_owned());
-        Ok(self.call(Step::CommitOffsets, group, attempt).await?)
+            let group = (CoordinatorKind::Group, group_id.to_owned());
+            Ok(self.call(Step::CommitOffsets, group, attempt).await?)
+        })
     }
 
     /// Commits or aborts. Returns the identity for the next transaction.

@@ -15,6 +15,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(super) use self::coordinator::Coordinator;
+use futures_util::future::BoxFuture;
+
 use self::requests::GroupOffsets;
 use super::Producer;
 use super::core::{Generation, Identity};
@@ -144,44 +146,47 @@ impl TransactionalProducer {
         finished.map(|_| ())
     }
 
-    async fn end(&mut self, outcome: TransactionOutcome) -> Result<(), TransactionError> {
-        let committed = outcome == TransactionOutcome::Committed;
-        if !committed {
-            self.producer.shared.core().abandon_transaction();
-        }
-        self.producer.flush().await;
-        let (failure, begun) = {
-            let core = self.producer.shared.core();
-            (core.transaction_failure(), core.has_begun())
-        };
-        if let Some(failure) = failure.filter(|_| committed) {
-            self.stop_if_needed(&failure);
-            return Err(failure);
-        }
-        if begun {
-            let asked_before = matches!(self.stage, Stage::Ending(_));
-            self.stage = Stage::Ending(outcome);
-            match self.coordinator.end(self.identity, self.generation, committed).await {
-                Ok(identity) => {
-                    // A new identity begins with new sequence numbers anyway.
-                    self.renew = identity == self.identity && self.producer.shared.core().needs_new_epoch();
-                    self.identity = identity;
-                }
-                Err(failed) => {
-                    let failure = match committed {
-                        true => failed.of_commit(asked_before),
-                        false => failed.error,
-                    };
-                    if failure.recovery() == Recovery::Abort {
-                        self.stage = Stage::Open;
+    #[inline(never)]
+    fn end(&mut self, outcome: TransactionOutcome) -> BoxFuture<'_, Result<(), TransactionError>> {
+        Box::pin(async move {
+            let committed = outcome == TransactionOutcome::Committed;
+            if !committed {
+                self.producer.shared.core().abandon_transaction();
+            }
+            self.producer.flush().await;
+            let (failure, begun) = {
+                let core = self.producer.shared.core();
+                (core.transaction_failure(), core.has_begun())
+            };
+            if let Some(failure) = failure.filter(|_| committed) {
+                self.stop_if_needed(&failure);
+                return Err(failure);
+            }
+            if begun {
+                let asked_before = matches!(self.stage, Stage::Ending(_));
+                self.stage = Stage::Ending(outcome);
+                match self.coordinator.end(self.identity, self.generation, committed).await {
+                    Ok(identity) => {
+                        // A new identity begins with new sequence numbers anyway.
+                        self.renew = identity == self.identity && self.producer.shared.core().needs_new_epoch();
+                        self.identity = identity;
                     }
-                    self.stop_if_needed(&failure);
-                    return Err(failure);
+                    Err(failed) => {
+                        let failure = match committed {
+                            true => failed.of_commit(asked_before),
+                            false => failed.error,
+                        };
+                        if failure.recovery() == Recovery::Abort {
+                            self.stage = Stage::Open;
+                        }
+                        self.stop_if_needed(&failure);
+                        return Err(failure);
+                    }
                 }
             }
-        }
-        self.stage = Stage::Ended;
-        Ok(())
+            self.stage = Stage::Ended;
+            Ok(())
+        })
     }
 
     fn stop_if_needed(&mut self, failure: &TransactionError) {
