@@ -3,13 +3,15 @@
 use super::emit_struct::lifetime;
 use super::model::{Api, Field, Message, Struct, Type, field_name, snake};
 
+const GATE: &str = "#[cfg(feature = \"tree\")]";
+
 pub fn function(found: &Struct) -> String {
     let mut fields = String::new();
     for field in &found.fields {
         fields += &format!("                (\"{}\", {}),\n", snake(&field.name), value(field));
     }
     format!(
-        "        pub(crate) fn tree(&self) -> Tree {{\n            Tree::Fields(vec![\n{fields}            ])\n        }}\n"
+        "        {GATE}\n        pub(crate) fn tree(&self) -> Tree {{\n            Tree::Fields(vec![\n{fields}            ])\n        }}\n"
     )
 }
 
@@ -56,7 +58,7 @@ pub fn implementation(message: &Message) -> String {
         _ => "<'_>",
     });
     format!(
-        "\n    impl ToTree for {name}{elided} {{\n        fn to_tree(&self) -> Tree {{\n            self.tree()\n        }}\n    }}\n"
+        "\n    {GATE}\n    impl ToTree for {name}{elided} {{\n        fn to_tree(&self) -> Tree {{\n            self.tree()\n        }}\n    }}\n"
     )
 }
 

@@ -36,6 +36,7 @@ mod properties_test;
 mod reader;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+#[cfg(feature = "tree")]
 mod tree;
 mod writer;
 
@@ -50,6 +51,7 @@ pub use message::{
     decode_record_value, encode_record_key, encode_record_value, encode_versioned, record_type,
 };
 pub use reader::{ELEMENTS_MAX, Reader, StructPlace, TaggedField};
+#[cfg(feature = "tree")]
 pub use tree::{ToTree, Tree, read_response};
 pub use writer::{COPY_MAX, TagStart, Writer};
 
@@ -62,6 +64,7 @@ mod generated {
     pub(crate) use crate::error::{DecodeError, EncodeError};
     pub(crate) use crate::message::{Decode, Encode, RecordKey, RecordValue, Request, Response};
     pub(crate) use crate::reader::{Reader, StructPlace};
+    #[cfg(feature = "tree")]
     pub(crate) use crate::tree::{ToTree, Tree};
     pub(crate) use crate::writer::Writer;
 }
