@@ -3,8 +3,12 @@
 //!
 //! It works with any Kafka cluster, through [`klamm_client`]. `klamm verify`, `klamm demo` and all fault tests use it,
 //! so that lost, doubled and reordered are defined in one place.
+//!
+//! The functions that start a load return boxed futures. An `async fn` would be compiled in the caller's crate, along
+//! with the tasks that it spawns, and the binary's crate is not optimised.
 
 mod anomaly;
+pub mod bench;
 mod changes;
 mod check;
 mod history;

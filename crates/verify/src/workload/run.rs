@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use klamm_client::admin::{NewTopic, OffsetSpec};
 use klamm_client::{Client, ClientConfig, MetadataError};
 use klamm_types::PartitionId;
@@ -44,29 +45,32 @@ pub struct Run {
 
 impl Run {
     /// Creates the topic and starts the load.
-    pub async fn start(load: Load, recorder: Arc<dyn Recorder>) -> Result<Run, WorkloadError> {
-        let client = connect(&load).await?;
-        create_topic(&client, &load).await?;
-        let shared = Shared {
-            load,
-            recorder,
-            started: Instant::now(),
-        };
-        let progress = Progress::new(shared.load.partitions);
-        let (stop_producing, stop) = watch::channel(false);
-        let (read_until, until) = watch::channel(None);
-        let mut run = Run {
-            shared,
-            client,
-            progress,
-            stop_producing,
-            read_until,
-            producers: JoinSet::new(),
-            readers: JoinSet::new(),
-        };
-        run.start_readers(&until).await?;
-        run.start_producers(&stop).await?;
-        Ok(run)
+    #[inline(never)]
+    pub fn start(load: Load, recorder: Arc<dyn Recorder>) -> BoxFuture<'static, Result<Run, WorkloadError>> {
+        Box::pin(async move {
+            let client = connect(&load).await?;
+            create_topic(&client, &load).await?;
+            let shared = Shared {
+                load,
+                recorder,
+                started: Instant::now(),
+            };
+            let progress = Progress::new(shared.load.partitions);
+            let (stop_producing, stop) = watch::channel(false);
+            let (read_until, until) = watch::channel(None);
+            let mut run = Run {
+                shared,
+                client,
+                progress,
+                stop_producing,
+                read_until,
+                producers: JoinSet::new(),
+                readers: JoinSet::new(),
+            };
+            run.start_readers(&until).await?;
+            run.start_producers(&stop).await?;
+            Ok(run)
+        })
     }
 
     async fn start_producers(&mut self, stop: &watch::Receiver<bool>) -> Result<(), WorkloadError> {

@@ -13,12 +13,13 @@ mod transactions;
 use std::process::ExitCode;
 
 use klamm_client::Compression;
+use klamm_verify::bench::Latency;
 use serde::Serialize;
 
 use crate::Common;
 use crate::failure::Failure;
 use crate::output;
-use measure::{Latency, Usage, Watch};
+use measure::{Usage, Watch};
 
 #[derive(clap::Subcommand)]
 pub enum Command {

@@ -4,26 +4,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use bytes::Bytes;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use klamm_client::admin::NewTopic;
-use klamm_client::{Client, ConsumerConfig, ProducerConfig, ProducerRecord, Start};
+use klamm_client::{Client, ConsumerConfig, ProducerConfig, Start};
+use klamm_verify::bench::Latency;
+use klamm_verify::bench::records::{Consumed, Load, read, read_times, send, send_times};
 use tokio::sync::watch;
 
-use super::measure::{Latency, micros};
 use super::{ConsumeArgs, Counted, LoadArgs, Report, Watch, report};
 use crate::Common;
 use crate::failure::Failure;
 use crate::kafka::connect;
-
-/// Unacknowledged records per producer. The client library limits its memory as well.
-const UNDER_WAY_MAX: usize = 50_000;
-/// The shortest sleep between records when a rate is set.
-const TICK: Duration = Duration::from_millis(1);
-const POLL: Duration = Duration::from_millis(500);
-/// How long the consumer waits for further records when all are sent.
-const LATE_MAX: Duration = Duration::from_secs(30);
 
 /// Produces as fast as possible or at a given rate.
 pub(super) async fn produce(common: &Common, args: &LoadArgs) -> Result<Report, Failure> {
@@ -33,17 +23,15 @@ pub(super) async fn produce(common: &Common, args: &LoadArgs) -> Result<Report, 
         clients.push(connect(common).await?);
     }
     let (watch, begin) = (Watch::start(&args.pid), Instant::now());
-    let count = clients.len() as u64;
-    let tasks = (0..).zip(clients).map(|(number, client)| {
-        let records = args.records / count + u64::from(number < args.records % count);
-        tokio::spawn(send(client, args.clone(), records, begin))
-    });
+    let tasks = (0..)
+        .zip(clients)
+        .map(|(number, client)| tokio::spawn(send(client, share(args, number, begin))));
     let tasks: Vec<_> = tasks.collect();
     let (mut samples, mut failed) = (Vec::new(), 0);
     for task in tasks {
-        let (latencies, failures) = task.await.context("a producer")??;
-        samples.extend(latencies);
-        failed += failures;
+        let produced = task.await.context("a producer")??;
+        samples.extend(produced.samples);
+        failed += produced.failed;
     }
     let records = samples.len() as u64;
     let counted = Counted {
@@ -71,89 +59,25 @@ async fn prepare(client: &Client, args: &LoadArgs) -> Result<(), Failure> {
     Ok(())
 }
 
+/// One producer's share of the load.
+fn share(args: &LoadArgs, number: u64, begin: Instant) -> Load {
+    let producers = u64::from(args.producers.max(1));
+    Load {
+        topic: args.topic.as_str().into(),
+        config: producer_config(args),
+        records: args.records / producers + u64::from(number < args.records % producers),
+        record_bytes: args.record_bytes,
+        rate: args.rate.map(|rate| rate as f64 / producers as f64),
+        begin,
+    }
+}
+
 fn producer_config(args: &LoadArgs) -> ProducerConfig {
     ProducerConfig {
         compression: args.compression,
         linger: Duration::from_millis(args.linger_ms),
         batch_size: args.batch_bytes,
         ..ProducerConfig::default()
-    }
-}
-
-/// When the records of one producer are due.
-struct Pace {
-    begin: Instant,
-    interval: Option<Duration>,
-}
-
-impl Pace {
-    pub fn new(args: &LoadArgs, begin: Instant) -> Pace {
-        let each = args.rate.map(|rate| rate as f64 / f64::from(args.producers.max(1)));
-        let interval = each
-            .filter(|each| *each > 0.0)
-            .map(|each| Duration::from_secs_f64(1.0 / each));
-        Pace { begin, interval }
-    }
-
-    /// When a record is due; without a rate, now.
-    pub fn due(&self, number: u64) -> Instant {
-        match self.interval {
-            Some(interval) => self.begin + interval.mul_f64(number as f64),
-            None => Instant::now(),
-        }
-    }
-
-    /// Waits until a record is due, for at least one tick.
-    pub async fn wait(&self, due: Instant) {
-        if self.interval.is_some() && due > Instant::now() {
-            tokio::time::sleep((due - Instant::now()).max(TICK)).await;
-        }
-    }
-}
-
-type Outcome = anyhow::Result<(Vec<u32>, u64)>;
-
-async fn send(client: Client, args: LoadArgs, records: u64, begin: Instant) -> Outcome {
-    let producer = client.producer(producer_config(&args))?;
-    let (topic, value): (Arc<str>, _) = (args.topic.as_str().into(), Bytes::from(vec![b'x'; args.record_bytes]));
-    let pace = Pace::new(&args, begin);
-    let (mut samples, mut failed) = (Vec::with_capacity(usize::try_from(records)?), 0);
-    let mut under_way = FuturesUnordered::new();
-    for number in 0..records {
-        let due = pace.due(number);
-        let mut waiting = std::pin::pin!(pace.wait(due));
-        loop {
-            // Records deliveries that finish during the wait, so that their latency is right.
-            tokio::select! {
-                biased;
-                () = &mut waiting => break,
-                done = under_way.next(), if !under_way.is_empty() => note(done, &mut samples, &mut failed),
-            }
-        }
-        let delivery = producer
-            .send(ProducerRecord::to(topic.clone()).value(value.clone()))
-            .await?;
-        under_way.push(async move { (due, delivery.await) });
-        while under_way.len() >= UNDER_WAY_MAX {
-            note(under_way.next().await, &mut samples, &mut failed);
-        }
-        // Records finished deliveries at once, so that their latency is right.
-        while let Some(Some(done)) = futures_util::FutureExt::now_or_never(under_way.next()) {
-            note(Some(done), &mut samples, &mut failed);
-        }
-    }
-    while let Some(done) = under_way.next().await {
-        note(Some(done), &mut samples, &mut failed);
-    }
-    producer.close().await;
-    Ok((samples, failed))
-}
-
-fn note<T, E>(done: Option<(Instant, Result<T, E>)>, samples: &mut Vec<u32>, failed: &mut u64) {
-    match done {
-        Some((due, Ok(_))) => samples.push(micros(due.elapsed())),
-        Some((_, Err(_))) => *failed += 1,
-        None => {}
     }
 }
 
@@ -174,13 +98,7 @@ pub(super) async fn consume(common: &Common, args: &ConsumeArgs) -> Result<Repor
         .end_offsets()
         .await
         .context("looking up the end offsets of the topic")?;
-    let (mut records, mut bytes) = (0u64, 0u64);
-    while !consumer.has_reached(&ends) && args.records.is_none_or(|max| records < max) {
-        for record in consumer.poll(POLL).await.context("reading the topic")? {
-            records += 1;
-            bytes += record.value.map_or(0, |value| value.len() as u64);
-        }
-    }
+    let Consumed { records, bytes } = read(&mut consumer, &ends, args.records).await?;
     let seconds = begin.elapsed().as_secs_f64();
     Ok(report(
         "consume",
@@ -217,8 +135,7 @@ pub(super) async fn end_to_end(common: &Common, args: &LoadArgs) -> Result<Repor
     let (done, all_sent) = watch::channel(0u64);
     let done = Arc::new(done);
     for number in 0..producers {
-        let records = args.records / producers + u64::from(number < args.records % producers);
-        let task = send_times(connect(common).await?, args.clone(), records, begin);
+        let task = send_times(connect(common).await?, share(args, number, begin));
         let done = done.clone();
         tokio::spawn(async move {
             if let Err(error) = task.await {
@@ -227,22 +144,8 @@ pub(super) async fn end_to_end(common: &Common, args: &LoadArgs) -> Result<Repor
             done.send_modify(|count| *count += 1);
         });
     }
-    let (mut samples, mut last) = (Vec::new(), Instant::now());
-    while (samples.len() as u64) < args.records {
-        for record in consumer.poll(POLL).await.context("reading the topic")? {
-            let due = record
-                .value
-                .as_deref()
-                .and_then(|value| value.get(..8))
-                .and_then(|bytes| bytes.try_into().ok());
-            let due = Duration::from_micros(u64::from_be_bytes(due.unwrap_or_default()));
-            samples.push(micros(begin.elapsed().saturating_sub(due)));
-            last = Instant::now();
-        }
-        if *all_sent.borrow() == producers && last.elapsed() > LATE_MAX {
-            break;
-        }
-    }
+    let is_all_sent = || *all_sent.borrow() == producers;
+    let samples = read_times(&mut consumer, args.records, begin, &is_all_sent).await?;
     let records = samples.len() as u64;
     let counted = Counted {
         records,
@@ -252,20 +155,4 @@ pub(super) async fn end_to_end(common: &Common, args: &LoadArgs) -> Result<Repor
         latency: Latency::of(samples),
     };
     Ok(report("end-to-end", counted, watched))
-}
-
-async fn send_times(client: Client, args: LoadArgs, records: u64, begin: Instant) -> anyhow::Result<()> {
-    let producer = client.producer(producer_config(&args))?;
-    let (topic, pace): (Arc<str>, _) = (args.topic.as_str().into(), Pace::new(&args, begin));
-    for number in 0..records {
-        let due = pace.due(number);
-        pace.wait(due).await;
-        let since = u64::try_from(due.saturating_duration_since(begin).as_micros())?;
-        let mut value = since.to_be_bytes().to_vec();
-        value.resize(args.record_bytes.max(8), b'x');
-        // The result is ignored: the consumer counts a failed delivery as missing.
-        drop(producer.send(ProducerRecord::to(topic.clone()).value(value)).await?);
-    }
-    producer.close().await;
-    Ok(())
 }

@@ -1,16 +1,16 @@
 //! Measures transactions of one producer, each begun as soon as the one before is committed.
 
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use bytes::Bytes;
+use klamm_client::TransactionalProducerConfig;
 use klamm_client::admin::NewTopic;
-use klamm_client::{ProducerRecord, TransactionalProducer, TransactionalProducerConfig};
+use klamm_verify::bench::Latency;
+use klamm_verify::bench::transactions::{Load, Samples};
 use serde::Serialize;
 
-use super::measure::{Latency, micros};
 use crate::failure::Failure;
 use crate::kafka::connect;
 use crate::{Common, output};
@@ -77,7 +77,7 @@ pub(super) async fn run(common: &Common, args: &Args) -> Result<ExitCode, Failur
     };
     load.run_for(Duration::from_secs(args.warm_up_seconds)).await?;
     let begin = Instant::now();
-    let (commits, transactions) = load.run_for(Duration::from_secs(args.seconds)).await?;
+    let Samples { commits, transactions } = load.run_for(Duration::from_secs(args.seconds)).await?;
     let seconds = begin.elapsed().as_secs_f64();
     let report = Report {
         what: "transactions",
@@ -92,45 +92,6 @@ pub(super) async fn run(common: &Common, args: &Args) -> Result<ExitCode, Failur
     load.producer.close().await.context("closing the producer")?;
     output::print(common.output, &report, to_text)?;
     Ok(ExitCode::SUCCESS)
-}
-
-/// A producer, and what it writes in each transaction.
-struct Load {
-    producer: TransactionalProducer,
-    topic: Arc<str>,
-    value: Bytes,
-    partitions: i32,
-    records: u32,
-    next_partition: i32,
-}
-
-impl Load {
-    /// Returns the time of each commit, and of each transaction.
-    async fn run_for(&mut self, time: Duration) -> Result<(Vec<u32>, Vec<u32>), Failure> {
-        let (begin, mut commits, mut transactions) = (Instant::now(), Vec::new(), Vec::new());
-        while begin.elapsed() < time {
-            let (begun, commit) = self.transaction().await?;
-            commits.push(micros(commit.elapsed()));
-            transactions.push(micros(begun.elapsed()));
-        }
-        Ok((commits, transactions))
-    }
-
-    /// Returns when the transaction, and when its commit, began.
-    async fn transaction(&mut self) -> Result<(Instant, Instant), Failure> {
-        let begun = Instant::now();
-        let transaction = self.producer.begin().await.context("beginning a transaction")?;
-        for _ in 0..self.records {
-            let record = ProducerRecord::to(self.topic.clone()).value(self.value.clone());
-            let sent = transaction.send(record.partition(self.next_partition)).await;
-            // A commit fails if a record was not delivered.
-            drop(sent.context("sending a record")?);
-            self.next_partition = (self.next_partition + 1) % self.partitions;
-        }
-        let commit = Instant::now();
-        transaction.commit().await.context("committing a transaction")?;
-        Ok((begun, commit))
-    }
 }
 
 fn to_text(report: &Report) -> String {

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use klamm_client::admin::OffsetSpec;
 use klamm_client::{Client, Offset, PartitionId, TopicPartition};
 use parking_lot::{Mutex, MutexGuard};
@@ -118,43 +119,46 @@ async fn create_topics(shared: &Shared) -> Result<(), WorkloadError> {
 
 impl TransactionRun {
     /// Creates the topics and starts the loads.
-    pub async fn start(load: Load) -> Result<TransactionRun, WorkloadError> {
-        let (commits, receipts) = gaps(&load);
-        let monitor = TransactionMonitor {
-            judge: TransactionJudge::new(load.partitions),
-            commits,
-            receipts,
-            latencies: Latencies::default(),
-        };
-        let shared = Shared {
-            client: connect(&load).await?,
-            load: Arc::new(load),
-            started: Instant::now(),
-            monitor: Arc::new(Mutex::new(monitor)),
-        };
-        create_topics(&shared).await?;
-        let (stop_transfers, until_transfers) = watch::channel(false);
-        let (stop_workers, until_workers) = watch::channel(false);
-        let mut run = TransactionRun {
-            accounts: Reader::start(&shared, Records::Entries),
-            receipts: Reader::start(&shared, Records::Receipts),
-            shared,
-            stop_transfers,
-            stop_workers,
-            transfers: JoinSet::new(),
-            workers: JoinSet::new(),
-        };
-        for number in 0..run.shared.load.group_members {
-            let client = connect(&run.shared.load).await?;
-            let task = worker::Task::new(&run.shared, client, number, until_workers.clone());
-            run.workers.spawn(task.run());
-        }
-        for number in 0..run.shared.load.producers {
-            let client = connect(&run.shared.load).await?;
-            let task = transfer::Task::new(&run.shared, client, number, until_transfers.clone());
-            run.transfers.spawn(task.run());
-        }
-        Ok(run)
+    #[inline(never)]
+    pub fn start(load: Load) -> BoxFuture<'static, Result<TransactionRun, WorkloadError>> {
+        Box::pin(async move {
+            let (commits, receipts) = gaps(&load);
+            let monitor = TransactionMonitor {
+                judge: TransactionJudge::new(load.partitions),
+                commits,
+                receipts,
+                latencies: Latencies::default(),
+            };
+            let shared = Shared {
+                client: connect(&load).await?,
+                load: Arc::new(load),
+                started: Instant::now(),
+                monitor: Arc::new(Mutex::new(monitor)),
+            };
+            create_topics(&shared).await?;
+            let (stop_transfers, until_transfers) = watch::channel(false);
+            let (stop_workers, until_workers) = watch::channel(false);
+            let mut run = TransactionRun {
+                accounts: Reader::start(&shared, Records::Entries),
+                receipts: Reader::start(&shared, Records::Receipts),
+                shared,
+                stop_transfers,
+                stop_workers,
+                transfers: JoinSet::new(),
+                workers: JoinSet::new(),
+            };
+            for number in 0..run.shared.load.group_members {
+                let client = connect(&run.shared.load).await?;
+                let task = worker::Task::new(&run.shared, client, number, until_workers.clone());
+                run.workers.spawn(task.run());
+            }
+            for number in 0..run.shared.load.producers {
+                let client = connect(&run.shared.load).await?;
+                let task = transfer::Task::new(&run.shared, client, number, until_transfers.clone());
+                run.transfers.spawn(task.run());
+            }
+            Ok(run)
+        })
     }
 
     /// Locks what is known. The tasks wait while the guard is held.
@@ -193,10 +197,13 @@ impl TransactionRun {
     ///
     /// # Errors
     /// A partition could not be read to its end. What is missing for that reason is judged like the rest.
-    pub async fn finish(&mut self) -> Result<(), WorkloadError> {
-        let read = self.read_everything().await;
-        self.monitor().judge.finish(Ending::Read);
-        read
+    #[inline(never)]
+    pub fn finish(&mut self) -> BoxFuture<'_, Result<(), WorkloadError>> {
+        Box::pin(async move {
+            let read = self.read_everything().await;
+            self.monitor().judge.finish(Ending::Read);
+            read
+        })
     }
 
     async fn read_everything(&mut self) -> Result<(), WorkloadError> {
