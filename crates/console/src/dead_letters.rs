@@ -40,13 +40,13 @@ async fn list(asker: Asker, asked: Asked) -> Result<Response, Refusal> {
 #[derive(Deserialize)]
 struct Replay {
     topic: String,
-    records: Vec<Place>,
+    records: Vec<RecordPosition>,
     /// Where to send them. Without it, each goes back to the topic that it came from.
     to: Option<String>,
 }
 
 #[derive(Clone, Copy, Deserialize)]
-struct Place {
+struct RecordPosition {
     partition: i32,
     offset: Long,
 }
@@ -59,48 +59,48 @@ async fn replay(Extension(client): Extension<Client>, Posted(wanted): Posted<Rep
     }
     let known = must_exist(&client, &topic).await?;
     let known: BTreeSet<i32> = known.partitions.iter().map(|partition| partition.partition).collect();
-    if let Some(place) = records.iter().find(|place| !known.contains(&place.partition)) {
+    if let Some(position) = records.iter().find(|position| !known.contains(&position.partition)) {
         return Err(Refusal::not_found(format!(
             "{topic} has no partition {}",
-            place.partition
+            position.partition
         )));
     }
     // People see the newest first. Sent in that order, old values would win.
-    records.sort_unstable_by_key(|place| (place.partition, place.offset.0));
+    records.sort_unstable_by_key(|position| (position.partition, position.offset.0));
     let mut replays = Replays::load(&client, &topic).await.map_err(needs("Read"))?;
     let producer = producer(&client)?;
     let (mut targets, mut replayed, mut failed) = (Targets::default(), Vec::new(), Vec::new());
-    for places in records.chunks(AT_ONCE) {
-        let read = places.iter().map(|place| {
+    for positions in records.chunks(AT_ONCE) {
+        let read = positions.iter().map(|position| {
             read_one(
                 &client,
                 &topic,
-                place.partition,
-                place.offset.0,
+                position.partition,
+                position.offset.0,
                 IsolationLevel::ReadCommitted,
             )
         });
-        let mut sent = Vec::with_capacity(places.len());
+        let mut sent = Vec::with_capacity(positions.len());
         // One after another, so that they keep their order.
         for read in join_all(read).await {
             sent.push(send(&client, &producer, &mut targets, read, to.as_deref()).await);
         }
-        for (place, sent) in places.iter().zip(sent) {
+        for (position, sent) in positions.iter().zip(sent) {
             let written = match sent {
                 Ok(delivery) => delivery.await.map_err(needs("Write")),
                 Err(refusal) => Err(refusal),
             };
             match written {
                 Ok(written) => {
-                    let offset = Offset(place.offset.0);
-                    replays.add(PartitionId(place.partition), offset, offset);
+                    let offset = Offset(position.offset.0);
+                    replays.add(PartitionId(position.partition), offset, offset);
                     replayed.push(json!({
                         "topic": &*written.topic,
                         "partition": written.partition.0,
                         "offset": Long(written.offset.0),
                     }));
                 }
-                Err(refusal) => failed.push((*place, refusal)),
+                Err(refusal) => failed.push((*position, refusal)),
             }
         }
     }
@@ -124,17 +124,17 @@ async fn replay(Extension(client): Extension<Client>, Posted(wanted): Posted<Rep
 }
 
 /// Names those that were not sent, because sending all of them once more would repeat the others.
-fn incomplete(replayed: usize, failed: &[(Place, Refusal)], first: &Refusal) -> Refusal {
+fn incomplete(replayed: usize, failed: &[(RecordPosition, Refusal)], first: &Refusal) -> Refusal {
     const NAMED_MAX: usize = 20;
-    let places = failed.iter().take(NAMED_MAX);
-    let places = places.map(|(place, _)| format!("{}/{}", place.partition, place.offset.0));
-    let mut places = places.collect::<Vec<_>>().join(", ");
+    let positions = failed.iter().take(NAMED_MAX);
+    let positions = positions.map(|(position, _)| format!("{}/{}", position.partition, position.offset.0));
+    let mut positions = positions.collect::<Vec<_>>().join(", ");
     if failed.len() > NAMED_MAX {
-        places += " and others";
+        positions += " and others";
     }
     let (count, reason) = (failed.len(), &first.message);
     Refusal {
-        message: format!("Sent again: {replayed}; not sent: {count} ({places}). {reason}"),
+        message: format!("Sent again: {replayed}; not sent: {count} ({positions}). {reason}"),
         ..first.clone()
     }
 }
@@ -187,12 +187,12 @@ mod tests {
 
     #[test]
     fn what_was_not_sent_is_named() {
-        let place = |offset| Place {
+        let position = |offset| RecordPosition {
             partition: 3,
             offset: Long(offset),
         };
         let gone = Refusal::not_found("It was deleted");
-        let failed = [(place(5), gone.clone()), (place(7), gone.clone())];
+        let failed = [(position(5), gone.clone()), (position(7), gone.clone())];
         let refusal = incomplete(4, &failed, &gone);
         assert_eq!(
             refusal.message,

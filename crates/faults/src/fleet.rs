@@ -43,15 +43,15 @@ pub enum Program {
 
 /// Where a process runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct Placement {
     pub address: IpAddr,
     /// Words put before the program on its command line, such as a command that enters a network namespace.
     pub prefix: Vec<OsString>,
 }
 
-impl Default for Place {
-    fn default() -> Place {
-        Place {
+impl Default for Placement {
+    fn default() -> Placement {
+        Placement {
             address: Ipv4Addr::LOCALHOST.into(),
             prefix: Vec::new(),
         }
@@ -65,7 +65,7 @@ pub struct Member {
     pub roles: Roles,
     /// Further settings, `KEY=VALUE`; they override those that the fleet sets.
     pub settings: Vec<String>,
-    pub place: Place,
+    pub placement: Placement,
 }
 
 impl Member {
@@ -74,7 +74,7 @@ impl Member {
             id,
             roles,
             settings: Vec::new(),
-            place: Place::default(),
+            placement: Placement::default(),
         }
     }
 
@@ -144,7 +144,7 @@ impl Fleet {
     /// Adds members without starting them.
     pub fn join(&mut self, members: Vec<Member>) -> anyhow::Result<()> {
         for member in members {
-            let free = || free_port().map(|port| SocketAddr::new(member.place.address, port));
+            let free = || free_port().map(|port| SocketAddr::new(member.placement.address, port));
             let process = Process {
                 kafka: free()?,
                 grpc: free()?,
@@ -185,7 +185,7 @@ impl Fleet {
         let process = self.process(id)?;
         let data = self.data(id);
         std::fs::create_dir_all(&data).with_context(|| format!("creating {}", data.display()))?;
-        let mut line = process.member.place.prefix.clone();
+        let mut line = process.member.placement.prefix.clone();
         match &self.program {
             Program::Klamm(program) => line.extend(self.klamm_line(program, process)),
             Program::Peer(peer) => line.extend(["sh".into(), "-c".into(), peer.start.clone().into()]),

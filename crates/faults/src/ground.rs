@@ -11,7 +11,7 @@ use tokio::sync::{Mutex, MutexGuard};
 
 use crate::cluster::Cluster;
 use crate::fault::{Fault, Need, Shape, Ways, Weather};
-use crate::fleet::{Fleet, Member, Place, Program, Roles};
+use crate::fleet::{Fleet, Member, Placement, Program, Roles};
 use crate::network::{CLIENT, Host, Link, Network, Rate};
 use crate::node_disk::{BreakableDisk, SmallDisk};
 use crate::tls;
@@ -81,7 +81,7 @@ impl Ground {
             Need::BreakableDisks => {
                 for member in &mut members {
                     let disk = BreakableDisk::mount(&Fleet::data_in(folder, member.id))?;
-                    member.place.prefix = disk.prefix();
+                    member.placement.prefix = disk.prefix();
                     breakable_disks.insert(member.id, disk);
                 }
             }
@@ -188,7 +188,7 @@ impl Net {
         let mut hosts = Vec::new();
         for member in members {
             let host = network.host(member.id)?;
-            member.place = Place {
+            member.placement = Placement {
                 address: host.address().into(),
                 prefix: host.prefix(),
             };

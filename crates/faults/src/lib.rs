@@ -35,7 +35,7 @@ pub use catalogue::{CHECKLIST, chosen, faults};
 pub use client_process::{ClientArgs, run_client};
 pub use cluster::{Cluster, Foreign};
 pub use fault::{Act, Fault, Loss, Need, Shape, Step, Target};
-pub use fleet::{Fleet, Member, Peer, Place, Program, Roles};
+pub use fleet::{Fleet, Member, Peer, Placement, Program, Roles};
 pub use ground::{BEHIND_BYTES, Ground, Setup};
 pub use member_process::{MemberArgs, run_member};
 pub use node_disk::SmallDisk;

@@ -27,7 +27,7 @@ pub async fn secure(program: &Program, folder: &Path, members: &mut [Member]) ->
     for member in members.iter() {
         command
             .arg("--node")
-            .arg(format!("{}={}", member.id, member.place.address));
+            .arg(format!("{}={}", member.id, member.placement.address));
     }
     let done = command.output().await.context("starting klamm security init")?;
     let error = String::from_utf8_lossy(&done.stderr);

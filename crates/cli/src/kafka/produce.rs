@@ -152,11 +152,11 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
     };
     let producer = client.producer(config).context("the producer's settings")?;
     let (deliveries, waiting) = mpsc::channel(WAITING_MAX);
-    let shown = Shown {
+    let reporting = Reporting {
         progress: args.progress && std::io::stderr().is_terminal(),
         offsets: args.offsets.then_some(common.output),
     };
-    let report = tokio::spawn(report(waiting, shown));
+    let report = tokio::spawn(report(waiting, reporting));
     let sent = send_lines(&args, &schemas, &producer, deliveries).await;
     producer.flush().await;
     let delivered = report.await.context("reporting deliveries")?;
@@ -251,7 +251,7 @@ fn find(line: &[u8], separator: &[u8]) -> Option<usize> {
     line.windows(separator.len()).position(|window| window == separator)
 }
 
-fn print_place(format: Format, delivery: &Delivery) -> anyhow::Result<()> {
+fn print_offset(format: Format, delivery: &Delivery) -> anyhow::Result<()> {
     let (partition, offset) = (delivery.partition.0, delivery.offset.0);
     match format {
         Format::Table => output::print_out(&format!("{partition} {offset}")),
@@ -266,14 +266,14 @@ struct Tally {
 }
 
 /// What is printed while records are delivered.
-struct Shown {
+struct Reporting {
     progress: bool,
     /// Print each record's partition and offset in this format.
     offsets: Option<Format>,
 }
 
 /// Waits for every delivery, in order. Stops at the first failure.
-async fn report(mut waiting: mpsc::Receiver<Sent>, shown: Shown) -> anyhow::Result<Tally> {
+async fn report(mut waiting: mpsc::Receiver<Sent>, reporting: Reporting) -> anyhow::Result<Tally> {
     let (begin, mut told) = (Instant::now(), Instant::now());
     let mut tally = Tally {
         records: 0,
@@ -287,15 +287,15 @@ async fn report(mut waiting: mpsc::Receiver<Sent>, shown: Shown) -> anyhow::Resu
             .with_context(|| format!("delivering record {records}; all before it are acknowledged"))?;
         tally.records += 1;
         tally.bytes += bytes;
-        if let Some(format) = shown.offsets {
-            print_place(format, &delivery)?;
+        if let Some(format) = reporting.offsets {
+            print_offset(format, &delivery)?;
         }
-        if shown.progress && told.elapsed() >= PROGRESS_INTERVAL {
+        if reporting.progress && told.elapsed() >= PROGRESS_INTERVAL {
             told = Instant::now();
             eprint!("\r{} acknowledged", output::count(tally.records, "record"));
         }
     }
-    if shown.progress {
+    if reporting.progress {
         eprintln!("\r{} acknowledged", output::count(tally.records, "record"));
     }
     tally.seconds = begin.elapsed().as_secs_f64();

@@ -52,7 +52,7 @@ pub fn refused(error: RegistryError) -> Failure {
 
 /// How to show a key or a value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub enum Shown {
+pub enum PayloadFormat {
     /// By its schema if it names one that the registry has, else as text.
     #[default]
     Auto,
@@ -74,8 +74,8 @@ pub enum Shown {
 
 /// Replaces keys and values of records by the text to show.
 pub struct Decoder {
-    key: Shown,
-    value: Shown,
+    key: PayloadFormat,
+    value: PayloadFormat,
     registry: Option<SchemaRegistry>,
     told: u32,
 }
@@ -92,8 +92,12 @@ enum Undecoded {
 }
 
 impl Decoder {
-    pub fn new(common: &Common, registry: &RegistryArgs, (key, value): (Shown, Shown)) -> Result<Decoder, Failure> {
-        let is_asked_for = registry.registry.is_some() || [key, value].contains(&Shown::Schema);
+    pub fn new(
+        common: &Common,
+        registry: &RegistryArgs,
+        (key, value): (PayloadFormat, PayloadFormat),
+    ) -> Result<Decoder, Failure> {
+        let is_asked_for = registry.registry.is_some() || [key, value].contains(&PayloadFormat::Schema);
         Ok(Decoder {
             key,
             value,
@@ -108,8 +112,8 @@ impl Decoder {
 
     /// What can't be decoded stays as it is, and standard error says why.
     pub async fn decode(&mut self, record: &mut ConsumerRecord) {
-        for (part, shown) in [(RecordPart::Key, self.key), (RecordPart::Value, self.value)] {
-            let decoded = match self.text(record, part, shown).await {
+        for (part, format) in [(RecordPart::Key, self.key), (RecordPart::Value, self.value)] {
+            let decoded = match self.text(record, part, format).await {
                 Ok(Some(decoded)) => decoded,
                 Ok(None) => continue,
                 Err(error) => {
@@ -129,26 +133,26 @@ impl Decoder {
         &mut self,
         record: &ConsumerRecord,
         part: RecordPart,
-        shown: Shown,
+        format: PayloadFormat,
     ) -> Result<Option<Bytes>, Undecoded> {
         let bytes = match part {
             RecordPart::Key => &record.key,
             RecordPart::Value => &record.value,
         };
         let Some(bytes) = bytes else { return Ok(None) };
-        match shown {
-            Shown::Text => Ok(None),
-            Shown::Auto => self.auto(record, part).await,
-            Shown::Schema => {
+        match format {
+            PayloadFormat::Text => Ok(None),
+            PayloadFormat::Auto => self.auto(record, part).await,
+            PayloadFormat::Schema => {
                 let registry = self.registry.as_ref().ok_or(DecodeError::NoSchema)?;
                 Ok(registry.decode_json(record, part).await?.map(Bytes::from))
             }
-            Shown::Json => plain(shown, bytes).ok_or(Undecoded::Other("JSON")).map(Some),
-            Shown::Hex | Shown::Base64 => Ok(plain(shown, bytes)),
-            Shown::Int => plain(shown, bytes)
+            PayloadFormat::Json => plain(format, bytes).ok_or(Undecoded::Other("JSON")).map(Some),
+            PayloadFormat::Hex | PayloadFormat::Base64 => Ok(plain(format, bytes)),
+            PayloadFormat::Int => plain(format, bytes)
                 .ok_or(Undecoded::Other("number of 4 bytes"))
                 .map(Some),
-            Shown::Long => plain(shown, bytes)
+            PayloadFormat::Long => plain(format, bytes)
                 .ok_or(Undecoded::Other("number of 8 bytes"))
                 .map(Some),
         }
@@ -195,14 +199,14 @@ impl Decoder {
 }
 
 /// Formats that need no registry. `None` if the bytes have another one.
-fn plain(shown: Shown, bytes: &[u8]) -> Option<Bytes> {
-    let text = match shown {
-        Shown::Json => one_line(bytes)?,
-        Shown::Hex => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),
-        Shown::Base64 => STANDARD.encode(bytes),
-        Shown::Int => i32::from_be_bytes(bytes.try_into().ok()?).to_string(),
-        Shown::Long => i64::from_be_bytes(bytes.try_into().ok()?).to_string(),
-        Shown::Auto | Shown::Text | Shown::Schema => return None,
+fn plain(format: PayloadFormat, bytes: &[u8]) -> Option<Bytes> {
+    let text = match format {
+        PayloadFormat::Json => one_line(bytes)?,
+        PayloadFormat::Hex => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),
+        PayloadFormat::Base64 => STANDARD.encode(bytes),
+        PayloadFormat::Int => i32::from_be_bytes(bytes.try_into().ok()?).to_string(),
+        PayloadFormat::Long => i64::from_be_bytes(bytes.try_into().ok()?).to_string(),
+        PayloadFormat::Auto | PayloadFormat::Text | PayloadFormat::Schema => return None,
     };
     Some(text.into())
 }
@@ -230,21 +234,21 @@ mod tests {
 
     #[test]
     fn formats_without_a_registry() {
-        let text = |shown, bytes: &[u8]| plain(shown, bytes).map(|text| String::from_utf8(text.to_vec()).unwrap());
+        let text = |format, bytes: &[u8]| plain(format, bytes).map(|text| String::from_utf8(text.to_vec()).unwrap());
         let expected = |text: &str| Some(text.to_owned());
         let json = "{\n  \"a b\": [1.10, \"\\\" x\\\\\", 12345678901234567890]\n}";
         assert_eq!(
-            text(Shown::Json, json.as_bytes()),
+            text(PayloadFormat::Json, json.as_bytes()),
             expected(r#"{"a b":[1.10,"\" x\\",12345678901234567890]}"#)
         );
-        assert_eq!(text(Shown::Json, b"{"), None);
-        assert_eq!(text(Shown::Hex, &[0, 0xab]), expected("00ab"));
-        assert_eq!(text(Shown::Base64, &[0, 0xab]), expected("AKs="));
-        assert_eq!(text(Shown::Int, &(-2i32).to_be_bytes()), expected("-2"));
+        assert_eq!(text(PayloadFormat::Json, b"{"), None);
+        assert_eq!(text(PayloadFormat::Hex, &[0, 0xab]), expected("00ab"));
+        assert_eq!(text(PayloadFormat::Base64, &[0, 0xab]), expected("AKs="));
+        assert_eq!(text(PayloadFormat::Int, &(-2i32).to_be_bytes()), expected("-2"));
         assert_eq!(
-            text(Shown::Long, &i64::MAX.to_be_bytes()),
+            text(PayloadFormat::Long, &i64::MAX.to_be_bytes()),
             expected("9223372036854775807")
         );
-        assert_eq!(text(Shown::Long, b"1234"), None);
+        assert_eq!(text(PayloadFormat::Long, b"1234"), None);
     }
 }

@@ -1,4 +1,4 @@
-//! The place in a topic where the next page goes on: an offset for each partition, as text for an address. Pure.
+//! The position in a topic where the next page goes on: an offset for each partition, as text for an address. Pure.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,11 +16,11 @@ const PARTITIONS_MAX: usize = 10_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cursor {
     pub order: Order,
-    pub places: BTreeMap<i32, Place>,
+    pub positions: BTreeMap<i32, PagePosition>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct PagePosition {
     /// With [`Order::Newest`] the page goes on below this offset, otherwise at it.
     pub next: i64,
     /// Where the newer records begin that came after the first page. With [`Order::Oldest`] the same as `next`.
@@ -38,12 +38,12 @@ impl fmt::Display for Cursor {
             Order::Oldest => 1,
         }];
         let mut before = 0;
-        for (partition, place) in &self.places {
+        for (partition, position) in &self.positions {
             // Differences are short.
             write_number(&mut bytes, i64::from(partition - before));
-            write_number(&mut bytes, place.next);
+            write_number(&mut bytes, position.next);
             if self.order == Order::Newest {
-                write_number(&mut bytes, place.end - place.next);
+                write_number(&mut bytes, position.end - position.next);
             }
             before = *partition;
         }
@@ -61,7 +61,7 @@ impl FromStr for Cursor {
             Some((1, rest)) => (Order::Oldest, rest),
             _ => return Err(CursorError),
         };
-        let (mut places, mut before) = (BTreeMap::new(), 0i32);
+        let (mut positions, mut before) = (BTreeMap::new(), 0i32);
         while !rest.is_empty() {
             let step = i32::try_from(read_number(&mut rest)?).map_err(|_| CursorError)?;
             before = before.checked_add(step).ok_or(CursorError)?;
@@ -71,11 +71,11 @@ impl FromStr for Cursor {
                 Order::Oldest => 0,
             };
             let end = next.checked_add(newer).ok_or(CursorError)?;
-            if places.insert(before, Place { next, end }).is_some() || places.len() > PARTITIONS_MAX {
+            if positions.insert(before, PagePosition { next, end }).is_some() || positions.len() > PARTITIONS_MAX {
                 return Err(CursorError);
             }
         }
-        Ok(Cursor { order, places })
+        Ok(Cursor { order, positions })
     }
 }
 
@@ -109,16 +109,16 @@ mod tests {
 
     #[test]
     fn cursors_survive_an_address() {
-        let places = [(0, 5, 9), (7, 1_000_000, 1_000_000), (70_000, 0, i64::MAX)];
-        let places = places.map(|(partition, next, end)| (partition, Place { next, end }));
+        let positions = [(0, 5, 9), (7, 1_000_000, 1_000_000), (70_000, 0, i64::MAX)];
+        let positions = positions.map(|(partition, next, end)| (partition, PagePosition { next, end }));
         let newest = Cursor {
             order: Order::Newest,
-            places: places.into(),
+            positions: positions.into(),
         };
         let oldest = Cursor {
             order: Order::Oldest,
-            places: places
-                .map(|(partition, Place { end, .. })| (partition, Place { next: end, end }))
+            positions: positions
+                .map(|(partition, PagePosition { end, .. })| (partition, PagePosition { next: end, end }))
                 .into(),
         };
         for cursor in [newest, oldest] {

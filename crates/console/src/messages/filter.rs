@@ -3,7 +3,7 @@
 use regex::{Regex, RegexBuilder};
 
 use super::expression::{Expression, NoAnswer};
-use super::value::Shown;
+use super::value::RenderedPayload;
 
 /// Longer filters are refused.
 const BYTES_MAX: usize = 1000;
@@ -12,12 +12,12 @@ const COMPILED_BYTES_MAX: usize = 256 << 10;
 
 pub enum Filter {
     /// A text that a message must contain, without regard to case.
-    Text(Place, Regex),
+    Text(SearchScope, Regex),
     Expression(Box<Expression>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum SearchScope {
     Anywhere,
     Key,
     Value,
@@ -47,7 +47,7 @@ pub struct Candidate<'r> {
     pub timestamp: i64,
     pub key: Option<&'r str>,
     pub value: Option<&'r str>,
-    pub headers: &'r [(String, Option<Shown>)],
+    pub headers: &'r [(String, Option<RenderedPayload>)],
 }
 
 impl Filter {
@@ -60,38 +60,38 @@ impl Filter {
         if let Some(source) = filter.strip_prefix("cel:") {
             return Ok(Some(Filter::Expression(Box::new(Expression::parse(source)?))));
         }
-        let (place, text) = if let Some(text) = filter.strip_prefix("key:") {
-            (Place::Key, text)
+        let (scope, text) = if let Some(text) = filter.strip_prefix("key:") {
+            (SearchScope::Key, text)
         } else if let Some(text) = filter.strip_prefix("value:") {
-            (Place::Value, text)
+            (SearchScope::Value, text)
         } else if let Some(header) = filter.strip_prefix("header.") {
             let (name, text) = header.split_once(':').ok_or(FilterError::HeaderWithoutText)?;
-            (Place::Header(name.to_owned()), text)
+            (SearchScope::Header(name.to_owned()), text)
         } else {
-            (Place::Anywhere, filter)
+            (SearchScope::Anywhere, filter)
         };
-        if text.is_empty() && place == Place::Anywhere {
+        if text.is_empty() && scope == SearchScope::Anywhere {
             return Ok(None);
         }
         let pattern = text
             .strip_prefix("regex:")
             .map_or_else(|| regex::escape(text), str::to_owned);
-        Ok(Some(Filter::Text(place, compile(&format!("(?i){pattern}"))?)))
+        Ok(Some(Filter::Text(scope, compile(&format!("(?i){pattern}"))?)))
     }
 
     pub fn fits(&self, texts: &Candidate<'_>) -> Result<bool, NoAnswer> {
-        let (place, wanted) = match self {
-            Filter::Text(place, wanted) => (place, wanted),
+        let (scope, wanted) = match self {
+            Filter::Text(scope, wanted) => (scope, wanted),
             Filter::Expression(expression) => return expression.fits(texts),
         };
         let has = |text: Option<&str>| text.is_some_and(|text| wanted.is_match(text));
-        let shows = |shown: &Option<Shown>| has(shown.as_ref().map(|shown| shown.text.as_str()));
+        let shows = |rendered: &Option<RenderedPayload>| has(rendered.as_ref().map(|rendered| rendered.text.as_str()));
         let mut headers = texts.headers.iter();
-        Ok(match place {
-            Place::Key => has(texts.key),
-            Place::Value => has(texts.value),
-            Place::Header(wanted) => headers.any(|(name, value)| name == wanted && shows(value)),
-            Place::Anywhere => {
+        Ok(match scope {
+            SearchScope::Key => has(texts.key),
+            SearchScope::Value => has(texts.value),
+            SearchScope::Header(wanted) => headers.any(|(name, value)| name == wanted && shows(value)),
+            SearchScope::Anywhere => {
                 has(texts.value) || has(texts.key) || headers.any(|(name, value)| has(Some(name)) || shows(value))
             }
         })

@@ -7,7 +7,7 @@ use std::time::Duration;
 use klamm_client::{Client, ConsumeError, Consumer, ConsumerConfig, Offset, OffsetReset, Start, TopicPartition};
 use tokio::time::Instant;
 
-use super::cursor::{Cursor, Place};
+use super::cursor::{Cursor, PagePosition};
 use super::look::Looker;
 use super::merge::Order;
 use super::row::{self, Progress};
@@ -26,14 +26,14 @@ pub struct Follow {
     consumer: Consumer,
     looker: Looker,
     /// The next offset of each partition.
-    places: BTreeMap<i32, i64>,
+    positions: BTreeMap<i32, i64>,
     progress: Progress,
     told: Option<Instant>,
     out: Out,
 }
 
 impl Follow {
-    pub fn new(client: &Client, found: &Found, places: BTreeMap<i32, i64>, looker: Looker, out: Out) -> Follow {
+    pub fn new(client: &Client, found: &Found, positions: BTreeMap<i32, i64>, looker: Looker, out: Out) -> Follow {
         let mut consumer = client.consumer(ConsumerConfig {
             // Records that are deleted before they were read are passed over.
             offset_reset: OffsetReset::Earliest,
@@ -45,11 +45,11 @@ impl Follow {
             let key = TopicPartition::new(Arc::clone(&found.topic), *partition);
             (key, Start::Offset(Offset(*offset)))
         };
-        consumer.assign(places.iter().map(start));
+        consumer.assign(positions.iter().map(start));
         Follow {
             consumer,
             looker,
-            places,
+            positions,
             progress: Progress::default(),
             told: None,
             out,
@@ -68,7 +68,7 @@ impl Follow {
                             self.out.write(&row).await?;
                             self.progress.matched += 1;
                         }
-                        self.places.insert(record.partition.0, record.offset.0 + 1);
+                        self.positions.insert(record.partition.0, record.offset.0 + 1);
                         self.progress.scanned += 1;
                         self.progress.through = Some(record.timestamp.0);
                     }
@@ -93,10 +93,10 @@ impl Follow {
     }
 
     fn cursor(&self) -> Cursor {
-        let place = |(partition, next): (&i32, &i64)| {
+        let position = |(partition, next): (&i32, &i64)| {
             (
                 *partition,
-                Place {
+                PagePosition {
                     next: *next,
                     end: *next,
                 },
@@ -104,7 +104,7 @@ impl Follow {
         };
         Cursor {
             order: Order::Oldest,
-            places: self.places.iter().map(place).collect(),
+            positions: self.positions.iter().map(position).collect(),
         }
     }
 
@@ -131,7 +131,7 @@ impl Follow {
         self.out.write(&output.problem(&problem)).await?;
         if let Some((partition, next)) = next {
             self.consumer.seek(&partition, Start::Offset(next))?;
-            self.places.insert(partition.partition.0, next.0);
+            self.positions.insert(partition.partition.0, next.0);
         }
         self.out.flush().await?;
         Ok(may_go_on)

@@ -11,7 +11,7 @@ use klamm_serdes::prefix::{KEY_HEADER, SchemaId, VALUE_HEADER};
 use super::expression::NoAnswer;
 use super::filter::{Candidate, Filter};
 use super::row::{Message, Output, text};
-use super::value::{Format, Known, Shown, plain, schema_of, show};
+use super::value::{Format, Known, RenderedPayload, plain, schema_of, show};
 use crate::refusal::Refusal;
 
 /// Schemas are remembered for one request. More of them are looked up again.
@@ -72,7 +72,7 @@ impl Looker {
             let value = header.value.as_deref();
             (header.key_text().into_owned(), value.map(|value| plain(value, max)))
         };
-        let headers: Vec<(String, Option<Shown>)> = headers.iter().map(header).collect();
+        let headers: Vec<(String, Option<RenderedPayload>)> = headers.iter().map(header).collect();
         let candidate = Candidate {
             partition: record.partition.0,
             offset: record.offset.0,
@@ -131,7 +131,7 @@ impl Looker {
         header: &str,
         format: Format,
         max: usize,
-    ) -> Option<Shown> {
+    ) -> Option<RenderedPayload> {
         let payload = payload?;
         let named = match format {
             Format::Auto | Format::Schema(_) => schema_of(payload, headers, header),

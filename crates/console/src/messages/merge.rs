@@ -144,14 +144,14 @@ impl<T> Merge<T> {
     }
 
     /// For each partition where the next page begins: with [`Order::Newest`] below this offset, otherwise at it.
-    pub fn places(&self) -> impl Iterator<Item = (i32, i64)> {
+    pub fn positions(&self) -> impl Iterator<Item = (i32, i64)> {
         self.parts.iter().map(|part| {
             let found = part.found.front().map(|found| found.offset);
-            let place = match self.order {
+            let position = match self.order {
                 Order::Newest => found.map_or(part.rest.to, |offset| offset + 1),
                 Order::Oldest => found.unwrap_or(part.rest.from),
             };
-            (part.rest.partition, place)
+            (part.rest.partition, position)
         })
     }
 
@@ -368,11 +368,11 @@ mod tests {
             if ended {
                 return shown;
             }
-            for ((partition, place), span) in merge.places().zip(&mut spans) {
+            for ((partition, position), span) in merge.positions().zip(&mut spans) {
                 assert_eq!(partition, span.partition);
                 match order {
-                    Order::Newest => span.to = place,
-                    Order::Oldest => span.from = place,
+                    Order::Newest => span.to = position,
+                    Order::Oldest => span.from = position,
                 }
             }
         }

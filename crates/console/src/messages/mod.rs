@@ -113,12 +113,12 @@ pub async fn page(asker: Asker, topic: String, asked: &Asked, output: Output) ->
         }
         let looker = Looker::new(shared.registry, question.key, question.value, filter, output);
         if question.follow {
-            let places: BTreeMap<i32, i64> = found
+            let positions: BTreeMap<i32, i64> = found
                 .logs
                 .iter()
                 .map(|log| (log.partition, question.live(*log)))
                 .collect();
-            return Follow::new(&client, &found, places, looker, out).run().await;
+            return Follow::new(&client, &found, positions, looker, out).run().await;
         }
         let limit = Some(question.limit);
         Search::new(client, &found, &question, looker, limit, out).run().await

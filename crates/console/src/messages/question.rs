@@ -110,20 +110,23 @@ impl Question {
 
     pub fn includes(&self, partition: i32) -> bool {
         match &self.cursor {
-            Some(cursor) => cursor.places.contains_key(&partition),
+            Some(cursor) => cursor.positions.contains_key(&partition),
             None => self.partitions.is_empty() || self.partitions.contains(&partition),
         }
     }
 
     /// The offsets to look through.
     pub fn span(&self, log: Log) -> Span {
-        let place = self
+        let position = self
             .cursor
             .as_ref()
-            .and_then(|cursor| cursor.places.get(&log.partition));
-        let (from, to) = match (self.order(), place) {
-            (Order::Newest, place) => (log.start, place.map_or(self.beginning(log), |place| place.next)),
-            (Order::Oldest, Some(place)) => (place.next, log.end),
+            .and_then(|cursor| cursor.positions.get(&log.partition));
+        let (from, to) = match (self.order(), position) {
+            (Order::Newest, position) => (
+                log.start,
+                position.map_or(self.beginning(log), |position| position.next),
+            ),
+            (Order::Oldest, Some(position)) => (position.next, log.end),
             (Order::Oldest, None) => (self.beginning(log), log.end),
         };
         let within = |offset: i64| offset.clamp(log.start, log.end.max(log.start));
@@ -136,11 +139,11 @@ impl Question {
 
     /// The offset from which to follow: with the cursor of a page with the newest records, what came after that page.
     pub fn live(&self, log: Log) -> i64 {
-        let place = self
+        let position = self
             .cursor
             .as_ref()
-            .and_then(|cursor| cursor.places.get(&log.partition));
-        let offset = place.map_or_else(|| self.beginning(log), |place| place.end);
+            .and_then(|cursor| cursor.positions.get(&log.partition));
+        let offset = position.map_or_else(|| self.beginning(log), |position| position.end);
         offset.clamp(log.start, log.end.max(log.start))
     }
 
@@ -157,7 +160,7 @@ impl Question {
 
 #[cfg(test)]
 mod tests {
-    use super::super::cursor::Place;
+    use super::super::cursor::PagePosition;
     use super::*;
 
     fn question(query: &[(&str, &str)]) -> Result<Question, Refusal> {
@@ -176,8 +179,8 @@ mod tests {
             at_time,
         };
         let cursor = |order, next, end| {
-            let places = [(3, Place { next, end })].into();
-            Cursor { order, places }.to_string()
+            let positions = [(3, PagePosition { next, end })].into();
+            Cursor { order, positions }.to_string()
         };
         let (newest, oldest) = (cursor(Order::Newest, 15, 18), cursor(Order::Oldest, 17, 17));
         let deleted = cursor(Order::Oldest, 5, 5);

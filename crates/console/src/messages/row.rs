@@ -5,7 +5,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::cursor::Cursor;
-use super::value::Shown;
+use super::value::RenderedPayload;
 use crate::input::Long;
 
 /// Longer texts are cut in the pages, which can ask for the whole.
@@ -29,9 +29,9 @@ pub enum Output {
 /// A message with its texts.
 pub struct Message<'r> {
     pub record: &'r ConsumerRecord,
-    pub key: Option<Shown>,
-    pub value: Option<Shown>,
-    pub headers: Vec<(String, Option<Shown>)>,
+    pub key: Option<RenderedPayload>,
+    pub value: Option<RenderedPayload>,
+    pub headers: Vec<(String, Option<RenderedPayload>)>,
 }
 
 impl Output {
@@ -166,11 +166,12 @@ struct Cell {
 
 fn page_row(message: &Message<'_>, dead_letters: bool) -> PageRow {
     let record = message.record;
-    let shown = |shown: &Option<Shown>, bytes: Option<&[u8]>| Some(short(shown.as_ref()?, bytes?.len()));
+    let rendered =
+        |rendered: &Option<RenderedPayload>, bytes: Option<&[u8]>| Some(short(rendered.as_ref()?, bytes?.len()));
     let headers = message.headers.iter().zip(&record.headers).take(HEADERS_MAX);
     let headers = headers.map(|((name, value), header)| HeaderCell {
         name: start_of(name, TEXT_MAX).to_owned(),
-        value: shown(value, header.value.as_deref()),
+        value: rendered(value, header.value.as_deref()),
     });
     PageRow {
         partition: record.partition.0,
@@ -180,8 +181,8 @@ fn page_row(message: &Message<'_>, dead_letters: bool) -> PageRow {
             TimestampType::CreateTime => "CreateTime",
             TimestampType::LogAppendTime => "LogAppendTime",
         },
-        key: shown(&message.key, record.key.as_deref()),
-        value: shown(&message.value, record.value.as_deref()),
+        key: rendered(&message.key, record.key.as_deref()),
+        value: rendered(&message.value, record.value.as_deref()),
         headers: headers.collect(),
         size: size(record).to_string(),
         dead_letter: dead_letters.then(|| dead_letter(record)),
@@ -196,19 +197,19 @@ pub fn size(record: &ConsumerRecord) -> usize {
     length(record.key.as_deref()) + length(record.value.as_deref()) + headers.sum::<usize>()
 }
 
-fn short(shown: &Shown, bytes: usize) -> Cell {
+fn short(rendered: &RenderedPayload, bytes: usize) -> Cell {
     // Ids of schemas have 32 bits, so they may be numbers.
-    let schema = shown.schema.as_ref().map(|name| match name.parse::<u32>() {
+    let schema = rendered.schema.as_ref().map(|name| match name.parse::<u32>() {
         Ok(id) => json!({"id": id}),
         Err(_) => json!({"id": name}),
     });
     Cell {
-        text: start_of(&shown.text, TEXT_MAX).to_owned(),
-        format: shown.format,
-        truncated: shown.text.len() > TEXT_MAX,
+        text: start_of(&rendered.text, TEXT_MAX).to_owned(),
+        format: rendered.format,
+        truncated: rendered.text.len() > TEXT_MAX,
         bytes: bytes.to_string(),
         schema,
-        error: shown.error.clone(),
+        error: rendered.error.clone(),
     }
 }
 
@@ -236,8 +237,8 @@ fn dead_letter(record: &ConsumerRecord) -> serde_json::Value {
     })
 }
 
-pub fn text(shown: &Option<Shown>) -> Option<&str> {
-    shown.as_ref().map(|shown| shown.text.as_str())
+pub fn text(rendered: &Option<RenderedPayload>) -> Option<&str> {
+    rendered.as_ref().map(|rendered| rendered.text.as_str())
 }
 
 fn file_row(message: &Message<'_>) -> serde_json::Value {
@@ -305,13 +306,13 @@ mod tests {
     }
 
     fn write(output: Output, record: &ConsumerRecord) -> String {
-        let shown = |bytes: Option<&[u8]>| bytes.map(|bytes| plain(bytes, output.text_max()));
+        let rendered = |bytes: Option<&[u8]>| bytes.map(|bytes| plain(bytes, output.text_max()));
         let headers = record.headers.iter();
-        let headers = headers.map(|header| (header.key_text().into_owned(), shown(header.value.as_deref())));
+        let headers = headers.map(|header| (header.key_text().into_owned(), rendered(header.value.as_deref())));
         let message = Message {
             record,
-            key: shown(record.key.as_deref()),
-            value: shown(record.value.as_deref()),
+            key: rendered(record.key.as_deref()),
+            value: rendered(record.value.as_deref()),
             headers: headers.collect(),
         };
         String::from_utf8(output.message(&message)).unwrap()

@@ -10,7 +10,7 @@ use klamm_client::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use super::cursor::{Cursor, Place};
+use super::cursor::{Cursor, PagePosition};
 use super::look::Looker;
 use super::merge::{Merge, Next, Order, Room, WINDOW_MAX, Window};
 use super::question::{From, Log, Question};
@@ -179,11 +179,11 @@ impl Search {
             bytes: FOUND_BYTES_MAX / count,
         };
         let spans = found.logs.iter().map(|log| question.span(*log)).collect();
-        let places = question.cursor.as_ref().map(|cursor| &cursor.places);
+        let positions = question.cursor.as_ref().map(|cursor| &cursor.positions);
         let end = |log: &Log| {
-            places
-                .and_then(|places| places.get(&log.partition))
-                .map_or(log.end, |place| place.end)
+            positions
+                .and_then(|positions| positions.get(&log.partition))
+                .map_or(log.end, |position| position.end)
         };
         let now = Instant::now();
         Search {
@@ -273,16 +273,16 @@ impl Search {
     }
 
     fn cursor(&self) -> Cursor {
-        let place = |(partition, next): (i32, i64)| {
+        let position = |(partition, next): (i32, i64)| {
             let end = match self.order {
                 Order::Newest => self.ends.get(&partition).copied().unwrap_or(next).max(next),
                 Order::Oldest => next,
             };
-            (partition, Place { next, end })
+            (partition, PagePosition { next, end })
         };
         Cursor {
             order: self.order,
-            places: self.merge.places().map(place).collect(),
+            positions: self.merge.positions().map(position).collect(),
         }
     }
 

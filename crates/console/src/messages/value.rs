@@ -113,7 +113,7 @@ pub type Known = Result<Schema, String>;
 
 /// A key or a value as text.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Shown {
+pub struct RenderedPayload {
     pub text: String,
     /// The format that was used.
     pub format: &'static str,
@@ -125,15 +125,15 @@ pub struct Shown {
 
 /// Shows a key or a value. What can't be read as wanted is shown as it is, with the error. Of bytes that are no text only
 /// about `max` are shown.
-pub fn show(payload: &[u8], format: Format, named: Option<(&Named<'_>, &Known)>, max: usize) -> Shown {
+pub fn show(payload: &[u8], format: Format, named: Option<(&Named<'_>, &Known)>, max: usize) -> RenderedPayload {
     let wanted = match (format, named) {
         (Format::Auto, None) => return plain(payload, max),
         (Format::Auto | Format::Schema(_), Some((named, known))) => {
             return match (decoded(named, known), named.id, payload.len()) {
-                (Ok(shown), ..) => shown,
+                (Ok(rendered), ..) => rendered,
                 // A number in binary: its first bytes only look like an id.
                 (Err(_), SchemaId::Id(_), 8) if format == Format::Auto => plain(payload, max),
-                (Err(error), ..) => Shown {
+                (Err(error), ..) => RenderedPayload {
                     schema: Some(name_of(named.id)),
                     error: Some(error),
                     ..plain(payload, max)
@@ -148,22 +148,22 @@ pub fn show(payload: &[u8], format: Format, named: Option<(&Named<'_>, &Known)>,
         (Format::Number(number), _) => number.show(payload),
     };
     match wanted {
-        Ok(text) => Shown {
+        Ok(text) => RenderedPayload {
             text,
             format: format.name(),
-            ..Shown::default()
+            ..RenderedPayload::default()
         },
-        Err(error) => Shown {
+        Err(error) => RenderedPayload {
             error: Some(error),
             ..plain(payload, max)
         },
     }
 }
 
-fn decoded(named: &Named<'_>, known: &Known) -> Result<Shown, String> {
+fn decoded(named: &Named<'_>, known: &Known) -> Result<RenderedPayload, String> {
     let schema = known.as_ref().map_err(Clone::clone)?;
     let text = schema.to_json(&named.payload).map_err(|error| error.to_string())?;
-    Ok(Shown {
+    Ok(RenderedPayload {
         text,
         format: Format::Schema(schema.kind()).name(),
         schema: Some(name_of(named.id)),
@@ -172,7 +172,7 @@ fn decoded(named: &Named<'_>, known: &Known) -> Result<Shown, String> {
 }
 
 /// Without regard to schemas.
-pub fn plain(payload: &[u8], max: usize) -> Shown {
+pub fn plain(payload: &[u8], max: usize) -> RenderedPayload {
     let is_odd = |byte: &u8| *byte < b' ' && !matches!(byte, b'\t' | b'\n' | b'\r');
     let text = std::str::from_utf8(payload)
         .ok()
@@ -181,10 +181,10 @@ pub fn plain(payload: &[u8], max: usize) -> Shown {
         Some(text) => (text.to_owned(), if looks_like_json(text) { "json" } else { "text" }),
         None => (hex(start(payload, max)), "hex"),
     };
-    Shown {
+    RenderedPayload {
         text,
         format,
-        ..Shown::default()
+        ..RenderedPayload::default()
     }
 }
 
@@ -219,14 +219,14 @@ fn json(payload: &[u8]) -> Result<String, String> {
 
 impl Number {
     fn show(self, payload: &[u8]) -> Result<String, String> {
-        let shown = match self {
+        let rendered = match self {
             Number::Short => payload.try_into().map(|bytes| i16::from_be_bytes(bytes).to_string()),
             Number::Int => payload.try_into().map(|bytes| i32::from_be_bytes(bytes).to_string()),
             Number::Long => payload.try_into().map(|bytes| i64::from_be_bytes(bytes).to_string()),
             Number::Float => payload.try_into().map(|bytes| f32::from_be_bytes(bytes).to_string()),
             Number::Double => payload.try_into().map(|bytes| f64::from_be_bytes(bytes).to_string()),
         };
-        shown.map_err(|_| format!("It has {} bytes, which is no such number", payload.len()))
+        rendered.map_err(|_| format!("It has {} bytes, which is no such number", payload.len()))
     }
 
     fn read(self, text: &str) -> Result<Vec<u8>, String> {
@@ -285,9 +285,9 @@ mod tests {
 
     const MAX: usize = 100;
 
-    fn shown(payload: &[u8], format: &str) -> (String, &'static str, bool) {
-        let shown = show(payload, format.parse().unwrap(), None, MAX);
-        (shown.text, shown.format, shown.error.is_some())
+    fn rendered(payload: &[u8], format: &str) -> (String, &'static str, bool) {
+        let rendered = show(payload, format.parse().unwrap(), None, MAX);
+        (rendered.text, rendered.format, rendered.error.is_some())
     }
 
     #[test]
@@ -318,7 +318,7 @@ mod tests {
         ];
         for (payload, format, text, used, has_error) in cases {
             assert_eq!(
-                shown(payload, format),
+                rendered(payload, format),
                 (text.to_owned(), used, has_error),
                 "{payload:?} as {format}"
             );
@@ -354,7 +354,7 @@ mod tests {
         let named = schema_of(payload, &[], prefix::VALUE_HEADER).unwrap();
         let raw = show(payload, Format::Auto, Some((&named, &unknown)), MAX);
         let number = 1_700_000_000_000i64.to_be_bytes();
-        let expected = Shown {
+        let expected = RenderedPayload {
             text: "0000000007616263".to_owned(),
             format: "hex",
             schema: Some("7".to_owned()),
@@ -366,7 +366,7 @@ mod tests {
         let raw = show(longer, Format::Auto, Some((&named, &unknown)), MAX);
         assert_eq!(
             raw,
-            Shown {
+            RenderedPayload {
                 text: "000000000761626364".to_owned(),
                 ..expected.clone()
             }

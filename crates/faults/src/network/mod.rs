@@ -14,14 +14,14 @@
 //!
 //! ```no_run
 //! use klamm_faults::network::{Link, Network, enter_own_namespace};
-//! use klamm_faults::{Member, Place, Roles};
+//! use klamm_faults::{Member, Placement, Roles};
 //!
 //! # fn main() -> anyhow::Result<()> {
 //! enter_own_namespace()?; // The first line of `main`.
 //! let network = Network::new(7)?;
 //! let host = network.host(1)?;
 //! let mut member = Member::new(1, Roles::Both);
-//! member.place = Place {
+//! member.placement = Placement {
 //!     address: host.address().into(),
 //!     prefix: host.prefix(),
 //! };

@@ -141,13 +141,13 @@ impl Call {
     }
 
     /// The version as an answer shows it, with its text in the format that the request wants.
-    pub async fn shown(&self, state: &Arc<State>, found: &Found) -> Result<Shown, RegistryError> {
+    pub async fn describe(&self, state: &Arc<State>, found: &Found) -> Result<VersionResponse, RegistryError> {
         let mut content = found.version.content.clone();
         if self.parameter("format") == Some("serialized") {
             let schema = self.registry.parsed(Arc::clone(state), found.clone()).await?;
             content.schema = schema.serialized().unwrap_or(content.schema);
         }
-        Ok(Shown {
+        Ok(VersionResponse {
             subject: Some(found.subject.to_string()),
             version: Some(found.number),
             id: Some(found.version.id),
@@ -162,7 +162,7 @@ impl Call {
 /// A version in an answer.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Shown {
+pub struct VersionResponse {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

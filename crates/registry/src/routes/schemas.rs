@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::json;
 
-use super::call::{Answer, Call, Shown, answer, raw};
+use super::call::{Answer, Call, VersionResponse, answer, raw};
 use crate::content::Guid;
 use crate::error::RegistryError;
 use crate::state::{Found, State};
@@ -33,7 +33,7 @@ pub async fn list(call: Call) -> Answer {
     });
     let mut all = Vec::new();
     for found in call.page(versions) {
-        all.push(call.shown(&state, &found).await?);
+        all.push(call.describe(&state, &found).await?);
     }
     answer(all)
 }
@@ -78,26 +78,26 @@ fn known(call: &Call) -> Option<(Arc<State>, Vec<Found>)> {
     (is_named && !call.flag("fetchMaxId")).then_some((state, found))
 }
 
-async fn first(call: &Call) -> Result<Shown, RegistryError> {
+async fn first(call: &Call) -> Result<VersionResponse, RegistryError> {
     let (state, found) = match known(call) {
         Some(known) => known,
         None => users(call).await?,
     };
     let found = found.first().ok_or(RegistryError::SchemaNotFound)?;
-    let mut shown = call.shown(&state, found).await?;
-    shown.id = None;
+    let mut response = call.describe(&state, found).await?;
+    response.id = None;
     if call.flag("fetchMaxId") {
-        shown.max_id = Some(state.highest_id(subject::split(&found.subject).0));
+        response.max_id = Some(state.highest_id(subject::split(&found.subject).0));
     }
-    Ok(shown)
+    Ok(response)
 }
 
 pub async fn by_id(call: Call) -> Answer {
-    let mut shown = first(&call).await?;
+    let mut response = first(&call).await?;
     if call.parameter("subject").is_none() {
-        (shown.subject, shown.version) = (None, None);
+        (response.subject, response.version) = (None, None);
     }
-    answer(shown)
+    answer(response)
 }
 
 pub async fn text(call: Call) -> Answer {
@@ -128,9 +128,11 @@ pub async fn by_guid(call: Call) -> Answer {
     let guid = Guid::parse(call.part("guid")).ok_or(RegistryError::SchemaNotFound)?;
     let mut users = state.ids_of(guid).flat_map(|(context, id)| state.users(context, id));
     let found = users.find(|found| call.permits.may_read(&found.subject));
-    let mut shown = call.shown(&state, &found.ok_or(RegistryError::SchemaNotFound)?).await?;
-    (shown.subject, shown.version, shown.id) = (None, None, None);
-    answer(shown)
+    let mut response = call
+        .describe(&state, &found.ok_or(RegistryError::SchemaNotFound)?)
+        .await?;
+    (response.subject, response.version, response.id) = (None, None, None);
+    answer(response)
 }
 
 pub async fn ids(call: Call) -> Answer {

@@ -37,13 +37,13 @@ pub async fn register(call: Call, Json(wanted): Json<Wanted>) -> Answer {
     let decide = move |state: &State, schemas: &_| decide::register(state, schemas, &subject, &wanted);
     let found = call.registry.change(decide).await?;
     // References are read from a state that has them all, and this one may be older than the new version.
-    let mut shown = call.shown(&call.registry.log.known(), &found).await?;
-    shown.subject = None;
+    let mut response = call.describe(&call.registry.log.known(), &found).await?;
+    response.subject = None;
     // Python programs remember the answer as the schema of this id. One that sends descriptors can't read other text.
     if let Some(sent) = sent {
-        shown.content.schema = sent;
+        response.content.schema = sent;
     }
-    answer(shown)
+    answer(response)
 }
 
 pub async fn lookup(call: Call, Json(wanted): Json<Wanted>) -> Answer {
@@ -55,7 +55,7 @@ pub async fn lookup(call: Call, Json(wanted): Json<Wanted>) -> Answer {
     let look = move |_: &_| decide::lookup(&searched, &subject, &wanted, filter);
     let found = call.registry.compute(look).await?;
     call.check_read(&found.subject)?;
-    answer(call.shown(&state, &found).await?)
+    answer(call.describe(&state, &found).await?)
 }
 
 /// Whether a schema is compatible with one version, or with as many as the level demands.

@@ -39,12 +39,12 @@ async fn find(call: &Call, filter: Filter) -> Result<(Arc<State>, Found), Regist
 
 pub async fn get(call: Call) -> Answer {
     let (state, found) = find(&call, call.filter()).await?;
-    answer(call.shown(&state, &found).await?)
+    answer(call.describe(&state, &found).await?)
 }
 
 pub async fn text(call: Call) -> Answer {
     let (state, found) = find(&call, call.filter()).await?;
-    raw(call.shown(&state, &found).await?.content.schema)
+    raw(call.describe(&state, &found).await?.content.schema)
 }
 
 /// The ids of the schemas that refer to this version.
@@ -73,7 +73,7 @@ pub async fn with_metadata(call: Call) -> Answer {
     };
     let found = state.versions(&subject, call.filter()).rfind(has_all);
     match found {
-        Some(found) => answer(call.shown(&state, &found).await?),
+        Some(found) => answer(call.describe(&state, &found).await?),
         None if state.has_subject(&subject, call.filter()) => Err(RegistryError::SchemaNotFound),
         None => Err(RegistryError::SubjectNotFound { subject }),
     }

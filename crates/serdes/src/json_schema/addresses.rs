@@ -12,14 +12,14 @@ static ANYTHING: Value = Value::Bool(true);
 
 /// A schema together with the document part in which its own references are looked up.
 #[derive(Debug, Clone, Copy)]
-pub struct Place<'a> {
+pub struct ScopedSchema<'a> {
     pub value: &'a Value,
     resource: usize,
 }
 
-impl<'a> Place<'a> {
-    pub fn inside(self, value: &'a Value) -> Place<'a> {
-        Place {
+impl<'a> ScopedSchema<'a> {
+    pub fn inside(self, value: &'a Value) -> ScopedSchema<'a> {
+        ScopedSchema {
             value,
             resource: self.resource,
         }
@@ -59,27 +59,27 @@ impl<'a> Addresses<'a> {
         addresses
     }
 
-    pub fn root(&self) -> Place<'a> {
-        Place {
+    pub fn root(&self) -> ScopedSchema<'a> {
+        ScopedSchema {
             value: self.resources[0].root,
             resource: 0,
         }
     }
 
-    /// The place itself, but if a resource of its own begins there, references are looked up in that.
-    pub fn enter(&self, place: Place<'a>) -> Place<'a> {
+    /// The same schema. If the schema begins a resource of its own, that resource becomes its scope.
+    pub fn enter(&self, scoped: ScopedSchema<'a>) -> ScopedSchema<'a> {
         let resource = self
             .by_value
-            .get(&std::ptr::from_ref(place.value))
+            .get(&std::ptr::from_ref(scoped.value))
             .copied()
-            .unwrap_or(place.resource);
-        Place {
-            value: place.value,
+            .unwrap_or(scoped.resource);
+        ScopedSchema {
+            value: scoped.value,
             resource,
         }
     }
 
-    pub fn find(&self, reference: &str, from: Place<'a>) -> Result<Place<'a>, SchemaError> {
+    pub fn find(&self, reference: &str, from: ScopedSchema<'a>) -> Result<ScopedSchema<'a>, SchemaError> {
         let (address, fragment) = reference.split_once('#').unwrap_or((reference, ""));
         let own = &self.resources[from.resource];
         let resource = match address {
@@ -107,9 +107,9 @@ impl<'a> Addresses<'a> {
         })
     }
 
-    fn find_fragment(&self, fragment: &str, resource: usize) -> Option<Place<'a>> {
+    fn find_fragment(&self, fragment: &str, resource: usize) -> Option<ScopedSchema<'a>> {
         let found = &self.resources[resource];
-        let start = Place {
+        let start = ScopedSchema {
             value: found.root,
             resource,
         };
@@ -125,22 +125,22 @@ impl<'a> Addresses<'a> {
         })
     }
 
-    fn follow(&self, pointer: &str, start: Place<'a>) -> Option<Place<'a>> {
-        let mut place = start;
+    fn follow(&self, pointer: &str, start: ScopedSchema<'a>) -> Option<ScopedSchema<'a>> {
+        let mut scoped = start;
         for step in pointer.split('/') {
             // Characters may be written as % and two digits, and a slash as ~1.
             let step = percent_decode_str(step)
                 .decode_utf8_lossy()
                 .replace("~1", "/")
                 .replace("~0", "~");
-            let value = match place.value {
+            let value = match scoped.value {
                 Value::Object(object) => object.get(&step)?,
                 Value::Array(items) => items.get(step.parse::<usize>().ok()?)?,
                 _ => return None,
             };
-            place = self.enter(place.inside(value));
+            scoped = self.enter(scoped.inside(value));
         }
-        Some(place)
+        Some(scoped)
     }
 
     fn add_document(&mut self, root: &'a Value, address: &str) {

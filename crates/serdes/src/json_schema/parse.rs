@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 
 use indexmap::IndexMap;
 
-use super::addresses::{Addresses, Place};
+use super::addresses::{Addresses, ScopedSchema};
 use super::{
     Additional, Arrays, Criterion, Limits, Node, NodeId, Nodes, Numbers, Objects, Property, Rest, Shape, Strings,
 };
@@ -97,8 +97,8 @@ pub fn parse(main: &Value, references: &[(&str, Value)]) -> Result<Nodes, Schema
         waiting: VecDeque::new(),
     };
     parser.nodes.root = parser.schema(root)?;
-    while let Some((id, place)) = parser.waiting.pop_front() {
-        parser.nodes.list[id.0] = parser.node(place)?;
+    while let Some((id, scoped)) = parser.waiting.pop_front() {
+        parser.nodes.list[id.0] = parser.node(scoped)?;
     }
     Ok(parser.nodes)
 }
@@ -120,24 +120,24 @@ struct Parser<'a> {
     nodes: Nodes,
     /// The nodes of the schemas that were seen, by their place in memory.
     known: HashMap<*const Value, NodeId>,
-    waiting: VecDeque<(NodeId, Place<'a>)>,
+    waiting: VecDeque<(NodeId, ScopedSchema<'a>)>,
 }
 
 impl<'a> Parser<'a> {
     /// The node of a schema, or of the one to which it refers. It is made later.
-    fn schema(&mut self, place: Place<'a>) -> Result<NodeId, SchemaError> {
-        let mut place = self.addresses.enter(place);
+    fn schema(&mut self, scoped: ScopedSchema<'a>) -> Result<NodeId, SchemaError> {
+        let mut scoped = self.addresses.enter(scoped);
         for _ in 0..REFERENCES_MAX {
-            let Some(reference) = self.only_reference(place.value) else {
-                if let Some(id) = self.known.get(&std::ptr::from_ref(place.value)) {
+            let Some(reference) = self.only_reference(scoped.value) else {
+                if let Some(id) = self.known.get(&std::ptr::from_ref(scoped.value)) {
                     return Ok(*id);
                 }
                 let id = self.add(Shape::Anything);
-                self.known.insert(place.value, id);
-                self.waiting.push_back((id, place));
+                self.known.insert(scoped.value, id);
+                self.waiting.push_back((id, scoped));
                 return Ok(id);
             };
-            place = self.addresses.find(reference, place)?;
+            scoped = self.addresses.find(reference, scoped)?;
         }
         Err(SchemaError::new("a $ref leads only to others, in a circle"))
     }
@@ -165,8 +165,8 @@ impl<'a> Parser<'a> {
         NodeId(self.nodes.list.len() - 1)
     }
 
-    fn node(&mut self, place: Place<'a>) -> Result<Node, SchemaError> {
-        let object = match place.value {
+    fn node(&mut self, scoped: ScopedSchema<'a>) -> Result<Node, SchemaError> {
+        let object = match scoped.value {
             Value::Object(object) => object,
             Value::Bool(true) => {
                 return Ok(Node {
@@ -187,7 +187,7 @@ impl<'a> Parser<'a> {
                 )));
             }
         };
-        let mut shapes = self.combined(object, place)?;
+        let mut shapes = self.combined(object, scoped)?;
         if let Some(values) = object.get("enum") {
             shapes.push(Shape::Enum(
                 array("enum", values)?
@@ -199,13 +199,13 @@ impl<'a> Parser<'a> {
         if let Some(value) = object.get("const").filter(|_| self.draft > Draft::Four) {
             shapes.push(Shape::Const(value.to_text(Order::Sorted)));
         }
-        shapes.extend(self.types(object, place)?);
+        shapes.extend(self.types(object, scoped)?);
         if self.draft > Draft::Four && ["if", "then", "else"].iter().any(|word| object.contains_key(*word)) {
             shapes.push(Shape::Conditional);
         }
         let mut members = Vec::new();
         if let Some(reference) = self.reference(object) {
-            let target = self.addresses.find(reference, place)?;
+            let target = self.addresses.find(reference, scoped)?;
             members.push(self.schema(target)?);
         }
         let shape = if members.is_empty() && shapes.len() < 2 {
@@ -220,7 +220,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    fn combined(&mut self, object: &'a Object, place: Place<'a>) -> Result<Vec<Shape>, SchemaError> {
+    fn combined(&mut self, object: &'a Object, scoped: ScopedSchema<'a>) -> Result<Vec<Shape>, SchemaError> {
         let mut shapes = Vec::new();
         for (word, criterion) in [
             ("allOf", Criterion::All),
@@ -232,19 +232,19 @@ impl<'a> Parser<'a> {
             let mut members = Vec::new();
             for schema in array(word, schemas)? {
                 if seen.insert(schema.to_text(Order::Sorted)) {
-                    members.push(self.schema(place.inside(schema))?);
+                    members.push(self.schema(scoped.inside(schema))?);
                 }
             }
             shapes.push(Shape::Combined(criterion, members));
         }
         if let Some(schema) = object.get("not") {
-            shapes.push(Shape::Not(self.schema(place.inside(schema))?));
+            shapes.push(Shape::Not(self.schema(scoped.inside(schema))?));
         }
         Ok(shapes)
     }
 
     /// What `type` says. Words about a type count without it, too.
-    fn types(&mut self, object: &'a Object, place: Place<'a>) -> Result<Vec<Shape>, SchemaError> {
+    fn types(&mut self, object: &'a Object, scoped: ScopedSchema<'a>) -> Result<Vec<Shape>, SchemaError> {
         let mut names = match object.get("type") {
             None => Vec::new(),
             Some(Value::String(name)) => vec![name.as_str()],
@@ -260,8 +260,8 @@ impl<'a> Parser<'a> {
                 "boolean" => Shape::Boolean,
                 "string" => string(object)?,
                 "number" | "integer" => number(object, *name == "integer")?,
-                "array" => self.array(object, place)?,
-                "object" => self.object(object, place)?,
+                "array" => self.array(object, scoped)?,
+                "object" => self.object(object, scoped)?,
                 other => return Err(SchemaError::new(format!("there is no type {}", quoted(other)))),
             });
         }
@@ -280,10 +280,10 @@ impl<'a> Parser<'a> {
         let format = self.draft < Draft::Modern && object.contains_key("format");
         let (has_array, has_object) = (has_any(ARRAY_WORDS), has_any(OBJECT_WORDS));
         if has_array && !names.contains(&"array") {
-            shapes.push(self.array(object, place)?);
+            shapes.push(self.array(object, scoped)?);
         }
         if has_object && !names.contains(&"object") {
-            shapes.push(self.object(object, place)?);
+            shapes.push(self.object(object, scoped)?);
         }
         let is_number = names.contains(&"number") || names.contains(&"integer");
         if NUMBER_WORDS.iter().any(|word| object.contains_key(*word)) && !is_number {
@@ -295,17 +295,17 @@ impl<'a> Parser<'a> {
         Ok(shapes)
     }
 
-    fn object(&mut self, object: &'a Object, place: Place<'a>) -> Result<Shape, SchemaError> {
+    fn object(&mut self, object: &'a Object, scoped: ScopedSchema<'a>) -> Result<Shape, SchemaError> {
         let modern = self.draft == Draft::Modern;
         let mut properties = IndexMap::new();
         for (name, schema) in entries(object, "properties")? {
             let has_default = matches!(schema, Value::Object(schema) if schema.contains_key("default"));
-            let schema = self.schema(place.inside(schema))?;
+            let schema = self.schema(scoped.inside(schema))?;
             properties.insert(name.clone(), Property { schema, has_default });
         }
         let mut patterns = Vec::new();
         for (pattern, schema) in entries(object, "patternProperties")? {
-            patterns.push((pattern.clone(), self.schema(place.inside(schema))?));
+            patterns.push((pattern.clone(), self.schema(scoped.inside(schema))?));
         }
         let (mut dependent_names, mut dependent_schemas) = (IndexMap::new(), IndexMap::new());
         let words: &[&str] = if modern {
@@ -319,7 +319,7 @@ impl<'a> Parser<'a> {
                     let names: BTreeSet<String> = strings(word, dependent)?.into_iter().map(str::to_owned).collect();
                     dependent_names.insert(name.clone(), names);
                 } else {
-                    dependent_schemas.insert(name.clone(), self.schema(place.inside(dependent))?);
+                    dependent_schemas.insert(name.clone(), self.schema(scoped.inside(dependent))?);
                 }
             }
         }
@@ -331,8 +331,8 @@ impl<'a> Parser<'a> {
             required: required.into_iter().map(str::to_owned).collect(),
             patterns,
             rest: Rest {
-                additional: self.additional(object.get("additionalProperties"), place)?,
-                unevaluated: self.optional(object.get("unevaluatedProperties").filter(|_| modern), place)?,
+                additional: self.additional(object.get("additionalProperties"), scoped)?,
+                unevaluated: self.optional(object.get("unevaluatedProperties").filter(|_| modern), scoped)?,
             },
             dependent_names,
             dependent_schemas,
@@ -340,7 +340,7 @@ impl<'a> Parser<'a> {
         })))
     }
 
-    fn array(&mut self, object: &'a Object, place: Place<'a>) -> Result<Shape, SchemaError> {
+    fn array(&mut self, object: &'a Object, scoped: ScopedSchema<'a>) -> Result<Shape, SchemaError> {
         let modern = self.draft == Draft::Modern;
         let mut items = object.get("items");
         let mut additional = object.get("additionalItems");
@@ -362,18 +362,18 @@ impl<'a> Parser<'a> {
         };
         let first = first
             .iter()
-            .map(|schema| self.schema(place.inside(schema)))
+            .map(|schema| self.schema(scoped.inside(schema)))
             .collect::<Result<_, _>>()?;
         let mut contains = limits(object, "minContains", "maxContains")?;
         if modern && object.contains_key("contains") {
             contains.min = contains.min.or(Some(1.0));
         }
         Ok(Shape::Array(Box::new(Arrays {
-            items: self.optional(items, place)?,
+            items: self.optional(items, scoped)?,
             first,
             rest: Rest {
-                additional: self.additional(additional, place)?,
-                unevaluated: self.optional(object.get("unevaluatedItems").filter(|_| modern), place)?,
+                additional: self.additional(additional, scoped)?,
+                unevaluated: self.optional(object.get("unevaluatedItems").filter(|_| modern), scoped)?,
             },
             unique: object.get("uniqueItems") == Some(&Value::Bool(true)),
             count: limits(object, "minItems", "maxItems")?,
@@ -381,15 +381,15 @@ impl<'a> Parser<'a> {
         })))
     }
 
-    fn optional(&mut self, schema: Option<&'a Value>, place: Place<'a>) -> Result<Option<NodeId>, SchemaError> {
-        schema.map(|schema| self.schema(place.inside(schema))).transpose()
+    fn optional(&mut self, schema: Option<&'a Value>, scoped: ScopedSchema<'a>) -> Result<Option<NodeId>, SchemaError> {
+        schema.map(|schema| self.schema(scoped.inside(schema))).transpose()
     }
 
-    fn additional(&mut self, schema: Option<&'a Value>, place: Place<'a>) -> Result<Additional, SchemaError> {
+    fn additional(&mut self, schema: Option<&'a Value>, scoped: ScopedSchema<'a>) -> Result<Additional, SchemaError> {
         Ok(match schema {
             None | Some(Value::Bool(true)) => Additional::Allowed,
             Some(Value::Bool(false)) => Additional::Refused,
-            Some(schema) => Additional::Matching(self.schema(place.inside(schema))?),
+            Some(schema) => Additional::Matching(self.schema(scoped.inside(schema))?),
         })
     }
 }

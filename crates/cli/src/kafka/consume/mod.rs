@@ -17,7 +17,7 @@ use klamm_types::{Offset, PartitionId, Timestamp};
 use serde_json::json;
 
 use self::reading::Reading;
-use super::registry::{Decoder, RegistryArgs, Shown};
+use super::registry::{Decoder, PayloadFormat, RegistryArgs};
 use super::{connect, ensure_topic, is_missing, not_found};
 use crate::Common;
 use crate::failure::Failure;
@@ -45,10 +45,10 @@ pub struct Args {
     format: String,
     /// How to show keys.
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
-    key_format: Shown,
+    key_format: PayloadFormat,
     /// How to show values.
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
-    value_format: Shown,
+    value_format: PayloadFormat,
     #[command(flatten)]
     registry: RegistryArgs,
     /// Stop at the end of the topic as of when the command starts. A member of a group that gets no partitions stops

@@ -9,7 +9,7 @@ use klamm_client::{Client, ConsumerRecord, DeadLetter, DeadLetterKind, Offset, P
 use serde_json::{Value, json};
 
 use self::scan::Scan;
-use super::registry::{Decoder, RegistryArgs, Shown};
+use super::registry::{Decoder, PayloadFormat, RegistryArgs};
 use super::{connect, consume};
 use crate::Common;
 use crate::failure::Failure;
@@ -70,8 +70,8 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
             registry,
         } => {
             let mut record = scan::read_one(&client, &topic, PartitionId(partition), Offset(offset)).await?;
-            let shown = (Shown::Auto, Shown::Auto);
-            Decoder::new(common, &registry, shown)?.decode(&mut record).await;
+            let formats = (PayloadFormat::Auto, PayloadFormat::Auto);
+            Decoder::new(common, &registry, formats)?.decode(&mut record).await;
             show(common, &client, &record).await?;
         }
         Command::Replay(args) => replay::run(common, client, args).await?,

@@ -14,18 +14,18 @@ const PLAIN_INTERVAL: Duration = Duration::from_secs(5);
 const CAUSES_MAX: usize = 12;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum ProgressStyle {
     /// One line that is updated in place.
     Terminal,
     /// A new line from time to time.
     Plain,
     /// Nothing: programs only read the result.
-    Nowhere,
+    Silent,
 }
 
 /// Shows the progress on standard error; standard output is for the result.
 pub struct Display {
-    place: Place,
+    style: ProgressStyle,
     due: Interval,
     last: Option<(Duration, Snapshot)>,
     /// The length of the current line, so that the next one can overwrite it.
@@ -34,12 +34,12 @@ pub struct Display {
 
 impl Display {
     pub fn new(format: Format) -> Display {
-        let place = match format {
-            _ if std::io::stderr().is_terminal() => Place::Terminal,
-            Format::Table => Place::Plain,
-            Format::Json => Place::Nowhere,
+        let style = match format {
+            _ if std::io::stderr().is_terminal() => ProgressStyle::Terminal,
+            Format::Table => ProgressStyle::Plain,
+            Format::Json => ProgressStyle::Silent,
         };
-        let every = if place == Place::Terminal {
+        let every = if style == ProgressStyle::Terminal {
             TERMINAL_INTERVAL
         } else {
             PLAIN_INTERVAL
@@ -47,7 +47,7 @@ impl Display {
         let mut due = interval(every);
         due.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Display {
-            place,
+            style,
             due,
             last: None,
             shown: 0,
@@ -62,26 +62,26 @@ impl Display {
     pub fn show(&mut self, now: Duration, snapshot: &Snapshot) {
         if let Some((then, before)) = self.last.replace((now, *snapshot)) {
             let line = line(now, snapshot, (now - then, &before));
-            match self.place {
-                Place::Terminal => {
+            match self.style {
+                ProgressStyle::Terminal => {
                     put(&format!("\r{line:<width$}", width = self.shown));
                     self.shown = line.chars().count();
                 }
-                Place::Plain => put(&format!("{line}\n")),
-                Place::Nowhere => {}
+                ProgressStyle::Plain => put(&format!("{line}\n")),
+                ProgressStyle::Silent => {}
             }
         }
     }
 
     /// Ends the line that is updated in place.
     pub fn end(&self) {
-        if self.place == Place::Terminal {
+        if self.style == ProgressStyle::Terminal {
             put("\n");
         }
     }
 
     pub fn say(&self, text: &str) {
-        if self.place != Place::Nowhere {
+        if self.style != ProgressStyle::Silent {
             put(&format!("{text}\n"));
         }
     }

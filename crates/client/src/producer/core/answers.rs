@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use klamm_types::{ErrorCode, Moment, NodeId, Offset, PartitionId, Timestamp};
 
-use super::queue::{Flight, Place, Queue};
+use super::queue::{Flight, FlightState, Queue};
 use super::{Core, Effect, Link, RequestId, Written};
 use crate::producer::config::{Acks, Guarantee};
 use crate::producer::error::{self, ProduceError};
@@ -149,7 +149,7 @@ impl<T: Clone> Core<T> {
             Verdict::Retry { refresh, unknown } => {
                 refresh_wanted = refresh;
                 flight.unknown |= unknown;
-                flight.place = Place::Due;
+                flight.state = FlightState::Due;
                 queue.retry_at = queue.retry_at.max(now + queue.patience(attempt, config.retry_backoff));
             }
             Verdict::OutOfOrder | Verdict::IdentityLost if config.guarantee != Guarantee::Idempotent => {
@@ -198,7 +198,7 @@ impl<T: Clone> Core<T> {
         let flight = &mut queue.flights[index];
         flight.unknown |= sent;
         flight.last = Some(ErrorCode::NetworkException);
-        flight.place = Place::Due;
+        flight.state = FlightState::Due;
         queue.retry_at = queue.retry_at.max(now);
     }
 
@@ -211,7 +211,7 @@ impl<T: Clone> Core<T> {
         for slot in request.slots {
             let queue = &mut self.queues[slot];
             if let Some(index) = queue.sent_with(id) {
-                queue.flights[index].place = Place::Due;
+                queue.flights[index].state = FlightState::Due;
                 queue.fail(index, error.clone(), effects);
             }
         }
@@ -238,7 +238,7 @@ impl<T> Queue<T> {
     }
 
     fn sent_with(&self, id: RequestId) -> Option<usize> {
-        let sent = |flight: &Flight<T>| matches!(flight.place, Place::Sent { id: other, .. } if other == id);
+        let sent = |flight: &Flight<T>| matches!(flight.state, FlightState::Sent { id: other, .. } if other == id);
         self.flights.iter().position(sent)
     }
 
@@ -246,7 +246,7 @@ impl<T> Queue<T> {
     fn fail(&mut self, index: usize, failure: ProduceError, effects: &mut Vec<Effect<T>>) {
         if let Some(flight) = self.flights.get_mut(index) {
             flight.unknown |= failure.may_have_had_effect();
-            flight.place = Place::Due;
+            flight.state = FlightState::Due;
         }
         if let Some(flight) = self.give_up(index) {
             effects.push(flight.meta.complete(Err(failure)));
@@ -262,7 +262,7 @@ impl<T> Queue<T> {
         effects: &mut Vec<Effect<T>>,
     ) {
         let flight = &mut self.flights[index];
-        let first = matches!(flight.place, Place::Sent { first: true, .. });
+        let first = matches!(flight.state, FlightState::Sent { first: true, .. });
         if verdict == Verdict::IdentityLost {
             self.broken = true;
             self.identity_lost = true;
@@ -271,7 +271,7 @@ impl<T> Queue<T> {
             self.put_back_or_fail(index, effects);
         } else if !first {
             // The batch overtook an earlier one. Both are sent again, in order.
-            flight.place = Place::Due;
+            flight.state = FlightState::Due;
             self.retry_at = self.retry_at.max(now);
         } else {
             // No earlier batch is unresolved, so the broker lost batches that it had acknowledged. The caller gets an
@@ -295,7 +295,7 @@ impl<T> Queue<T> {
         if flight.unknown {
             self.fail(index, ProduceError::EarlierBatchFailed, effects);
         } else {
-            flight.place = Place::PutBack;
+            flight.state = FlightState::PutBack;
         }
     }
 }

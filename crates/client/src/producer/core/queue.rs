@@ -52,7 +52,7 @@ pub(super) enum Content {
 pub(super) struct Flight<T> {
     pub batch: Batch,
     pub meta: Meta<T>,
-    pub place: Place,
+    pub state: FlightState,
     /// An earlier attempt may have been written, but its answer was lost or left it open.
     pub unknown: bool,
     /// The error code of the last attempt.
@@ -60,7 +60,7 @@ pub(super) struct Flight<T> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum FlightState {
     /// To be sent, for the first time or again.
     Due,
     /// Sent. `first`: no earlier batch was unresolved at that time.
@@ -196,7 +196,7 @@ impl<T> Queue<T> {
     /// producer epoch, so brokers refuse requests of the old one that are still on their way. Returns the producer id
     /// if a new one is needed.
     pub fn mend(&mut self) -> Option<ProducerId> {
-        if !self.broken || self.flights.iter().any(|flight| flight.place != Place::PutBack) {
+        if !self.broken || self.flights.iter().any(|flight| flight.state != FlightState::PutBack) {
             return None;
         }
         while let Some(flight) = self.flights.pop_back() {
@@ -251,7 +251,7 @@ impl<T> Queue<T> {
         let flight = Flight {
             batch,
             meta: sealed.meta,
-            place: Place::Due,
+            state: FlightState::Due,
             unknown: false,
             last: None,
         };
@@ -271,8 +271,8 @@ impl<T> Queue<T> {
 impl<T> Flight<T> {
     /// Whether the batch may be in the log.
     pub fn effect(&self) -> error::Effect {
-        match (self.unknown, self.place) {
-            (false, Place::Due | Place::PutBack) => error::Effect::None,
+        match (self.unknown, self.state) {
+            (false, FlightState::Due | FlightState::PutBack) => error::Effect::None,
             _ => error::Effect::Possible,
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use klamm_types::{ErrorCode, Moment, NodeId};
 
-use super::queue::{Place, Queue, Sealed};
+use super::queue::{FlightState, Queue, Sealed};
 use super::{Core, Effect, IdentityState, InFlight, Link, Order, Part, RequestId};
 use crate::producer::config::Acks;
 use crate::producer::error::{self, ProduceError};
@@ -179,7 +179,7 @@ impl<T: Clone> Core<T> {
         if queue.retry_at > now {
             return false;
         }
-        if queue.flights.iter().any(|flight| flight.place == Place::Due) {
+        if queue.flights.iter().any(|flight| flight.state == FlightState::Due) {
             return true;
         }
         !queue.broken && queue.flights.len() < self.flights_max(queue, now) && self.has_waiting(queue, now)
@@ -237,7 +237,7 @@ impl<T: Clone> Core<T> {
     /// Takes the next batch of a queue for request `id`, unless it is larger than `room`.
     fn next_batch(&mut self, slot: usize, id: RequestId, room: usize, effects: &mut Vec<Effect<T>>) -> Option<Part> {
         let queue = &mut self.queues[slot];
-        let due = |queue: &Queue<T>| queue.flights.iter().position(|flight| flight.place == Place::Due);
+        let due = |queue: &Queue<T>| queue.flights.iter().position(|flight| flight.state == FlightState::Due);
         if due(queue).is_none() {
             if queue.identity.is_none()
                 && let IdentityState::Known(identity) = self.identity
@@ -258,7 +258,7 @@ impl<T: Clone> Core<T> {
         if queue.flights[index].batch.size() > room {
             return None;
         }
-        queue.flights[index].place = Place::Sent { id, first: index == 0 };
+        queue.flights[index].state = FlightState::Sent { id, first: index == 0 };
         Some(Part {
             topic: queue.topic.clone(),
             topic_id: queue.topic_id,

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use super::queue::{Place, Queue};
+use super::queue::{FlightState, Queue};
 use super::{Completed, Core, Effect, Identity, IdentityState};
 use crate::consumer::TopicPartition;
 use crate::producer::error::{self, ProduceError};
@@ -201,8 +201,8 @@ impl<T> Queue<T> {
 
     /// Fails all batches but those under way.
     fn fail_waiting(&mut self, effects: &mut Vec<Effect<T>>) {
-        let waits = |place: Place| !matches!(place, Place::Sent { .. });
-        while let Some(index) = self.flights.iter().rposition(|flight| waits(flight.place)) {
+        let waits = |state: FlightState| !matches!(state, FlightState::Sent { .. });
+        while let Some(index) = self.flights.iter().rposition(|flight| waits(flight.state)) {
             let Some(flight) = self.give_up(index) else { break };
             let effect = flight.effect();
             effects.push(flight.meta.complete(Err(ProduceError::Closed { effect })));

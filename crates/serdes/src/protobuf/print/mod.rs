@@ -57,7 +57,7 @@ struct Printer<'a> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum FieldParent {
     Message,
     Oneof,
     Extension,
@@ -178,7 +178,7 @@ impl Printer<'_> {
         }
         self.gap = true;
         for field in plain {
-            self.member(name, field, Place::Message, &mut nested);
+            self.member(name, field, FieldParent::Message, &mut nested);
         }
         let oneofs: Vec<(usize, Vec<&FieldDescriptorProto>)> = oneofs.into_iter().enumerate().collect();
         for (index, fields) in self.sorted(&oneofs, |(_, fields)| fields.first().map(|field| field.number())) {
@@ -230,26 +230,26 @@ impl Printer<'_> {
             printer.options(&name, &name, options);
             printer.gap = true;
             for field in fields {
-                printer.field(scope, field, Place::Oneof);
+                printer.field(scope, field, FieldParent::Oneof);
             }
         });
     }
 
     /// A field of a message, and before it the messages that must come before its hidden one.
-    fn member(&mut self, scope: &str, field: &FieldDescriptorProto, place: Place, nested: &mut Nested<'_>) {
+    fn member(&mut self, scope: &str, field: &FieldDescriptorProto, parent: FieldParent, nested: &mut Nested<'_>) {
         if field.r#type() == Type::Group || self.map_type(scope, field).is_some() {
             for message in nested.before_hidden() {
                 self.message(scope, message);
             }
         }
-        self.field(scope, field, place);
+        self.field(scope, field, parent);
     }
 
-    fn field(&mut self, scope: &str, field: &FieldDescriptorProto, place: Place) {
+    fn field(&mut self, scope: &str, field: &FieldDescriptorProto, parent: FieldParent) {
         let is_group = field.r#type() == Type::Group;
         let map = self.map_type(scope, field);
         let label = match field.label() {
-            _ if place == Place::Oneof || map.is_some() => "",
+            _ if parent == FieldParent::Oneof || map.is_some() => "",
             Label::Repeated => "repeated ",
             Label::Required => "required ",
             Label::Optional if self.is_proto3() && !field.proto3_optional() => "",
@@ -267,7 +267,7 @@ impl Printer<'_> {
             .as_ref()
             .filter(|json_name| **json_name != lower_camel(field.name()));
         options.extend(json_name.map(|json_name| format!("json_name = {}", quoted(json_name.as_bytes()))));
-        options.extend(self.field_options(scope, field, place));
+        options.extend(self.field_options(scope, field, parent));
         let options = if options.is_empty() {
             String::new()
         } else {
@@ -284,11 +284,11 @@ impl Printer<'_> {
         }
     }
 
-    fn field_options(&self, scope: &str, field: &FieldDescriptorProto, place: Place) -> Vec<String> {
+    fn field_options(&self, scope: &str, field: &FieldDescriptorProto, parent: FieldParent) -> Vec<String> {
         let name = join(scope, field.name());
         let number = field.number().unsigned_abs();
         let options = field.options.as_ref().and_then(|_| {
-            if place == Place::Extension {
+            if parent == FieldParent::Extension {
                 return self
                     .pool
                     .get_extension_by_name(&name)
@@ -358,7 +358,7 @@ impl Printer<'_> {
             let extended = self.short(extensions[0].extendee(), scope);
             self.block(&format!("extend {extended}"), |printer| {
                 for extension in extensions {
-                    printer.field(scope, extension, Place::Extension);
+                    printer.field(scope, extension, FieldParent::Extension);
                 }
             });
         }
