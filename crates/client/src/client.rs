@@ -6,7 +6,6 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use futures_util::future::BoxFuture;
 use klamm_security::tls;
 use klamm_types::{ErrorCode, Moment, NodeId, Timestamp};
-use klamm_wire::Request;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -16,7 +15,7 @@ use crate::error::{ConnectError, MetadataError, RequestError, SecurityError, cod
 use crate::metadata::{Broker, Cluster, Keeper, LeaderHint, Topic};
 use crate::net::connector::Connector;
 use crate::net::race::{BROKER_PATIENCE, ask_in_turn};
-use crate::net::{Connection, Dialer, HostPort, Pool, Reply, address};
+use crate::net::{Connection, Dialer, HostPort, Pool, address};
 use crate::producer::{
     Producer, ProducerConfig, ProducerConfigError, TransactionError, TransactionalProducer, TransactionalProducerConfig,
 };
@@ -368,14 +367,6 @@ impl Client {
             }
         }
         addresses
-    }
-
-    /// Sends a short request to a broker.
-    pub(crate) async fn call<R: Request>(&self, node: NodeId, request: &R) -> Result<Reply, RequestError> {
-        self.connection(node)
-            .await?
-            .call(request, self.inner.config.request_timeout)
-            .await
     }
 
     /// A connection to any broker. `first` is tried before the others.

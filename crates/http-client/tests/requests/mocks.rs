@@ -10,6 +10,7 @@ use rcgen::{CertifiedKey, KeyPair};
 use tokio::io::{self, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
@@ -96,6 +97,11 @@ async fn read_request(stream: &mut Box<dyn Stream>) -> io::Result<Vec<String>> {
     Ok(parts)
 }
 
+#[expect(deprecated, reason = "the client uses this provider, too")]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}
+
 fn roots() -> Arc<RootCertStore> {
     let mut roots = RootCertStore::empty();
     roots.add(IDENTITY.cert.der().clone()).unwrap();
@@ -107,15 +113,23 @@ fn key() -> PrivateKeyDer<'static> {
 }
 
 fn acceptor() -> TlsAcceptor {
-    let verifier = WebPkiClientVerifier::builder(roots()).allow_unauthenticated().build();
-    let config = ServerConfig::builder().with_client_cert_verifier(verifier.unwrap());
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots(), provider())
+        .allow_unauthenticated()
+        .build();
+    let config = ServerConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_client_cert_verifier(verifier.unwrap());
     let config = config.with_single_cert(vec![IDENTITY.cert.der().clone()], key());
     Arc::new(config.unwrap()).into()
 }
 
 /// A client with a certificate and a login.
 pub fn client() -> Client {
-    let config = ClientConfig::builder().with_root_certificates(roots());
+    let config = ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(roots());
     let config = config.with_client_auth_cert(vec![IDENTITY.cert.der().clone()], key());
     Client::with_tls(Arc::new(config.unwrap())).login("ada", "secret")
 }
