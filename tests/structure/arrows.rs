@@ -18,16 +18,17 @@ const ALLOWED: &[(&str, &str)] = &[
     ("klamm-trace", "proto"),
     ("klamm-metadata", "types metadata-records"),
     ("klamm-replication", "types record invariants"),
+    ("klamm-hosting", "types metadata-records metadata replication"),
     ("klamm-coordinator", "types record wire metadata-records metadata"),
     ("klamm-log", "types record"),
-    ("klamm-partition", "types record log replication metadata"),
+    ("klamm-partition", "types record log replication hosting"),
     (
         "klamm-controller",
         "types metadata-records metadata proto security trace",
     ),
     (
         "klamm-broker",
-        "types record metadata-records proto metadata replication coordinator log partition controller security trace",
+        "types record metadata-records proto metadata replication hosting coordinator log partition controller security trace",
     ),
     (
         "klamm-kafka",
@@ -45,6 +46,7 @@ const ALLOWED: &[(&str, &str)] = &[
         "klamm-http",
         "types security metadata broker kafka node client registry console",
     ),
+    ("klamm-allocator", ""),
     ("klamm-verify", "client invariants types"),
     ("klamm-beside-kafka", "types record wire"),
     (
@@ -53,13 +55,13 @@ const ALLOWED: &[(&str, &str)] = &[
     ),
     (
         "klamm-sim",
-        "types record wire metadata-records metadata replication coordinator log partition invariants",
+        "types record wire metadata-records metadata replication hosting coordinator log partition invariants",
     ),
     ("klamm-faults", "client http-client verify invariants types"),
     (
         "klamm",
-        "types record wire metadata-records security proto trace metadata replication coordinator log partition controller \
-         broker kafka node http serdes client registry console http-client verify faults testkit",
+        "types record wire metadata-records security proto trace metadata replication hosting coordinator log \
+         partition controller broker kafka node http serdes client registry console http-client allocator verify faults testkit",
     ),
     ("klamm-tests", ""),
     // Takes the place of a dependency of openraft.
@@ -92,6 +94,7 @@ const FOREIGN: &[(&str, &[&str])] = &[
 const PURE: &[&str] = &[
     "klamm-metadata",
     "klamm-replication",
+    "klamm-hosting",
     "klamm-coordinator",
     "klamm-invariants",
 ];

@@ -132,9 +132,6 @@ pub struct FetchedData {
     pub records: Vec<Bytes>,
     /// For readers of committed records: the aborted transactions that overlap `records`.
     pub aborted: Vec<AbortedTransaction>,
-    /// Compaction has left no records below this offset, and there is more to read from there on. Never set in the
-    /// answer to a client.
-    pub continue_at: Option<Offset>,
     /// Set instead of records if the client's log has diverged: an epoch, and its end offset here.
     pub diverging: Option<(LeaderEpoch, Offset)>,
 }

@@ -24,12 +24,10 @@ use std::process::ExitCode;
 use std::sync::OnceLock;
 
 use clap::{CommandFactory, Parser};
+use klamm_allocator as _;
 
 use failure::Failure;
 use output::Format;
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// A replicated, partitioned commit log that speaks the Kafka protocol.
 #[derive(Parser)]
