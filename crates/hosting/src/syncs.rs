@@ -243,6 +243,9 @@ impl Scheduler {
     }
 
     fn sync(&mut self, now: Moment, partition: TopicPartition, state: LogState, effects: &mut Vec<Effect>) {
+        if is_planted(Bug::FreeJournalEarly) {
+            effects.push(Effect::Forget(partition));
+        }
         match state {
             _ if self.syncing.contains(&partition) => {}
             LogState::Busy => {}
@@ -251,9 +254,6 @@ impl Scheduler {
                 self.syncing.insert(partition);
                 self.last_sync = now;
                 effects.push(Effect::Sync(partition));
-                if is_planted(Bug::FreeJournalEarly) {
-                    effects.push(Effect::Forget(partition));
-                }
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use klamm_sim::{Counts, Keep, Options, Outcome, Plan, run, run_plan};
 
-/// In these, a flush fails while a starting broker takes batches back from its journal.
+/// In these seeds, a failing disk keeps a broker from opening one of its logs.
 const RARE_SEEDS: [u64; 2] = [7157, 19_308];
 
 fn outcomes(seeds: impl Iterator<Item = u64>, options: Options) -> Vec<Outcome> {
@@ -20,6 +20,8 @@ fn a_set_of_seeds_is_clean_and_stormy() {
     let count = |happened: fn(&Counts) -> bool| outcomes.iter().filter(|outcome| happened(&outcome.counts)).count();
     assert!(count(|it| it.leader_changes > 1) * 2 >= outcomes.len());
     assert!(count(|it| it.truncations > 0) * 3 >= outcomes.len());
+    assert!(count(|it| it.released_replicas > 0) * 8 >= outcomes.len());
+    assert!(count(|it| it.unopened_logs > 0) >= RARE_SEEDS.len());
     assert!(count(|it| it.lossy_crashes > 0) * 5 >= outcomes.len());
 }
 

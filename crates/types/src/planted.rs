@@ -87,7 +87,7 @@ bugs! {
     LoseLogStart "lose-log-start";
     /// Hosting: a new replica takes over the directory that a deleted topic of the same name has left.
     AdoptDirectory "adopt-directory";
-    /// Hosting: the journal's space is freed when a background sync starts, instead of when it ends.
+    /// Hosting: the journal's space is freed when a background sync is due, instead of when it has ended.
     FreeJournalEarly "free-journal-early";
     /// Compaction: a tombstone goes at once, before readers have seen it.
     DropTombstoneEarly "drop-tombstone-early";

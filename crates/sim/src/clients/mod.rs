@@ -96,11 +96,13 @@ impl Producer {
         }
     }
 
-    /// An idempotent producer with `acks=all`, for a partition that is not compacted.
+    /// An idempotent producer with `acks=all`, for a partition that is not compacted. It has one batch in flight: a
+    /// broker that does not know a new topic yet cannot remember that it refused a first batch (docs/decisions.md).
     pub fn safest(partition: usize, setup: &Setup, chance: &mut Chance) -> Producer {
         Producer {
             partition,
             keyed: false,
+            depth: 1,
             ..Producer::draw(0, setup, chance)
         }
     }
