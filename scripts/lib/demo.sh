@@ -5,7 +5,7 @@
 # runs for N seconds (30), and at least until the fault is over; --short halves all waiting times.
 # KLAMM: the binary to use instead of building one. For containers it must be static.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 with=docker seconds=30 share=1 report=
 while [ $# -gt 0 ]; do
@@ -14,7 +14,7 @@ while [ $# -gt 0 ]; do
   --report) report=${2:?a file} && shift ;;
   --seconds) seconds=${2:?a number} && shift ;;
   --short) seconds=0 share=2 ;;
-  *) sed -n '2,3p' "$0" && sed -n '2,6p' scripts/demo.sh && exit 2 ;;
+  *) sed -n '2,3p' "$0" && sed -n '2,6p' scripts/lib/demo.sh && exit 2 ;;
   esac
   shift
 done
@@ -38,7 +38,7 @@ tell() {
 
 # The cluster, as containers or processes: nodes 1 to 3.
 project=klamm-demo-$$
-compose() { scripts/compose --file "$composed" ${override[@]+"${override[@]}"} --project-name "$project" "$@"; }
+compose() { scripts/lib/compose --file "$composed" ${override[@]+"${override[@]}"} --project-name "$project" "$@"; }
 service() { docker ps --all --quiet --filter "label=com.docker.compose.project=$project" --filter "label=com.docker.compose.service=$1"; }
 container() { service "klamm-$1"; }
 override=()
@@ -126,7 +126,7 @@ trap finish EXIT
 demo() { # SENTENCE
   if [ -z "${KLAMM:-}" ]; then
     local triple
-    triple=$(scripts/release-target)
+    triple=$(scripts/lib/release-target)
     cargo build --quiet --release --target "$triple" --package klamm
     KLAMM=${CARGO_TARGET_DIR:-target}/$triple/release/klamm
   fi
