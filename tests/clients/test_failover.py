@@ -21,7 +21,7 @@ BOOK = (HERE / "../data/pride-and-prejudice.txt").read_bytes()
 LINES = BOOK.removesuffix(b"\n").split(b"\n")
 KLAMM, FOLDER, ENVIRONMENTS = os.environ["KLAMM"], os.environ["CLUSTER_DIR"], pathlib.Path(os.environ["ENVIRONMENTS"])
 
-CLIENTS = ["kafka-python-2.0.2", "kafka-python-2.3.3", "kafka-python-3.0.12", "confluent-kafka", "klamm"]
+CLIENTS = [*os.environ["FAILOVER_CLIENTS"].split(), "klamm"]
 # Without idempotence a batch may be written twice, since the broker can't recognise a retry. All lines must still be
 # there, in order, each at its acknowledged offset; any other records must be duplicates.
 NOT_IDEMPOTENT = {"kafka-python-2.0.2"}
