@@ -259,7 +259,7 @@ pub struct Fault {
     pub throughput_min: Option<u32>,
     /// No produce request may fail.
     pub without_failures: bool,
-    /// A run takes only seconds, so `scripts/test` includes this fault.
+    /// A run takes only seconds, so `scripts/test faults` includes this fault.
     pub quick: bool,
 }
 

@@ -12,9 +12,17 @@ use klamm_sim::{Keep, Options, run};
 use klamm_types::planted::Bug;
 use parking_lot::Mutex;
 
-/// If a bug shows in fewer than `CAUGHT_MIN` of this many seeds, the simulated faults don't exercise it.
+/// If a bug shows in fewer than [`catches_needed`] of this many seeds, the simulated faults don't exercise it.
 const SEEDS: u64 = 200;
-const CAUGHT_MIN: usize = 5;
+
+/// Five, or one with `KLAMM_QUICK=true`.
+fn catches_needed() -> usize {
+    if std::env::var("KLAMM_QUICK").as_deref() == Ok("true") {
+        1
+    } else {
+        5
+    }
+}
 
 /// The number of seeds within which a bug must be caught.
 const fn seeds_for(bug: Bug) -> u64 {
@@ -57,7 +65,7 @@ fn hunt(bug: Bug) -> Caught {
         seeds: 0,
         first: None,
     };
-    while caught.seeds < seeds_for(bug) && caught.count() < CAUGHT_MIN {
+    while caught.seeds < seeds_for(bug) && caught.count() < catches_needed() {
         let seed = caught.seeds;
         caught.seeds += 1;
         if let Some(violation) = run(seed, options, Keep::Nothing).violation {
@@ -71,7 +79,9 @@ fn hunt(bug: Bug) -> Caught {
 fn table(all: &[Caught]) -> String {
     let mut table = format!(
         "{:<28} {:>11} {:>12}  broken promises\n",
-        "planted bug", "first seed", "5 caught in"
+        "planted bug",
+        "first seed",
+        format!("{} caught in", catches_needed())
     );
     for caught in all {
         let by: Vec<String> = caught
@@ -81,7 +91,7 @@ fn table(all: &[Caught]) -> String {
             .collect();
         let (name, by) = (caught.bug.name(), by.join(", "));
         let first = caught.first.map_or("-".to_owned(), |seed| seed.to_string());
-        let within = match caught.count() < CAUGHT_MIN {
+        let within = match caught.count() < catches_needed() {
             true => "never".to_owned(),
             false => format!("{} seeds", caught.seeds),
         };
@@ -107,6 +117,6 @@ fn every_planted_bug_is_caught_by_several_seeds() {
     found.sort_by_key(|caught| caught.bug as usize);
     let table = table(&found);
     println!("{table}");
-    let missed = found.iter().any(|caught| caught.count() < CAUGHT_MIN);
+    let missed = found.iter().any(|caught| caught.count() < catches_needed());
     assert!(!missed, "too few seeds catch some of them");
 }
