@@ -394,7 +394,7 @@ impl Opening {
         }
         let (aborted, aborted_from) =
             aborted::recover(&self.segments, &self.scanned, &found.aborted, |path| self.remove(path))?;
-        let compacted_to = self.compacted_offset(&found, end)?;
+        let compacted_to = self.compacted_offset(&found)?;
         let (snapshots, producer_snapshot) = self.choose_snapshot(found.snapshots, start, end)?;
         self.shared.sync_dir(&*self.disk, &self.dir)?;
         if !hint.clean_stop {
@@ -441,9 +441,9 @@ impl Opening {
         Ok((log, recovery))
     }
 
-    fn compacted_offset(&self, found: &Inventory, end: Offset) -> Result<Offset, DiskError> {
+    fn compacted_offset(&self, found: &Inventory) -> Result<Offset, DiskError> {
         match found.has_compacted_offset {
-            true => Ok(progress::load(&*self.disk, &self.dir, end)?.unwrap_or(Offset(0))),
+            true => Ok(progress::load(&*self.disk, &self.dir, &self.segments)?.unwrap_or(Offset(0))),
             false => Ok(Offset(0)),
         }
     }

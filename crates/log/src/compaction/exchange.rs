@@ -50,7 +50,7 @@ impl Log {
         let Some(rewritten) = done.rewritten.pop_front() else {
             if done.offset > self.compacted_to {
                 self.compacted_to = done.offset;
-                progress::store(&*self.disk, &self.dir, done.offset);
+                progress::store(&*self.disk, &self.dir, done.offset, &self.segments);
             }
             return Ok(Exchanged::Wholly(done.outcome));
         };

@@ -2,7 +2,8 @@
 //!
 //! The file is a cache: without it, compaction starts at the beginning of the log. It must never claim too much, or a
 //! tombstone could expire while an older record of its key remains. So it is removed before the log is truncated below
-//! its offset.
+//! its offset. An older version does not know the file and may copy uncompacted records there again, so the file also
+//! has the size of the compacted segments, and is ignored if they have grown.
 
 use std::io;
 use std::path::Path;
@@ -12,22 +13,30 @@ use klamm_types::Offset;
 
 use crate::disk::{Disk, read_small, write_cache};
 use crate::error::DiskError;
+use crate::segment::Segment;
 
 pub(crate) const FILE: &str = "compacted-offset";
 
 /// The compacted segments MUST be durable already.
-pub(crate) fn store(disk: &dyn Disk, dir: &Path, offset: Offset) {
+pub(crate) fn store(disk: &dyn Disk, dir: &Path, offset: Offset, segments: &[Segment]) {
     // After a failure the file has an older offset, which is safe.
-    let _ = write_cache(disk, &dir.join(FILE), encode(offset).as_bytes());
+    let _ = write_cache(
+        disk,
+        &dir.join(FILE),
+        encode(offset, size_below(offset, segments)).as_bytes(),
+    );
 }
 
-/// The stored offset. A file that is damaged, or points beyond the end of the log, is removed.
-pub(crate) fn load(disk: &dyn Disk, dir: &Path, log_end: Offset) -> Result<Option<Offset>, DiskError> {
+/// The stored offset. A file that is damaged, or does not fit the segments, is removed.
+pub(crate) fn load(disk: &dyn Disk, dir: &Path, segments: &[Segment]) -> Result<Option<Offset>, DiskError> {
     let path = dir.join(FILE);
     let Some(bytes) = read_small(disk, &path).map_err(DiskError::at("reading", &path))? else {
         return Ok(None);
     };
-    let offset = decode(&bytes).filter(|offset| *offset <= log_end);
+    let fits = |&(offset, size): &(Offset, u64)| {
+        segments.last().is_some_and(|last| offset <= last.end) && size_below(offset, segments) <= size
+    };
+    let offset = decode(&bytes).filter(fits).map(|(offset, _)| offset);
     if offset.is_none() {
         remove(disk, dir)?;
     }
@@ -45,12 +54,22 @@ pub(crate) fn remove(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
     }
 }
 
-fn encode(offset: Offset) -> String {
-    format!("{} {:08x}\n", offset.0, crc32c(&offset.0.to_be_bytes()))
+fn size_below(offset: Offset, segments: &[Segment]) -> u64 {
+    segments
+        .iter()
+        .take_while(|segment| segment.base < offset)
+        .map(|segment| segment.size)
+        .sum()
 }
 
-fn decode(bytes: &[u8]) -> Option<Offset> {
+fn encode(offset: Offset, size: u64) -> String {
+    let numbers = format!("{} {size}", offset.0);
+    format!("{numbers} {:08x}\n", crc32c(numbers.as_bytes()))
+}
+
+fn decode(bytes: &[u8]) -> Option<(Offset, u64)> {
     let text = str::from_utf8(bytes).ok()?;
-    let offset = Offset(text.split_once(' ')?.0.parse().ok()?);
-    (encode(offset) == text).then_some(offset)
+    let mut numbers = text.split(' ');
+    let (offset, size) = (Offset(numbers.next()?.parse().ok()?), numbers.next()?.parse().ok()?);
+    (encode(offset, size) == text).then_some((offset, size))
 }

@@ -1,6 +1,7 @@
 //! Compaction keeps its progress across restarts, and when the disk is short of space.
 
 use super::*;
+use crate::disk::{read_small, write_cache};
 
 /// Appends about one segment, in which a third of the records are replaced.
 fn append_segment(log: &mut Log, number: usize) {
@@ -41,12 +42,17 @@ fn records_that_replace_a_truncated_range_are_compacted_after_a_restart() {
         let disk = SimDisk::new();
         let mut log = dirty_log(&disk);
         compact_at(&mut log, 1000);
+        let path = dir().join("compacted-offset");
+        let stored = read_small(&disk, &path).unwrap().unwrap();
         match start_again {
             true => log.truncate_fully_and_start_at(Offset(0)).unwrap(),
             false => assert_eq!(log.truncate_to(Offset(0)).unwrap(), Offset(0)),
         }
         (0..6).for_each(|number| append_segment(&mut log, number));
         fill(&mut log);
+        assert_eq!(disk.file_size(&path), None);
+        // An older version would have left the file in place.
+        write_cache(&disk, &path, &stored).unwrap();
         let mut log = reopen(&disk, log);
         compact_at(&mut log, 1000);
         assert_eq!(kept(&log).len(), 12);
