@@ -133,6 +133,12 @@ fn manner(flags: OpenFlags) -> (bool, bool) {
 }
 
 impl Filesystem for Shell {
+    fn init(&mut self, _req: &Request, config: &mut fuser::KernelConfig) -> std::io::Result<()> {
+        // As with virtiofs, the kernel then sends no sync after an asynchronous direct write, whatever its flags.
+        let _ = config.add_capabilities(fuser::InitFlags::FUSE_ASYNC_DIO);
+        Ok(())
+    }
+
     fn lookup(&self, _req: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         entry(self.on_tree(|tree| tree.look_up(parent, name)), reply);
     }

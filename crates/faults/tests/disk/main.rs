@@ -15,6 +15,7 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use klamm_faults::disk::{Disk, NamesLast, Survivors, Trouble};
+use klamm_log::{Disk as _, RealDisk};
 use rustix::fs::{FallocateFlags, FlockOperation, fallocate, flock, statvfs};
 use tempfile::TempDir;
 
@@ -77,6 +78,18 @@ fn sync_folder(path: &Path) {
 
 fn is_error<T>(result: std::io::Result<T>, number: rustix::io::Errno) -> bool {
     result.is_err_and(|error| error.raw_os_error() == Some(number.raw_os_error()))
+}
+
+#[test]
+fn a_journal_write_on_fuse_does_not_rely_on_write_flags() {
+    let Some(mut mounted) = Mounted::new() else { return };
+    drop(mounted.synced("journal.0", &[0; 4096]));
+    let journal = RealDisk.open_direct(&mounted.path("journal.0")).unwrap();
+    assert!(journal.direct().is_none(), "io_uring must not get this file");
+    journal.write_durably(&[1; 4096], 0).unwrap();
+    drop(journal);
+    mounted.lose_power();
+    assert_eq!(fs::read(mounted.path("journal.0")).unwrap(), [1; 4096]);
 }
 
 #[test]

@@ -266,6 +266,23 @@ async fn retention_moves_the_log_start() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn retention_continues_until_a_long_run_of_segments_is_deleted() {
+    let cluster = one_broker().await;
+    cluster
+        .change(|meta| meta.set_config("orders", "segment.bytes", "1048576"))
+        .await;
+    let node = cluster.node(0);
+    for _ in 0..6 {
+        produce(node, ORDERS, &"x".repeat(600_000)).await.unwrap();
+    }
+    node.partitions.shared.workers.send(ORDERS, Command::Retain(ORDERS));
+    // The worker queues the second command before it answers the first question.
+    node.partitions.statuses().await;
+    assert_eq!(node.partitions.statuses().await[0].log_start_offset, LogStartOffset(6));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_too_old_before_the_metadata_tell_what_a_topic_keeps() {
     let mut cluster = one_broker().await;
     // Written long ago by its timestamp. After the next start, there is no metadata at first.
