@@ -12,12 +12,17 @@ use crate::{PayloadError, varint};
 
 /// A few bytes may stand for arrays of any length, if their items need none.
 const JSON_BYTES_MAX: usize = if cfg!(test) { 1 << 20 } else { 64 << 20 };
+/// Below that limit, the JSON is bounded by the payload's size: a fixed allowance, plus room for field names.
+const JSON_BYTES_BASE: usize = 64 << 10;
+const JSON_BYTES_PER_PAYLOAD_BYTE: usize = 1 << 10;
 
 pub fn read(types: &Types, payload: &[u8]) -> Result<String, PayloadError> {
+    let allowance = payload.len().saturating_mul(JSON_BYTES_PER_PAYLOAD_BYTE);
     let mut reader = Reader {
         types,
         payload,
         out: String::with_capacity(payload.len() * 2),
+        out_bytes_max: allowance.saturating_add(JSON_BYTES_BASE),
         depth: 0,
     };
     reader.value(types.root)?;
@@ -35,6 +40,7 @@ struct Reader<'a> {
     /// What is left of it.
     payload: &'a [u8],
     out: String,
+    out_bytes_max: usize,
     depth: usize,
 }
 
@@ -49,6 +55,12 @@ impl<'a> Reader<'a> {
             return Err(Trouble::new(format!(
                 "as JSON, the payload has more than {} MiB",
                 JSON_BYTES_MAX >> 20
+            )));
+        }
+        if self.out.len() > self.out_bytes_max {
+            return Err(Trouble::new(format!(
+                "the JSON exceeds {} KiB, the limit for a payload of this size",
+                self.out_bytes_max >> 10
             )));
         }
         self.depth += 1;
