@@ -17,7 +17,7 @@ const DEPTH_MAX: usize = 31;
 const NAME_BYTES_MAX: usize = 512;
 
 /// The messages that describe options. Another definition of them would spoil how options are read.
-const OPTIONS: &[&str] = &[
+pub const OPTIONS: &[&str] = &[
     "google.protobuf.FileOptions",
     "google.protobuf.MessageOptions",
     "google.protobuf.FieldOptions",
@@ -31,7 +31,19 @@ const OPTIONS: &[&str] = &[
 
 /// Returns the number of definitions.
 pub fn check(file: &FileDescriptorProto) -> Result<usize, SchemaError> {
-    let mut check = Check { definitions: 0 };
+    check_file(file, OPTIONS)
+}
+
+/// Like [`check`], for a file that sets no options and may therefore define their messages.
+pub fn check_descriptor_file(file: &FileDescriptorProto) -> Result<usize, SchemaError> {
+    check_file(file, &[])
+}
+
+fn check_file(file: &FileDescriptorProto, reserved: &'static [&'static str]) -> Result<usize, SchemaError> {
+    let mut check = Check {
+        definitions: 0,
+        reserved,
+    };
     let package = file.package();
     if !package.is_empty() {
         package
@@ -65,6 +77,8 @@ pub fn check(file: &FileDescriptorProto) -> Result<usize, SchemaError> {
 
 struct Check {
     definitions: usize,
+    /// Messages that the file may not define.
+    reserved: &'static [&'static str],
 }
 
 impl Check {
@@ -101,7 +115,7 @@ impl Check {
                 "{name} lies in more than {DEPTH_MAX} messages"
             )));
         }
-        if OPTIONS.contains(&name.as_str()) {
+        if self.reserved.contains(&name.as_str()) {
             return Err(SchemaError::new(format!(
                 "{name} is defined by google/protobuf/descriptor.proto, which needs no reference"
             )));

@@ -43,6 +43,10 @@ const FILES: &[(&str, &str)] = &[
         "message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }",
     ),
     (
+        "confluent/type/variant.proto",
+        "message Variant { bytes metadata = 1; bytes value = 2; }",
+    ),
+    (
         "google/type/calendar_period.proto",
         "enum CalendarPeriod { CALENDAR_PERIOD_UNSPECIFIED = 0; DAY = 1; WEEK = 2; FORTNIGHT = 3; MONTH = 4; QUARTER = 5;
             HALF = 6; YEAR = 7; }",
@@ -158,6 +162,7 @@ mod tests {
         let text = format!("syntax = \"proto3\";\n{imports}message Money {{ google.type.Money amount = 1; }}");
         ProtobufSchema::parse(&text, &[]).unwrap();
         assert_eq!(file("google/protobuf/nothing.proto"), None);
+        assert!(file("confluent/type/variant.proto").is_some());
         assert_eq!(file("shop.proto"), None);
     }
 }

@@ -7,6 +7,7 @@ use prost_reflect::{DescriptorPool, FileDescriptor};
 use prost_types::{DescriptorProto, FileDescriptorProto};
 
 use super::check::{self, DEFINITIONS_MAX, too_many};
+use super::descriptor_file::{is_descriptor_file, without_options};
 use super::known;
 use super::names::join;
 use super::options::{OpenOptions, take_open};
@@ -46,7 +47,13 @@ pub fn link(text: &str, references: &[Reference]) -> Result<Linked, SchemaError>
         extensions: HashSet::new(),
         definitions: 0,
     };
-    let source = linker.checked(Source::read(text)?)?;
+    let source = Source::read(text)?;
+    let source = if is_descriptor_file(&source.file) {
+        check::check_descriptor_file(&source.file)?;
+        without_options(source.file)
+    } else {
+        linker.checked(source)?
+    };
     let (imports, open) = linker.add(MAIN, source, 0)?;
     let file = linker.pool.get_file_by_name(MAIN);
     let file = file.ok_or_else(|| SchemaError::new("the schema is not among its files"))?;

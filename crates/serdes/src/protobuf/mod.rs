@@ -5,6 +5,7 @@
 
 mod check;
 mod compare;
+mod descriptor_file;
 mod from_json;
 mod indexes;
 mod known;

@@ -374,3 +374,24 @@ fn small_payloads_stay_small() {
     let payload = [&b"\0"[..], &b"\x0a\0".repeat(5_000)].concat();
     assert!(schema.to_json(&payload).is_err());
 }
+
+#[test]
+fn descriptor_proto_can_be_registered_and_referenced() {
+    let path = "google/protobuf/descriptor.proto";
+    let real = STANDARD.encode(known::file(path).unwrap().encode_to_vec());
+    let mistyped = "package google.protobuf; option java_package = 1;
+        message FileOptions { optional int32 java_package = 1; }";
+    for text in [real.as_str(), mistyped] {
+        let schema = parse(text);
+        assert!(schema.text().contains("message FileOptions"));
+        assert_eq!(parse(&schema.serialized()).text(), schema.text());
+        let reference = Reference {
+            name: path.to_owned(),
+            text: schema.text().to_owned(),
+        };
+        assert_eq!(
+            ProtobufSchema::parse(OLD_SYNTAX, &[reference]).unwrap().text(),
+            OLD_SYNTAX
+        );
+    }
+}
