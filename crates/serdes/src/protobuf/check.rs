@@ -46,9 +46,10 @@ fn check_file(file: &FileDescriptorProto, reserved: &'static [&'static str]) -> 
     };
     let package = file.package();
     if !package.is_empty() {
+        // A hyphen is allowed wherever a digit is.
         package
             .split('.')
-            .try_for_each(|part| check.define("", part).map(drop))?;
+            .try_for_each(|part| check.define("", &part.replace('-', "0")).map(drop))?;
         if package.len() > NAME_BYTES_MAX {
             return Err(SchemaError::new("the name of the package is too long"));
         }

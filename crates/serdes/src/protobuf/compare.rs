@@ -9,6 +9,7 @@ use std::collections::{HashMap, HashSet};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, OneofDescriptor, Syntax};
 
 use super::link::{Linked, is_main};
+use super::similar_fields::declared;
 
 /// Nobody reads more.
 const FOUND_MAX: usize = 100;
@@ -67,7 +68,13 @@ impl Comparison {
             // A oneof may vanish as a whole.
             if !kept.is_empty() || names.contains(oneof.name()) {
                 for field in removed {
-                    self.report(|| format!("The field {} was removed from {}.", field.name(), oneof.full_name()));
+                    self.report(|| {
+                        format!(
+                            "The field {} was removed from {}.",
+                            declared(field.name()),
+                            oneof.full_name()
+                        )
+                    });
                 }
             }
         }
@@ -98,7 +105,7 @@ impl Comparison {
         };
         let excluded_each_other = first.is_some() && before.iter().all(|(_, oneof)| oneof == first);
         if before.len() > 1 && !excluded_each_other {
-            let names: Vec<&str> = before.iter().map(|(field, _)| field.name()).collect();
+            let names: Vec<&str> = before.iter().map(|(field, _)| declared(field.name())).collect();
             self.report(|| {
                 format!(
                     "Only one of {} can be set now, in {}.",
@@ -110,7 +117,7 @@ impl Comparison {
     }
 
     fn field(&mut self, older: &FieldDescriptor, newer: &FieldDescriptor) {
-        let name = newer.full_name();
+        let name = declared(newer.full_name());
         if older.is_map() != newer.is_map() {
             return self.report(|| {
                 format!(

@@ -11,6 +11,7 @@ use super::descriptor_file::{is_descriptor_file, without_options};
 use super::known;
 use super::names::join;
 use super::options::{OpenOptions, take_open};
+use super::similar_fields::add_suffixes;
 use super::source::{Source, with_header};
 use crate::{Reference, SchemaError};
 
@@ -126,7 +127,10 @@ impl Linker<'_> {
             syntax: file.syntax.clone(),
             ..Default::default()
         };
-        let bytes = registered.unwrap_or_else(|| file.encode_to_vec());
+        let mut bytes = registered.unwrap_or_else(|| file.encode_to_vec());
+        if file.syntax() == "proto3" {
+            bytes = add_suffixes(&bytes)?;
+        }
         let linked = self
             .pool
             .decode_file_descriptor_proto(with_header(&bytes, &header)?.as_slice());

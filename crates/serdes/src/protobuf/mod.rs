@@ -7,12 +7,14 @@ mod check;
 mod compare;
 mod descriptor_file;
 mod from_json;
+mod hyphens;
 mod indexes;
 mod known;
 mod link;
 mod names;
 mod options;
 mod print;
+mod similar_fields;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -72,7 +74,9 @@ impl ProtobufSchema {
             ..Default::default()
         };
         // The descriptor was just read, so its fields can be read again.
-        source::with_header(&file.encode_to_vec(), &header).map_or(String::new(), |bytes| STANDARD.encode(bytes))
+        similar_fields::remove_suffixes(&file.encode_to_vec())
+            .and_then(|bytes| source::with_header(&bytes, &header))
+            .map_or(String::new(), |bytes| STANDARD.encode(bytes))
     }
 
     /// Why this schema can't read what the older one wrote.

@@ -6,7 +6,8 @@ use base64::engine::general_purpose::STANDARD;
 use prost::Message;
 use prost_types::FileDescriptorProto;
 
-use super::wire;
+use super::similar_fields::rename_synthetic_oneofs;
+use super::{hyphens, wire};
 use crate::SchemaError;
 
 /// A registry stores each schema in one record, which is usually limited to 1 MiB.
@@ -43,7 +44,8 @@ impl Source {
         if text.bytes().filter(|byte| MARKS.contains(byte)).count() > MARKS_MAX {
             return Err(SchemaError::new("the file has too many definitions"));
         }
-        let mut file = protox_parse::parse("", text).map_err(|error| {
+        let parsed = protox_parse::parse("", text).or_else(|error| hyphens::parse(text).ok_or(error));
+        let mut file = parsed.map_err(|error| {
             if has_edition(text) {
                 return SchemaError::new(EDITIONS);
             }
@@ -51,6 +53,7 @@ impl Source {
             SchemaError::new(format!("{place}{error}"))
         })?;
         file.source_code_info = None;
+        file.message_type.iter_mut().for_each(rename_synthetic_oneofs);
         Ok(Source { file, registered: None })
     }
 

@@ -395,3 +395,37 @@ fn descriptor_proto_can_be_registered_and_referenced() {
         );
     }
 }
+
+#[test]
+fn names_that_connectors_generate_are_accepted() {
+    let text = r#"syntax = "proto3";
+package eu-west-1.store;
+
+import "confluent/meta.proto";
+
+message Value {
+  optional int64 id = 1 [(confluent.field_meta) = { doc: "row-id" }];
+  optional string _id = 2;
+  Flags flags = 3;
+
+  message Flags {
+    bool deleted = 1;
+    string __deleted = 2;
+  }
+}
+"#;
+    let schema = parse(text);
+    assert_eq!(schema.text(), text);
+    assert_eq!(parse(&schema.serialized()).text(), text);
+    let qualified = text.replace("Flags flags", "/* it's */ .eu-west-1.store.Value.Flags flags");
+    assert_eq!(parse(&qualified).text(), text);
+    let payload = schema.from_json(r#"{"id":7,"_id":"a"}"#).unwrap();
+    assert_eq!(payload, b"\0\x08\x07\x12\x01a");
+    assert_eq!(schema.to_json(&payload).unwrap(), r#"{"id":"7","Id":"a"}"#);
+    for name in ["id", "id_", "a-b"] {
+        assert!(
+            ProtobufSchema::parse(&text.replace("_id", name), &[]).is_err(),
+            "{name}"
+        );
+    }
+}

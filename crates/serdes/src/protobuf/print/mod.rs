@@ -14,6 +14,7 @@ use prost_types::{
 use super::link::Linked;
 use super::names::{Names, join};
 use super::options::quoted;
+use super::similar_fields::declared;
 use nested::{Nested, local_type};
 
 /// The largest numbers of fields and of values in enums. People write `max`.
@@ -258,14 +259,17 @@ impl Printer<'_> {
         let (kind, name) = if is_group {
             ("group".to_owned(), local_type(field))
         } else {
-            (map.unwrap_or_else(|| self.type_name(scope, field)), field.name())
+            (
+                map.unwrap_or_else(|| self.type_name(scope, field)),
+                declared(field.name()),
+            )
         };
         let mut options: Vec<String> = Vec::new();
         options.extend(default(field).map(|value| format!("default = {value}")));
         let json_name = field
             .json_name
             .as_ref()
-            .filter(|json_name| **json_name != lower_camel(field.name()));
+            .filter(|json_name| **json_name != lower_camel(declared(field.name())));
         options.extend(json_name.map(|json_name| format!("json_name = {}", quoted(json_name.as_bytes()))));
         options.extend(self.field_options(scope, field, parent));
         let options = if options.is_empty() {
@@ -285,7 +289,7 @@ impl Printer<'_> {
     }
 
     fn field_options(&self, scope: &str, field: &FieldDescriptorProto, parent: FieldParent) -> Vec<String> {
-        let name = join(scope, field.name());
+        let name = join(scope, declared(field.name()));
         let number = field.number().unsigned_abs();
         let options = field.options.as_ref().and_then(|_| {
             if parent == FieldParent::Extension {

@@ -14,6 +14,7 @@ use base64::engine::general_purpose::STANDARD;
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 
 use super::indexes;
+use super::similar_fields::declared;
 use super::wire::{self, Value};
 use crate::PayloadError;
 use crate::json::write_string;
@@ -155,7 +156,7 @@ impl Writer {
                 Err(_) => {
                     return Err(PayloadError::new(format!(
                         "the text in {} is not UTF-8",
-                        field.full_name()
+                        declared(field.full_name())
                     )));
                 }
             },
