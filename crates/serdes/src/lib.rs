@@ -19,6 +19,7 @@ mod table;
 mod varint;
 
 use std::fmt;
+use std::hash::{DefaultHasher, Hasher};
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -114,7 +115,15 @@ enum Parsed {
 }
 
 impl Schema {
+    /// Parses and [validates](Schema::validate) a new schema.
     pub fn parse(kind: SchemaType, text: &str, references: &[Reference]) -> Result<Schema, SchemaError> {
+        let schema = Schema::parse_stored(kind, text, references)?;
+        schema.validate()?;
+        Ok(schema)
+    }
+
+    /// Parses a schema that a registry may already hold, without applying the rules for new schemas.
+    pub fn parse_stored(kind: SchemaType, text: &str, references: &[Reference]) -> Result<Schema, SchemaError> {
         let bytes = text.len() + references.iter().map(|reference| reference.text.len()).sum::<usize>();
         if bytes > SCHEMA_BYTES_MAX {
             return Err(SchemaError::new(format!(
@@ -127,6 +136,34 @@ impl Schema {
             SchemaType::Protobuf => Parsed::Protobuf(Arc::new(ProtobufSchema::parse(text, references)?)),
         };
         Ok(Schema { parsed })
+    }
+
+    /// Applies the rules for new schemas: Avro names must be identifiers, and Avro defaults must fit their types.
+    pub fn validate(&self) -> Result<(), SchemaError> {
+        match &self.parsed {
+            Parsed::Avro(schema) => schema.validate(),
+            Parsed::Json(_) | Parsed::Protobuf(_) => Ok(()),
+        }
+    }
+
+    /// Whether both texts describe the same schema. In Avro, the order of attributes is irrelevant, and a referenced
+    /// type equals its inlined definition.
+    pub fn is_equivalent(&self, other: &Schema) -> bool {
+        match (&self.parsed, &other.parsed) {
+            (Parsed::Avro(schema), Parsed::Avro(other)) => schema.inlined() == other.inlined(),
+            _ => self.kind() == other.kind() && self.text() == other.text(),
+        }
+    }
+
+    /// A hash that is equal for schemas that are equivalent after normalization. It may change between releases.
+    pub fn equivalence_hash(&self) -> u64 {
+        let text = match &self.parsed {
+            Parsed::Avro(schema) => schema.inlined(),
+            Parsed::Json(_) | Parsed::Protobuf(_) => self.normalized(),
+        };
+        let mut hasher = DefaultHasher::new();
+        hasher.write(text.as_bytes());
+        hasher.finish()
     }
 
     pub fn kind(&self) -> SchemaType {

@@ -360,7 +360,8 @@ impl SchemaRegistry {
         references: &[SubjectVersion],
     ) -> Result<Schema, RegistryError> {
         let needed = self.needed(name, references).await?;
-        Schema::parse(kind, text, &needed).map_err(|cause| RegistryError::BadSchema {
+        // The registry decides whether the rules for new schemas apply.
+        Schema::parse_stored(kind, text, &needed).map_err(|cause| RegistryError::BadSchema {
             schema: name.to_owned(),
             cause,
         })

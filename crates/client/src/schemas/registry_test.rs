@@ -19,8 +19,9 @@ struct Order {
     pears: u32,
 }
 
+/// The default does not fit its type, as in many schemas that registries hold.
 const ORDER: &str = r#"{"type": "record", "name": "Order", "fields": [
-    {"name": "customer", "type": "string"}, {"name": "apples", "type": "int"},
+    {"name": "customer", "type": "string", "default": null}, {"name": "apples", "type": "int"},
     {"name": "size", "type": ["null", "Size"]}
 ]}"#;
 const SIZE: &str = r#"{"type": "enum", "name": "Size", "symbols": ["SMALL", "LARGE"]}"#;

@@ -52,7 +52,7 @@ pub async fn lookup(call: Call, Json(wanted): Json<Wanted>) -> Answer {
     call.check_read(&subject)?;
     let wanted = complete(&call, &subject, wanted)?;
     let (searched, filter) = (state.clone(), call.filter());
-    let look = move |_: &_| decide::lookup(&searched, &subject, &wanted, filter);
+    let look = move |schemas: &_| decide::lookup(&searched, schemas, &subject, &wanted, filter);
     let found = call.registry.compute(look).await?;
     call.check_read(&found.subject)?;
     answer(call.describe(&state, &found).await?)

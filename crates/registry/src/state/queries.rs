@@ -228,6 +228,11 @@ pub fn part<T: DeserializeOwned>(settings: &Settings, name: &str) -> Result<Opti
     })
 }
 
+/// A boolean setting, if it is set.
+pub fn flag(settings: &Settings, name: &str) -> Option<bool> {
+    settings.get(name)?.as_bool()
+}
+
 /// The level of these settings; BACKWARD if they have none.
 pub fn level(settings: &Settings) -> Level {
     let name = settings.get("compatibilityLevel").and_then(|level| level.as_str());

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use klamm_serdes::{Schema, SchemaType};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Found, State};
 use crate::content::{Content, Guid, Reference};
@@ -30,6 +30,8 @@ type Key = (String, SchemaType, Guid);
 struct Remembered {
     schemas: HashMap<Key, Schema>,
     text_bytes: usize,
+    /// Outlives `schemas`, so that searching a large subject does not parse all its versions again.
+    hashes: HashMap<Key, u64>,
     /// What [`State::replaced`] was.
     replaced: u64,
 }
@@ -48,8 +50,23 @@ impl Schemas {
         Ok(schema)
     }
 
-    /// The same, but only if it need not be read again.
+    /// The [`Schema::equivalence_hash`] of a registered version, or `None` if the version can't be parsed.
+    pub fn hash(&self, state: &State, found: &Found) -> Option<u64> {
+        let key = key(found);
+        if let Some(hash) = self.cache(state).hashes.get(&key) {
+            return Some(*hash);
+        }
+        let hash = self.of(state, found).ok()?.equivalence_hash();
+        self.cache(state).hashes.insert(key, hash);
+        Some(hash)
+    }
+
+    /// The schema of a registered version, if it is cached.
     pub fn remembered(&self, state: &State, found: &Found) -> Option<Schema> {
+        self.cache(state).schemas.get(&key(found)).cloned()
+    }
+
+    fn cache(&self, state: &State) -> MutexGuard<'_, Remembered> {
         let mut remembered = self.remembered.lock();
         if remembered.replaced != state.replaced {
             *remembered = Remembered {
@@ -57,7 +74,7 @@ impl Schemas {
                 ..Remembered::default()
             };
         }
-        remembered.schemas.get(&key(found)).cloned()
+        remembered
     }
 }
 
@@ -86,7 +103,7 @@ fn key(found: &Found) -> Key {
 pub fn parse(state: &State, subject: &str, content: &Content) -> Result<Schema, RegistryError> {
     let mut collected = Collected::default();
     collected.add(state, subject, &content.references, 0)?;
-    let parsed = Schema::parse(content.schema_type, &content.schema, &collected.references);
+    let parsed = Schema::parse_stored(content.schema_type, &content.schema, &collected.references);
     parsed.map_err(|error| RegistryError::InvalidSchema {
         reason: error.to_string(),
     })

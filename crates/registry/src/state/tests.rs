@@ -1,5 +1,7 @@
 //! Stories of a registry: each request is decided, and its records are applied.
 
+mod migration;
+
 use super::compatibility::Level;
 use super::decide::{self, Decision, Wanted, Which};
 use super::*;
@@ -37,11 +39,17 @@ impl Story {
         Ok((found.number, found.version.id))
     }
 
+    /// Returns version and id.
+    fn lookup(&self, subject: &str, wanted: &Wanted) -> Result<(i32, u32), RegistryError> {
+        let found = decide::lookup(&self.state, &self.schemas, subject, wanted, Filter::Present)?;
+        Ok((found.number, found.version.id))
+    }
+
     fn versions(&self, subject: &str, filter: Filter) -> Vec<i32> {
         self.state.versions(subject, filter).map(|found| found.number).collect()
     }
 
-    fn set(&mut self, subject: Option<&str>, name: &str, value: &str) {
+    fn set(&mut self, subject: Option<&str>, name: &str, value: impl Into<serde_json::Value>) {
         let change = [(name.to_owned(), value.into())].into_iter().collect();
         let decided = decide::change_settings(&self.state, subject, change);
         self.then(decided).unwrap();
@@ -77,9 +85,9 @@ fn a_schema_has_one_id_wherever_it_is_registered() {
         .map(|found| found.subject.to_string())
         .collect();
     assert_eq!(users, ["orders", "returns"]);
-    let found = decide::lookup(&story.state, "orders", &avro(&spaced), Filter::Present).unwrap();
+    let found = decide::lookup(&story.state, &story.schemas, "orders", &avro(&spaced), Filter::Present).unwrap();
     assert_eq!((found.number, found.version.id), (1, 1));
-    let missing = decide::lookup(&story.state, "returns", &avro(ORDER), Filter::Present);
+    let missing = decide::lookup(&story.state, &story.schemas, "returns", &avro(ORDER), Filter::Present);
     assert_eq!(missing, Err(RegistryError::SchemaNotFound));
 }
 
@@ -167,6 +175,11 @@ fn a_schema_that_others_refer_to_stays() {
         version: -1,
     }]);
     assert_eq!(story.register("orders", &wanted), Ok((1, 2)));
+    let inlined = order.replace(r#""Customer""#, r#"{"type":"record","name":"Customer","fields":[]}"#);
+    assert_eq!(story.lookup("orders", &avro(&inlined)), Ok((1, 2)));
+    assert_eq!(story.register("orders", &avro(&inlined)), Ok((1, 2)));
+    let different = avro(&inlined.replace("[]", r#"[{"name":"age","type":"int"}]"#));
+    assert_eq!(story.lookup("orders", &different), Err(RegistryError::SchemaNotFound));
     let reference = &story.state.version("orders", 1).unwrap().version.content.references[0];
     assert_eq!(reference.version, 1, "the latest version of that time");
     let refused = decide::delete_version(&story.state, "customer", Which::Latest, false).unwrap_err();

@@ -40,7 +40,6 @@ pub fn finish(
             union.plain = plain;
         }
     }
-    check_defaults(&types)?;
     Ok(types)
 }
 
@@ -99,9 +98,45 @@ fn json_forms(found: &Type) -> u8 {
     }
 }
 
+/// The rules for new schemas. Referenced schemas are already stored, so their types are exempt.
+pub fn validate(types: &Types) -> Result<(), SchemaError> {
+    for found in &types.list[types.first_own..] {
+        if let Some(named) = found.kind.named() {
+            check_name(&named.name.simple)?;
+        }
+        match &found.kind {
+            Kind::Record(record) => record
+                .fields
+                .keys()
+                .try_for_each(|name| check_name(name))
+                .map_err(|error| {
+                    SchemaError::new(format!("in the record {}: {error}", quoted(&record.named.name.simple)))
+                })?,
+            Kind::Enum(definition) => definition.symbols.iter().try_for_each(|name| check_name(name))?,
+            _ => {}
+        }
+    }
+    check_defaults(types)
+}
+
+fn check_name(name: &str) -> Result<(), SchemaError> {
+    let starts = name.starts_with(|letter: char| letter.is_ascii_alphabetic() || letter == '_');
+    if starts
+        && name
+            .chars()
+            .all(|letter| letter.is_ascii_alphanumeric() || letter == '_')
+    {
+        return Ok(());
+    }
+    let name = quoted(name);
+    Err(SchemaError::new(format!(
+        "{name} is no name: one has letters, digits and _, and doesn't begin with a digit"
+    )))
+}
+
 fn check_defaults(types: &Types) -> Result<(), SchemaError> {
     let mut values = 0;
-    for found in &types.list {
+    for found in &types.list[types.first_own..] {
         let Kind::Record(record) = &found.kind else { continue };
         for (name, field) in &record.fields {
             if let Some(default) = &field.default

@@ -37,6 +37,14 @@ impl AvroSchema {
         Ok(AvroSchema { types, text })
     }
 
+    pub fn validate(&self) -> Result<(), SchemaError> {
+        check::validate(&self.types)
+    }
+
+    pub fn inlined(&self) -> String {
+        print::inlined(&self.types).unwrap_or_else(|_| self.normalized())
+    }
+
     pub fn text(&self) -> &str {
         &self.text
     }
@@ -64,6 +72,8 @@ struct Types {
     root: TypeId,
     /// The names of the schemas that this one refers to: it doesn't define them again.
     referred: HashSet<String>,
+    /// The types before this index are primitives or come from references.
+    first_own: usize,
 }
 
 impl Index<TypeId> for Types {

@@ -57,12 +57,14 @@ pub fn parse(text: &str, references: &[Reference]) -> Result<Types, SchemaError>
         })?;
         referred.extend(parser.list[root.0].kind.named().map(|named| named.name.full()));
     }
+    let first_own = parser.list.len();
     let root = parser.document(text)?;
     check::finish(
         Types {
             list: parser.list,
             root,
             referred,
+            first_own,
         },
         &parser.names,
         &parser.repeated,
@@ -215,7 +217,6 @@ impl Parser {
             return Err(SchemaError::new(format!("a field is an object, not {}", json.kind())));
         };
         let name = text(object, "name").ok_or_else(|| lacks("field", "name", object))?;
-        check_name(name)?;
         let json = object.get("type").ok_or_else(|| lacks("field", "type", object))?;
         let type_id = self.schema(json, namespace)?;
         let order = match text(object, "order").map(str::to_ascii_lowercase).as_deref() {
@@ -253,7 +254,6 @@ impl Parser {
         }
         let mut symbols = IndexSet::new();
         for symbol in strings(object, "symbols")? {
-            check_name(symbol)?;
             if !symbols.insert(symbol.to_owned()) {
                 let name = quoted(&named.name.simple);
                 return Err(SchemaError::new(format!(
@@ -305,7 +305,6 @@ const NAME_BYTES_MAX: usize = 1024;
 fn named(object: &Object, outer: Option<&str>) -> Result<Named, SchemaError> {
     let name = text(object, "name").ok_or_else(|| lacks("type", "name", object))?;
     let name = Name::new(name, text(object, "namespace").or(outer));
-    check_name(&name.simple)?;
     if name.full().len() > NAME_BYTES_MAX {
         return Err(SchemaError::new("the full name of a type is too long"));
     }
@@ -319,21 +318,6 @@ fn named(object: &Object, outer: Option<&str>) -> Result<Named, SchemaError> {
         aliases,
         doc: text(object, "doc").map(str::to_owned),
     })
-}
-
-fn check_name(name: &str) -> Result<(), SchemaError> {
-    let starts = name.starts_with(|letter: char| letter.is_ascii_alphabetic() || letter == '_');
-    if starts
-        && name
-            .chars()
-            .all(|letter| letter.is_ascii_alphanumeric() || letter == '_')
-    {
-        return Ok(());
-    }
-    let name = quoted(name);
-    Err(SchemaError::new(format!(
-        "{name} is no name: one has letters, digits and _, and doesn't begin with a digit"
-    )))
 }
 
 fn text<'a>(object: &'a Object, attribute: &str) -> Option<&'a str> {

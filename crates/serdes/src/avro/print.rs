@@ -24,10 +24,19 @@ pub enum Form {
 }
 
 pub fn print(types: &Types, form: Form) -> Result<String, SchemaError> {
+    print_except(types, form, types.referred.clone())
+}
+
+/// The normalized form with the definitions of all referenced types inlined.
+pub fn inlined(types: &Types) -> Result<String, SchemaError> {
+    print_except(types, Form::Normalized, HashSet::new())
+}
+
+fn print_except(types: &Types, form: Form, known: HashSet<String>) -> Result<String, SchemaError> {
     let mut printer = Printer {
         types,
         form,
-        known: types.referred.clone(),
+        known,
         out: String::new(),
         depth: 0,
         ok: true,

@@ -3,8 +3,14 @@
 use super::*;
 use crate::table::rows;
 
+fn parse_new(text: &str, references: &[Reference]) -> Result<AvroSchema, SchemaError> {
+    let schema = AvroSchema::parse(text, references)?;
+    schema.validate()?;
+    Ok(schema)
+}
+
 fn schema(text: &str) -> AvroSchema {
-    AvroSchema::parse(text, &[]).unwrap_or_else(|error| panic!("{text}: {error}"))
+    parse_new(text, &[]).unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
 fn with_references(text: &str, references: &[&str]) -> Result<AvroSchema, SchemaError> {
@@ -12,7 +18,7 @@ fn with_references(text: &str, references: &[&str]) -> Result<AvroSchema, Schema
         name: "other".to_owned(),
         text: text.to_string(),
     });
-    AvroSchema::parse(text, &references.collect::<Vec<_>>())
+    parse_new(text, &references.collect::<Vec<_>>())
 }
 
 fn record(fields: &str) -> String {
@@ -126,7 +132,7 @@ fn wrong_schemas_are_refused_with_a_reason() {
         ["null",["int"]] | another union
     "#;
     for [text, reason] in rows(wrong) {
-        let error = AvroSchema::parse(text, &[]).expect_err(text).to_string();
+        let error = parse_new(text, &[]).expect_err(text).to_string();
         assert!(error.contains(reason), "{text}: {error}");
     }
     let fields = r#"
@@ -137,7 +143,7 @@ fn wrong_schemas_are_refused_with_a_reason() {
         {"name":"a","type":["null","int"],"default":"x"} | the default of the field "a"
     "#;
     for [fields, reason] in rows(fields) {
-        let error = AvroSchema::parse(&record(fields), &[]).expect_err(fields).to_string();
+        let error = parse_new(&record(fields), &[]).expect_err(fields).to_string();
         assert!(error.contains(reason), "{fields}: {error}");
     }
 }
@@ -145,12 +151,7 @@ fn wrong_schemas_are_refused_with_a_reason() {
 #[test]
 fn schemas_of_strangers_are_limited() {
     let deep = format!("{}1", r#"{"type":"array","items":"#.repeat(300));
-    assert!(
-        AvroSchema::parse(&deep, &[])
-            .unwrap_err()
-            .to_string()
-            .contains("too deep")
-    );
+    assert!(parse_new(&deep, &[]).unwrap_err().to_string().contains("too deep"));
     // Types that are defined in the other order are nested deeper than their text, and defaults multiply.
     let field = |index: usize, default: &str| {
         let next = index + 1;
@@ -167,13 +168,13 @@ fn schemas_of_strangers_are_limited() {
         )
     };
     assert!(
-        AvroSchema::parse(&list(1000, ""), &[])
+        parse_new(&list(1000, ""), &[])
             .unwrap_err()
             .to_string()
             .contains("nested")
     );
     assert!(
-        AvroSchema::parse(&list(100, r#","default":{}"#), &[])
+        parse_new(&list(100, r#","default":{}"#), &[])
             .unwrap_err()
             .to_string()
             .contains("the default")

@@ -3,6 +3,7 @@
 mod delete;
 mod register;
 mod settings;
+mod submitted;
 
 pub use delete::{delete_context, delete_subject, delete_version};
 pub use register::{Wanted, lookup, register, test};

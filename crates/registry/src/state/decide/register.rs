@@ -6,9 +6,10 @@ use std::sync::Arc;
 use klamm_serdes::{Schema, SchemaType};
 use serde::Deserialize;
 
-use super::super::queries::{level, part};
-use super::super::schemas::{Schemas, parse};
+use super::super::queries::{flag, level, part};
+use super::super::schemas::Schemas;
 use super::super::{Filter, Found, State, Version};
+use super::submitted::Submitted;
 use super::{Decision, Which};
 use crate::content::{Content, Metadata, Reference, RuleSet};
 use crate::error::RegistryError;
@@ -30,12 +31,6 @@ pub struct Wanted {
     pub version: Option<i32>,
     #[serde(skip)]
     pub normalize: bool,
-}
-
-/// A schema in a request that was read.
-struct Read {
-    content: Content,
-    schema: Schema,
 }
 
 impl Wanted {
@@ -74,29 +69,6 @@ impl Wanted {
             rule_set: self.rule_set.clone(),
         })
     }
-
-    /// Reads the content and gives it the text under which it is stored.
-    fn read(&self, state: &State, subject: &str, mut content: Content) -> Result<Read, RegistryError> {
-        if content.schema.trim().is_empty() {
-            return Err(RegistryError::InvalidSchema {
-                reason: "it is empty".to_owned(),
-            });
-        }
-        let schema = parse(state, subject, &content)?;
-        let settings = state.settings(Some(subject));
-        let by_default = settings.get("normalize").and_then(|value| value.as_bool());
-        if self.normalize || by_default == Some(true) {
-            content.schema = schema.normalized();
-            // The order is that of Confluent's registry, whose topic may have been taken over.
-            content
-                .references
-                .sort_by_cached_key(|one| (one.subject.clone(), one.version, one.name.clone()));
-            content.references.dedup();
-        } else {
-            schema.text().clone_into(&mut content.schema);
-        }
-        Ok(Read { content, schema })
-    }
 }
 
 /// Registers a schema, unless it is registered already.
@@ -119,21 +91,20 @@ pub fn register(
         complete(&mut content, &settings, state.latest(subject).as_ref())?;
         content.state_version(next);
     }
-    let Read { content, schema } = wanted.read(state, subject, content)?;
-    let mut present = state.versions(subject, Filter::Present);
-    let is_equal = |found: &Found| {
-        let other = &found.version.content;
-        content.schema == other.schema && {
-            let mut content = content.clone();
-            if !mode.is_import() {
-                content.state_version(found.number);
-            }
-            content.means(other, found.number)
+    let sent_guid = content.guid();
+    let submitted = Submitted::new(state, subject, wanted, content);
+    let present: Vec<Found> = state.versions(subject, Filter::Present).collect();
+    let accepts = |mut content: Content, found: &Found| {
+        if !mode.is_import() {
+            content.state_version(found.number);
         }
+        content.means(&found.version.content, found.number) && wanted.admits(found)
     };
-    if let Some(found) = present.rfind(|found| is_equal(found) && wanted.admits(found)) {
+    if let Some(found) = submitted.find(state, schemas, &present, &accepts) {
         return Ok(Decision::nothing(found));
     }
+    let schema = submitted.schema.clone()?;
+    validate(state, subject, &schema)?;
     check_mode(state, subject, wanted)?;
     let number = wanted.given_version().unwrap_or(next);
     if !mode.is_import() {
@@ -142,13 +113,19 @@ pub fn register(
                 reason: format!("the next version of the subject is {next}, not {number}"),
             });
         }
-        let older: Vec<Found> = state.versions(subject, Filter::Present).collect();
-        let reasons = incompatibilities(state, schemas, &settings, (&content, &schema), &older);
+        let reasons = incompatibilities(state, schemas, &settings, &submitted, &present)?;
         if !reasons.is_empty() {
             let subject = subject.to_owned();
             return Err(RegistryError::Incompatible { subject, reasons });
         }
     }
+    let context = subject::split(subject).0;
+    let known_id = wanted
+        .given_id()
+        .or_else(|| state.id_of(context, submitted.content.guid()))
+        .or_else(|| state.id_of(context, sent_guid));
+    let owner = known_id.and_then(|id| state.users(context, id).next());
+    let content = content_to_store(state, schemas, submitted, owner);
     state.check_room(&content)?;
     let id = choose_id(state, subject, wanted, &content)?;
     Ok(Decision {
@@ -166,7 +143,25 @@ pub fn register(
     })
 }
 
-/// Given ids are for imports only, and the other way round.
+/// An id has a single text, so a schema that shares the id of `owner` is stored with the text of `owner`.
+fn content_to_store(state: &State, schemas: &Schemas, submitted: Submitted, owner: Option<Found>) -> Content {
+    let accepts = |content: Content, found: &Found| content == found.version.content;
+    let same = submitted.find(state, schemas, owner.as_slice(), &accepts);
+    same.map_or(submitted.content, |found| found.version.content.clone())
+}
+
+/// Applies the rules for new schemas, except to imports and where the settings turn the rules off.
+fn validate(state: &State, subject: &str, schema: &Schema) -> Result<(), RegistryError> {
+    let settings = state.settings(Some(subject));
+    if state.mode(Some(subject)).is_import() || flag(&settings, "validateNewSchemas") == Some(false) {
+        return Ok(());
+    }
+    schema.validate().map_err(|error| RegistryError::InvalidSchema {
+        reason: error.to_string(),
+    })
+}
+
+/// Explicit ids require IMPORT mode, which requires explicit ids.
 fn check_mode(state: &State, subject: &str, wanted: &Wanted) -> Result<(), RegistryError> {
     state.check_writable(Some(subject))?;
     let refused = |needed| {
@@ -276,30 +271,42 @@ fn merged<T>(parts: [Option<T>; 3], merge: fn(T, &T) -> T) -> Option<T> {
 }
 
 /// The version of a subject that has this schema. A subject without a context is also looked for in the other contexts.
-pub fn lookup(state: &State, subject: &str, wanted: &Wanted, filter: Filter) -> Result<Found, RegistryError> {
+pub fn lookup(
+    state: &State,
+    schemas: &Schemas,
+    subject: &str,
+    wanted: &Wanted,
+    filter: Filter,
+) -> Result<Found, RegistryError> {
     let (context, name) = subject::split(subject);
     let mut subjects = vec![subject.to_owned()];
     if context == DEFAULT_CONTEXT {
-        subjects.extend(state.contexts().skip(1).map(|context| subject::join(context, name)));
+        let others = state.contexts().skip(1).map(|context| subject::join(context, name));
+        subjects.extend(others.filter(|other| state.has_subject(other, filter)));
     }
     let mut invalid = None;
     for candidate in subjects {
         let content = wanted.content(state, &candidate)?;
-        let read = match wanted.read(state, &candidate, content) {
-            Ok(read) => read,
-            Err(error) => {
-                invalid = invalid.or((candidate == subject).then_some(error));
-                continue;
-            }
-        };
-        let mut completed = read.content.clone();
+        let mut submitted = Submitted::new(state, &candidate, wanted, content);
+        if candidate == subject {
+            invalid = submitted.schema.clone().err();
+        }
+        if submitted.content.schema.trim().is_empty() {
+            break;
+        }
+        let versions: Vec<Found> = state.versions(&candidate, filter).collect();
+        let accepts = |content: Content, found: &Found| content.means(&found.version.content, found.number);
+        if let Some(found) = submitted.find(state, schemas, &versions, &accepts) {
+            return Ok(found);
+        }
         let latest = state.latest(&candidate);
-        complete(&mut completed, &state.settings(Some(&candidate)), latest.as_ref())?;
-        for content in [read.content, completed] {
-            let mut versions = state.versions(&candidate, filter);
-            if let Some(found) = versions.rfind(|found| content.means(&found.version.content, found.number)) {
-                return Ok(found);
-            }
+        complete(
+            &mut submitted.content,
+            &state.settings(Some(&candidate)),
+            latest.as_ref(),
+        )?;
+        if let Some(found) = submitted.find(state, schemas, &versions, &accepts) {
+            return Ok(found);
         }
     }
     Err(match invalid {
@@ -327,24 +334,23 @@ pub fn test(
             (found, _) => found.into_iter().collect(),
         },
     };
-    let read = wanted.read(state, subject, wanted.content(state, subject)?)?;
-    let settings = state.settings(Some(subject));
-    Ok(incompatibilities(
-        state,
-        schemas,
-        &settings,
-        (&read.content, &read.schema),
-        &older,
-    ))
+    let submitted = Submitted::new(state, subject, wanted, wanted.content(state, subject)?);
+    if let Err(invalid) = validate(state, subject, &submitted.schema.clone()?) {
+        let present: Vec<Found> = state.versions(subject, Filter::Present).collect();
+        // A schema that is already registered is exempt.
+        submitted.find(state, schemas, &present, &|_, _| true).ok_or(invalid)?;
+    }
+    incompatibilities(state, schemas, &state.settings(Some(subject)), &submitted, &older)
 }
 
 fn incompatibilities(
     state: &State,
     schemas: &Schemas,
     settings: &Settings,
-    (content, schema): (&Content, &Schema),
+    submitted: &Submitted,
     older: &[Found],
-) -> Vec<String> {
+) -> Result<Vec<String>, RegistryError> {
+    let (content, schema) = (&submitted.content, &submitted.schema.clone()?);
     let level = level(settings);
     let group = settings.get("compatibilityGroup").and_then(|group| group.as_str());
     let value = |content: &Content| Some(content.metadata.as_ref()?.properties.get(group?)?.clone());
@@ -362,5 +368,5 @@ fn incompatibilities(
     if !reasons.is_empty() {
         reasons.push(format!("The compatibility level is {}.", level.name()));
     }
-    reasons
+    Ok(reasons)
 }

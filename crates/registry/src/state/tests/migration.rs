@@ -1,0 +1,93 @@
+//! Schemas and settings that come from another registry.
+
+use serde_json::json;
+
+use super::*;
+
+fn typed(kind: &str, text: &str) -> Wanted {
+    Wanted {
+        schema_type: Some(kind.to_owned()),
+        ..avro(text)
+    }
+}
+
+/// A registry whose topic holds this exact text as version 1 of `orders`, with id 7.
+fn mirrored(wanted: &Wanted) -> Story {
+    let key = br#"{"keytype":"SCHEMA","subject":"orders","version":1,"magic":1}"#;
+    let value = json!({
+        "subject": "orders", "version": 1, "id": 7, "schemaType": wanted.schema_type, "schema": wanted.schema,
+    });
+    let record = Record::read(key, Some(value.to_string().as_bytes()));
+    let mut story = Story::default();
+    story.state.apply(record.unwrap().unwrap());
+    story
+}
+
+fn import(story: &mut Story, wanted: &Wanted) -> Result<(i32, u32), RegistryError> {
+    story.then(decide::set_mode(&story.state, Some("imported"), Mode::Import, false))?;
+    story.register(
+        "imported",
+        &Wanted {
+            id: Some(7),
+            ..wanted.clone()
+        },
+    )
+}
+
+#[test]
+fn mirrored_schemas_keep_their_ids_whatever_their_text() {
+    for (kind, text) in [
+        ("AVRO", r#"{"fields": [], "name": "Order", "type": "record"}"#),
+        ("JSON", r#"{"type": "object", "title": "Order"}"#),
+        (
+            "PROTOBUF",
+            "package p; message A { optional .p.A b = 2; optional .p.A a = 1; }",
+        ),
+    ] {
+        let mut story = mirrored(&typed(kind, text));
+        assert_eq!(story.register("returns", &typed(kind, text)), Ok((1, 7)), "{kind}");
+        let mut spaced = typed(kind, &text.replace(' ', "  "));
+        assert_eq!(import(&mut story, &spaced), Ok((1, 7)), "{kind}");
+        assert_eq!(story.versions("imported", Filter::Present), [1]);
+        for normalize in [false, true] {
+            spaced.normalize = normalize;
+            assert_eq!(story.lookup("orders", &spaced), Ok((1, 7)), "{kind}");
+            assert_eq!(story.register("orders", &spaced), Ok((1, 7)), "{kind}");
+        }
+    }
+    let unsupported = typed("PROTOBUF", r#"edition = "2023"; message A {}"#);
+    let mut story = mirrored(&unsupported);
+    assert_eq!(story.lookup("orders", &unsupported), Ok((1, 7)));
+    assert_eq!(story.register("orders", &unsupported), Ok((1, 7)));
+}
+
+#[test]
+fn only_new_schemas_are_validated() {
+    for text in [
+        ORDER_WITH_NOTE.replace(r#""""#, "null"),
+        ORDER_WITH_NOTE.replace("note", "größe"),
+    ] {
+        let held = avro(&text);
+        let mut story = mirrored(&held);
+        assert_eq!(story.lookup("orders", &held), Ok((1, 7)));
+        assert_eq!(story.register("orders", &held), Ok((1, 7)));
+        assert_eq!(
+            decide::test(&story.state, &story.schemas, "orders", &held, None),
+            Ok(Vec::new())
+        );
+        assert!(decide::test(&story.state, &story.schemas, "new", &held, None).is_err());
+        assert_eq!(story.register("orders", &avro(ORDER_WITH_NOTE)), Ok((2, 8)));
+        assert_eq!(import(&mut story, &held), Ok((1, 7)));
+        let list = json!({
+            "schema": r#"{"type":"array","items":"Order"}"#,
+            "references": [{"name": "Order", "subject": "orders", "version": 1}],
+        });
+        assert_eq!(
+            story.register("lists", &serde_json::from_value(list).unwrap()),
+            Ok((1, 9))
+        );
+        assert_eq!(story.register("new", &held).unwrap_err().code(), 42201);
+        story.set(Some("new"), "validateNewSchemas", false);
+        assert_eq!(story.register("new", &held), Ok((1, 7)));
+    }
+}
