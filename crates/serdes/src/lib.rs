@@ -63,6 +63,14 @@ impl FromStr for SchemaType {
     }
 }
 
+/// How strictly JSON Schemas are compared. The other formats ignore the policy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CompatibilityPolicy {
+    Strict,
+    /// Optional properties may be added, properties may be removed, and objects may be closed.
+    Lenient,
+}
+
 /// A schema that another one refers to. Its own references stand before it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reference {
@@ -203,9 +211,14 @@ impl Schema {
 
     /// Why this schema can't read what was written with the older one, a sentence for each reason; none if it can.
     pub fn incompatibilities(&self, older: &Schema) -> Vec<String> {
+        self.incompatibilities_with(older, CompatibilityPolicy::Strict)
+    }
+
+    /// Like [`Schema::incompatibilities`], under the given policy.
+    pub fn incompatibilities_with(&self, older: &Schema, policy: CompatibilityPolicy) -> Vec<String> {
         match (&self.parsed, &older.parsed) {
             (Parsed::Avro(schema), Parsed::Avro(older)) => schema.incompatibilities(older),
-            (Parsed::Json(schema), Parsed::Json(older)) => schema.incompatibilities(older),
+            (Parsed::Json(schema), Parsed::Json(older)) => schema.incompatibilities(older, policy),
             (Parsed::Protobuf(schema), Parsed::Protobuf(older)) => schema.incompatibilities(older),
             _ => vec![format!(
                 "The type of the schema changed from {} to {}.",

@@ -8,7 +8,7 @@ mod http;
 mod registry;
 mod typed;
 
-pub use klamm_serdes::{PayloadError, Schema, SchemaError, SchemaType};
+pub use klamm_serdes::{CompatibilityPolicy, PayloadError, Schema, SchemaError, SchemaType};
 
 pub use self::error::{DecodeError, EncodeError, RegistryError};
 pub use self::registry::{NewSchema, RegisteredSchema, SchemaRegistry, SchemaVersion};

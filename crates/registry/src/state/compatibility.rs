@@ -1,6 +1,6 @@
 //! Compatibility levels: which older versions a new schema is compared with, and in which direction.
 
-use klamm_serdes::Schema;
+use klamm_serdes::{CompatibilityPolicy, Schema};
 
 /// Kafka's names: BACKWARD means that the new schema reads old data, FORWARD that old schemas read new data. The transitive
 /// ones compare with all versions, not only with the newest.
@@ -63,16 +63,31 @@ impl Level {
     }
 
     /// Why the schema is not compatible with an older version, a sentence for each reason.
-    pub fn incompatibilities(self, schema: &Schema, number: i32, older: &Schema) -> Vec<String> {
+    pub fn incompatibilities(
+        self,
+        schema: &Schema,
+        number: i32,
+        older: &Schema,
+        policy: CompatibilityPolicy,
+    ) -> Vec<String> {
         let mut reasons = Vec::new();
         if self.reads_old_data() {
-            let found = schema.incompatibilities(older).into_iter();
+            let found = schema.incompatibilities_with(older, policy).into_iter();
             reasons.extend(found.map(|reason| format!("The new schema can't read data of version {number}: {reason}")));
         }
         if self.old_schemas_read() {
-            let found = older.incompatibilities(schema).into_iter();
+            let found = older.incompatibilities_with(schema, policy).into_iter();
             reasons.extend(found.map(|reason| format!("Version {number} can't read data of the new schema: {reason}")));
         }
         reasons
+    }
+}
+
+/// The policy that a value of `compatibilityPolicy` names, in any case.
+pub fn policy(value: &serde_json::Value) -> Option<CompatibilityPolicy> {
+    match value.as_str()?.to_ascii_uppercase().as_str() {
+        "STRICT" => Some(CompatibilityPolicy::Strict),
+        "LENIENT" => Some(CompatibilityPolicy::Lenient),
+        _ => None,
     }
 }

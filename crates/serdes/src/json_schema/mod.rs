@@ -16,7 +16,7 @@ use indexmap::IndexMap;
 use serde::de::IgnoredAny;
 
 use crate::json::{self, Dialect, Order};
-use crate::{PayloadError, Reference, SchemaError};
+use crate::{CompatibilityPolicy, PayloadError, Reference, SchemaError};
 
 #[derive(Debug)]
 pub struct JsonSchema {
@@ -47,8 +47,8 @@ impl JsonSchema {
         json::parse(&self.text, Dialect::Json).map_or_else(|_| self.text.clone(), |value| value.to_text(Order::Sorted))
     }
 
-    pub fn incompatibilities(&self, older: &JsonSchema) -> Vec<String> {
-        compare::compare(&older.nodes, &self.nodes)
+    pub fn incompatibilities(&self, older: &JsonSchema, policy: CompatibilityPolicy) -> Vec<String> {
+        compare::compare(&older.nodes, &self.nodes, policy)
     }
 
     /// The payload is JSON itself.

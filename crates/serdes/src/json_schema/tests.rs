@@ -10,7 +10,9 @@ fn schema(text: &str) -> JsonSchema {
 /// Which reason the new schema has for not accepting all that fits the old one; empty if it accepts it.
 fn check(cases: &[(&str, &str, &str)]) {
     for (old, new, reason) in cases {
-        let found = schema(new).incompatibilities(&schema(old)).join(" ");
+        let found = schema(new)
+            .incompatibilities(&schema(old), CompatibilityPolicy::Strict)
+            .join(" ");
         assert_eq!(found.is_empty(), reason.is_empty(), "from {old} to {new}: {found}");
         assert!(
             found.to_lowercase().contains(&reason.to_lowercase()),
@@ -189,7 +191,7 @@ fn references_lead_to_the_same_schema_from_everywhere() {
     let parsed = uses(text, &references).unwrap();
     let inline = schema(r#"{"properties":{"to":{"type":"number"}}}"#);
     assert_eq!(
-        inline.incompatibilities(&parsed),
+        inline.incompatibilities(&parsed, CompatibilityPolicy::Strict),
         ["/properties/to: the type changed from string to number."]
     );
     for (text, reason) in [
@@ -245,5 +247,27 @@ fn newer_drafts_have_words_of_their_own() {
     ];
     for (old, new, reason) in cases {
         check(&[(&modern(old), &modern(new), reason)]);
+    }
+}
+
+#[test]
+fn the_lenient_policy_lets_properties_come_and_go() {
+    let table = r#"
+        {} | {"a":{"type":"string"}} | yes
+        {} | {"a":{"type":"string","default":""}},"required":["a"] | yes
+        {} | {"a":{"type":"string"}},"required":["a"] | no
+        {"a":{"type":"string"}} | {},"additionalProperties":false | yes
+        {"a":{"type":"string"}} | {"a":{"type":"number"}} | no
+        {},"additionalProperties":{"type":"string"} | {},"additionalProperties":{"type":"number"} | no
+    "#;
+    let object = |rest: &str| schema(&format!(r#"{{"type":"object","properties":{rest}}}"#));
+    for [old, new, expected] in rows(table) {
+        let is_compatible = |policy| object(new).incompatibilities(&object(old), policy).is_empty();
+        assert!(!is_compatible(CompatibilityPolicy::Strict), "{old} to {new}");
+        assert_eq!(
+            is_compatible(CompatibilityPolicy::Lenient),
+            expected == "yes",
+            "{old} to {new}"
+        );
     }
 }

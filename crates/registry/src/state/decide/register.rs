@@ -3,9 +3,10 @@
 use std::str::FromStr;
 use std::sync::Arc;
 
-use klamm_serdes::{Schema, SchemaType};
+use klamm_serdes::{CompatibilityPolicy, Schema, SchemaType};
 use serde::Deserialize;
 
+use super::super::compatibility::policy;
 use super::super::queries::{flag, level, part};
 use super::super::schemas::Schemas;
 use super::super::{Filter, Found, State, Version};
@@ -352,6 +353,8 @@ fn incompatibilities(
 ) -> Result<Vec<String>, RegistryError> {
     let (content, schema) = (&submitted.content, &submitted.schema.clone()?);
     let level = level(settings);
+    let policy = settings.get("compatibilityPolicy").and_then(policy);
+    let policy = policy.unwrap_or(CompatibilityPolicy::Strict);
     let group = settings.get("compatibilityGroup").and_then(|group| group.as_str());
     let value = |content: &Content| Some(content.metadata.as_ref()?.properties.get(group?)?.clone());
     let compared = older
@@ -361,7 +364,7 @@ fn incompatibilities(
     let mut reasons = Vec::new();
     for found in compared.take(level.compared()) {
         match schemas.of(state, found) {
-            Ok(older) => reasons.extend(level.incompatibilities(schema, found.number, &older)),
+            Ok(older) => reasons.extend(level.incompatibilities(schema, found.number, &older, policy)),
             Err(error) => reasons.push(format!("Version {} can't be read: {error}", found.number)),
         }
     }

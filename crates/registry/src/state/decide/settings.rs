@@ -1,6 +1,8 @@
 //! Compatibility levels and other settings, and modes. Without a subject they apply to all that have none of their own.
 
-use super::super::compatibility::Level;
+use serde_json::Value;
+
+use super::super::compatibility::{Level, policy};
 use super::super::queries::part;
 use super::super::{Filter, State};
 use super::Decision;
@@ -30,13 +32,13 @@ pub fn change_settings(
     let own = state.own_settings(subject);
     let mut settings = own.cloned().unwrap_or_default();
     for (name, value) in change {
-        let known = [FLAGS.as_slice(), &TEXTS, &METADATA, &RULES, &[LEVEL]].concat();
-        if !known.contains(&name.as_str()) {
-            continue;
-        }
         if value.is_null() {
             settings.remove(&name);
             continue;
+        }
+        // Tools send back the settings that they have read, which may come from another registry.
+        if settings.get(&name) != Some(&value) {
+            check_supported(&name, &value)?;
         }
         let value = match name.as_str() {
             LEVEL => {
@@ -65,6 +67,19 @@ pub fn change_settings(
         records,
         reply: settings,
     })
+}
+
+/// Refuses a setting that would have no effect.
+fn check_supported(name: &str, value: &Value) -> Result<(), RegistryError> {
+    let known = [FLAGS.as_slice(), &TEXTS, &METADATA, &RULES, &[LEVEL]].concat();
+    let reason = match name {
+        "compatibilityPolicy" if policy(value).is_none() => format!("{name} must be STRICT or LENIENT"),
+        "validateFields" | "validateRules" if value == true => format!("{name}=true is not supported"),
+        "aliasForDeks" if value != "" => format!("{name} is not supported: this registry stores no encryption keys"),
+        _ if known.contains(&name) => return Ok(()),
+        _ => format!("unknown setting '{name:.100}'"),
+    };
+    Err(RegistryError::NotPermitted { reason })
 }
 
 fn check(settings: &Settings) -> Result<(), RegistryError> {

@@ -91,3 +91,30 @@ fn only_new_schemas_are_validated() {
         assert_eq!(story.register("new", &held), Ok((1, 7)));
     }
 }
+
+#[test]
+fn a_setting_is_obeyed_or_refused() {
+    let mut story = mirrored(&typed("JSON", r#"{"type":"object"}"#));
+    let extended = typed("JSON", r#"{"type":"object","properties":{"a":{"type":"string"}}}"#);
+    assert_eq!(story.register("orders", &extended).unwrap_err().code(), 409);
+    story.set(None, "compatibilityPolicy", "LENIENT");
+    assert_eq!(story.register("orders", &extended), Ok((2, 8)));
+    for (name, value) in [
+        ("compatibilityPolicy", json!("LOGICAL")),
+        ("validateFields", json!(true)),
+        ("validateRules", json!(true)),
+        ("aliasForDeks", json!("keys")),
+        ("compatability", json!("FULL")),
+    ] {
+        let change = Settings::from_iter([(name.to_owned(), value.clone())]);
+        let refused = decide::change_settings(&story.state, None, change.clone()).unwrap_err();
+        assert!(refused.to_string().contains(name), "{refused}");
+        // A stored value blocks no later change.
+        story.state.apply(Record::Settings {
+            subject: None,
+            value: Some(change),
+        });
+        story.set(None, "compatibility", "FULL");
+        story.set(None, name, value);
+    }
+}

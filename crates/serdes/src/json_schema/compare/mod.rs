@@ -9,6 +9,7 @@ mod limits;
 mod objects;
 
 use super::{Node, NodeId, Nodes, Shape};
+use crate::CompatibilityPolicy;
 use crate::comparison::{self, Difference, Pairs};
 
 /// A node of one of the two schemas.
@@ -28,7 +29,7 @@ enum Which {
 type Pair = (Part, Part);
 type Differences = Vec<Difference<Pair>>;
 
-pub fn compare(old: &Nodes, new: &Nodes) -> Vec<String> {
+pub fn compare(old: &Nodes, new: &Nodes, policy: CompatibilityPolicy) -> Vec<String> {
     let root = (
         Part {
             schema: Which::Old,
@@ -39,7 +40,7 @@ pub fn compare(old: &Nodes, new: &Nodes) -> Vec<String> {
             id: new.root,
         },
     );
-    let comparison = Comparison { old, new };
+    let comparison = Comparison { old, new, policy };
     comparison::compare(root, |pair, pairs| {
         Judgement {
             comparison: &comparison,
@@ -53,6 +54,7 @@ pub fn compare(old: &Nodes, new: &Nodes) -> Vec<String> {
 struct Comparison<'a> {
     old: &'a Nodes,
     new: &'a Nodes,
+    policy: CompatibilityPolicy,
 }
 
 impl<'a> Comparison<'a> {
@@ -144,6 +146,10 @@ impl Judgement<'_> {
             (None, Some(_)) => differences.push(Difference::here(place, "the schema is new here")),
             (_, None) => {}
         }
+    }
+
+    fn is_lenient(&self) -> bool {
+        self.comparison.policy == CompatibilityPolicy::Lenient
     }
 
     fn is_anything(&self, part: Part) -> bool {

@@ -42,8 +42,24 @@ impl Judgement<'_> {
             self.compare_optional(&place("dependencies", name), old, Some(*schema), &mut differences);
         }
         let places = ["/additionalProperties", "/unevaluatedProperties"];
-        self.compare_rest(places, old.rest, new.rest, &mut differences);
+        let rest = if self.is_lenient() {
+            Self::without_new_restrictions(old.rest, new.rest)
+        } else {
+            new.rest
+        };
+        self.compare_rest(places, old.rest, rest, &mut differences);
         differences
+    }
+
+    /// The lenient policy compares the schemas for unnamed properties only if both versions have one.
+    fn without_new_restrictions(old: Rest, new: Rest) -> Rest {
+        Rest {
+            additional: match (old.additional, new.additional) {
+                (Additional::Matching(_), Additional::Matching(_)) => new.additional,
+                _ => Additional::Allowed,
+            },
+            unevaluated: old.unevaluated.and(new.unevaluated),
+        }
     }
 
     fn compare_properties(&mut self, old: &Objects, new: &Objects, differences: &mut Differences) {
@@ -75,7 +91,8 @@ impl Judgement<'_> {
             let old_part = self.pair.0;
             let unnamed = old_unnamed.get_or_insert_with(|| self.unnamed(old, old_part));
             if unnamed.open {
-                if !self.is_anything(self.inner_new(property.schema)) {
+                let is_tolerated = self.is_lenient() && !is_required;
+                if !is_tolerated && !self.is_anything(self.inner_new(property.schema)) {
                     let text = "the property is new, and older objects may contain anything under its name, \
                                 since they allow additional properties";
                     differences.push(Difference::here(place, text));
@@ -101,7 +118,7 @@ impl Judgement<'_> {
         let place = place("properties", name);
         match unnamed.schema(name) {
             Some(schema) => self.compare_inner(&place, old, schema, differences),
-            None if self.is_nothing(self.inner_old(old)) => {}
+            None if self.is_lenient() || self.is_nothing(self.inner_old(old)) => {}
             None => differences.push(Difference::here(place, "the property is no longer allowed")),
         }
     }
