@@ -29,7 +29,7 @@ use protobuf::ProtobufSchema;
 
 /// The longest schema that is read, its references included. A Kafka record, in which registries store them, is
 /// usually limited to 1 MiB.
-const SCHEMA_BYTES_MAX: usize = 8 << 20;
+pub const SCHEMA_BYTES_MAX: usize = 8 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum SchemaType {

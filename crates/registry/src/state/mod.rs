@@ -3,6 +3,7 @@
 
 pub mod compatibility;
 pub mod decide;
+mod limits;
 mod queries;
 mod schemas;
 #[cfg(test)]
@@ -12,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::content::{Content, Guid};
-use crate::error::RegistryError;
 use crate::record::{Mode, Record, Registered, Settings};
 use crate::subject;
+use limits::{mode_size, settings_size, version_size};
 
 pub use queries::{Filter, Found};
 pub use schemas::Schemas;
@@ -28,9 +29,6 @@ pub struct Version {
     /// It can still be read, but counts no more.
     pub deleted: bool,
 }
-
-/// How large all schemas together may become, since every node keeps them in memory.
-const SIZE_MAX: usize = 256 << 20;
 
 type Versions = BTreeMap<i32, Arc<Version>>;
 
@@ -51,11 +49,11 @@ pub struct State {
     ids: BTreeMap<String, Ids>,
     /// Other contexts than the default one.
     contexts: BTreeSet<String>,
-    settings: BTreeMap<Option<String>, Settings>,
+    settings: BTreeMap<Option<String>, Arc<Settings>>,
     modes: BTreeMap<Option<String>, Mode>,
     /// How often a version was replaced or removed, so that what refers to it may mean something else.
     replaced: u64,
-    /// The bytes of all schemas, also of deleted ones.
+    /// The bytes of all settings, modes and versions, including soft-deleted versions.
     size: usize,
 }
 
@@ -76,8 +74,8 @@ impl State {
                     Arc::make_mut(version).deleted = true;
                 }
             }
-            Record::Settings { subject, value } => set(&mut self.settings, subject, value),
-            Record::Mode { subject, value } => set(&mut self.modes, subject, value),
+            Record::Settings { subject, value } => self.set_settings(subject, value),
+            Record::Mode { subject, value } => self.set_mode(subject, value),
             Record::Context { context, exists: true } => {
                 self.contexts.insert(context);
             }
@@ -118,16 +116,23 @@ impl State {
         })
     }
 
-    /// Refuses a schema for which there is no room.
-    fn check_room(&self, content: &Content) -> Result<(), RegistryError> {
-        match self.size + content.size() > SIZE_MAX {
-            true => Err(RegistryError::NotPermitted {
-                reason: format!(
-                    "all schemas together may have {} MiB, and with this one they would have more: delete others for good",
-                    SIZE_MAX >> 20
-                ),
-            }),
-            false => Ok(()),
+    fn set_settings(&mut self, subject: Option<String>, value: Option<Settings>) {
+        if let Some(before) = self.settings.remove(&subject) {
+            self.size -= settings_size(subject.as_deref(), &before);
+        }
+        if let Some(value) = value {
+            self.size += settings_size(subject.as_deref(), &value);
+            self.settings.insert(subject, Arc::new(value));
+        }
+    }
+
+    fn set_mode(&mut self, subject: Option<String>, value: Option<Mode>) {
+        if self.modes.remove(&subject).is_some() {
+            self.size -= mode_size(subject.as_deref());
+        }
+        if let Some(value) = value {
+            self.size += mode_size(subject.as_deref());
+            self.modes.insert(subject, value);
         }
     }
 
@@ -159,10 +164,10 @@ impl State {
         ids.highest = ids.highest.max(id);
         ids.by_guid.insert(guid, id);
         ids.users.entry(id).or_default().insert((subject.clone(), number));
-        self.size += version.content.size();
-        let versions = self.subjects.entry(subject).or_default();
+        self.size += version_size(&subject, &version.content);
+        let versions = self.subjects.entry(subject.clone()).or_default();
         if let Some(before) = versions.insert(number, Arc::new(version)) {
-            self.size -= before.content.size();
+            self.size -= version_size(&subject, &before.content);
         }
     }
 
@@ -174,7 +179,7 @@ impl State {
             return;
         };
         self.replaced += 1;
-        self.size -= version.content.size();
+        self.size -= version_size(subject, &version.content);
         if versions.is_empty() {
             self.subjects.remove(subject);
         }
@@ -188,11 +193,4 @@ impl State {
             ids.by_guid.retain(|_, id| *id != version.id);
         }
     }
-}
-
-fn set<T>(values: &mut BTreeMap<Option<String>, T>, subject: Option<String>, value: Option<T>) {
-    match value {
-        Some(value) => values.insert(subject, value),
-        None => values.remove(&subject),
-    };
 }

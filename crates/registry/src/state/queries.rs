@@ -170,7 +170,7 @@ impl State {
 
     /// The settings that were made for exactly this.
     pub fn own_settings(&self, subject: Option<&str>) -> Option<&Settings> {
-        self.settings.get(&scope(subject))
+        self.settings.get(&scope(subject)).map(Arc::as_ref)
     }
 
     pub fn own_mode(&self, subject: Option<&str>) -> Option<Mode> {
@@ -185,7 +185,7 @@ impl State {
                 self.settings
                     .get(scope)
                     .into_iter()
-                    .flatten()
+                    .flat_map(|settings| settings.iter())
                     .map(|(name, value)| (name.clone(), value.clone())),
             );
         }

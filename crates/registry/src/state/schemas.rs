@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use klamm_serdes::{Schema, SchemaType};
+use klamm_serdes::{SCHEMA_BYTES_MAX, Schema, SchemaType};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{Found, State};
@@ -42,10 +42,10 @@ impl Schemas {
         if let Some(schema) = self.remembered(state, found) {
             return Ok(schema);
         }
-        let schema = parse(state, &found.subject, &found.version.content)?;
+        let (schema, text_bytes) = parse_and_measure(state, &found.subject, &found.version.content)?;
         let mut remembered = self.remembered.lock();
         if remembered.replaced == state.replaced {
-            remembered.add(key(found), &schema, found.version.content.schema.len());
+            remembered.add(key(found), &schema, text_bytes);
         }
         Ok(schema)
     }
@@ -101,18 +101,28 @@ fn key(found: &Found) -> Key {
 
 /// Reads a schema that is, or may be, registered under this subject.
 pub fn parse(state: &State, subject: &str, content: &Content) -> Result<Schema, RegistryError> {
-    let mut collected = Collected::default();
+    parse_and_measure(state, subject, content).map(|(schema, _)| schema)
+}
+
+/// Also returns the length of the text, references included: each parsed schema has its own copy of them.
+fn parse_and_measure(state: &State, subject: &str, content: &Content) -> Result<(Schema, usize), RegistryError> {
+    let mut collected = Collected {
+        text_bytes: content.schema.len(),
+        ..Collected::default()
+    };
     collected.add(state, subject, &content.references, 0)?;
     let parsed = Schema::parse_stored(content.schema_type, &content.schema, &collected.references);
-    parsed.map_err(|error| RegistryError::InvalidSchema {
+    let schema = parsed.map_err(|error| RegistryError::InvalidSchema {
         reason: error.to_string(),
-    })
+    })?;
+    Ok((schema, collected.text_bytes))
 }
 
 /// The schemas that one refers to, each after those that it refers to itself.
 #[derive(Default)]
 struct Collected {
     names: BTreeSet<String>,
+    text_bytes: usize,
     references: Vec<klamm_serdes::Reference>,
 }
 
@@ -142,6 +152,14 @@ impl Collected {
                 ));
             };
             let content = &found.version.content;
+            self.text_bytes += content.schema.len();
+            if self.text_bytes > SCHEMA_BYTES_MAX {
+                return invalid(format!(
+                    "the reference {:?} takes the schema over the limit of {} MiB",
+                    reference.name,
+                    SCHEMA_BYTES_MAX >> 20
+                ));
+            }
             self.add(state, &found.subject, &content.references, depth + 1)?;
             self.references.push(klamm_serdes::Reference {
                 name: reference.name.clone(),

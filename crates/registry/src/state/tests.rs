@@ -1,5 +1,6 @@
 //! Stories of a registry: each request is decided, and its records are applied.
 
+mod capacity;
 mod migration;
 
 use super::compatibility::Level;
@@ -225,7 +226,7 @@ fn modes_protect_schemas_and_let_others_in() {
         decided.records.contains(&story.state.fence()),
         "the ids of removed versions are not given again"
     );
-    story.state.size = SIZE_MAX;
+    story.state.size = limits::SIZE_MAX;
     assert_eq!(
         code(story.register("new", &avro(ORDER))),
         Err(42205),

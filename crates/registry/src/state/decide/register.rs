@@ -7,6 +7,7 @@ use klamm_serdes::{CompatibilityPolicy, Schema, SchemaType};
 use serde::Deserialize;
 
 use super::super::compatibility::policy;
+use super::super::limits::version_size;
 use super::super::queries::{flag, level, part};
 use super::super::schemas::Schemas;
 use super::super::{Filter, Found, State, Version};
@@ -127,7 +128,8 @@ pub fn register(
         .or_else(|| state.id_of(context, sent_guid));
     let owner = known_id.and_then(|id| state.users(context, id).next());
     let content = content_to_store(state, schemas, submitted, owner);
-    state.check_room(&content)?;
+    state.check_room(version_size(subject, &content))?;
+    state.check_room_for_context(context)?;
     let id = choose_id(state, subject, wanted, &content)?;
     Ok(Decision {
         records: records(state, subject, number, id, &content),

@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::super::compatibility::{Level, policy};
+use super::super::limits::{mode_size, settings_size};
 use super::super::queries::part;
 use super::super::{Filter, State};
 use super::Decision;
@@ -50,6 +51,8 @@ pub fn change_settings(
         settings.insert(name, value);
     }
     check(&settings)?;
+    let size_before = own.map_or(0, |own| settings_size(subject, own));
+    state.check_room(settings_size(subject, &settings).saturating_sub(size_before))?;
     state.check_writable(subject)?;
     let record = Record::Settings {
         subject: subject.map(subject::normalize),
@@ -130,6 +133,9 @@ pub fn set_mode(
     check_name(subject)?;
     if mode == Mode::Forward {
         return Err(RegistryError::InvalidMode);
+    }
+    if state.own_mode(subject).is_none() {
+        state.check_room(mode_size(subject))?;
     }
     let mut records = Vec::new();
     if mode == Mode::Import && !state.mode(subject).is_import() && !force {
