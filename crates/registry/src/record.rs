@@ -42,6 +42,8 @@ pub enum Record {
     /// Confluent's registry writes these too and ignores what they contain. Here it is the highest id that was ever given in
     /// each context: it must not be given again when its schema is deleted for good.
     Fence {
+        /// Part of the key. Compaction keeps one record for each subject, and one without a subject.
+        subject: Option<String>,
         highest_ids: BTreeMap<String, u32>,
     },
 }
@@ -208,10 +210,10 @@ impl Record {
                 };
                 (key, exists.then(|| serde_json::to_vec(&value)))
             }
-            Record::Fence { highest_ids } => {
+            Record::Fence { subject, highest_ids } => {
                 let highest_ids = highest_ids.clone();
                 let value = serde_json::to_vec(&FenceValue { highest_ids });
-                (Key::new("NOOP", None), Some(value))
+                (Key::new("NOOP", subject.as_deref()), Some(value))
             }
         };
         Ok((serde_json::to_vec(&key)?, value.transpose()?))
@@ -247,7 +249,8 @@ impl Record {
                 exists: value.is_some(),
             },
             // Those of Confluent's registry have no value.
-            ("NOOP", ..) => Record::Fence {
+            ("NOOP", subject, _) => Record::Fence {
+                subject,
                 highest_ids: value
                     .and_then(|value| serde_json::from_slice::<FenceValue>(value).ok())
                     .unwrap_or_default()
@@ -266,7 +269,10 @@ impl Record {
         // Ids are Java's integers. A larger one is in no message, and would leave none for other schemas.
         let id = i32::try_from(id).ok()?.cast_unsigned();
         let highest_ids = [(crate::subject::split(&subject).0.to_owned(), id)].into();
-        Some(Record::Fence { highest_ids })
+        Some(Record::Fence {
+            subject: None,
+            highest_ids,
+        })
     }
 }
 
@@ -337,6 +343,7 @@ mod tests {
             r#"{"keytype":"CONTEXT","tenant":"default","context":".test","magic":0}"#
         );
         let fence = Record::Fence {
+            subject: None,
             highest_ids: BTreeMap::new(),
         };
         assert_eq!(key(fence), r#"{"keytype":"NOOP","magic":0}"#);
@@ -376,6 +383,7 @@ mod tests {
                 exists: false,
             },
             Record::Fence {
+                subject: Some(":.:".to_owned()),
                 highest_ids: [(".".to_owned(), 7)].into(),
             },
         ];

@@ -29,6 +29,7 @@ use crate::aside::aside;
 use crate::error::RegistryError;
 use crate::state::State;
 use crate::state::decide::Decision;
+use crate::subject::DEFAULT_CONTEXT;
 use reader::Reader;
 use writer::Claim;
 
@@ -143,7 +144,7 @@ impl Log {
     ) -> Result<(Claim, Result<T, RegistryError>), RegistryError> {
         let mut claim = match claim {
             Some(claim) => claim,
-            None => Claim::new(&self.client()?, self.known().fence()).await?,
+            None => Claim::new(&self.client()?, self.known().fence(DEFAULT_CONTEXT)).await?,
         };
         let mut reader = self.reader.lock().await;
         reader.read(&self.client()?, &self.known, Some(claim.last)).await?;

@@ -82,7 +82,7 @@ impl State {
             Record::Context { context, .. } => {
                 self.contexts.remove(&context);
             }
-            Record::Fence { highest_ids } => {
+            Record::Fence { highest_ids, .. } => {
                 for (context, highest) in highest_ids {
                     let ids = self.ids.entry(context).or_default();
                     ids.highest = ids.highest.max(highest);

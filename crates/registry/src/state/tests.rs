@@ -223,7 +223,7 @@ fn modes_protect_schemas_and_let_others_in() {
     story.then(decided).unwrap();
     let decided = decide::set_mode(&story.state, Some("orders"), Mode::Import, false).unwrap();
     assert!(
-        decided.records.contains(&story.state.fence()),
+        decided.records.contains(&story.state.fence(".")),
         "the ids of removed versions are not given again"
     );
     story.state.size = limits::SIZE_MAX;

@@ -8,6 +8,9 @@ use crate::error::RegistryError;
 use crate::record::{Record, Registered};
 use crate::subject;
 
+/// The highest ids of this many contexts fit into one record, however long their names are.
+const FENCE_CONTEXTS_MAX: usize = 200;
+
 /// Deletes all versions of a subject. Returns their numbers.
 pub fn delete_subject(state: &State, subject: &str, permanent: bool) -> Result<Decision<Vec<i32>>, RegistryError> {
     let named = || subject.to_owned();
@@ -92,7 +95,7 @@ pub fn delete_version(
     let mut records = vec![removal(&found)];
     match state.versions(subject, Filter::WithDeleted).count() {
         1 => records.extend(state.removed_with(subject)),
-        _ => records.push(state.fence()),
+        _ => records.push(state.fence(subject::split(subject).0)),
     }
     Ok(Decision {
         records,
@@ -153,13 +156,26 @@ impl State {
             subject: name(),
             value: None,
         });
-        mode.into_iter().chain(settings).chain([self.fence()]).collect()
+        mode.into_iter()
+            .chain(settings)
+            .chain([self.fence(subject::split(subject).0)])
+            .collect()
     }
 
     /// Keeps the highest ids, which would otherwise be forgotten with the last schema that has them.
-    pub fn fence(&self) -> Record {
+    ///
+    /// With many contexts, the record covers only `context`. It then has a key of its own, so that compaction keeps the
+    /// records that cover the other contexts.
+    pub fn fence(&self, context: &str) -> Record {
+        if self.ids.len() <= FENCE_CONTEXTS_MAX {
+            return Record::Fence {
+                subject: None,
+                highest_ids: self.highest_ids(),
+            };
+        }
         Record::Fence {
-            highest_ids: self.highest_ids(),
+            subject: Some(format!(":{context}:")),
+            highest_ids: [(context.to_owned(), self.highest_id(context))].into(),
         }
     }
 }

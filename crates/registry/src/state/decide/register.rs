@@ -209,6 +209,10 @@ fn records(state: &State, subject: &str, number: i32, id: u32, content: &Content
             exists: true,
         });
     }
+    // An import may overwrite the version that has the highest id.
+    if state.version(subject, number).is_some() {
+        records.push(state.fence(context));
+    }
     // A deleted version with the same schema is replaced, unless another schema refers to it.
     for old in state.versions(subject, Filter::OnlyDeleted) {
         let is_needed = || {

@@ -165,7 +165,7 @@ pub fn set_mode(
             });
         }
         if !records.is_empty() {
-            records.push(state.fence());
+            records.push(state.fence(subject::split(subject.unwrap_or_default()).0));
         }
     }
     records.push(Record::Mode {

@@ -43,3 +43,33 @@ fn settings_and_modes_count_towards_the_limit() {
     assert!(decide::set_mode(&story.state, Some("b"), Mode::ReadOnly, false).is_err());
     assert!(decide::set_mode(&story.state, None, Mode::ReadOnly, false).is_ok());
 }
+
+#[test]
+fn many_contexts_leave_the_registry_writable() {
+    let mut story = Story::default();
+    story.register(":.test:orders", &avro(ORDER)).unwrap();
+    let contexts = (0..limits::CONTEXTS_MAX).map(|index| (format!(".{index:0200}"), 1));
+    story.state.apply(Record::Fence {
+        subject: None,
+        highest_ids: contexts.collect(),
+    });
+    assert_eq!(story.register(":.new:orders", &avro(ORDER)).unwrap_err().code(), 42205);
+    assert_eq!(story.register("orders", &avro(ORDER)), Ok((1, 1)));
+    assert_eq!(story.register(":.test:orders", &avro(ORDER_WITH_NOTE)), Ok((2, 2)));
+    story
+        .then(decide::delete_subject(&story.state, ":.test:orders", false))
+        .unwrap();
+    let mut records = decide::delete_subject(&story.state, ":.test:orders", true)
+        .unwrap()
+        .records;
+    records.push(story.state.fence("."));
+    let compacted: BTreeMap<_, _> = records.iter().map(|record| record.to_bytes().unwrap()).collect();
+    let mut restarted = Story::default();
+    for (key, value) in compacted {
+        assert!(value.as_ref().is_none_or(|value| value.len() < 100));
+        restarted
+            .state
+            .apply(Record::read(&key, value.as_deref()).unwrap().unwrap());
+    }
+    assert_eq!(restarted.register(":.test:orders", &avro(ORDER)), Ok((1, 3)));
+}
