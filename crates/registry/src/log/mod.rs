@@ -59,6 +59,13 @@ struct Known {
     fence: Option<Offset>,
 }
 
+impl Known {
+    fn reset(&mut self) {
+        self.state = Arc::new(self.state.emptied());
+        self.fence = None;
+    }
+}
+
 impl Log {
     pub fn new(own: impl Fn() -> Option<Client> + Send + Sync + 'static) -> Log {
         Log {

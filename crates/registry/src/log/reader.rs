@@ -1,4 +1,7 @@
 //! Reads the topic and applies its records.
+//!
+//! The topic is read only during requests. While a node is idle, compaction may remove a tombstone that the node has not
+//! seen. That leaves a gap in the offsets, so the reader starts over whenever it meets a gap after its initial load.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,6 +19,8 @@ use crate::record::Record;
 
 /// How long to wait for the next records before looking again.
 const POLL: Duration = Duration::from_millis(500);
+/// How long gaps are expected if the initial load is interrupted and resumed by later requests.
+const LOAD_TIME_MAX: Duration = Duration::from_secs(10 * 60);
 
 #[derive(Default)]
 pub struct Reader {
@@ -26,6 +31,13 @@ pub struct Reader {
     in_doubt: bool,
     /// When it began to read for the last time that it reached the end.
     read_at: Option<Instant>,
+    /// When the initial load began; `None` once it is complete.
+    loading_since: Option<Instant>,
+}
+
+enum Progress {
+    Complete,
+    MissedRecords,
 }
 
 impl Reader {
@@ -41,24 +53,56 @@ impl Reader {
         last: Option<Offset>,
     ) -> Result<(), RegistryError> {
         let begun = Instant::now();
-        if self.in_doubt || self.consumer.is_none() {
-            self.find_topic(client, known).await?;
-        }
-        self.in_doubt = true;
-        if let Some(consumer) = &mut self.consumer
-            && let Err(error) = read_through(consumer, known, last).await
-        {
-            if !error.is_retriable() {
-                // The topic was cut or replaced, so everything is read again.
-                self.consumer = None;
+        loop {
+            if self.in_doubt || self.consumer.is_none() {
+                self.find_topic(client, known).await?;
             }
-            return Err(failed(true, &error));
+            self.in_doubt = true;
+            match self.read_through(known, last).await {
+                Ok(Progress::Complete) => break,
+                Ok(Progress::MissedRecords) => self.consumer = None,
+                Err(error) => {
+                    if !error.is_retriable() {
+                        // The topic was cut or replaced, so everything is read again.
+                        self.consumer = None;
+                    }
+                    return Err(failed(true, &error));
+                }
+            }
         }
+        self.loading_since = None;
         self.in_doubt = false;
         if last.is_none() {
             self.read_at = Some(begun);
         }
         Ok(())
+    }
+
+    async fn read_through(&mut self, known: &Mutex<Known>, last: Option<Offset>) -> Result<Progress, ConsumeError> {
+        let Some(consumer) = &mut self.consumer else {
+            return Ok(Progress::Complete);
+        };
+        let expects_gaps = self.loading_since.is_some_and(|since| since.elapsed() < LOAD_TIME_MAX);
+        let partition = TopicPartition::new(TOPIC, 0);
+        let ends = match last {
+            Some(last) => BTreeMap::from([(partition.clone(), Offset(last.0 + 1))]),
+            None => consumer.end_offsets().await?,
+        };
+        if last.is_none() && consumer.position(&partition) > ends.get(&partition).copied() {
+            return Err(ConsumeError::TopicReplaced { partition });
+        }
+        while !consumer.has_reached(&ends) {
+            let before = consumer.position(&partition);
+            let records = consumer.poll(POLL).await?;
+            let without_gap = before.map(|before| Offset(before.0 + records.len() as i64));
+            if !expects_gaps && consumer.position(&partition) != without_gap {
+                return Ok(Progress::MissedRecords);
+            }
+            if !records.is_empty() {
+                apply(known, records);
+            }
+        }
+        Ok(Progress::Complete)
     }
 
     /// Starts from the beginning if the topic is new, and forgets everything if there is none. Never creates it.
@@ -67,7 +111,7 @@ impl Reader {
             Ok(found) => found,
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
                 self.consumer = None;
-                *known.lock() = Known::default();
+                known.lock().reset();
                 return Ok(());
             }
             Err(error) => return Err(failed(error.is_retriable(), &error)),
@@ -83,9 +127,11 @@ impl Reader {
         warn_unless_compacted(client).await;
         let mut consumer = client.consumer(ConsumerConfig::default());
         consumer.assign([(TopicPartition::new(TOPIC, 0), Start::Earliest)]);
-        *known.lock() = Known::default();
+        known.lock().reset();
         self.consumer = Some(consumer);
         self.topic = found.id;
+        self.read_at = None;
+        self.loading_since = Some(Instant::now());
         Ok(())
     }
 }
@@ -103,24 +149,6 @@ async fn warn_unless_compacted(client: &Client) {
     {
         tracing::warn!("the topic {TOPIC} has cleanup.policy={policy}: set it to compact, or schemas will be deleted");
     }
-}
-
-async fn read_through(consumer: &mut Consumer, known: &Mutex<Known>, last: Option<Offset>) -> Result<(), ConsumeError> {
-    let partition = TopicPartition::new(TOPIC, 0);
-    let ends = match last {
-        Some(last) => BTreeMap::from([(partition.clone(), Offset(last.0 + 1))]),
-        None => consumer.end_offsets().await?,
-    };
-    if last.is_none() && consumer.position(&partition) > ends.get(&partition).copied() {
-        return Err(ConsumeError::TopicReplaced { partition });
-    }
-    while !consumer.has_reached(&ends) {
-        let records = consumer.poll(POLL).await?;
-        if !records.is_empty() {
-            apply(known, records);
-        }
-    }
-    Ok(())
 }
 
 fn apply(known: &Mutex<Known>, records: Vec<ConsumerRecord>) {

@@ -91,6 +91,19 @@ impl State {
         }
     }
 
+    /// The state from which the topic is read again. The highest ids stay taken, even if the topic has been deleted.
+    pub fn emptied(&self) -> State {
+        let mut state = State {
+            replaced: self.replaced + 1,
+            ..State::default()
+        };
+        state.apply(Record::Fence {
+            subject: None,
+            highest_ids: self.highest_ids(),
+        });
+        state
+    }
+
     /// Whether these records were applied already.
     pub fn has(&self, records: &[Record]) -> bool {
         let is_registered = |subject: &str, number: i32, registered: &Registered| {

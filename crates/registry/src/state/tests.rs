@@ -158,6 +158,12 @@ fn deleted_versions_can_be_read_until_they_are_deleted_for_good() {
     assert_eq!(delete(&mut story, true), Err(40401));
     // A new schema must not get the id of one that is gone, since there may be records with it.
     assert_eq!(story.register("orders", &avro(r#""string""#)), Ok((1, 3)));
+    story.state = story.state.emptied();
+    assert_eq!(
+        story.register("orders", &avro(ORDER)),
+        Ok((1, 4)),
+        "ids outlive the topic"
+    );
 }
 
 #[test]

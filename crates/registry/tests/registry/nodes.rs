@@ -1,7 +1,9 @@
 //! Several nodes write at once, and a leader stops meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
+use klamm_client::admin::NewTopic;
 use klamm_client::{ConsumerConfig, Start};
 use klamm_testkit::Cluster;
 use serde_json::{Value, json};
@@ -50,7 +52,7 @@ async fn check_topic(node: &Node) {
     let ends = consumer.end_offsets().await.unwrap();
     let (mut versions, mut schemas) = (BTreeSet::new(), BTreeMap::new());
     while !consumer.has_reached(&ends) {
-        for record in consumer.poll(std::time::Duration::from_millis(100)).await.unwrap() {
+        for record in consumer.poll(Duration::from_millis(100)).await.unwrap() {
             let read = |bytes: Option<bytes::Bytes>| serde_json::from_slice::<Value>(&bytes.unwrap()).unwrap();
             if read(record.key)["keytype"] != "SCHEMA" {
                 continue;
@@ -111,4 +113,52 @@ async fn several_nodes_write_at_once() {
         }
     }
     check_topic(&nodes[0]).await;
+}
+
+async fn has_tombstone(node: &Node) -> bool {
+    let mut consumer = node.client.consumer(ConsumerConfig::default());
+    consumer.assign_topic("_schemas", Start::Earliest).await.unwrap();
+    let ends = consumer.end_offsets().await.unwrap();
+    while !consumer.has_reached(&ends) {
+        let records = consumer.poll(Duration::from_millis(100)).await.unwrap();
+        if records.iter().any(|record| record.value.is_none()) {
+            return true;
+        }
+    }
+    false
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_node_learns_of_a_deletion_whose_tombstone_is_gone() {
+    let cluster = Cluster::start().await.unwrap();
+    let busy = Node::new(cluster.bootstrap()).await;
+    let idle = Node::new(cluster.bootstrap()).await;
+    let topic = NewTopic::new("_schemas")
+        .partitions(1)
+        .config("cleanup.policy", "compact")
+        .config("segment.ms", "100")
+        .config("min.cleanable.dirty.ratio", "0")
+        .config("delete.retention.ms", "0");
+    busy.client.admin().create_topic(topic).await.unwrap();
+    assert_eq!(busy.post("/subjects/gone/versions", schema("Gone")).await.0, 200);
+    assert_eq!(idle.get("/subjects").await.1, json!(["gone"]));
+    // These records fill the idle consumer's prefetch buffer.
+    for digit in 0..8 {
+        let settings = json!({"compatibilityGroup": digit.to_string().repeat(700_000)});
+        assert_eq!(busy.put("/config/filler", settings).await.0, 200);
+    }
+    for path in ["/subjects/gone", "/subjects/gone?permanent=true", "/config/filler"] {
+        assert_eq!(busy.delete(path).await.0, 200);
+    }
+    let begun = Instant::now();
+    let mut pace = tokio::time::interval(Duration::from_millis(200));
+    while has_tombstone(&busy).await {
+        assert!(begun.elapsed() < Duration::from_secs(90), "the topic was not compacted");
+        // A write rolls the active segment.
+        assert_eq!(busy.put("/mode", json!({"mode": "READWRITE"})).await.0, 200);
+        pace.tick().await;
+    }
+    assert_eq!(idle.get("/subjects?deleted=true").await, (200, json!([])));
+    assert_eq!(idle.post("/subjects/gone/versions", schema("Gone")).await.1["id"], 2);
+    cluster.stop().await;
 }
