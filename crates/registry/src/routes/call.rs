@@ -237,6 +237,14 @@ fn refusal(status: StatusCode, code: u32, message: &str) -> Response {
     (status, axum::Json(json!({"error_code": code, "message": message}))).into_response()
 }
 
+pub async fn not_found() -> Response {
+    refusal(StatusCode::NOT_FOUND, 404, "HTTP 404 Not Found")
+}
+
+pub async fn method_not_allowed() -> Response {
+    refusal(StatusCode::METHOD_NOT_ALLOWED, 405, "HTTP 405 Method Not Allowed")
+}
+
 pub fn answer(value: impl Serialize) -> Answer {
     Ok(axum::Json(value).into_response())
 }

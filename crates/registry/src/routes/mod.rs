@@ -18,6 +18,20 @@ use crate::registry::Registry;
 /// Larger requests are refused. A schema that fits into a record is at most twice as long in JSON.
 const BODY_BYTES_MAX: usize = 4 << 20;
 
+/// Clients probe for newer paths below these, and fall back only if the 404 has the registry's format.
+const PREFIXES: [&str; 10] = [
+    "/subjects",
+    "/schemas",
+    "/config",
+    "/mode",
+    "/compatibility",
+    "/contexts",
+    "/associations",
+    "/v1/metadata",
+    "/exporters",
+    "/dek-registry",
+];
+
 /// The routes of the registry: `/subjects`, `/schemas`, `/config`, `/mode`, `/compatibility`, `/contexts`, `/associations`
 /// and `/v1/metadata`. Each request needs an `Extension<Arc<dyn Permits>>`.
 pub fn routes(registry: Arc<Registry>) -> Router {
@@ -38,7 +52,11 @@ pub fn routes(registry: Arc<Registry>) -> Router {
     for (path, methods) in &whole {
         router = add(router, path, methods);
     }
+    for prefix in PREFIXES {
+        router = router.nest(prefix, Router::new().fallback(call::not_found));
+    }
     router
+        .method_not_allowed_fallback(call::method_not_allowed)
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(from_fn(call::name_content))
         .with_state(registry)

@@ -19,6 +19,7 @@ async fn clients_get_the_answers_they_know() {
     before_anything_is_registered(&node).await;
     registered(&node).await;
     refused(&node).await;
+    unknown_paths(&node).await;
     in_contexts(&node).await;
     with_permissions(&node).await;
     cluster.stop().await;
@@ -202,4 +203,18 @@ async fn with_permissions(node: &Node) {
         "references": [{"name": "B", "subject": "secret", "version": 1}],
     });
     assert_eq!(node.post("/subjects/c1/versions", referring).await.0, 403);
+}
+
+async fn unknown_paths(node: &Node) {
+    let not_found = json!({"error_code": 404, "message": "HTTP 404 Not Found"});
+    for path in [
+        "/subjects/c1/versions/1/newer",
+        "/schemas/ids/1/newer",
+        "/contexts/.a/newer",
+        "/exporters",
+    ] {
+        assert_eq!(node.get(path).await, (404, not_found.clone()), "{path}");
+    }
+    assert_eq!(node.delete("/schemas/ids/1").await.1["error_code"], 405);
+    assert_eq!(node.get("/elsewhere").await, (404, json!("")));
 }

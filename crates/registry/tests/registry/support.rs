@@ -45,7 +45,8 @@ impl Node {
         let registry = Registry::new(move || Some(own.clone()));
         let permits: Arc<dyn Permits> = Arc::new(ByName);
         Node {
-            routes: routes(registry.clone()).layer(Extension(permits)),
+            // A node merges these routes with others.
+            routes: routes(registry.clone()).layer(Extension(permits)).merge(Router::new()),
             registry,
             client,
         }
