@@ -6,16 +6,17 @@ use std::sync::Arc;
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::{BytesRejection, PathRejection};
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
-use axum::http::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
+use axum::http::header::{ACCEPT, CONTENT_TYPE, HeaderValue, USER_AGENT};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use klamm_serdes::SchemaType;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use crate::content::Content;
+use crate::content::{Metadata, Reference, RuleSet};
 use crate::error::RegistryError;
 use crate::permits::Permits;
 use crate::registry::Registry;
@@ -34,6 +35,7 @@ pub struct Call {
     pub permits: Arc<dyn Permits>,
     path: HashMap<String, String>,
     query: Vec<(String, String)>,
+    may_be_old_java: bool,
 }
 
 impl FromRequestParts<Arc<Registry>> for Call {
@@ -55,10 +57,23 @@ impl FromRequestParts<Arc<Registry>> for Call {
         Ok(Call {
             registry: Arc::clone(registry),
             permits,
+            may_be_old_java: may_be_old_java(parts, &query),
             path,
             query,
         })
     }
+}
+
+/// Confluent's Java clients up to 6.1.1 fail on unknown fields. No Java client states its version, but newer ones reveal
+/// themselves by a header, or by parameters and paths that the old ones lack.
+fn may_be_old_java(parts: &Parts, query: &[(String, String)]) -> bool {
+    let agent = parts.headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok());
+    agent.is_some_and(|agent| agent.contains("Java/"))
+        && !parts.headers.contains_key("confluent-accept-unknown-properties")
+        && !query
+            .iter()
+            .any(|(name, _)| matches!(name.as_str(), "normalize" | "subject" | "format"))
+        && !parts.uri.path().contains("/schemas/guids/")
 }
 
 impl Call {
@@ -147,15 +162,26 @@ impl Call {
             let schema = self.registry.parsed(Arc::clone(state), found.clone()).await?;
             content.schema = schema.serialized().unwrap_or(content.schema);
         }
+        let is_full = !self.needs_short_answer(found);
         Ok(VersionResponse {
             subject: Some(found.subject.to_string()),
             version: Some(found.number),
             id: Some(found.version.id),
-            guid: found.version.guid.to_string(),
-            content,
-            deleted: found.version.deleted,
+            guid: is_full.then(|| found.version.guid.to_string()),
+            schema_type: (is_full || content.schema_type != SchemaType::Avro).then(|| content.schema_type.to_string()),
+            schema: content.schema,
+            references: content.references,
+            metadata: content.metadata,
+            rule_set: content.rule_set,
+            deleted: is_full && found.version.deleted,
             max_id: None,
         })
+    }
+
+    /// Metadata and rules are never withheld: a newer client would silently skip rules such as encryption.
+    pub fn needs_short_answer(&self, found: &Found) -> bool {
+        let content = &found.version.content;
+        self.may_be_old_java && content.metadata.is_none() && content.rule_set.is_none()
     }
 }
 
@@ -169,9 +195,17 @@ pub struct VersionResponse {
     pub version: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<u32>,
-    pub guid: String,
-    #[serde(flatten)]
-    pub content: Content,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub guid: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schema_type: Option<String>,
+    pub schema: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub references: Vec<Reference>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub metadata: Option<Metadata>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rule_set: Option<RuleSet>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub deleted: bool,
     #[serde(skip_serializing_if = "Option::is_none")]

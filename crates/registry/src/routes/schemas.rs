@@ -101,7 +101,7 @@ pub async fn by_id(call: Call) -> Answer {
 }
 
 pub async fn text(call: Call) -> Answer {
-    raw(first(&call).await?.content.schema)
+    raw(first(&call).await?.schema)
 }
 
 pub async fn subjects(call: Call) -> Answer {

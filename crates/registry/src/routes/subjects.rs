@@ -36,12 +36,15 @@ pub async fn register(call: Call, Json(wanted): Json<Wanted>) -> Answer {
     let sent = wanted.schema.clone().filter(|schema| !schema.trim().is_empty());
     let decide = move |state: &State, schemas: &_| decide::register(state, schemas, &subject, &wanted);
     let found = call.registry.change(decide).await?;
+    if call.needs_short_answer(&found) {
+        return answer(json!({"id": found.version.id}));
+    }
     // References are read from a state that has them all, and this one may be older than the new version.
     let mut response = call.describe(&call.registry.log.known(), &found).await?;
     response.subject = None;
     // Python programs remember the answer as the schema of this id. One that sends descriptors can't read other text.
     if let Some(sent) = sent {
-        response.content.schema = sent;
+        response.schema = sent;
     }
     answer(response)
 }

@@ -44,7 +44,7 @@ pub async fn get(call: Call) -> Answer {
 
 pub async fn text(call: Call) -> Answer {
     let (state, found) = find(&call, call.filter()).await?;
-    raw(call.describe(&state, &found).await?.content.schema)
+    raw(call.describe(&state, &found).await?.schema)
 }
 
 /// The ids of the schemas that refer to this version.

@@ -18,6 +18,7 @@ async fn clients_get_the_answers_they_know() {
     let node = node(&cluster).await;
     before_anything_is_registered(&node).await;
     registered(&node).await;
+    java_clients(node.clone()).await;
     refused(&node).await;
     unknown_paths(&node).await;
     in_contexts(&node).await;
@@ -217,4 +218,21 @@ async fn unknown_paths(node: &Node) {
     }
     assert_eq!(node.delete("/schemas/ids/1").await.1["error_code"], 405);
     assert_eq!(node.get("/elsewhere").await, (404, json!("")));
+}
+
+async fn java_clients(mut node: Node) {
+    node.headers.push(("User-Agent", "Java/1.8.0_292"));
+    let order = json!({"schema": ORDER});
+    let version = json!({"subject": "c1", "version": 1, "id": 2, "schema": ORDER});
+    assert_eq!(
+        node.post("/subjects/c1/versions", order.clone()).await.1,
+        json!({"id": 2})
+    );
+    assert_eq!(node.post("/subjects/c1", order.clone()).await.1, version);
+    assert_eq!(node.get("/subjects/c1/versions/latest").await.1, version);
+    assert_eq!(node.get("/schemas/ids/2?fetchMaxId=false").await.1, order);
+    let newer = node.post("/subjects/c1/versions?normalize=false", order).await.1;
+    assert!(newer["guid"].is_string(), "{newer}");
+    node.headers.push(("Confluent-Accept-Unknown-Properties", "true"));
+    assert_eq!(node.get("/schemas/ids/2").await.1["guid"], newer["guid"]);
 }

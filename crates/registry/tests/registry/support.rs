@@ -31,6 +31,8 @@ impl Permits for ByName {
 pub struct Node {
     pub registry: Arc<Registry>,
     pub client: Client,
+    /// Sent with every request.
+    pub headers: Vec<(&'static str, &'static str)>,
     routes: Router,
 }
 
@@ -49,6 +51,7 @@ impl Node {
             routes: routes(registry.clone()).layer(Extension(permits)).merge(Router::new()),
             registry,
             client,
+            headers: Vec::new(),
         }
     }
 
@@ -67,7 +70,10 @@ impl Node {
         } else {
             Body::from(body.to_string())
         };
-        let request = Request::builder().method(method).uri(path);
+        let mut request = Request::builder().method(method).uri(path);
+        for (name, value) in &self.headers {
+            request = request.header(*name, *value);
+        }
         let request = request.header("Content-Type", "application/vnd.schemaregistry.v1+json");
         let answer = self.routes.clone().oneshot(request.body(body).unwrap()).await.unwrap();
         let status = answer.status();
