@@ -1,4 +1,5 @@
 //! Why the registry refused something. The codes are those of Confluent's registry, by which clients tell the cases apart.
+//! Clients also match the messages of common errors, so those keep its wording and punctuation.
 
 /// Why a request to the registry failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -13,33 +14,37 @@ pub enum RegistryError {
     VersionNotFound { version: i32 },
     #[error("Schema not found")]
     SchemaNotFound,
-    #[error("the subject '{subject}' is deleted already; permanent=true removes it for good")]
+    #[error("Schema {id} not found")]
+    IdNotFound { id: String },
+    #[error("Subject '{subject}' was soft deleted.Set permanent=true to delete permanently")]
     SubjectDeleted { subject: String },
-    #[error("the subject '{subject}' must be deleted without permanent=true first")]
+    #[error("Subject '{subject}' was not deleted first before being permanently deleted")]
     SubjectNotDeleted { subject: String },
-    #[error("version {version} of the subject '{subject}' is deleted already; permanent=true removes it for good")]
+    #[error("Subject '{subject}' Version {version} was soft deleted.Set permanent=true to delete permanently")]
     VersionDeleted { subject: String, version: i32 },
-    #[error("version {version} of the subject '{subject}' must be deleted without permanent=true first")]
+    #[error("Subject '{subject}' Version {version} was not deleted first before being permanently deleted")]
     VersionNotDeleted { subject: String, version: i32 },
-    #[error("the subject '{subject}' has no settings of its own")]
+    #[error("Subject '{subject}' does not have subject-level compatibility configured")]
     NoSettings { subject: String },
-    #[error("the subject '{subject}' has no mode of its own")]
+    #[error("Subject '{subject}' does not have subject-level mode configured")]
     NoMode { subject: String },
-    #[error("Schema being registered is incompatible with an earlier schema for subject \"{subject}\": {}", .reasons.join(" "))]
+    #[error("Schema being registered is incompatible with an earlier schema for subject \"{subject}\", details: {}", .reasons.join(" "))]
     Incompatible { subject: String, reasons: Vec<String> },
     #[error("Invalid schema: {reason}")]
     InvalidSchema { reason: String },
-    #[error("the version {text:?} is not valid: it must be a positive number or \"latest\"")]
+    #[error(
+        "The specified version '{text}' is not a valid version id. Allowed values are between [1, 2^31-1] and the string \"latest\""
+    )]
     InvalidVersion { text: String },
     #[error(
-        "Invalid compatibility level. There are NONE, BACKWARD, FORWARD and FULL, the last three also with _TRANSITIVE"
+        "Invalid compatibility level. Valid values are none, backward, forward, full, backward_transitive, forward_transitive, and full_transitive"
     )]
     InvalidLevel,
-    #[error("Invalid mode. There are READWRITE, READONLY, READONLY_OVERRIDE and IMPORT")]
+    #[error("Invalid mode. Valid values are READWRITE, READONLY, READONLY_OVERRIDE and IMPORT")]
     InvalidMode,
     #[error("{reason}")]
     NotPermitted { reason: String },
-    #[error("version {version} of the subject '{subject}' is needed by {by}, which refers to it")]
+    #[error("One or more references exist to the schema: {by} refers to version {version} of the subject '{subject}'")]
     Referenced { subject: String, version: i32, by: String },
     #[error("the name '{subject}' can't be used for a subject")]
     InvalidSubject { subject: String },
@@ -63,7 +68,7 @@ impl RegistryError {
             RegistryError::Forbidden { .. } => 40301,
             RegistryError::SubjectNotFound { .. } => 40401,
             RegistryError::VersionNotFound { .. } => 40402,
-            RegistryError::SchemaNotFound => 40403,
+            RegistryError::SchemaNotFound | RegistryError::IdNotFound { .. } => 40403,
             RegistryError::SubjectDeleted { .. } => 40404,
             RegistryError::SubjectNotDeleted { .. } => 40405,
             RegistryError::VersionDeleted { .. } => 40406,

@@ -58,7 +58,12 @@ fn readable(call: &Call, state: &State) -> Result<Vec<Found>, RegistryError> {
 /// with what it knows.
 async fn users(call: &Call) -> Result<(Arc<State>, Vec<Found>), RegistryError> {
     let (state, failure) = match call.registry.log.read().await {
-        Ok(state) => (state, RegistryError::SchemaNotFound),
+        Ok(state) => (
+            state,
+            RegistryError::IdNotFound {
+                id: call.part("id").to_owned(),
+            },
+        ),
         Err(error) => (call.registry.log.known(), error),
     };
     match readable(call, &state)? {

@@ -20,6 +20,7 @@ async fn clients_get_the_answers_they_know() {
     registered(&node).await;
     java_clients(node.clone()).await;
     refused(&node).await;
+    error_messages(&node).await;
     unknown_paths(&node).await;
     in_contexts(&node).await;
     with_permissions(&node).await;
@@ -235,4 +236,16 @@ async fn java_clients(mut node: Node) {
     assert!(newer["guid"].is_string(), "{newer}");
     node.headers.push(("Confluent-Accept-Unknown-Properties", "true"));
     assert_eq!(node.get("/schemas/ids/2").await.1["guid"], newer["guid"]);
+}
+
+async fn error_messages(node: &Node) {
+    for (path, expected) in [
+        ("/schemas/ids/99", "Schema 99 not found"),
+        ("/subjects/x/versions", "Subject 'x' not found."),
+        ("/subjects/c1/versions/0", "'0' is not a valid version id"),
+        ("/config/x", "does not have subject-level compatibility configured"),
+    ] {
+        let (_, answer) = node.get(path).await;
+        assert!(answer["message"].as_str().unwrap().contains(expected), "{answer}");
+    }
 }

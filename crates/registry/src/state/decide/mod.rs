@@ -101,8 +101,5 @@ impl State {
 }
 
 fn shown(subject: Option<&str>) -> String {
-    subject.map_or_else(
-        || "the registry".to_owned(),
-        |subject| format!("the subject '{subject}'"),
-    )
+    subject.map_or_else(|| "The registry".to_owned(), |subject| format!("Subject {subject}"))
 }

@@ -169,7 +169,7 @@ fn check_mode(state: &State, subject: &str, wanted: &Wanted) -> Result<(), Regis
     state.check_writable(Some(subject))?;
     let refused = |needed| {
         Err(RegistryError::NotPermitted {
-            reason: format!("the subject '{subject}' is not in {needed} mode"),
+            reason: format!("Subject {subject} is not in {needed} mode"),
         })
     };
     match (wanted.given_id(), state.mode(Some(subject)).is_import()) {
@@ -186,7 +186,7 @@ fn choose_id(state: &State, subject: &str, wanted: &Wanted, content: &Content) -
     match wanted.given_id() {
         Some(id) if is_same(id) => Ok(id),
         Some(id) => Err(RegistryError::NotPermitted {
-            reason: format!("the id {id} belongs to another schema"),
+            reason: format!("Overwrite new schema with id {id} is not permitted: the id belongs to another schema"),
         }),
         None => {
             let known = state.id_of(context, content.guid()).filter(|id| is_same(*id));

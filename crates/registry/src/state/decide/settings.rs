@@ -148,7 +148,7 @@ pub fn set_mode(
             .any(|subject| state.has_subject(subject, Filter::Present))
         {
             return Err(RegistryError::NotPermitted {
-                reason: "there are schemas already, so none can be imported without force=true".to_owned(),
+                reason: "Cannot import since found existing subjects; force=true overrides this check".to_owned(),
             });
         }
         for found in concerned
