@@ -1,8 +1,10 @@
 //! What somebody may do with the subjects of the schema registry: what the access rules say about the topics whose
 //! records the schemas are for.
 
+use std::sync::LazyLock;
+
 use klamm_broker::access::AccessMode;
-use klamm_kafka::Resource;
+use klamm_kafka::{Access, Metrics, Resource};
 use klamm_metadata::access::Operation;
 use klamm_registry::Permits;
 
@@ -16,8 +18,18 @@ pub(crate) struct SubjectPermits {
 
 impl Permits for SubjectPermits {
     /// Whoever has logged in may read all schemas: consumers need them, and they hold no records.
-    fn may_read(&self, _subject: &str) -> bool {
-        self.person.has_logged_in || self.served.security.access.mode != AccessMode::On
+    /// Anonymous clients may read the schemas of the topics that they may see.
+    fn may_read(&self, subject: &str) -> bool {
+        // Lists ask about every subject, so a hidden subject is not counted as a refusal.
+        static UNCOUNTED: LazyLock<Metrics> = LazyLock::new(Metrics::default);
+        let (settings, person) = (&self.served.security.access, &self.person);
+        if person.has_logged_in || settings.mode != AccessMode::On {
+            return true;
+        }
+        self.served.node.get().is_some_and(|node| {
+            let access = Access::of(settings, &UNCOUNTED, &person.principal, person.address, &node.image());
+            access.is_visible(Resource::Topic(topic_of(subject)))
+        })
     }
 
     fn may_write(&self, subject: &str) -> bool {
@@ -44,7 +56,37 @@ fn topic_of(subject: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+    use std::sync::Arc;
+
+    use klamm_security::Principal;
+
     use super::*;
+    use crate::Security;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn anonymous_clients_read_the_schemas_that_they_may_write() {
+        let cluster = klamm_testkit::Cluster::start().await.unwrap();
+        for is_open in [false, true] {
+            let mut security = Security::default();
+            security.access.mode = AccessMode::On;
+            security.access.everyone_if_no_rule = is_open;
+            let served = Served {
+                security: Arc::new(security),
+                ..Served::default()
+            };
+            served.node.get_or_init(|| cluster.node().clone());
+            let person = Person {
+                principal: Principal::anonymous(),
+                address: Ipv4Addr::LOCALHOST.into(),
+                has_logged_in: false,
+            };
+            let permits = SubjectPermits { served, person };
+            assert_eq!(permits.may_write("orders-value"), is_open);
+            assert_eq!(permits.may_read("orders-value"), is_open);
+        }
+        cluster.stop().await;
+    }
 
     #[test]
     fn subjects_belong_to_topics() {
