@@ -20,6 +20,9 @@ const MESSAGE_NESTED: u32 = 3;
 const FIELD_NAME: u32 = 1;
 const FIELD_JSON_NAME: u32 = 10;
 
+/// Bounds the work for a file that repeats one field. The pool rejects a name that is still taken afterwards.
+const RENAMES_MAX: usize = 8;
+
 type Edited = Result<Vec<u8>, SchemaError>;
 
 /// A field's name or full name as the schema declares it.
@@ -44,7 +47,10 @@ pub fn rename_synthetic_oneofs(message: &mut DescriptorProto) {
     let optional = message.field.iter().filter(|field| field.proto3_optional());
     for index in optional.filter_map(|field| usize::try_from(field.oneof_index?).ok()) {
         if let Some(name) = message.oneof_decl.get_mut(index).and_then(|oneof| oneof.name.as_mut()) {
-            while !taken.insert(name.clone()) {
+            for _ in 0..RENAMES_MAX {
+                if taken.insert(name.clone()) {
+                    break;
+                }
                 name.insert(0, 'X');
             }
         }
