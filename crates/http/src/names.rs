@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 
 use axum::http::uri::Authority;
 use klamm_node::config::{ControllerAddress, NodeConfig};
+use klamm_security::tls::read_certificates;
 use tokio_rustls::rustls::client::verify_server_name;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
+use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::server::ParsedCertificate;
 
 /// Whether a request comes from a page of another site than the one that it asks. Another port is another site.
@@ -78,10 +78,11 @@ impl Names {
 
 /// Whether the first certificate in a PEM file is for this name.
 fn is_certified(keystore: &Path, name: &str) -> bool {
-    let (Ok(certificate), Ok(name)) = (CertificateDer::from_pem_file(keystore), ServerName::try_from(name)) else {
+    let chain = read_certificates(keystore).unwrap_or_default();
+    let (Some(certificate), Ok(name)) = (chain.first(), ServerName::try_from(name)) else {
         return false;
     };
-    let parsed = ParsedCertificate::try_from(&certificate);
+    let parsed = ParsedCertificate::try_from(certificate);
     parsed.is_ok_and(|parsed| verify_server_name(&parsed, &name).is_ok())
 }
 

@@ -157,6 +157,14 @@ pub fn client_config(files: &ClientFiles) -> Result<Arc<rustls::ClientConfig>, T
     Ok(Arc::new(config))
 }
 
+/// The certificates in a PEM file, in order.
+///
+/// # Errors
+/// The file is missing, is not valid PEM, or has no certificate.
+pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    certificates(path, &read(path)?)
+}
+
 /// Who a certificate is for, as Kafka names them: the subject as in `User:CN=alice,O=Example`.
 ///
 /// `None` if the certificate can't be read.
@@ -188,9 +196,31 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
         return Err(TlsError::TooLong(path.to_owned()));
     }
     match contains(&bytes, b"-----BEGIN ") {
-        true => Ok(bytes),
+        true => Ok(normalize(&bytes)),
         false => Err(TlsError::NotPem(path.to_owned())),
     }
+}
+
+/// Puts each PEM marker on a line of its own, because the parser silently skips a section that starts elsewhere.
+/// Byte order marks, indentation and `cat` on files without a final newline all displace markers. A section that is
+/// commented out stays ignored.
+fn normalize(bytes: &[u8]) -> Vec<u8> {
+    const DASHES: &str = "-----";
+    let text = String::from_utf8_lossy(bytes).replace('\u{feff}', "");
+    let mut normalized = String::with_capacity(text.len());
+    for line in text.split(['\r', '\n']).filter(|line| !line.is_empty()).map(str::trim) {
+        if !line.starts_with("-----BEGIN ") && !line.starts_with("-----END ") {
+            normalized.extend([line, "\n"]);
+            continue;
+        }
+        for part in line.split(DASHES).filter(|part| !part.is_empty()) {
+            match part.starts_with("BEGIN ") || part.starts_with("END ") {
+                true => normalized.extend([DASHES, part, DASHES, "\n"]),
+                false => normalized.extend([part, "\n"]),
+            }
+        }
+    }
+    normalized.into_bytes()
 }
 
 fn contains(bytes: &[u8], text: &[u8]) -> bool {
@@ -221,7 +251,7 @@ pub(crate) fn identity(path: &Path) -> Result<(Vec<CertificateDer<'static>>, Pri
 
 pub(crate) fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
-    for certificate in certificates(path, &read(path)?)? {
+    for certificate in read_certificates(path)? {
         let added = roots.add(certificate);
         added.map_err(|error| TlsError::Authority(path.to_owned(), error))?;
     }
@@ -358,5 +388,22 @@ mod tests {
             "User:CN=alice\\, the first"
         );
         assert_eq!(principal(&CertificateDer::from(vec![1, 2, 3])), None);
+    }
+
+    #[test]
+    fn no_certificate_of_a_bundle_is_dropped() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let ((_, first), (_, second)) = (made("first"), made("second"));
+        let both = [&first, &second].map(|pem| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap());
+        for text in [
+            format!("\u{feff}{first}\u{feff}{second}").replace('\n', "\r\n"),
+            format!("  {first}{second}").replace('\n', "\n  "),
+            format!("{}{second}", first.trim_end()),
+            format!("{first}{second}").replace('\n', " "),
+            format!("# {}{first}{second}", made("commented out").1),
+        ] {
+            write(file.path(), &text).unwrap();
+            assert_eq!(read_certificates(file.path()).unwrap(), both, "{text}");
+        }
     }
 }
