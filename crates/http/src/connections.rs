@@ -25,7 +25,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use klamm_broker::closing::{self, OrderlyStream};
 use klamm_broker::connection_limit::{ConnectionLimit, ConnectionPermit};
 use klamm_kafka::{LogLimit, certified};
-use klamm_security::{Certificates, Principal};
+use klamm_security::{Certificates, Principal, UnsupportedCertificate};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -147,7 +147,16 @@ impl Port {
                 peer.certified = certified(&stream);
                 self.converse(stream, peer, &stay).await;
             }
-            Err(error) => tracing::debug!(peer = %address, %error, "a client did not set up TLS at the HTTP port"),
+            Err(error) => match UnsupportedCertificate::of_handshake(&error) {
+                Some(reason) => self.log_certificate(address, &reason),
+                None => tracing::debug!(peer = %address, %error, "a client did not set up TLS at the HTTP port"),
+            },
+        }
+    }
+
+    fn log_certificate(&self, peer: SocketAddr, reason: &dyn std::error::Error) {
+        if let Some(missed) = self.log.may_log() {
+            tracing::info!(%peer, %reason, missed, "refused a client certificate at the HTTP port");
         }
     }
 

@@ -12,9 +12,11 @@ mod read_ahead;
 pub mod sasl;
 mod secret;
 pub mod tls;
+mod unsupported;
 
 pub use certificates::Certificates;
 pub use principal::{Principal, PrincipalError};
 pub use protocol::{SecurityProtocol, UnknownProtocol};
 pub use read_ahead::ReadAhead;
 pub use secret::Secret;
+pub use unsupported::UnsupportedCertificate;

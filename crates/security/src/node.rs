@@ -18,8 +18,8 @@ use x509_cert::der::Decode;
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 
-use crate::Certificates;
 use crate::tls::{AnyName, TlsError, authorities, identity, provider};
+use crate::{Certificates, UnsupportedCertificate};
 
 const URI_BEGIN: &str = "klamm:node:";
 /// Older versions need another round trip for each connection.
@@ -122,7 +122,10 @@ fn check(files: &NodeFiles, contents: &Contents) -> Result<(), TlsError> {
             rustls::Error::InvalidCertificate(
                 CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. },
             ) => TlsError::NotValidYet(path),
-            error => TlsError::Refused(path, error),
+            error => match UnsupportedCertificate::of(&error) {
+                Some(unsupported) => TlsError::Unsupported(path, unsupported),
+                None => TlsError::Refused(path, error),
+            },
         })
 }
 

@@ -17,7 +17,7 @@ use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use x509_cert::der::Decode;
 
-use crate::Principal;
+use crate::{Principal, UnsupportedCertificate};
 
 /// Certificates take a few KiB each.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -91,6 +91,8 @@ pub enum TlsError {
     NotValidYet(PathBuf),
     #[error("other nodes would refuse the certificate in {0}")]
     Refused(PathBuf, #[source] rustls::Error),
+    #[error("the certificate in {0} is not supported")]
+    Unsupported(PathBuf, #[source] UnsupportedCertificate),
 }
 
 /// A server's configuration.
@@ -119,7 +121,7 @@ pub fn server_config(files: &ServerFiles) -> Result<Arc<rustls::ServerConfig>, T
         .map_err(TlsError::Library)?
         .with_client_cert_verifier(verifier)
         .with_single_cert(chain, key)
-        .map_err(|error| TlsError::Unusable(files.keystore.clone(), error))?;
+        .map_err(|error| unusable(&files.keystore, error))?;
     Ok(Arc::new(config))
 }
 
@@ -151,7 +153,7 @@ pub fn client_config(files: &ClientFiles) -> Result<Arc<rustls::ClientConfig>, T
         Some(path) => {
             let (chain, key) = identity(path)?;
             let config = builder.with_client_auth_cert(chain, key);
-            config.map_err(|error| TlsError::Unusable(path.clone(), error))?
+            config.map_err(|error| unusable(path, error))?
         }
     };
     Ok(Arc::new(config))
@@ -185,6 +187,13 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
         |suite: &rustls::SupportedCipherSuite| suite.suite() != rustls::CipherSuite::TLS13_AES_128_GCM_SHA256;
     provider.cipher_suites.sort_by_key(is_later);
     Arc::new(provider)
+}
+
+fn unusable(keystore: &Path, error: rustls::Error) -> TlsError {
+    match UnsupportedCertificate::of(&error) {
+        Some(unsupported) => TlsError::Unsupported(keystore.to_owned(), unsupported),
+        None => TlsError::Unusable(keystore.to_owned(), error),
+    }
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {

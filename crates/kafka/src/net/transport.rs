@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use klamm_broker::closing;
 use klamm_broker::grpc::kafka::ByteStream;
-use klamm_security::{Principal, ReadAhead, tls};
+use klamm_security::{Principal, ReadAhead, UnsupportedCertificate, tls};
 use tokio::io::{AsyncRead, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -49,7 +49,7 @@ impl Transport {
             Ok(Err((error, stream))) => {
                 // The client is told why, and can read it.
                 closing::close(stream.into_inner()).await;
-                Err(HandshakeError::Tls(error))
+                Err(HandshakeError::Tls(UnsupportedCertificate::explain(error)))
             }
             Err(_) => Err(HandshakeError::TimedOut),
         }
