@@ -339,6 +339,7 @@ fn token_settings(config: &NodeConfig) -> anyhow::Result<Option<TokenSettings>> 
         refresh_interval: Duration::from_millis(config.sasl_oauthbearer_jwks_endpoint_refresh_ms),
         expected: Expected {
             audiences: config.sasl_oauthbearer_expected_audience.clone(),
+            audience_claim: config.sasl_oauthbearer_audience_claim_name.clone(),
             issuer: (!issuer.is_empty()).then(|| issuer.clone()),
             user_claim: config.sasl_oauthbearer_sub_claim_name.clone(),
             clock_skew: Duration::from_secs(config.sasl_oauthbearer_clock_skew_seconds),

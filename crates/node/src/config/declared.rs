@@ -114,6 +114,8 @@ settings! {
     sasl_oauthbearer_jwks_endpoint_refresh_ms: u64 = 3_600_000, "ms", "1000 or more", |&ms| ms >= 1000;
     /// Tokens must be meant for one of these audiences (aud).
     sasl_oauthbearer_expected_audience: Vec<String> = Vec::new(), "", "text", |_| true;
+    /// The claim that must hold an expected audience. For tokens without aud, name another claim, such as client_id.
+    sasl_oauthbearer_audience_claim_name: String = "aud".to_owned(), "", "text", |text| !text.is_empty();
     /// Tokens must come from this issuer (iss). Empty: from any whose key is known. Some providers sign for all their
     /// customers with the same keys, so that only the issuer tells them apart.
     sasl_oauthbearer_expected_issuer: String = String::new(), "", "text", |_| true;

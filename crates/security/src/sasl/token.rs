@@ -23,6 +23,8 @@ pub struct Expected {
     /// The token must be meant for one of these. Otherwise each program to which somebody has shown a token could use it
     /// here.
     pub audiences: Vec<String>,
+    /// The claim that holds the audience. Some providers omit `aud` and name the application in another claim.
+    pub audience_claim: String,
     /// `None`: any issuer whose key is known.
     pub issuer: Option<String>,
     /// The claim that names the user.
@@ -36,6 +38,7 @@ impl Expected {
     pub fn new(audience: &str) -> Expected {
         Expected {
             audiences: vec![audience.to_owned()],
+            audience_claim: "aud".to_owned(),
             issuer: None,
             user_claim: "sub".to_owned(),
             clock_skew: Duration::from_secs(30),
@@ -88,7 +91,7 @@ pub fn check(token: &str, keys: &KeySet, now: Duration, expected: &Expected) -> 
         return Err(TokenError::Issuer);
     }
     let is_expected = |audience: &Value| expected.audiences.iter().any(|one| audience == one.as_str());
-    let is_meant = match claims.0.get("aud") {
+    let is_meant = match claims.0.get(&expected.audience_claim) {
         Some(Value::Array(audiences)) => audiences.iter().any(is_expected),
         Some(audience) => is_expected(audience),
         None => false,

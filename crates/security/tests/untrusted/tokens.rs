@@ -46,6 +46,7 @@ fn mutated_tokens_are_refused() {
     let keys = KeySet::read(published.as_bytes()).unwrap();
     let expected = Expected {
         audiences: vec!["klamm".to_owned()],
+        audience_claim: "aud".to_owned(),
         issuer: Some("https://issuer.example".to_owned()),
         user_claim: "sub".to_owned(),
         clock_skew: Duration::from_secs(30),

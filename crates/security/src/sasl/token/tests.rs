@@ -108,6 +108,7 @@ impl Issuer {
 fn expected() -> Expected {
     Expected {
         audiences: vec!["klamm".to_owned(), "kafka".to_owned()],
+        audience_claim: "aud".to_owned(),
         issuer: Some("https://issuer.example".to_owned()),
         user_claim: "sub".to_owned(),
         clock_skew: Duration::from_secs(SKEW),
@@ -174,6 +175,18 @@ fn good_tokens_name_their_user() {
     let token = issuer.token(ES256, &claims(json!({"iss": null, "preferred_username": "bob"})));
     let accepted = check(&token, &keys, Duration::from_secs(NOW), &by_name);
     assert_eq!(accepted.unwrap().user, "bob");
+    let by_client = Expected {
+        audience_claim: "client_id".to_owned(),
+        ..expected()
+    };
+    for (changes, error) in [
+        (json!({"aud": null, "client_id": "klamm"}), None),
+        (json!({"client_id": "other"}), Some(TokenError::Audience)),
+        (json!({}), Some(TokenError::Audience)),
+    ] {
+        let token = issuer.token(ES256, &claims(changes));
+        assert_eq!(check(&token, &keys, Duration::from_secs(NOW), &by_client).err(), error);
+    }
 }
 
 #[test]
