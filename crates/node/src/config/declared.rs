@@ -107,7 +107,10 @@ settings! {
         vec![Mechanism::Scram(HashFunction::Sha256), Mechanism::Scram(HashFunction::Sha512)],
         "", "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER", |list| !list.is_empty();
     /// Where the keys are that sign the tokens of OAUTHBEARER: a JSON Web Key Set at an https:// or file:// URL.
-    sasl_oauthbearer_jwks_endpoint_url: String = String::new(), "", "empty, https://… or file:///…", |text| is_key_url(text);
+    sasl_oauthbearer_jwks_endpoint_url: String = String::new(), "", "empty, https://…, http://… or file:///…",
+        |text| is_key_url(text);
+    /// Whether that URL may begin with http://. Anyone who can alter the unencrypted response can log in as any user.
+    sasl_oauthbearer_jwks_allow_insecure_http: bool = false, "", "true or false", |_| true;
     /// A PEM file with the CAs that sign the certificate of that URL; without it, those of the system do.
     sasl_oauthbearer_ssl_truststore_location: Option<PathBuf> = None, "", "a path", |_| true;
     /// How often these keys are read again.

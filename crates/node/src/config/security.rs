@@ -135,6 +135,15 @@ pub(super) fn check_security(config: &NodeConfig) -> Result<(), String> {
 }
 
 fn check_tokens(config: &NodeConfig) -> Result<(), String> {
+    if config.sasl_oauthbearer_jwks_endpoint_url.starts_with("http://")
+        && !config.sasl_oauthbearer_jwks_allow_insecure_http
+    {
+        return Err(
+            "sasl_oauthbearer_jwks_endpoint_url has no TLS, so the keys could be replaced in transit. Use \
+                    https://, or set sasl_oauthbearer_jwks_allow_insecure_http=true"
+                .into(),
+        );
+    }
     if !config.sasl_enabled_mechanisms.contains(&Mechanism::OAuthBearer) {
         return Ok(());
     }
@@ -148,9 +157,9 @@ fn check_tokens(config: &NodeConfig) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether the keys of an issuer may come from there. Without TLS, anybody on the way could exchange them.
+/// Whether an issuer's keys can be read from this kind of URL.
 pub(super) fn is_key_url(text: &str) -> bool {
-    text.is_empty() || text.starts_with("https://") || text.starts_with("file:///")
+    text.is_empty() || text.starts_with("https://") || text.starts_with("http://") || text.starts_with("file:///")
 }
 
 fn expected(error: impl std::error::Error) -> String {
@@ -170,5 +179,16 @@ mod tests {
         let of_a_list = Principals::parse("User:CN=alice,O=Example,User:bob").unwrap();
         assert_eq!(of_a_list, parsed);
         assert!(Principals::parse("alice").is_err());
+    }
+
+    #[test]
+    fn keys_come_by_plain_http_only_on_request() {
+        let mut config = NodeConfig::default();
+        config
+            .set("sasl_oauthbearer_jwks_endpoint_url", "http://login.example/keys")
+            .unwrap();
+        assert!(check_tokens(&config).unwrap_err().contains("allow_insecure_http"));
+        config.sasl_oauthbearer_jwks_allow_insecure_http = true;
+        assert_eq!(check_tokens(&config), Ok(()));
     }
 }

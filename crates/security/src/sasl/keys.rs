@@ -122,7 +122,8 @@ pub(super) struct Signed<'a> {
 impl Key {
     fn read(key: &Value) -> Option<Key> {
         let text = |name: &str| key.get(name).map(|value| value.as_str().unwrap_or_default());
-        let number = |name: &str| URL_SAFE_NO_PAD.decode(text(name)?).ok();
+        // Some issuers pad their numbers.
+        let number = |name: &str| URL_SAFE_NO_PAD.decode(text(name)?.trim_end_matches('=')).ok();
         let operations = key.get("key_ops").and_then(Value::as_array);
         let is_for_signatures = text("use").is_none_or(|purpose| purpose == "sig")
             && operations.is_none_or(|listed| listed.iter().any(|operation| operation == "verify"));
@@ -228,6 +229,8 @@ mod tests {
         ];
         let set = read(&[&bad[..], &good, &bad].concat()).unwrap();
         assert_eq!(set, read(&good).unwrap());
+        let padded = with(rsa("1", 256), "n", json!(number(256) + "=="));
+        assert_eq!(read(&[padded]), read(&good[..1]));
         let ids: Vec<_> = set.0.iter().map(|key| key.id.as_deref().unwrap()).collect();
         assert_eq!(ids, ["1", "2", "3"]);
         assert!(set.0[0].fits(Algorithm::Ps256) && set.0[0].fits(Algorithm::Rs512));

@@ -22,16 +22,17 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// Of a provider's own words, which go into a log.
 const REASON_CHARS_MAX: usize = 200;
 
-/// Where keys or a token are: `https://…` or `file:///…`.
+/// Where keys or a token are: `https://…`, `http://…` or `file:///…`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Location {
     File(PathBuf),
-    Https(Uri),
+    /// With or without TLS.
+    Http(Uri),
 }
 
-/// The text is not the URL of a file or of an HTTPS server.
+/// The text is not the URL of a file or of a web server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a URL of the form https://HOST/PATH or file:///PATH")]
+#[error("{0:?} is not a URL of the form https://HOST/PATH, http://HOST/PATH or file:///PATH")]
 pub struct BadLocation(pub String);
 
 impl FromStr for Location {
@@ -48,8 +49,8 @@ impl FromStr for Location {
         }
         let url: Uri = text.parse().map_err(|_| bad())?;
         let has_host = url.host().is_some_and(|host| !host.is_empty());
-        match url.scheme_str() == Some("https") && has_host {
-            true => Ok(Location::Https(url)),
+        match matches!(url.scheme_str(), Some("https" | "http")) && has_host {
+            true => Ok(Location::Http(url)),
             false => Err(bad()),
         }
     }
@@ -112,7 +113,7 @@ pub async fn fetch(
 ) -> Result<Vec<u8>, FetchError> {
     let (from, fetched) = match location {
         Location::File(path) => (path.display().to_string(), timeout(TIMEOUT, read(path)).await),
-        Location::Https(url) => {
+        Location::Http(url) => {
             let host = url.host().unwrap_or_default().to_owned();
             let asked = Box::pin(ask(url, &host, truststore, credentials));
             let answer = timeout(TIMEOUT, asked).await;
@@ -146,15 +147,20 @@ async fn ask(
         keystore: None,
         checks_name: true,
     };
-    // It reads files.
-    let config = tokio::task::spawn_blocking(move || client_config(&files)).await;
-    let config = config.map_err(|error| failed(io::Error::other(error)))??;
+    let client = if url.scheme_str() == Some("http") && truststore.is_none() {
+        // Plain HTTP must also work on a system without CA certificates.
+        http::Client::default()
+    } else {
+        // Building the configuration reads files.
+        let config = tokio::task::spawn_blocking(move || client_config(&files)).await;
+        http::Client::with_tls(config.map_err(|error| failed(io::Error::other(error)))??)
+    };
     let unanswered = |error| match error {
         http::Error::TooLong(..) => FetchError::TooLong(format!("the answer of {host}")),
         http::Error::BadProxy(_) | http::Error::Redirect(..) => FetchError::Route(host.to_owned(), error),
         _ => failed(error.into()),
     };
-    let (client, proxies) = (http::Client::with_tls(config), Proxies::from_env());
+    let proxies = Proxies::from_env();
     let response = client
         .send(request(url, credentials), &proxies)
         .await
@@ -288,6 +294,21 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn a_provider_is_asked_by_plain_http() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let location: Location = format!("http://{}/keys", listener.local_addr().unwrap())
+            .parse()
+            .unwrap();
+        let serve = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            assert!(stream.read(&mut [0; 1000]).await.unwrap() > 0);
+            stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n{}").await.unwrap();
+        };
+        let (body, ()) = tokio::join!(fetch(&location, None, None), serve);
+        assert_eq!(body.unwrap(), b"{}");
+    }
+
     #[test]
     fn files_and_https_urls_are_locations() {
         let file = |path: &str| Ok(Location::File(PathBuf::from(path)));
@@ -295,7 +316,7 @@ mod tests {
             "file:///etc/my%20keys.json".parse::<Location>(),
             file("/etc/my keys.json")
         );
-        let Ok(Location::Https(url)) = "https://issuer.example:8443/keys?of=us".parse() else {
+        let Ok(Location::Http(url)) = "https://issuer.example:8443/keys?of=us".parse() else {
             panic!("this is a URL");
         };
         assert_eq!((url.host(), url.port_u16()), (Some("issuer.example"), Some(8443)));
@@ -304,7 +325,7 @@ mod tests {
             "/etc/keys.json",
             "file://keys.json",
             "file:///%ff",
-            "http://issuer.example/keys",
+            "ftp://issuer.example/keys",
             "https://",
             "https:///keys",
             "issuer.example",
