@@ -4,6 +4,7 @@
 //!   a web page of another site, or of a name
 //!   that this node hasn't                       ─► 403
 //!   a question about the node's health          ─► answered
+//!   a backup, with an unknown name as the Host  ─► 403
 //!   http_login is off                           ─► answered
 //!   the Host is a name that this node hasn't    ─► 403
 //!   metrics, if they are open                   ─► answered
@@ -191,6 +192,10 @@ impl Served {
         self.check_site(request).await?;
         let (needs, open) = (needs(request.uri.path()), Caller(None));
         let Some(login) = self.security.login.as_ref().filter(|_| needs != Needs::Nothing) else {
+            // After DNS rebinding, a browser sends a GET without an Origin header.
+            if request.uri.path() == "/metadata/backup" {
+                self.check_name(request).await?;
+            }
             return Ok(open);
         };
         self.check_name(request).await?;

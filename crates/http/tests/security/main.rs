@@ -192,6 +192,8 @@ async fn web_pages_of_other_sites_are_refused() {
     ] {
         assert_eq!(ask(&open, "/metrics", headers).await.0, without_login, "{headers}");
         assert_eq!(ask(&secured, "/metrics", headers).await.0, with_login, "{headers}");
+        // A backup contains password verifiers, so its Host is always checked.
+        assert_eq!(ask(&open, "/metadata/backup", headers).await.0, with_login, "{headers}");
     }
     assert_eq!(ask(&secured, "/healthz", "host: balancer.example\r\n").await.0, 200);
     // The console is for browsers, which other names may have led here. Serialisers may use any name.
