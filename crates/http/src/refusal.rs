@@ -26,6 +26,8 @@ pub(crate) enum Refusal {
         "clients of this cluster must show who they are, so records and schemas are open here only with http_login = true"
     )]
     NeedsLogins,
+    #[error("schemas can't be changed from a browser: the setting http_console is read-only")]
+    ReadOnly,
     #[error("this node knows no broker yet")]
     NoBroker,
     #[error("the request is longer than {bytes_max} bytes")]
@@ -71,9 +73,11 @@ impl Refusal {
 
     fn status(&self) -> StatusCode {
         match self {
-            Refusal::OtherSite(_) | Refusal::OtherName(_) | Refusal::NeedsLogins | Refusal::NotPermitted { .. } => {
-                StatusCode::FORBIDDEN
-            }
+            Refusal::OtherSite(_)
+            | Refusal::OtherName(_)
+            | Refusal::NeedsLogins
+            | Refusal::ReadOnly
+            | Refusal::NotPermitted { .. } => StatusCode::FORBIDDEN,
             Refusal::UsersNotKnown | Refusal::NoBroker | Refusal::TooMany => StatusCode::SERVICE_UNAVAILABLE,
             Refusal::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             Refusal::Slow => StatusCode::REQUEST_TIMEOUT,
@@ -84,7 +88,9 @@ impl Refusal {
 
     fn code(&self) -> ErrorCode {
         match self {
-            Refusal::OtherSite(_) | Refusal::OtherName(_) | Refusal::TooLarge { .. } => ErrorCode::InvalidRequest,
+            Refusal::OtherSite(_) | Refusal::OtherName(_) | Refusal::ReadOnly | Refusal::TooLarge { .. } => {
+                ErrorCode::InvalidRequest
+            }
             Refusal::UsersNotKnown | Refusal::NoBroker | Refusal::TooMany => ErrorCode::BrokerNotAvailable,
             Refusal::Slow => ErrorCode::RequestTimedOut,
             Refusal::Failed => ErrorCode::UnknownServerError,

@@ -8,9 +8,9 @@ use std::sync::{Arc, LazyLock};
 
 use axum::body::Body;
 use axum::extract::{DefaultBodyLimit, Request, State};
-use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderName, REFERRER_POLICY};
+use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderName, ORIGIN, REFERRER_POLICY};
 use axum::http::header::{X_CONTENT_TYPE_OPTIONS, X_FRAME_OPTIONS};
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::{HeaderMap, HeaderValue, Method};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use axum::{Extension, Router};
@@ -124,6 +124,12 @@ impl Shared {
         }
         let (mut request, body) = request.into_parts();
         let person = self.served.admit_person(self.area, &request, peer).await?;
+        // Browsers send Origin with every change. Serialisers send none, and must still be able to register schemas.
+        let is_read_only =
+            self.served.security.console == HttpConsole::ReadOnly && request.headers.contains_key(ORIGIN);
+        if is_read_only && self.area == Area::Registry && !only_reads_schemas(&request.method, request.uri.path()) {
+            return Err(Refusal::ReadOnly);
+        }
         let (body, permit) = body::read(body, &self.large_bodies, peer.address.ip()).await?;
         // The registry has its own client.
         if self.area == Area::Console {
@@ -160,6 +166,17 @@ impl Shared {
             Area::Registry => Form::Registry,
             Area::Console => Form::of(path),
         }
+    }
+}
+
+/// Whether a registry request changes nothing. Lookups and compatibility checks use POST.
+fn only_reads_schemas(method: &Method, path: &str) -> bool {
+    let segments: Vec<&str> = path.trim_matches('/').split('/').collect();
+    let (["contexts", _, route @ ..] | route) = &segments[..];
+    match *method {
+        Method::GET | Method::HEAD => true,
+        Method::POST => matches!(route, ["compatibility", ..] | ["subjects", _]),
+        _ => false,
     }
 }
 

@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
+mod console;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
