@@ -68,6 +68,18 @@ pub(crate) fn made_on(thread: &Handle, response: Response) -> Response {
     })
 }
 
+/// Aborts a streamed body at the first chunk after its login is revoked. An idle live view ends, too, because it sends
+/// progress lines. The body fails instead of ending, so a partial download doesn't look complete.
+pub(crate) fn until_revoked(body: Body, is_revoked: impl Fn() -> bool + Send + 'static) -> Body {
+    if body.size_hint().exact().is_some() {
+        return body;
+    }
+    Body::from_stream(body.into_data_stream().map(move |chunk| match is_revoked() {
+        true => Err(axum::Error::new(Refusal::WrongLogin)),
+        false => chunk,
+    }))
+}
+
 fn moved(thread: &Handle, body: Body) -> Body {
     let (parts, receiver) = mpsc::channel(PARTS_MAX);
     let making = thread.spawn(async move {

@@ -95,6 +95,8 @@ async fn answer(
     next: Next,
 ) -> Response {
     let path = request.uri().path().to_owned();
+    // This comes before the login, so that a change during the login is noticed.
+    let is_revoked = shared.served.revocation_check(request.headers());
     let mut response = match shared.admit(request, &peer).await {
         // Hold the permit until the handler finishes: a parsed body is much larger.
         Ok((request, _permit)) => {
@@ -112,6 +114,9 @@ async fn answer(
             refusal.answer(shared.form(&path))
         }
     };
+    if let Some(is_revoked) = is_revoked {
+        response = response.map(|body| body::until_revoked(body, is_revoked));
+    }
     protect(response.headers_mut());
     response
 }

@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::{Request, State};
+use axum::http::HeaderMap;
 use axum::http::header::{AUTHORIZATION, HOST, HeaderName, ORIGIN};
 use axum::http::request::Parts;
 use axum::middleware::Next;
@@ -226,6 +227,17 @@ impl Served {
                 has_logged_in: false,
             }),
         }
+    }
+
+    /// Returns a check of whether the request's user has been deleted, or given a new password, since this call.
+    /// `None` if the request does not log in with a password.
+    pub(crate) fn revocation_check(&self, headers: &HeaderMap) -> Option<impl Fn() -> bool + Send + use<>> {
+        self.security.login.as_ref()?;
+        let (user, _) = credentials(headers.get(AUTHORIZATION)?.to_str().ok()?)?;
+        let node = Arc::clone(&self.node);
+        let current = move || node.get().map(|node| Logins::credentials(&node.image(), &user));
+        let original = current();
+        Some(move || current() != original)
     }
 
     /// Refuses pages of other sites. A name that leads here, but isn't this node's, is one, too.

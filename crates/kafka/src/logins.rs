@@ -71,6 +71,11 @@ impl Logins {
         false
     }
 
+    /// A user's stored credentials. They change with the password, and a deleted user has none.
+    pub fn credentials(image: &Image, user: &str) -> Vec<Credential> {
+        credentials(image, user).credentials
+    }
+
     fn now(&self) -> Moment {
         Moment::default() + self.started.elapsed()
     }
