@@ -114,3 +114,15 @@ groups:
         annotations:
           summary: "{{ $labels.group }} reads nothing of {{ $labels.topic }}"
           description: It is behind and has committed nothing for ten minutes. klamm group why shows what happened to its members.
+      - alert: KlammCertificateExpiring
+        expr: (klamm_certificate_expiry_timestamp - time() > 0) < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate in {{ $labels.file }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          description: Renew the certificate and replace the file. The node loads it without a restart.
+      - alert: KlammCertificateExpired
+        expr: klamm_certificate_expiry_timestamp <= time()
+        labels: {severity: critical}
+        annotations:
+          summary: "A certificate in {{ $labels.file }} on {{ $labels.instance }} has expired"
+          description: New connections that rely on the certificate fail. Replace the file.

@@ -214,3 +214,26 @@ tests:
             exp_annotations:
               summary: a answers Produce with KAFKA_STORAGE_ERROR
               description: Clients see failures that are not theirs.
+  - name: a certificate that expires and is then replaced
+    interval: 1m
+    input_series:
+      - {series: 'klamm_certificate_expiry_timestamp{instance="a", file="node.pem"}', values: '120x3 9000000x2'}
+      - {series: 'klamm_certificate_expiry_timestamp{instance="a", file="ca.pem"}', values: '1300000x6'}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: KlammCertificateExpired}
+      - eval_time: 1m
+        alertname: KlammCertificateExpiring
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, file: node.pem}
+            exp_annotations:
+              summary: A certificate in node.pem on a expires in 1m 0s
+              description: Renew the certificate and replace the file. The node loads it without a restart.
+      - {eval_time: 3m, alertname: KlammCertificateExpiring}
+      - eval_time: 3m
+        alertname: KlammCertificateExpired
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a, file: node.pem}
+            exp_annotations:
+              summary: A certificate in node.pem on a has expired
+              description: New connections that rely on the certificate fail. Replace the file.
+      - {eval_time: 5m, alertname: KlammCertificateExpired}

@@ -290,6 +290,7 @@ fn served_by_http(config: &NodeConfig, bound: Option<&Bound>, console: Handle) -
     Ok(klamm_http::Served {
         node: Arc::default(),
         front_end,
+        listener_certificates: bound.map(Bound::certificates).unwrap_or_default(),
         security: Arc::new(security.context("preparing TLS for the HTTP port")?),
         console_thread: Some(console),
     })

@@ -24,6 +24,7 @@ use axum::routing::get;
 use axum::{Json, Router, middleware};
 use futures_util::future::BoxFuture;
 use klamm_node::{NoMetrics, Node, Status};
+use klamm_security::Certificates;
 use klamm_types::NodeId;
 use std::sync::{Arc, OnceLock};
 use tokio::net::TcpListener;
@@ -43,6 +44,8 @@ pub struct Served {
     pub node: Arc<OnceLock<Arc<Node>>>,
     /// `None` without the broker role.
     pub front_end: Option<Arc<klamm_kafka::Metrics>>,
+    /// The certificates of the Kafka listeners, for the expiry metric.
+    pub listener_certificates: Vec<Arc<Certificates>>,
     pub security: Arc<Security>,
     /// The thread of the console and the registry, which may be busy for seconds. `None`: the threads that answer everything
     /// else.
@@ -54,10 +57,14 @@ impl Served {
     pub fn set_node(&self, node: &Arc<Node>) {
         let _ = self.node.set(Arc::clone(node));
         // The node must not keep itself alive.
-        let (weak, front_end) = (Arc::downgrade(node), self.front_end.clone());
+        let weak = Arc::downgrade(node);
+        let served = Served {
+            node: Arc::default(),
+            ..self.clone()
+        };
         node.share_metrics(Box::new(move || {
-            let (node, front_end) = (weak.upgrade(), front_end.clone());
-            Box::pin(async move { Some(metrics_text(&*node?, front_end.as_deref()).await) })
+            let (node, served) = (weak.upgrade(), served.clone());
+            Box::pin(async move { Some(metrics_text(&*node?, &served).await) })
         }));
     }
 }
@@ -152,7 +159,7 @@ async fn programs(Started(node): Started) -> Response {
 
 /// The metrics for Prometheus.
 async fn scrape(State(served): State<Served>, Started(node): Started) -> Response {
-    let text = metrics_text(&node, served.front_end.as_deref()).await;
+    let text = metrics_text(&node, &served).await;
     ([(CONTENT_TYPE, metrics::CONTENT_TYPE)], text).into_response()
 }
 
@@ -165,9 +172,14 @@ async fn scrape_other(Started(node): Started, Path(other): Path<i32>) -> Respons
     }
 }
 
-async fn metrics_text(node: &Node, front_end: Option<&klamm_kafka::Metrics>) -> String {
+async fn metrics_text(node: &Node, served: &Served) -> String {
     let mut families = node.metrics().await;
-    families.extend(front_end.iter().flat_map(|front_end| front_end.families()));
+    families.extend(served.front_end.iter().flat_map(|front_end| front_end.families()));
+    let mut expiries = node.certificate_expiries();
+    for certificates in served.listener_certificates.iter().chain(&served.security.certificates) {
+        expiries.extend(certificates.expiries());
+    }
+    families.extend(metrics::certificate_expiry(expiries));
     metrics::render(&families)
 }
 

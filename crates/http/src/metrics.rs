@@ -4,8 +4,26 @@ use std::borrow::Cow;
 use std::fmt::Write;
 
 use klamm_broker::metrics::{BOUNDS_SECONDS, Definition, Distribution, Family, Kind, Value};
+use klamm_security::Expiry;
 
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+klamm_broker::definitions! {
+    "klamm_";
+    /// The Unix time of the earliest expiry among the certificates loaded from a keystore or truststore.
+    CERTIFICATE_EXPIRY = "certificate_expiry_timestamp": Gauge, "seconds", ["file"];
+}
+
+/// One sample for each file, even if several ports use the file. `None` on a node without TLS.
+pub(crate) fn certificate_expiry(mut expiries: Vec<Expiry>) -> Option<Family> {
+    expiries.sort();
+    expiries.dedup_by(|later, earlier| later.file == earlier.file);
+    let mut family = Family::new(&CERTIFICATE_EXPIRY);
+    for Expiry { file, unix_seconds } in expiries {
+        family.push(vec![file.display().to_string()], Value::Gauge(unix_seconds as f64));
+    }
+    (!family.samples.is_empty()).then_some(family)
+}
 
 /// Renders the response to a scrape.
 pub fn render(families: &[Family]) -> String {
@@ -20,6 +38,7 @@ pub fn render(families: &[Family]) -> String {
 pub fn catalogue() -> Vec<&'static Definition> {
     let mut all = klamm_node::metric_definitions();
     all.extend(klamm_kafka::Metrics::definitions());
+    all.extend(DEFINITIONS);
     all.sort_by_key(|definition| definition.name);
     all
 }

@@ -11,6 +11,7 @@ use klamm_coordinator::call::{FetchOffsets, ListGroups, Stability};
 use klamm_coordinator::transactions::TransactionFilter;
 use klamm_coordinator::{Call, Reply};
 use klamm_metadata::Image;
+use klamm_security::Expiry;
 use klamm_types::Offset;
 
 use super::{Broker, Node};
@@ -131,6 +132,11 @@ impl Node {
             families.extend(broker.backend.coordinators.metrics().families());
         }
         families
+    }
+
+    /// When the certificates for connections between nodes expire.
+    pub fn certificate_expiries(&self) -> Vec<Expiry> {
+        self.tls.expiries()
     }
 
     /// The metrics of the quorum. Only its leader knows the state of the other members.

@@ -6,8 +6,9 @@ use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
 use rustls::ServerConfig;
+use x509_cert::der::Decode;
 
-use crate::tls::{ServerFiles, TlsError, server_config};
+use crate::tls::{ServerFiles, TlsError, read_certificates, server_config};
 
 /// How often the files are looked at.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -24,8 +25,16 @@ pub struct Certificates<C = ServerConfig> {
     current: ArcSwap<Current<C>>,
 }
 
+/// The earliest expiry among the certificates of a file.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Expiry {
+    pub file: PathBuf,
+    pub unix_seconds: u64,
+}
+
 struct Current<C> {
     config: Arc<C>,
+    expiries: Vec<Expiry>,
     /// The files as they were when they were last read.
     stamps: Vec<Stamp>,
     /// Whether files that could not be used may become usable without a change.
@@ -56,11 +65,13 @@ impl<C: Send + Sync + 'static> Certificates<C> {
         // Taken first: a file that is replaced meanwhile is read again.
         let stamps = stamps(&files);
         let config = read()?;
+        let expiries = expiries(&files);
         Ok(Certificates {
             files,
             read: Box::new(read),
             current: ArcSwap::from_pointee(Current {
                 config,
+                expiries,
                 stamps,
                 again: false,
             }),
@@ -70,6 +81,11 @@ impl<C: Send + Sync + 'static> Certificates<C> {
     /// The configuration for the next connection.
     pub fn config(&self) -> Arc<C> {
         Arc::clone(&self.current.load().config)
+    }
+
+    /// When the certificates in use expire. A replacement that could not be loaded does not count.
+    pub fn expiries(&self) -> Vec<Expiry> {
+        self.current.load().expiries.clone()
     }
 
     /// Reads the files again whenever they have changed. It never ends; stop it by dropping the future.
@@ -98,6 +114,7 @@ impl<C: Send + Sync + 'static> Certificates<C> {
                 );
                 Current {
                     config,
+                    expiries: expiries(&self.files),
                     stamps,
                     again: false,
                 }
@@ -109,6 +126,7 @@ impl<C: Send + Sync + 'static> Certificates<C> {
                 }
                 Current {
                     config: Arc::clone(&before.config),
+                    expiries: before.expiries.clone(),
                     stamps,
                     again: matches!(error, TlsError::Read(..) | TlsError::NotValidYet(_)),
                 }
@@ -116,6 +134,22 @@ impl<C: Send + Sync + 'static> Certificates<C> {
         };
         self.current.store(Arc::new(current));
     }
+}
+
+fn expiries(files: &[PathBuf]) -> Vec<Expiry> {
+    files.iter().filter_map(|file| expiry(file)).collect()
+}
+
+fn expiry(file: &Path) -> Option<Expiry> {
+    let certificates = read_certificates(file).ok()?;
+    let parsed = certificates
+        .iter()
+        .filter_map(|der| x509_cert::Certificate::from_der(der).ok());
+    let ends = parsed.map(|certificate| certificate.tbs_certificate.validity.not_after.to_unix_duration());
+    Some(Expiry {
+        file: file.to_owned(),
+        unix_seconds: ends.min()?.as_secs(),
+    })
 }
 
 fn stamps(files: &[PathBuf]) -> Vec<Stamp> {
@@ -186,5 +220,33 @@ mod tests {
             *certificates.config()
         });
         assert_eq!(refreshed, [0, 2, 2]);
+    }
+
+    #[test]
+    fn the_expiry_is_the_earliest_of_the_chain_in_use() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let key = KeyPair::generate().unwrap();
+        let until = |year| {
+            let mut params = CertificateParams::default();
+            params.not_after = rcgen::date_time_ymd(year, 1, 1);
+            params.self_signed(&key).unwrap().pem()
+        };
+        std::fs::write(&file, key.serialize_pem() + &until(2040) + &until(2030)).unwrap();
+        let files = ServerFiles {
+            keystore: file.path().to_owned(),
+            truststore: None,
+            client_auth: ClientAuth::None,
+        };
+        let certificates = Certificates::of_server(files).unwrap();
+        // The first replacement lacks its key, so the old chain stays in use.
+        for (text, unix_seconds) in [
+            (until(2040), 1_893_456_000),
+            (key.serialize_pem() + &until(2040), 2_208_988_800),
+        ] {
+            std::fs::write(&file, text).unwrap();
+            certificates.refresh();
+            let file = file.path().to_owned();
+            assert_eq!(certificates.expiries(), [Expiry { file, unix_seconds }]);
+        }
     }
 }

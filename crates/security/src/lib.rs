@@ -14,7 +14,7 @@ mod secret;
 pub mod tls;
 mod unsupported;
 
-pub use certificates::Certificates;
+pub use certificates::{Certificates, Expiry};
 pub use principal::{Principal, PrincipalError};
 pub use protocol::{SecurityProtocol, UnknownProtocol};
 pub use read_ahead::ReadAhead;

@@ -383,6 +383,10 @@ async fn an_administrator_needs_only_a_certificate() {
     let administrator = client(&keystore, Some(&keystore));
     let backup = administrator.get(&address, "/metadata/backup").await.unwrap();
     assert!(!backup.is_empty());
+    let metrics = String::from_utf8(administrator.get(&address, "/metrics").await.unwrap()).unwrap();
+    // The file is both keystore and truststore. By default, rcgen's certificates expire in the year 4096.
+    let expiry = format!("klamm_certificate_expiry_timestamp{{file=\"{path}\"}} 67090118400\n");
+    assert_eq!(metrics.matches(&expiry).count(), 1, "{metrics}");
     for (client, expected) in [
         (client(&keystore, None), 401),
         // Who gives a name is that user.

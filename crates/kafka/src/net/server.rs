@@ -129,6 +129,11 @@ impl Bound {
         &self.listeners
     }
 
+    /// The certificates of the listeners that use TLS.
+    pub fn certificates(&self) -> Vec<Arc<Certificates>> {
+        self.certificates.values().cloned().collect()
+    }
+
     /// The counters of the front end; they count from [`Bound::serve`] on.
     pub fn metrics(&self) -> Arc<Metrics> {
         self.metrics.clone()
