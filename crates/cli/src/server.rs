@@ -367,6 +367,7 @@ fn front_end_settings(config: &NodeConfig) -> anyhow::Result<Settings> {
             truststore: config.ssl_truststore_location.clone(),
             client_auth: config.ssl_client_auth,
         }),
+        principal_mapping: config.ssl_principal_mapping_rules.clone(),
         mechanisms: config.sasl_enabled_mechanisms.clone(),
         tokens: token_settings(config)?,
         session_max: (config.connections_max_reauth_ms > 0)

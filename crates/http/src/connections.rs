@@ -25,7 +25,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use klamm_broker::closing::{self, OrderlyStream};
 use klamm_broker::connection_limit::{ConnectionLimit, ConnectionPermit};
 use klamm_kafka::{LogLimit, certified};
-use klamm_security::{Certificates, Principal, UnsupportedCertificate};
+use klamm_security::{Certificates, Principal, PrincipalMapping, UnsupportedCertificate};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -37,6 +37,8 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::server::TlsStream;
 use tokio_util::task::AbortOnDropHandle;
 use tower::ServiceExt;
+
+use crate::Security;
 
 const CONNECTIONS_MAX: usize = 1024;
 const CONNECTIONS_PER_ADDRESS_MAX: usize = 128;
@@ -93,6 +95,7 @@ pub(crate) struct Port {
     answering: Handle,
     /// Set if the port uses TLS.
     certificates: Option<Arc<Certificates>>,
+    principal_mapping: PrincipalMapping,
     connections: Arc<ConnectionLimit>,
     brief: Arc<ConnectionLimit>,
     handshakes: Arc<ConnectionLimit>,
@@ -100,11 +103,12 @@ pub(crate) struct Port {
 }
 
 impl Port {
-    pub fn new(routes: Router, answering: Handle, certificates: Option<Arc<Certificates>>) -> Arc<Port> {
+    pub fn new(routes: Router, answering: Handle, security: &Security) -> Arc<Port> {
         Arc::new(Port {
             routes,
             answering,
-            certificates,
+            certificates: security.certificates.clone(),
+            principal_mapping: security.principal_mapping.clone(),
             connections: ConnectionLimit::new(CONNECTIONS_MAX, CONNECTIONS_PER_ADDRESS_MAX),
             brief: ConnectionLimit::new(BRIEF_MAX, BRIEF_PER_ADDRESS_MAX),
             handshakes: ConnectionLimit::new(HANDSHAKES_MAX, HANDSHAKES_PER_ADDRESS_MAX),
@@ -144,7 +148,11 @@ impl Port {
         };
         match self.secured(stream, address.ip(), certificates.config()).await {
             Ok(stream) => {
-                peer.certified = certified(&stream);
+                match certified(&stream, &self.principal_mapping) {
+                    Ok(principal) => peer.certified = principal,
+                    // The client can still log in with a password.
+                    Err(reason) => self.log_certificate(address, &reason),
+                }
                 self.converse(stream, peer, &stay).await;
             }
             Err(error) => match UnsupportedCertificate::of_handshake(&error) {

@@ -85,7 +85,7 @@ impl FromRequestParts<Served> for Started {
 /// runtime that polls this.
 pub fn serve(listener: TcpListener, served: Served, answering: Handle) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let certificates = served.security.certificates.clone();
+        let security = Arc::clone(&served.security);
         let console_and_registry = routes::router(&served, served.console_thread.as_ref().unwrap_or(&answering));
         let routes = Router::new()
             .route("/healthz", get(healthz))
@@ -105,7 +105,7 @@ pub fn serve(listener: TcpListener, served: Served, answering: Handle) -> BoxFut
             .with_state(served);
         // In this order, paths that don't exist are those of the node.
         let routes = console_and_registry.merge(routes);
-        Port::new(routes, answering, certificates).serve(listener).await;
+        Port::new(routes, answering, &security).serve(listener).await;
     })
 }
 

@@ -39,7 +39,7 @@ use klamm_metadata::access::Operation;
 use klamm_node::Node;
 use klamm_node::config::{HttpConsole, NodeConfig, Role};
 use klamm_security::tls::{ClientAuth, ServerFiles, TlsError};
-use klamm_security::{Certificates, Principal, Secret};
+use klamm_security::{Certificates, Principal, PrincipalMapping, Secret};
 use tokio::time::timeout;
 
 use crate::Served;
@@ -55,6 +55,7 @@ const CREDENTIALS_BYTES_MAX: usize = 4096;
 pub struct Security {
     /// Set if the port uses TLS.
     pub(crate) certificates: Option<Arc<Certificates>>,
+    pub(crate) principal_mapping: PrincipalMapping,
     /// Set if it asks for a login.
     login: Option<Login>,
     pub(crate) access: AccessSettings,
@@ -89,6 +90,7 @@ impl Security {
         });
         Ok(Security {
             certificates: files.map(Certificates::of_server).transpose()?.map(Arc::new),
+            principal_mapping: config.ssl_principal_mapping_rules.clone(),
             login,
             access: config.access_settings(),
             metrics,

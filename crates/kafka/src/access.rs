@@ -111,6 +111,7 @@ struct Limited<'a> {
     metrics: &'a Metrics,
     /// `User:alice`
     principal: String,
+    alias: Option<String>,
     host: IpAddr,
     rules: Arc<AccessRules>,
 }
@@ -145,11 +146,13 @@ impl<'a> Access<'a> {
         host: IpAddr,
         image: &Image,
     ) -> Access<'a> {
-        let is_limited = settings.mode != AccessMode::Off && !settings.super_users.contains(principal);
+        let is_super_user = settings.super_users.iter().any(|user| principal.is_named(user.name()));
+        let is_limited = settings.mode != AccessMode::Off && !is_super_user;
         let limited = is_limited.then(|| Limited {
             settings,
             metrics,
             principal: principal.to_string(),
+            alias: principal.alias().map(|alias| format!("User:{alias}")),
             host: host.to_canonical(),
             rules: image.shared_access().clone(),
         });
@@ -229,6 +232,7 @@ impl Access<'_> {
     pub fn reader(&self) -> Option<Reader> {
         self.enforced().map(|limited| Reader {
             principal: limited.principal.clone(),
+            alias: limited.alias.clone(),
             host: limited.host,
             everyone_if_no_rule: limited.settings.everyone_if_no_rule,
         })
@@ -260,6 +264,7 @@ impl Limited<'_> {
     fn asker(&self) -> Asker<'_> {
         Asker {
             principal: &self.principal,
+            alias: self.alias.as_deref(),
             host: self.host,
         }
     }

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use klamm_broker::access::AccessSettings;
-use klamm_security::SecurityProtocol;
 use klamm_security::sasl::Mechanism;
 use klamm_security::sasl::provider::Location;
 use klamm_security::sasl::scram::HashFunction;
 use klamm_security::sasl::token::Expected;
 use klamm_security::tls::ServerFiles;
+use klamm_security::{PrincipalMapping, SecurityProtocol};
 
 /// Where a listener binds, and which address it advertises to clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +34,8 @@ pub struct Settings {
     pub listeners: Vec<ListenerSettings>,
     /// The certificate of the listeners with TLS, and the CAs of their clients.
     pub tls: Option<ServerFiles>,
+    /// How the subject of a client's certificate becomes a user name.
+    pub principal_mapping: PrincipalMapping,
     /// How clients may log in.
     pub mechanisms: Vec<Mechanism>,
     /// Which tokens are accepted. Needed for OAUTHBEARER.
@@ -101,6 +103,7 @@ impl Default for Settings {
         Self {
             listeners: Vec::new(),
             tls: None,
+            principal_mapping: PrincipalMapping::default(),
             mechanisms: vec![
                 Mechanism::Scram(HashFunction::Sha256),
                 Mechanism::Scram(HashFunction::Sha512),

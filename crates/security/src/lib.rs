@@ -5,16 +5,19 @@
 //! of a cluster know each other. Only [`sasl::provider`] opens sockets, to ask identity providers.
 
 mod certificates;
+mod mapping;
 pub mod node;
 mod principal;
 mod protocol;
 mod read_ahead;
 pub mod sasl;
 mod secret;
+mod subject;
 pub mod tls;
 mod unsupported;
 
 pub use certificates::{Certificates, Expiry};
+pub use mapping::{MappingError, PrincipalMapping, UnmappedSubject};
 pub use principal::{Principal, PrincipalError};
 pub use protocol::{SecurityProtocol, UnknownProtocol};
 pub use read_ahead::ReadAhead;

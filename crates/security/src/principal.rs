@@ -10,11 +10,15 @@ const USER: &str = "User:";
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Principal {
     name: Arc<str>,
+    alias: Option<Arc<str>>,
 }
 
 impl Principal {
     pub fn user(name: impl Into<Arc<str>>) -> Principal {
-        Principal { name: name.into() }
+        Principal {
+            name: name.into(),
+            alias: None,
+        }
     }
 
     /// Whoever has shown neither a password nor a certificate.
@@ -25,6 +29,22 @@ impl Principal {
     /// The name without `User:`.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Adds a second name. Access rules and `super_users` apply under both names.
+    pub fn with_alias(self, alias: &str) -> Principal {
+        let alias = (alias != self.name()).then(|| alias.into());
+        Principal { alias, ..self }
+    }
+
+    /// The second name, without `User:`.
+    pub fn alias(&self) -> Option<&str> {
+        self.alias.as_deref()
+    }
+
+    /// Whether this is the principal's name or alias.
+    pub fn is_named(&self, name: &str) -> bool {
+        self.name() == name || self.alias() == Some(name)
     }
 }
 

@@ -1,4 +1,4 @@
-//! TLS configurations from PEM files, and the names in certificates.
+//! TLS configurations from PEM files.
 //!
 //! The files are those of Kafka with `ssl.keystore.type=PEM`: a keystore holds a private key and its certificate, followed
 //! by those between it and its CA; a truststore holds the certificates of CAs.
@@ -15,9 +15,8 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, RootCertStore, SignatureScheme};
-use x509_cert::der::Decode;
 
-use crate::{Principal, UnsupportedCertificate};
+use crate::UnsupportedCertificate;
 
 /// Certificates take a few KiB each.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -165,14 +164,6 @@ pub fn client_config(files: &ClientFiles) -> Result<Arc<rustls::ClientConfig>, T
 /// The file is missing, is not valid PEM, or has no certificate.
 pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     certificates(path, &read(path)?)
-}
-
-/// Who a certificate is for, as Kafka names them: the subject as in `User:CN=alice,O=Example`.
-///
-/// `None` if the certificate can't be read.
-pub fn principal(certificate: &CertificateDer<'_>) -> Option<Principal> {
-    let certificate = x509_cert::Certificate::from_der(certificate).ok()?;
-    Some(Principal::user(certificate.tbs_certificate.subject.to_string()))
 }
 
 /// Named in each configuration, so that it doesn't matter which other providers are part of the program.
@@ -386,17 +377,6 @@ mod tests {
         open(ClientAuth::None, None).unwrap();
         assert!(matches!(open(ClientAuth::Required, None), Err(TlsError::NoTruststore)));
         open(ClientAuth::Required, Some(keystore.clone())).unwrap();
-    }
-
-    #[test]
-    fn a_certificate_names_its_subject() {
-        let (_, certificate) = made("alice, the first");
-        let certificate = CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap();
-        assert_eq!(
-            principal(&certificate).unwrap().to_string(),
-            "User:CN=alice\\, the first"
-        );
-        assert_eq!(principal(&CertificateDer::from(vec![1, 2, 3])), None);
     }
 
     #[test]

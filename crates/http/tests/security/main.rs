@@ -387,6 +387,17 @@ async fn an_administrator_needs_only_a_certificate() {
     // The file is both keystore and truststore. By default, rcgen's certificates expire in the year 4096.
     let expiry = format!("klamm_certificate_expiry_timestamp{{file=\"{path}\"}} 67090118400\n");
     assert_eq!(metrics.matches(&expiry).count(), 1, "{metrics}");
+    for (rules, super_users, expected) in [
+        ("RULE:CN=(.*) self.*/$1/U", "User:RCGEN", 200),
+        ("RULE:CN=(.*) self.*/$1/U", "User:CN=rcgen self signed cert", 200),
+        ("RULE:CN=(.*) self.*/$1/U", "User:root", 403),
+        ("RULE:CN=other/root/", "User:root", 401),
+    ] {
+        let mapped = [("ssl_principal_mapping_rules", rules), ("super_users", super_users)];
+        let address = serve(Some(&cluster), &[&SECURED[..], &accepted, &mapped].concat()).await;
+        let (status, _) = administrator.ask(&address, "/status").await.unwrap();
+        assert_eq!(status, expected, "{rules} {super_users}");
+    }
     for (client, expected) in [
         (client(&keystore, None), 401),
         // Who gives a name is that user.

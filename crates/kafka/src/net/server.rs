@@ -258,12 +258,14 @@ impl Acceptor {
 
     async fn serve(self: Arc<Self>, stream: TcpStream, ends: Ends, permit: ConnectionPermit) {
         let (closed, stream) = match self.secured(stream).await {
-            Ok(stream) => {
-                let client = self.client(&ends, self.session(&stream));
-                let connection = Connection::new(stream, client);
-                let (closed, stream) = connection.run(self.stop.clone()).await;
-                (closed, Some(stream))
-            }
+            Ok(stream) => match self.session(&stream) {
+                Ok(session) => {
+                    let connection = Connection::new(stream, self.client(&ends, session));
+                    let (closed, stream) = connection.run(self.stop.clone()).await;
+                    (closed, Some(stream))
+                }
+                Err(closed) => (closed, Some(stream)),
+            },
             Err(closed) => (closed, None),
         };
         self.log_close(ends.peer, &closed);
@@ -320,11 +322,12 @@ impl Acceptor {
     }
 
     /// Clients without a login are who their certificate says.
-    fn session(&self, stream: &Transport) -> Session {
-        match self.listener.protocol.has_login() {
-            true => Session::awaiting_login(),
-            false => Session::of(stream.certified().unwrap_or_else(Principal::anonymous)),
+    fn session(&self, stream: &Transport) -> Result<Session, Closed> {
+        if self.listener.protocol.has_login() {
+            return Ok(Session::awaiting_login());
         }
+        let principal = stream.certified(&self.shared.settings.principal_mapping)?;
+        Ok(Session::of(principal.unwrap_or_else(Principal::anonymous)))
     }
 
     fn refuse(&self, stream: TcpStream) {

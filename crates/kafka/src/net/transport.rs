@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use klamm_broker::closing;
 use klamm_broker::grpc::kafka::ByteStream;
-use klamm_security::{Principal, ReadAhead, UnsupportedCertificate, tls};
+use klamm_security::{Principal, PrincipalMapping, ReadAhead, UnmappedSubject, UnsupportedCertificate};
 use tokio::io::{AsyncRead, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -30,6 +30,8 @@ pub(crate) enum HandshakeError {
     Tls(#[source] io::Error),
     #[error("the client did not set up TLS within {HANDSHAKE_MAX:?}")]
     TimedOut,
+    #[error(transparent)]
+    Unmapped(#[from] UnmappedSubject),
 }
 
 /// An open connection.
@@ -56,10 +58,10 @@ impl Transport {
     }
 
     /// Whom the client's certificate names, see [`certified`].
-    pub fn certified(&self) -> Option<Principal> {
+    pub fn certified(&self, mapping: &PrincipalMapping) -> Result<Option<Principal>, HandshakeError> {
         match self {
-            Transport::Plain(_) | Transport::Node(_) => None,
-            Transport::Tls(stream) => certified(stream),
+            Transport::Plain(_) | Transport::Node(_) => Ok(None),
+            Transport::Tls(stream) => Ok(certified(stream, mapping)?),
         }
     }
 
@@ -80,11 +82,16 @@ impl Transport {
     }
 }
 
-/// Whom a client's certificate names. `None` without a certificate. One that can't be read names nobody, who is not the
-/// anonymous user.
-pub fn certified<S>(stream: &TlsStream<S>) -> Option<Principal> {
-    let certificate = stream.get_ref().1.peer_certificates()?.first()?;
-    Some(tls::principal(certificate).unwrap_or_else(|| Principal::user("")))
+/// The principal of a client's certificate. `None` without a certificate.
+///
+/// # Errors
+/// No mapping rule matches the certificate's subject.
+pub fn certified<S>(stream: &TlsStream<S>, mapping: &PrincipalMapping) -> Result<Option<Principal>, UnmappedSubject> {
+    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+    chain
+        .first()
+        .map(|certificate| mapping.principal(certificate))
+        .transpose()
 }
 
 /// Reads decrypted bytes. A peer that ends without TLS's farewell has ended all the same: frames have lengths, so nothing

@@ -7,6 +7,8 @@ use klamm_broker::access::{AccessMode, AccessSettings};
 use klamm_broker::grpc::kafka::{KafkaServer, Requester};
 use klamm_metadata::access::{Operation, Permission, ResourceType};
 use klamm_metadata::feature::SECURITY_LEVEL;
+use klamm_metadata_records::metadata::AccessRule;
+use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_security::Principal;
 use klamm_wire::metadata_response::MetadataResponse;
 use klamm_wire::{Decode, MetadataRequest, Reader, Request, encode_request, read_response_header};
@@ -48,7 +50,12 @@ async fn clients_inside_nodes_see_what_the_requester_may() {
     world.broker(4, false, "another listener");
     world.topic("hidden", 1, &[Part::of(&[1])]);
     world.topic("shown", 2, &[Part::of(&[4])]);
-    world.rule(Permission::Allow, Operation::Describe, (ResourceType::Topic, "shown"));
+    let allow = world.rule(Permission::Allow, Operation::Describe, (ResourceType::Topic, "shown"));
+    world.apply(Record::AccessRule(AccessRule {
+        principal: "User:denied".to_owned(),
+        permission: Permission::Deny.code().into(),
+        ..allow
+    }));
     let access = AccessSettings {
         mode: AccessMode::On,
         super_users: vec![Principal::user("root")],
@@ -59,10 +66,19 @@ async fn clients_inside_nodes_see_what_the_requester_may() {
         principal: Principal::user(name),
         address: [10, 0, 0, 7].into(),
     };
+    let aliased = |name: &str, alias: &str| Requester::User {
+        principal: Principal::user(name).with_alias(alias),
+        address: [10, 0, 0, 7].into(),
+    };
     for (requester, topics) in [
         (Requester::Node, &["hidden", "shown"][..]),
         (user("root"), &["hidden", "shown"]),
         (user("ANONYMOUS"), &["shown"]),
+        (aliased("other", "root"), &["hidden", "shown"]),
+        (aliased("other", "ANONYMOUS"), &["shown"]),
+        // A denial under either name beats a permission under the other.
+        (aliased("ANONYMOUS", "denied"), &[]),
+        (aliased("denied", "ANONYMOUS"), &[]),
     ] {
         let (brokers, shown) = seen(front.server.inside(), requester).await;
         assert_eq!(brokers, ["node-1:9190", "node-2:9190", "node-3:9190", "node-4:9190"]);

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use klamm_broker::access::AccessMode;
 use klamm_broker::grpc::GrpcTls;
-use klamm_security::SecurityProtocol;
 use klamm_security::sasl::Mechanism;
 use klamm_security::sasl::scram::HashFunction;
 use klamm_security::tls::ClientAuth;
+use klamm_security::{PrincipalMapping, SecurityProtocol};
 
 use super::address::{ControllerAddress, Listener, NamedAddress, Role, split_host_port};
 use super::security::{HttpConsole, ListenerProtocol, Principals, is_key_url};
@@ -102,6 +102,10 @@ settings! {
     ssl_truststore_location: Option<PathBuf> = None, "", "a path", |_| true;
     /// Whether clients of listeners with SSL need a certificate. Those that log in (SASL_SSL) need none.
     ssl_client_auth: ClientAuth = ClientAuth::None, "", "none, requested or required", |_| true;
+    /// How the subject of a client's certificate becomes a user name, as in Kafka. The first matching rule wins, and
+    /// DEFAULT keeps the subject. A certificate that matches no rule is refused.
+    ssl_principal_mapping_rules: PrincipalMapping = PrincipalMapping::default(), "",
+        "RULE:pattern/replacement/ and DEFAULT, separated by commas", |_| true;
     /// How clients may log in. PLAIN shows the password to the node, so use it with TLS only.
     sasl_enabled_mechanisms: Vec<Mechanism> =
         vec![Mechanism::Scram(HashFunction::Sha256), Mechanism::Scram(HashFunction::Sha512)],

@@ -4,7 +4,7 @@ use klamm_broker::access::AccessMode;
 use klamm_broker::grpc::GrpcTls;
 use klamm_security::sasl::Mechanism;
 use klamm_security::tls::ClientAuth;
-use klamm_security::{Principal, SecurityProtocol};
+use klamm_security::{Principal, PrincipalMapping, SecurityProtocol};
 
 use super::declared::NodeConfig;
 use super::value::{Value, words};
@@ -33,6 +33,18 @@ impl Value for ListenerProtocol {
 }
 
 words!(ClientAuth, "text": None = "none", Requested = "requested", Required = "required");
+
+impl Value for PrincipalMapping {
+    const TYPE: &'static str = "text";
+
+    fn parse(text: &str) -> Result<Self, String> {
+        text.parse().map_err(expected)
+    }
+
+    fn show(&self) -> String {
+        self.to_string()
+    }
+}
 
 impl Value for Mechanism {
     const TYPE: &'static str = "text";

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use klamm_security::PrincipalMapping;
 use klamm_security::sasl::scram::{self, Challenge, Credential, HashFunction};
 use klamm_security::sasl::{oauthbearer, plain};
 use klamm_security::tls::{self, ClientAuth, ClientFiles, ServerFiles, TlsError};
@@ -50,7 +51,7 @@ pub fn file(path: &Path, bytes: &[u8]) -> Result<(), TlsError> {
 
 /// A certificate in its binary form, as the other end of a connection shows it.
 pub fn certificate(bytes: &[u8]) {
-    if let Some(principal) = tls::principal(&CertificateDer::from(bytes)) {
+    if let Ok(principal) = PrincipalMapping::default().principal(&CertificateDer::from(bytes)) {
         assert!(principal.to_string().starts_with("User:"));
     }
 }

@@ -1,0 +1,205 @@
+//! Turns a client's certificate into a principal, by Kafka's `ssl.principal.mapping.rules`.
+
+mod rule;
+
+use std::fmt;
+use std::str::FromStr;
+
+use rustls::pki_types::CertificateDer;
+use x509_cert::der::Decode;
+
+use crate::Principal;
+use crate::subject::java_name;
+use rule::Rule;
+
+const DEFAULT: &str = "DEFAULT";
+const TEXT_BYTES_MAX: usize = 16 << 10;
+
+/// A comma-separated list of `RULE:pattern/replacement/[LU]` and `DEFAULT`. The first match names the user.
+#[derive(Clone, Debug)]
+pub struct PrincipalMapping {
+    text: String,
+    /// The rules before `DEFAULT`, which matches every subject.
+    rules: Vec<Rule>,
+    has_default: bool,
+}
+
+/// Why mapping rules can't be used.
+#[derive(Debug, thiserror::Error)]
+pub enum MappingError {
+    #[error("expected DEFAULT, or RULE:pattern/replacement/ with an optional L or U, at {0:?}")]
+    Syntax(String),
+    #[error("a pattern is invalid or not supported: {0}")]
+    Pattern(regex::Error),
+    #[error("the replacement {0:?} has a $ that names no group; write \\$ for a dollar sign")]
+    Replacement(String),
+    #[error("the rules are longer than {TEXT_BYTES_MAX} bytes")]
+    TooLong,
+}
+
+/// No rule matches a certificate's subject.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("no rule in ssl_principal_mapping_rules matches the subject {0:?}")]
+pub struct UnmappedSubject(String);
+
+impl PrincipalMapping {
+    /// The principal of a certificate. Its alias is the subject in RFC 4514 form, which stored access rules may use.
+    /// A certificate that can't be parsed has an empty subject, so its owner is not the anonymous user.
+    ///
+    /// # Errors
+    /// No rule matches.
+    pub fn principal(&self, certificate: &CertificateDer<'_>) -> Result<Principal, UnmappedSubject> {
+        let parsed = x509_cert::Certificate::from_der(certificate);
+        let subject = parsed.map(|parsed| parsed.tbs_certificate.subject).unwrap_or_default();
+        let name = self.map(java_name(&subject).unwrap_or_default())?;
+        Ok(Principal::user(name).with_alias(&subject.to_string()))
+    }
+
+    fn map(&self, subject: String) -> Result<String, UnmappedSubject> {
+        match self.rules.iter().find_map(|rule| rule.apply(&subject)) {
+            Some(name) => Ok(name),
+            None if self.has_default => Ok(subject),
+            None => Err(UnmappedSubject(subject)),
+        }
+    }
+}
+
+impl Default for PrincipalMapping {
+    fn default() -> PrincipalMapping {
+        PrincipalMapping {
+            text: DEFAULT.to_owned(),
+            rules: Vec::new(),
+            has_default: true,
+        }
+    }
+}
+
+impl FromStr for PrincipalMapping {
+    type Err = MappingError;
+
+    fn from_str(text: &str) -> Result<PrincipalMapping, MappingError> {
+        if text.len() > TEXT_BYTES_MAX {
+            return Err(MappingError::TooLong);
+        }
+        let is_separator = |character: char| character == ',' || character.is_whitespace();
+        let (mut rules, mut has_default) = (Vec::new(), false);
+        let mut rest = text.trim_start_matches(is_separator);
+        loop {
+            let after = if let Some(after) = rest.strip_prefix(DEFAULT) {
+                has_default = true;
+                after.trim_start()
+            } else {
+                let (rule, after) = Rule::parse(rest)?;
+                rules.extend((!has_default).then_some(rule));
+                after.trim_start()
+            };
+            if !after.is_empty() && !after.starts_with(',') {
+                return Err(MappingError::Syntax(rest.to_owned()));
+            }
+            rest = after.trim_start_matches(is_separator);
+            if rest.is_empty() {
+                return Ok(PrincipalMapping {
+                    text: text.to_owned(),
+                    rules,
+                    has_default,
+                });
+            }
+        }
+    }
+}
+
+impl fmt::Display for PrincipalMapping {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl PartialEq for PrincipalMapping {
+    fn eq(&self, other: &PrincipalMapping) -> bool {
+        self.text == other.text
+    }
+}
+
+impl Eq for PrincipalMapping {}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, DnType, DnValue, KeyPair};
+
+    use super::*;
+
+    fn mapping(rules: &str) -> PrincipalMapping {
+        rules.parse().unwrap()
+    }
+
+    #[test]
+    fn a_certificate_has_kafkas_name_and_an_alias() {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, "alice, the first");
+        let key = KeyPair::generate().unwrap();
+        let plain = mapping(DEFAULT).principal(params.self_signed(&key).unwrap().der());
+        assert_eq!(plain, Ok(Principal::user(r"CN=alice\, the first")));
+
+        let email = DnType::CustomDnType(vec![1, 2, 840, 113_549, 1, 9, 1]);
+        params.distinguished_name.push(DnType::CommonName, "alice");
+        params
+            .distinguished_name
+            .push(email, DnValue::Ia5String("a@b".try_into().unwrap()));
+        let certificate = params.self_signed(&key).unwrap();
+        for (rules, name) in [
+            (DEFAULT, "1.2.840.113549.1.9.1=#1603614062,CN=alice"),
+            ("RULE:^.*,CN=(.*)$/$1/", "alice"),
+        ] {
+            let principal = mapping(rules).principal(certificate.der()).unwrap();
+            assert_eq!(principal.name(), name);
+            let names = [name, "EMAIL=a@b,CN=alice", "CN=alice"];
+            assert_eq!(names.map(|name| principal.is_named(name)), [true, true, false]);
+        }
+        let unreadable = CertificateDer::from(vec![1, 2, 3]);
+        assert_eq!(mapping(DEFAULT).principal(&unreadable), Ok(Principal::user("")));
+        assert!(mapping("RULE:CN=(.*)/$1/").principal(&unreadable).is_err());
+    }
+
+    #[test]
+    fn the_first_matching_rule_names_the_user() {
+        for (rules, expected) in [
+            ("RULE:^CN=(.*?),O=(.*)$/$1_at_$2/L", Some("ann_at_shop")),
+            ("RULE:CN=Bob,.*/b/ ,\n RULE:CN=(.*),.*/$1/U,DEFAULT,", Some("ANN")),
+            ("RULE:CN=Ann/a/", None),
+            ("RULE:CN=Ann/a/,DEFAULT,RULE:.+/b/", Some("CN=Ann,O=Shop")),
+            (r"RULE:^CN=(.*?),.*$/$12\/\$/", Some("Ann2/$")),
+            (r"RULE:^CN=(?<n>\w+),(x)?.*$/${n}$2$3/", Some("Ann$3")),
+            // Java replaces every match, including an empty match at the end.
+            ("RULE:.*/x/", Some("xx")),
+            ("RULE:CN=(.*?),.*?/$1_/", Some("Ann_O=Shop")),
+            ("RULE:.*?/-/", Some("-C-N-=-A-n-n-,-O-=-S-h-o-p-")),
+        ] {
+            assert_eq!(
+                mapping(rules).map("CN=Ann,O=Shop".to_owned()).ok().as_deref(),
+                expected,
+                "{rules}"
+            );
+        }
+        let escapes = mapping(r"RULE:CN\=([\w.]+)\/\<\d/$1/");
+        assert_eq!(escapes.map("CN=a.b/<1".to_owned()).unwrap(), "a.b");
+        assert!(escapes.map("CN=ä.b/<1".to_owned()).is_err());
+    }
+
+    #[test]
+    fn malformed_rules_are_refused() {
+        for (rules, expected) in [
+            ("", "expected DEFAULT"),
+            ("DEFAULTS", "expected DEFAULT"),
+            ("RULE:a/b", "expected DEFAULT"),
+            ("RULE:a/b/X", "expected DEFAULT"),
+            ("RULE:a)(b/c/", "a pattern is invalid"),
+            ("RULE:(?!a).*/b/", "look-around"),
+            ("RULE:a/$/", "names no group"),
+            ("RULE:a/${b}/", "names no group"),
+            (&"DEFAULT,".repeat(3000), "longer than"),
+        ] {
+            let error = rules.parse::<PrincipalMapping>().unwrap_err().to_string();
+            assert!(error.contains(expected), "{rules}: {error}");
+        }
+    }
+}
