@@ -31,6 +31,8 @@ spec:
   selector: {app.kubernetes.io/name: klamm}
   ports:
     - {name: kafka, port: 9092, targetPort: kafka}
+    # The schema registry and the console.
+    - {name: http, port: 7080, targetPort: http}
 ---
 # One node at a time may be taken away, and none while another is not ready.
 apiVersion: policy/v1
@@ -115,22 +117,28 @@ spec:
             # Known to every pod of the cluster, in whichever namespace.
             - name: KLAMM_ADVERTISED_LISTENERS
               value: CLUSTER://$(POD_NAME).klamm-nodes.$(POD_NAMESPACE).svc:9092
+            # The console and metadata backups are served only under names that the node knows.
+            - name: KLAMM_HTTP_NAMES
+              value: klamm,klamm.$(POD_NAMESPACE).svc
             - name: KLAMM_LOG_FORMAT
               value: json
           ports:
             - {name: kafka, containerPort: 9092}
             - {name: grpc, containerPort: 9190}
             - {name: http, containerPort: 7080}
+          # The probes read the variables above, so they work with and without TLS on the HTTP port. If the node gets
+          # --config, pass the same flag to both probes.
+          #
           # It serves clients, and no replica on it is known to be behind: a rollout and an eviction go on when this node
           # could take over. Without an active controller it stays ready, or the service klamm would lose all nodes at once.
           readinessProbe:
-            httpGet: {path: /available, port: http}
+            exec: {command: [klamm, healthcheck, --available]}
             periodSeconds: 2
             timeoutSeconds: 3
             failureThreshold: 3
           # The process works. A missing quorum, a stalled disk or an hour of looking through logs is not mended by a restart.
           livenessProbe:
-            httpGet: {path: /healthz, port: http}
+            exec: {command: [klamm, healthcheck, --live]}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
