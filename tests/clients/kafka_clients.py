@@ -199,8 +199,6 @@ def pinned(environment: str, package: str) -> str:
     return found(f"requirements/{environment}.txt", rf"(?m)^{package}==(\S+)")
 
 
-# Before 2.6.1, librdkafka repeats its nonce. Apache Kafka 4 refuses that, too.
-OLD_SCRAM = "with librdkafka 2.6.1 or newer, as on Apache Kafka 4"
 CLIENTS = {
     name: Client("kafka-python", pinned(name, "kafka-python"), with_kafka_python)
     for name in ("kafka-python-2.0.2", "kafka-python-2.3.3", "kafka-python-3.0.12")
@@ -211,7 +209,7 @@ CLIENTS = {
         "kcat",
         "1.7.1",
         with_kcat,
-        {"SCRAM-SHA-256": OLD_SCRAM, "SCRAM-SHA-512": OLD_SCRAM, "OAUTHBEARER": "not tried: needs a token endpoint"},
+        {"OAUTHBEARER": "not tried: needs a token endpoint"},
     ),
     "franz-go": Client("franz-go", found("franz-go/go.mod", r"franz-go v(\S+)"), with_franz_go),
     "java": Client(

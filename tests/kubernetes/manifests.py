@@ -11,6 +11,13 @@ MANIFEST = ROOT / "deploy/kubernetes/klamm.yaml"
 # The oldest and the newest version of Kubernetes that the manifest supports.
 VERSIONS = ["1.28", "1.37"]
 NAMESPACE = "streams"
+# The path that each probe command requests.
+PROBE_PATHS: dict[str, str] = {
+    "klamm healthcheck": "/readyz",
+    "klamm healthcheck --live": "/healthz",
+    "klamm healthcheck --available": "/available",
+    "klamm healthcheck --in-sync": "/in-sync",
+}
 
 
 def load(text=None):
@@ -159,6 +166,8 @@ def port_problems(documents):
         for port in service["spec"]["ports"]:
             if port["targetPort"] not in declared or port["port"] != declared[port["targetPort"]]:
                 yield f"service {service['metadata']['name']} forwards {port}, and the pod declares {declared}"
+    if "http" not in [port["targetPort"] for port in one(documents, "Service")["spec"]["ports"]]:
+        yield "the service klamm does not lead to the schema registry"
     annotations = stateful_set["spec"]["template"]["metadata"]["annotations"]
     if annotations["prometheus.io/port"] != str(bound["http"]) or annotations["prometheus.io/path"] not in http_paths():
         yield f"Prometheus is sent to {annotations}, and metrics are at port {bound['http']}"
@@ -166,15 +175,19 @@ def port_problems(documents):
 
 def probe_problems(documents):
     pod, paths = container(one(documents, "StatefulSet")), http_paths()
-    asked = {kind: pod[kind]["httpGet"] for kind in ("readinessProbe", "livenessProbe")}
-    for kind, get in asked.items():
-        if get["path"] not in paths or get["port"] != "http":
-            yield f"the {kind} asks for {get}, and a node answers {sorted(paths)} at port http"
-    if asked["livenessProbe"]["path"] != "/healthz":
+    asked = {}
+    for kind in ("readinessProbe", "livenessProbe"):
+        if "httpGet" in pod[kind]:
+            yield f"the {kind} has a fixed scheme: switching TLS on the HTTP port would break it"
+        command = " ".join(pod[kind].get("exec", {}).get("command", []))
+        asked[kind] = PROBE_PATHS.get(command)
+        if asked[kind] not in paths:
+            yield f"the {kind} asks with {command!r}, and a node answers {sorted(PROBE_PATHS)}"
+    if asked["livenessProbe"] != "/healthz":
         yield "the livenessProbe asks for more than life: a missing quorum would restart all nodes"
-    if asked["readinessProbe"]["path"] == "/in-sync":
+    if asked["readinessProbe"] == "/in-sync":
         yield "the readinessProbe needs an active controller: without one the service klamm would lose all nodes"
-    if asked["readinessProbe"]["path"] in ("/readyz", "/healthz"):
+    if asked["readinessProbe"] in ("/readyz", "/healthz"):
         yield "the readinessProbe does not wait for replicas: a rollout would stop the next node too early"
 
 

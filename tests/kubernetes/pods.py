@@ -7,8 +7,6 @@ import os
 import subprocess
 import sys
 import time
-import urllib.error
-import urllib.request
 
 import manifests
 
@@ -61,15 +59,12 @@ class Pod:
 
     def probe(self, kind):
         """The reason why the probe fails, or None."""
-        asked = POD[kind]["httpGet"]
-        port = next(port["containerPort"] for port in POD["ports"] if port["name"] == asked["port"])
-        address = docker("inspect", "--format", "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", self.container)
         try:
-            with urllib.request.urlopen(f"http://{address}:{port}{asked['path']}", timeout=POD[kind]["timeoutSeconds"]):
-                return None
-        except urllib.error.HTTPError as error:
-            return error.read().decode().strip()
-        except OSError as error:
+            docker("exec", self.container, *POD[kind]["exec"]["command"], timeout=POD[kind]["timeoutSeconds"])
+            return None
+        except subprocess.CalledProcessError as error:
+            return error.stderr.strip() or str(error)
+        except subprocess.TimeoutExpired as error:
             return str(error)
 
     def until(self, kind):

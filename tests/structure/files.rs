@@ -41,6 +41,14 @@ fn no_file_is_too_long_to_proofread() {
 }
 
 #[test]
+fn the_systemd_unit_hides_the_data_from_other_users() {
+    let unit = read(&root().join("deploy/systemd/klamm.service"));
+    for setting in ["StateDirectoryMode=0750", "UMask=0027"] {
+        assert!(unit.lines().any(|line| line == setting), "{setting}");
+    }
+}
+
+#[test]
 fn every_file_says_what_it_is_for() {
     let silent = |path: &&PathBuf| !read(path).trim_start().starts_with("//!");
     let files = tracked(".rs");

@@ -165,6 +165,8 @@ pub struct ConsumerHeartbeat {
 pub struct Reader {
     /// `User:alice`
     pub principal: String,
+    /// A second name of the same principal.
+    pub alias: Option<String>,
     pub host: IpAddr,
     /// Whether everybody may see the topics that no rule names.
     pub everyone_if_no_rule: bool,

@@ -58,6 +58,7 @@ impl Topics {
     pub fn is_visible(&self, name: &str, reader: &Reader) -> bool {
         let asker = Asker {
             principal: &reader.principal,
+            alias: reader.alias.as_deref(),
             host: reader.host,
         };
         match self

@@ -61,7 +61,11 @@ impl Requester {
     fn to_text(&self) -> String {
         match self {
             Requester::Node => NODE.to_owned(),
-            Requester::User { principal, address } => format!("{address} {}", principal.name()),
+            Requester::User { principal, address } => match (principal.name(), principal.alias()) {
+                (name, None) => format!("{address} {name}"),
+                // A node that knows no aliases refuses this form, so it can't overlook a DENY rule.
+                (name, Some(alias)) => format!("{address}/{} {name}{alias}", name.len()),
+            },
         }
     }
 
@@ -70,8 +74,15 @@ impl Requester {
             return Some(Requester::Node);
         }
         let (address, name) = text.split_once(' ')?;
+        let (address, principal) = match address.split_once('/') {
+            None => (address, Principal::user(name)),
+            Some((address, length)) => {
+                let (name, alias) = name.split_at_checked(length.parse().ok()?)?;
+                (address, Principal::user(name).with_alias(alias))
+            }
+        };
         Some(Requester::User {
-            principal: Principal::user(name),
+            principal,
             address: address.parse().ok()?,
         })
     }
@@ -239,13 +250,17 @@ mod tests {
         for requester in [
             Requester::Node,
             user("alice", "10.0.0.7"),
+            Requester::User {
+                principal: Principal::user("jörg b").with_alias("CN=Jörg B/1"),
+                address: [10, 0, 0, 7].into(),
+            },
             user("CN=Alice Smith, O=Example\n", "::1"),
             // Whoever shows a certificate that can't be read.
             user("", "10.0.0.7"),
         ] {
             assert_eq!(Requester::from_text(&requester.to_text()), Some(requester));
         }
-        for bad in ["", "alice", "node alice", "10.0.0 alice"] {
+        for bad in ["", "alice", "node alice", "10.0.0 alice", "::1/9 alice", "::1/1 ö"] {
             assert_eq!(Requester::from_text(bad), None, "{bad}");
         }
         assert_eq!(node_of(&host(NodeId(12))), Some(NodeId(12)));

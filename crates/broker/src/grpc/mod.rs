@@ -28,6 +28,7 @@ use futures_util::future::BoxFuture;
 use klamm_controller::Dialer;
 use klamm_controller::tls::{NodeAddresses, NodeCertificates, NodeStream};
 use klamm_controller::traffic::Watched;
+use klamm_security::Expiry;
 use klamm_security::node::NodeFiles;
 use klamm_security::tls::TlsError;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -120,6 +121,11 @@ impl NodeTls {
             }
             _ => Dialer::default(),
         }
+    }
+
+    /// When the certificates in use expire.
+    pub fn expiries(&self) -> Vec<Expiry> {
+        self.certificates.iter().flat_map(|loaded| loaded.expiries()).collect()
     }
 
     /// How many connections and requests were refused, if other nodes may use TLS.

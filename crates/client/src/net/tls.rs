@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use klamm_security::UnsupportedCertificate;
 use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -44,7 +45,7 @@ pub(super) fn mismatch(error: io::Error) -> Option<SecurityError> {
     let is_other_protocol = matches!(inner.downcast_ref()?, rustls::Error::InvalidMessage(_));
     Some(match is_other_protocol {
         true => SecurityError::NoTls,
-        false => SecurityError::Tls(error),
+        false => SecurityError::Tls(UnsupportedCertificate::explain(error)),
     })
 }
 

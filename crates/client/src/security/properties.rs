@@ -411,7 +411,7 @@ path=C\\:\\\\keys";
             ),
             (tokens, "sasl.oauthbearer.token.endpoint.url is missing"),
             (
-                &*format!("{tokens}sasl.oauthbearer.token.endpoint.url=http://issuer.example"),
+                &*format!("{tokens}sasl.oauthbearer.token.endpoint.url=ftp://issuer.example"),
                 "of the form https://",
             ),
             (

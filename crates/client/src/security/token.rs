@@ -38,7 +38,7 @@ enum Source {
 /// An identity provider that gives tokens to programs, by the client credentials grant of OAuth 2.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenEndpoint {
-    /// `https://…`
+    /// `https://…`, or `http://…`, which sends the secret and the token unencrypted.
     pub url: String,
     /// The name by which the provider knows this program.
     pub client_id: String,
@@ -86,12 +86,12 @@ impl TokenSource {
     /// Asks an identity provider. A token is used for several logins, and replaced before it ends.
     ///
     /// # Errors
-    /// The URL does not begin with `https://`.
+    /// The URL does not begin with `https://` or `http://`.
     pub fn endpoint(endpoint: TokenEndpoint) -> Result<TokenSource, BadLocation> {
         let location: Location = endpoint.url.parse()?;
         match location {
             Location::File(_) => Err(BadLocation(endpoint.url)),
-            Location::Https(_) => Ok(TokenSource(Source::Endpoint(Endpoint {
+            Location::Http(_) => Ok(TokenSource(Source::Endpoint(Endpoint {
                 location,
                 credentials: ClientCredentials {
                     id: endpoint.client_id,

@@ -59,6 +59,7 @@ fn by_pattern(member: &str) -> ConsumerHeartbeat {
 fn beat(world: &mut Bench, principal: &str, heartbeat: ConsumerHeartbeat) {
     let reader = Reader {
         principal: principal.to_owned(),
+        alias: None,
         host: [127, 0, 0, 1].into(),
         everyone_if_no_rule: false,
     };

@@ -20,6 +20,8 @@ const EVERYBODY: &str = "User:*";
 pub struct Asker<'a> {
     /// As in `User:alice`.
     pub principal: &'a str,
+    /// A second name of the same principal. Rules for both names apply.
+    pub alias: Option<&'a str>,
     pub host: IpAddr,
 }
 
@@ -306,7 +308,7 @@ impl Question<'_> {
         let (mut found, mut is_named) = (Operations::default(), false);
         for grants in rules {
             is_named = true;
-            for principal in [self.asker.principal, EVERYBODY] {
+            for principal in [self.asker.principal, EVERYBODY].into_iter().chain(self.asker.alias) {
                 if let Some(hosts) = grants.get(principal) {
                     self.collect(hosts, &mut found);
                 }

@@ -29,7 +29,11 @@ const ASKERS: &[(&str, &str)] = &[
 
 fn asker((principal, host): (&'static str, &str)) -> Asker<'static> {
     let host = host.parse().unwrap();
-    Asker { principal, host }
+    Asker {
+        principal,
+        alias: None,
+        host,
+    }
 }
 
 fn rule() -> impl Strategy<Value = AccessRule<'static>> {
