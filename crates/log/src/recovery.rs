@@ -9,6 +9,7 @@
 //!
 //! What a damaged replica does next is decided elsewhere.
 
+mod inventory;
 mod load;
 
 use std::path::{Path, PathBuf};
@@ -20,22 +21,22 @@ use klamm_types::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
 
 use crate::aborted::{self, Scanned};
-use crate::compaction::{finish_joining, progress};
 use crate::config::LogConfig;
-use crate::disk::{Disk, EntryKind, read_small};
+use crate::disk::{Disk, read_small};
 use crate::epochs::{EPOCHS_FILE, EpochCache};
 use crate::error::{Damage, DamageKind, DiskError, Failure, OpenError};
 use crate::files::{Part, SegmentFiles, disk_error};
 use crate::flush::Shared;
 use crate::log::Log;
-use crate::names::{self, FileKind};
 use crate::scan::{HeaderWalk, ScanError, Wait};
 use crate::segment::{ReadFault, Segment};
 use crate::snapshots::{self, ProducerSnapshot, Replay};
 use crate::tail::Tail;
 use crate::truncate::remove_segment_files;
 
-pub(crate) use self::load::largest_timestamp;
+pub(crate) use self::inventory::Inventory;
+use self::inventory::Inventory;
+use self::load::largest_timestamp;
 use self::load::{Loaded, Stop, load, scan};
 
 /// What is known of a log before it is opened.
@@ -102,15 +103,6 @@ impl Log {
     }
 }
 
-/// The files in the directory.
-struct Inventory {
-    bases: Vec<Offset>,
-    /// The segments with a transaction index.
-    aborted: Vec<Offset>,
-    snapshots: Vec<Offset>,
-    has_compacted_offset: bool,
-}
-
 /// A log being opened.
 struct Opening {
     shared: Arc<Shared>,
@@ -149,48 +141,6 @@ impl Opening {
     fn remove(&self, path: PathBuf) -> Result<(), DiskError> {
         self.shared.directory_changed();
         self.disk.remove_file(&path).map_err(DiskError::at("removing", &path))
-    }
-
-    /// Lists the directory and removes files that are no longer needed.
-    fn inventory(&self) -> Result<Inventory, DiskError> {
-        let dir = &*self.dir;
-        match self.disk.create_dir(dir) {
-            Ok(()) => {
-                let parent = dir.parent().unwrap_or(dir);
-                self.disk
-                    .sync_dir(parent)
-                    .map_err(DiskError::at("syncing the directory", parent))?;
-            }
-            Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
-            Err(error) => return Err(DiskError::at("creating the directory", dir)(error)),
-        }
-        finish_joining(&*self.disk, dir)?;
-        let entries = self.disk.list(dir).map_err(DiskError::at("listing", dir))?;
-        let has_compacted_offset = entries.iter().any(|entry| entry.name == progress::FILE);
-        let (mut bases, mut snapshots, mut indexes) = (Vec::new(), Vec::new(), Vec::new());
-        for entry in entries.into_iter().filter(|entry| entry.kind == EntryKind::File) {
-            match names::kind(&entry.name) {
-                FileKind::Log(base) => bases.push(base),
-                FileKind::Snapshot(offset) => snapshots.push(offset),
-                FileKind::Index(base) => indexes.push((base, entry.name)),
-                FileKind::Leftover => self.remove(dir.join(entry.name))?,
-                FileKind::Foreign => {}
-            }
-        }
-        let mut aborted = Vec::new();
-        for (base, name) in indexes {
-            if bases.binary_search(&base).is_err() {
-                self.remove(dir.join(name))?;
-            } else if name.ends_with(names::TXN_INDEX) {
-                aborted.push(base);
-            }
-        }
-        Ok(Inventory {
-            bases,
-            aborted,
-            snapshots,
-            has_compacted_offset,
-        })
     }
 
     fn files(&self, base: Offset) -> Arc<SegmentFiles> {
@@ -439,13 +389,6 @@ impl Opening {
             replay: log.replay(replayed_from),
         };
         Ok((log, recovery))
-    }
-
-    fn compacted_offset(&self, found: &Inventory) -> Result<Offset, DiskError> {
-        match found.has_compacted_offset {
-            true => Ok(progress::load(&*self.disk, &self.dir, &self.segments)?.unwrap_or(Offset(0))),
-            false => Ok(Offset(0)),
-        }
     }
 
     /// The newest snapshot that fits the log. Snapshots that do not fit are removed, unless the log is damaged.

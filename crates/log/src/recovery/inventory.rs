@@ -1,0 +1,69 @@
+//! Lists the files of a log's directory before recovery reads them.
+
+use klamm_types::Offset;
+
+use super::Opening;
+use crate::compaction::{finish_joining, progress};
+use crate::disk::EntryKind;
+use crate::error::DiskError;
+use crate::names::{self, FileKind};
+
+/// The files in the directory.
+pub(super) struct Inventory {
+    pub bases: Vec<Offset>,
+    /// The segments with a transaction index.
+    pub aborted: Vec<Offset>,
+    pub snapshots: Vec<Offset>,
+    has_compacted_offset: bool,
+}
+
+impl Opening {
+    /// Lists the directory and removes files that are no longer needed.
+    pub(super) fn inventory(&self) -> Result<Inventory, DiskError> {
+        let dir = &*self.dir;
+        match self.disk.create_dir(dir) {
+            Ok(()) => {
+                let parent = dir.parent().unwrap_or(dir);
+                self.disk
+                    .sync_dir(parent)
+                    .map_err(DiskError::at("syncing the directory", parent))?;
+            }
+            Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
+            Err(error) => return Err(DiskError::at("creating the directory", dir)(error)),
+        }
+        finish_joining(&*self.disk, dir)?;
+        let entries = self.disk.list(dir).map_err(DiskError::at("listing", dir))?;
+        let has_compacted_offset = entries.iter().any(|entry| entry.name == progress::FILE);
+        let (mut bases, mut snapshots, mut indexes) = (Vec::new(), Vec::new(), Vec::new());
+        for entry in entries.into_iter().filter(|entry| entry.kind == EntryKind::File) {
+            match names::kind(&entry.name) {
+                FileKind::Log(base) => bases.push(base),
+                FileKind::Snapshot(offset) => snapshots.push(offset),
+                FileKind::Index(base) => indexes.push((base, entry.name)),
+                FileKind::Leftover => self.remove(dir.join(entry.name))?,
+                FileKind::Foreign => {}
+            }
+        }
+        let mut aborted = Vec::new();
+        for (base, name) in indexes {
+            if bases.binary_search(&base).is_err() {
+                self.remove(dir.join(name))?;
+            } else if name.ends_with(names::TXN_INDEX) {
+                aborted.push(base);
+            }
+        }
+        Ok(Inventory {
+            bases,
+            aborted,
+            snapshots,
+            has_compacted_offset,
+        })
+    }
+
+    pub(super) fn compacted_offset(&self, found: &Inventory) -> Result<Offset, DiskError> {
+        match found.has_compacted_offset {
+            true => Ok(progress::load(&*self.disk, &self.dir, &self.segments)?.unwrap_or(Offset(0))),
+            false => Ok(Offset(0)),
+        }
+    }
+}
