@@ -34,9 +34,8 @@ use crate::snapshots::{self, ProducerSnapshot, Replay};
 use crate::tail::Tail;
 use crate::truncate::remove_segment_files;
 
-pub(crate) use self::inventory::Inventory;
 use self::inventory::Inventory;
-use self::load::largest_timestamp;
+pub(crate) use self::load::largest_timestamp;
 use self::load::{Loaded, Stop, load, scan};
 
 /// What is known of a log before it is opened.
