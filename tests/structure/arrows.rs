@@ -13,7 +13,8 @@ const ALLOWED: &[(&str, &str)] = &[
     ("klamm-metadata-records", "types"),
     ("klamm-invariants", "types"),
     ("klamm-http-client", ""),
-    ("klamm-security", "http-client"),
+    ("klamm-text", ""),
+    ("klamm-security", "http-client text"),
     ("klamm-proto", "metadata-records"),
     ("klamm-trace", "proto"),
     ("klamm-metadata", "types metadata-records"),
@@ -36,10 +37,10 @@ const ALLOWED: &[(&str, &str)] = &[
     ),
     (
         "klamm-node",
-        "types metadata-records security proto metadata replication coordinator trace log controller broker",
+        "types metadata-records text security proto metadata replication coordinator trace log controller broker",
     ),
     ("klamm-serdes", ""),
-    ("klamm-client", "types record wire http-client security serdes"),
+    ("klamm-client", "types record wire http-client text security serdes"),
     ("klamm-registry", "types client serdes"),
     ("klamm-console", "types client serdes registry"),
     (
@@ -60,7 +61,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("klamm-faults", "client http-client verify invariants types"),
     (
         "klamm",
-        "types record wire metadata-records security proto trace metadata replication hosting coordinator log \
+        "types record wire metadata-records text security proto trace metadata replication hosting coordinator log \
          partition controller broker kafka node http serdes client registry console http-client allocator verify faults testkit",
     ),
     ("klamm-tests", ""),

@@ -17,6 +17,7 @@ use klamm_client::{
     Client, ClientConfig, ConsumerConfig, DeliveryFuture, Producer, ProducerConfig, ProducerRecord, Start,
     TopicPartition,
 };
+use klamm_text::Encodings;
 use klamm_types::PartitionId;
 use klamm_verify::{History, Outcome, Read, Sent, Value, Verdict, check, longest_gap};
 use rustix::process::{Signal, kill_process};
@@ -47,7 +48,9 @@ pub struct Args {
 
 pub fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
     let text = match &args.file {
-        Some(path) => std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?,
+        Some(path) => {
+            klamm_text::read(path, Encodings::Unicode).with_context(|| format!("reading {}", path.display()))?
+        }
         None => TEXT.to_owned(),
     };
     let lines: Vec<Bytes> = text

@@ -1,5 +1,6 @@
 //! Reads a password, which never stands in the command line or on the screen.
 
+use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 
@@ -17,8 +18,8 @@ const INTERRUPTED: i32 = 130;
 pub async fn new(file: Option<&Path>) -> Result<Secret, Failure> {
     let password = match file {
         Some(path) => {
-            let text = std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
-            text.lines().next().unwrap_or_default().to_owned()
+            let line = File::open(path).and_then(|mut file| klamm_text::first_line(&mut file));
+            line.with_context(|| format!("reading {}", path.display()))?
         }
         None if io::stdin().is_terminal() => typed_twice().await?,
         None => line().await?,
@@ -46,13 +47,9 @@ async fn typed(prompt: &str) -> anyhow::Result<String> {
 
 /// Reads a line in a thread of its own, because that can't be cancelled.
 async fn line() -> anyhow::Result<String> {
-    let read = tokio::task::spawn_blocking(|| {
-        let mut line = String::new();
-        io::stdin().read_line(&mut line).map(|_| line)
-    });
+    let read = tokio::task::spawn_blocking(|| klamm_text::first_line(&mut io::stdin()));
     let line = read.await.map_err(|error| anyhow!(error)).and_then(|line| Ok(line?));
-    let line = line.context("reading the password")?;
-    Ok(line.trim_end_matches(['\r', '\n']).to_owned())
+    line.context("reading the password")
 }
 
 /// While this exists, the terminal doesn't show what is typed.

@@ -12,6 +12,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, anyhow};
 use klamm_security::node::node_uri;
+use klamm_text::Encodings;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType,
@@ -204,10 +205,10 @@ fn issuer(folder: &Path) -> Result<Issuer<'static, KeyPair>, Failure> {
         write_new(&file, &ca.pem())?;
     }
     let doing = || format!("reading {}, the key of the CA", key_file.display());
-    let key = std::fs::read_to_string(&key_file).with_context(doing)?;
+    let key = klamm_text::read(&key_file, Encodings::Unicode).with_context(doing)?;
     let key = KeyPair::from_pem(&key).with_context(doing)?;
     let of_ca = || format!("reading {}", file.display());
-    let ca = std::fs::read_to_string(&file).with_context(of_ca)?;
+    let ca = klamm_text::read(&file, Encodings::Unicode).with_context(of_ca)?;
     Ok(Issuer::from_ca_cert_pem(&ca, key).with_context(of_ca)?)
 }
 

@@ -195,6 +195,7 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     if read.map_err(failed)? as u64 > FILE_BYTES_MAX {
         return Err(TlsError::TooLong(path.to_owned()));
     }
+    let bytes = klamm_text::transcode(&bytes).map_err(|error| failed(error.into()))?;
     match contains(&bytes, b"-----BEGIN ") {
         true => Ok(normalize(&bytes)),
         false => Err(TlsError::NotPem(path.to_owned())),
@@ -393,6 +394,12 @@ mod tests {
         ] {
             write(file.path(), &text).unwrap();
             assert_eq!(read_certificates(file.path()).unwrap(), both, "{text}");
+        }
+        let text = format!("\u{feff}{first}{second}");
+        let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [utf16, [b"# Z\xfcrich\n", text.as_bytes(), b"\0"].concat()] {
+            write(file.path(), bytes).unwrap();
+            assert_eq!(read_certificates(file.path()).unwrap(), both);
         }
     }
 }

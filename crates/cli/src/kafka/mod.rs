@@ -24,6 +24,7 @@ use std::time::Duration;
 use anyhow::Context;
 use klamm_client::admin::AdminError;
 use klamm_client::{Client, ClientConfig, ErrorCode, Security};
+use klamm_text::Encodings;
 
 use crate::Common;
 use crate::failure::Failure;
@@ -46,7 +47,7 @@ pub fn security(common: &Common) -> Result<Security, Failure> {
         return Ok(Security::default());
     };
     let doing = || format!("reading {}", path.display());
-    let text = std::fs::read_to_string(path).with_context(doing)?;
+    let text = klamm_text::read(path, Encodings::UnicodeOrLatin1).with_context(doing)?;
     Ok(Security::from_properties(&text).with_context(doing)?)
 }
 

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use klamm_client::schemas::{NewSchema, SchemaRegistry, SchemaType, SchemaVersion};
+use klamm_text::Encodings;
 use serde_json::{Value, json};
 
 use super::registry::{RegistryArgs, refused};
@@ -71,7 +72,7 @@ fn reference(text: &str) -> Result<(String, String, u32), String> {
 impl Args {
     fn schema(&self) -> Result<NewSchema, Failure> {
         let file = &self.file;
-        let text = std::fs::read_to_string(file).with_context(|| format!("reading {}", file.display()))?;
+        let text = klamm_text::read(file, Encodings::Unicode).with_context(|| format!("reading {}", file.display()))?;
         let name = file.to_string_lossy();
         let kind = match self.kind {
             Some(Kind::Avro) => SchemaType::Avro,

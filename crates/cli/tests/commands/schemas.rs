@@ -15,7 +15,7 @@ fn lines_are_written_and_read_with_a_schema() {
     let _dev = Dev::start(&folder.path().join("klamm-data"));
     let run = |arguments: &[&str]| klamm_in(folder.path(), arguments);
     let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
-    write("order.avsc", ORDER);
+    write("order.avsc", &format!("\u{feff}{ORDER}"));
     write("other.avsc", &ORDER.replace("long", "string"));
     write(
         "orders.jsonl",

@@ -23,7 +23,8 @@ struct Cli {
 impl Cli {
     fn new(folder: &Path, name: &str, bootstrap: &str, properties: &str) -> Cli {
         let config = folder.join(format!("{name}.properties"));
-        std::fs::write(&config, properties).unwrap();
+        // A byte order mark must not hide the first line, which turns on TLS.
+        std::fs::write(&config, format!("\u{feff}{properties}")).unwrap();
         Cli {
             bootstrap: bootstrap.to_owned(),
             config: config.display().to_string(),

@@ -122,7 +122,7 @@ pub fn read(
 }
 
 fn read_file(path: &Path) -> Result<Vec<(String, String)>, ConfigError> {
-    let text = std::fs::read_to_string(path).map_err(|source| ConfigError::Unreadable {
+    let text = klamm_text::read(path, klamm_text::Encodings::Utf8).map_err(|source| ConfigError::Unreadable {
         path: path.to_owned(),
         source,
     })?;

@@ -131,7 +131,7 @@ async fn read(path: &Path) -> Result<Vec<u8>, FetchError> {
     file.read_to_end(&mut bytes).await.map_err(failed)?;
     match bytes.len() > ANSWER_BYTES_MAX {
         true => Err(FetchError::TooLong(path.display().to_string())),
-        false => Ok(bytes),
+        false => klamm_text::transcode(&bytes).map_err(|error| failed(error.into())),
     }
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use klamm_client::admin::Admin;
 use klamm_node::why::{Answer, Entry};
+use klamm_text::Lines;
 use klamm_verify::{Cause, Change, Changes, Mark};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
@@ -22,7 +23,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// Timeout of one request, so that a broker that hangs does not stop the watching.
 const LOOK_MAX: Duration = Duration::from_secs(2);
 const MARKS_MAX: usize = 1000;
-/// Bytes of the marks file that are read at a time.
+/// Bytes of the marks file that are read at a time, and the limit for one line.
 const MARK_BYTES_MAX: u64 = 1 << 20;
 
 /// Describes the topic's partitions periodically.
@@ -60,8 +61,7 @@ pub struct Marks {
     path: Option<PathBuf>,
     started_ms: i64,
     read: u64,
-    /// The beginning of a line that is not complete yet.
-    rest: Vec<u8>,
+    lines: Lines,
     marks: Vec<Mark>,
     troubles: Vec<String>,
 }
@@ -72,7 +72,7 @@ impl Marks {
             path,
             started_ms,
             read: 0,
-            rest: Vec::new(),
+            lines: Lines::text(MARK_BYTES_MAX as usize),
             marks: Vec::new(),
             troubles: Vec::new(),
         }
@@ -88,29 +88,34 @@ impl Marks {
         });
         let Ok(read) = read else { return 0 };
         self.read += read as u64;
-        self.rest.extend(new);
-        while let Some(end) = self.rest.iter().position(|byte| *byte == b'\n') {
-            let line: Vec<u8> = self.rest.drain(..=end).collect();
-            self.read_line(&line);
-        }
+        self.lines.push(&new);
+        self.parse_lines();
         read
     }
 
-    fn read_line(&mut self, line: &[u8]) {
-        if self.marks.len() >= MARKS_MAX || self.troubles.len() >= MARKS_MAX {
-            return;
-        }
-        match Mark::parse(&String::from_utf8_lossy(line), self.started_ms) {
-            Ok(mark) => self.marks.extend(mark),
-            Err(error) => self.troubles.push(error.to_string()),
+    fn parse_lines(&mut self) {
+        while self.path.is_some() {
+            match self.lines.next_line() {
+                Ok(None) => return,
+                Ok(Some(_)) if self.marks.len() >= MARKS_MAX || self.troubles.len() >= MARKS_MAX => {}
+                Ok(Some(line)) => match Mark::parse(&String::from_utf8_lossy(line.bytes), self.started_ms) {
+                    Ok(mark) => self.marks.extend(mark),
+                    Err(error) => self.troubles.push(error.to_string()),
+                },
+                Err(error) => {
+                    self.troubles
+                        .push(format!("the rest of the marks file is ignored: {error}"));
+                    self.path = None;
+                }
+            }
         }
     }
 
     /// All marks sorted by time, and errors for the lines that are not valid marks.
     pub fn end(mut self) -> (Vec<Mark>, Vec<String>) {
         while self.look() > 0 {}
-        let rest = std::mem::take(&mut self.rest);
-        self.read_line(&rest);
+        self.lines.finish();
+        self.parse_lines();
         self.marks.sort_by_key(|mark| mark.at);
         (self.marks, self.troubles)
     }
@@ -187,7 +192,7 @@ mod tests {
         let mut marks = Marks::new(Some(path.clone()), 1000);
         marks.look();
         let mut file = File::create(&path).unwrap();
-        write!(file, "500 before it began\n3000 second\n2000 fir").unwrap();
+        write!(file, "\u{feff}500 before it began\r\n3000 second\n2000 fir").unwrap();
         marks.look();
         assert_eq!(marks.marks.len(), 1);
         write!(file, "st\nnonsense\n4000 last, without an end of line").unwrap();
