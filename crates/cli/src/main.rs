@@ -3,6 +3,7 @@
 //! This file only parses and dispatches; each command has its own module.
 
 mod addresses;
+mod command_config;
 mod demo;
 mod dev;
 mod failure;
@@ -19,13 +20,14 @@ mod server;
 mod why;
 
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::OnceLock;
 
 use clap::{CommandFactory, Parser};
 use klamm_allocator as _;
 
+use command_config::CommandConfig;
 use failure::Failure;
 use output::Format;
 
@@ -43,15 +45,15 @@ struct Arguments {
 /// The flags of every command that talks to a cluster.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Common {
-    /// The brokers to connect to first: HOST:PORT of one or more [default: the nodes of the `klamm dev` that runs in
-    /// this folder, else localhost:9092].
+    /// The brokers to connect to first: HOST:PORT of one or more [default: bootstrap.servers in --command-config, else
+    /// the nodes of the `klamm dev` that runs in this folder, else localhost:9092].
     #[arg(long, short, global = true, value_name = "HOST:PORT,…")]
     bootstrap: Option<String>,
     #[arg(skip)]
     default_bootstrap: OnceLock<String>,
-    /// A file with settings for TLS and the login, as Kafka's tools and clients have it (client.properties).
+    /// A Kafka client properties file with the settings for TLS and the login, and optionally bootstrap.servers.
     #[arg(long, global = true, value_name = "FILE")]
-    command_config: Option<PathBuf>,
+    command_config: Option<CommandConfig>,
     /// How to print results.
     #[arg(long, short, global = true, value_enum, default_value_t)]
     output: Format,
@@ -68,7 +70,8 @@ impl Common {
             Some(cluster) => cluster.bootstrap,
             None => "localhost:9092".to_owned(),
         };
-        match &self.bootstrap {
+        let configured = || self.command_config.as_ref()?.bootstrap();
+        match self.bootstrap.as_deref().or_else(configured) {
             Some(given) => given,
             None => self.default_bootstrap.get_or_init(default),
         }

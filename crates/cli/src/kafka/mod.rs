@@ -21,10 +21,8 @@ pub mod verify;
 
 use std::time::Duration;
 
-use anyhow::Context;
 use klamm_client::admin::AdminError;
 use klamm_client::{Client, ClientConfig, ErrorCode, Security};
-use klamm_text::Encodings;
 
 use crate::Common;
 use crate::failure::Failure;
@@ -43,12 +41,10 @@ pub fn client_config(common: &Common) -> ClientConfig {
 
 /// TLS and login for the common flags.
 pub fn security(common: &Common) -> Result<Security, Failure> {
-    let Some(path) = &common.command_config else {
-        return Ok(Security::default());
-    };
-    let doing = || format!("reading {}", path.display());
-    let text = klamm_text::read(path, Encodings::UnicodeOrLatin1).with_context(doing)?;
-    Ok(Security::from_properties(&text).with_context(doing)?)
+    match &common.command_config {
+        Some(config) => Ok(config.security()?),
+        None => Ok(Security::default()),
+    }
 }
 
 /// Connects to the cluster. The error names the bootstrap addresses.

@@ -1,0 +1,100 @@
+//! The file given with `--command-config`: Kafka's client properties, with the brokers, TLS and the login.
+
+use std::ffi::OsString;
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+
+use anyhow::Context;
+use klamm_client::{PropertiesError, Security};
+use klamm_text::{Encodings, properties};
+
+/// Kafka's name for the list of brokers, and librdkafka's alias.
+const BOOTSTRAP_KEYS: [&str; 2] = ["bootstrap.servers", "metadata.broker.list"];
+
+#[derive(Clone, Debug)]
+pub struct CommandConfig {
+    path: PathBuf,
+    /// The file is read only once, because it may be a pipe: a second read would find no settings and turn off TLS.
+    settings: OnceLock<Result<Settings, Arc<io::Error>>>,
+}
+
+#[derive(Clone, Debug)]
+struct Settings {
+    bootstrap: Option<String>,
+    security: Result<Security, PropertiesError>,
+}
+
+impl From<OsString> for CommandConfig {
+    fn from(path: OsString) -> Self {
+        Self {
+            path: path.into(),
+            settings: OnceLock::new(),
+        }
+    }
+}
+
+impl CommandConfig {
+    /// The brokers that the file lists. An unreadable file lists none, and [`Self::security`] reports the error before
+    /// any connection is made.
+    pub fn bootstrap(&self) -> Option<&str> {
+        self.settings().ok()?.bootstrap.as_deref()
+    }
+
+    pub fn security(&self) -> anyhow::Result<Security> {
+        let doing = || format!("reading {}", self.path.display());
+        self.settings()
+            .with_context(doing)?
+            .security
+            .clone()
+            .with_context(doing)
+    }
+
+    fn settings(&self) -> Result<&Settings, Arc<io::Error>> {
+        let read = || {
+            let text = klamm_text::read(&self.path, Encodings::UnicodeOrLatin1)?;
+            Ok(Settings {
+                bootstrap: bootstrap(&text),
+                security: Security::from_properties(&text),
+            })
+        };
+        self.settings.get_or_init(read).as_ref().map_err(Arc::clone)
+    }
+}
+
+/// Returns the brokers in the form of `--bootstrap`. Kafka's clients also accept a prefix such as `SASL_SSL://`.
+fn bootstrap(text: &str) -> Option<String> {
+    let properties = properties::parse(text);
+    let mut lists = BOOTSTRAP_KEYS.iter().filter_map(|key| properties.get(*key));
+    let entries = lists.find(|list| !list.is_empty())?.split(',').map(str::trim);
+    let addresses = entries.map(|entry| entry.split_once("://").map_or(entry, |(_, address)| address));
+    Some(addresses.collect::<Vec<_>>().join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::Arguments;
+
+    #[test]
+    fn the_file_is_read_once_and_the_flag_overrides_its_brokers() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = b"# Z\xfcrich\nbootstrap.servers=SSL://a:1, b:2 \nsecurity.protocol=SSL";
+        std::fs::write(file.path(), text).unwrap();
+        let words = [
+            "klamm",
+            "topic",
+            "list",
+            "--command-config",
+            file.path().to_str().unwrap(),
+        ];
+        let common = Arguments::parse_from(words).common;
+        assert_eq!(common.bootstrap(), "a:1,b:2");
+        let overridden = Arguments::parse_from([&words[..], &["--bootstrap", "c:3"]].concat()).common;
+        assert_eq!(overridden.bootstrap(), "c:3");
+        file.close().unwrap();
+        assert_eq!(crate::kafka::security(&common).unwrap(), Security::tls());
+    }
+}
