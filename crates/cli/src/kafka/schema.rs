@@ -43,7 +43,8 @@ pub struct Args {
     subject: String,
     /// The file with the schema.
     file: PathBuf,
-    /// The kind of schema [default: protobuf if the file ends with .proto, json if with .schema.json, else avro].
+    /// The kind of schema [default: protobuf if the file ends with .proto, json if it ends with .schema.json or
+    /// is recognisable as a JSON Schema, else avro].
     #[arg(long = "type", value_enum)]
     kind: Option<Kind>,
     /// A schema that this one refers to, as NAME=SUBJECT:VERSION; may be repeated.
@@ -79,13 +80,26 @@ impl Args {
             Some(Kind::Json) => SchemaType::Json,
             Some(Kind::Protobuf) => SchemaType::Protobuf,
             None if name.ends_with(".proto") => SchemaType::Protobuf,
-            None if name.ends_with(".schema.json") => SchemaType::Json,
+            None if name.ends_with(".schema.json") || is_json_schema(&text) => SchemaType::Json,
             None => SchemaType::Avro,
         };
         let add = |schema: NewSchema, (name, subject, version): &(String, String, u32)| {
             schema.reference(name, subject, *version)
         };
         Ok(self.reference.iter().fold(NewSchema::new(kind, text), add))
+    }
+}
+
+/// Recognises a JSON Schema by its `$schema` or by the type `object`, which Avro lacks.
+fn is_json_schema(text: &str) -> bool {
+    let schema: Value = serde_json::from_str(text).unwrap_or_default();
+    match schema["type"].as_str() {
+        Some("object") => true,
+        // Avro allows extra attributes, including `$schema`.
+        Some("record" | "enum" | "fixed") => false,
+        _ => schema["$schema"]
+            .as_str()
+            .is_some_and(|url| url.contains("json-schema.org")),
     }
 }
 

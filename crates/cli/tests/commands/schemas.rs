@@ -37,6 +37,9 @@ fn lines_are_written_and_read_with_a_schema() {
         (&listed[0]["subject"], &listed[0]["type"]),
         (&json!("orders-value"), &json!("AVRO"))
     );
+    write("note.json", r#"{"type": "object"}"#);
+    run(&["schema", "register", "notes", "note.json"]).good();
+    assert_eq!(run(&["-o", "json", "schema", "show", "notes"]).json()["type"], "JSON");
 
     run(&[
         "produce",
