@@ -1,5 +1,6 @@
 //! `klamm produce`: sends each line of text as a record, in order, and checks that every record is acknowledged.
 
+use std::convert::Infallible;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -10,8 +11,9 @@ use anyhow::Context;
 use bytes::Bytes;
 use klamm_client::schemas::RegisteredSchema;
 use klamm_client::{Acks, Compression, Delivery, DeliveryFuture, Guarantee, ProducerConfig, ProducerRecord};
+use klamm_text::{Line, Lines};
 use serde_json::json;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, BufReader};
+use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc;
 
 use super::registry::{RegistryArgs, refused};
@@ -21,7 +23,8 @@ use crate::failure::Failure;
 use crate::output::{self, Format};
 
 /// A longer line is refused, to limit memory.
-const LINE_BYTES_MAX: u64 = 64 << 20;
+const LINE_BYTES_MAX: usize = 64 << 20;
+const CHUNK_BYTES: usize = 64 << 10;
 /// Records that may wait for their delivery to be reported.
 const WAITING_MAX: usize = 10_000;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
@@ -32,8 +35,11 @@ pub struct Args {
     /// Read lines from this file instead of standard input.
     #[arg(long, short)]
     file: Option<PathBuf>,
-    /// The text that separates key and value in a line; without it, the whole line is the value.
-    #[arg(long, short, value_name = "TEXT")]
+    /// Split lines at \n only and keep all other bytes, including \r and byte order marks; do not convert UTF-16.
+    #[arg(long)]
+    raw: bool,
+    /// The text that separates key and value in a line (\t is a tab); without it, the whole line is the value.
+    #[arg(long, short, value_name = "TEXT", value_parser = separator)]
     key_separator: Option<String>,
     /// One key for all records.
     #[arg(long, conflicts_with = "key_separator")]
@@ -70,6 +76,12 @@ pub struct Args {
     /// Print partition and offset of each record once acknowledged, in the order of the lines.
     #[arg(long)]
     offsets: bool,
+}
+
+/// Turns `\t` into a tab and `\\t` into a literal `\t`. Other backslashes need no escaping.
+fn separator(text: &str) -> Result<String, Infallible> {
+    let parts: Vec<_> = text.split(r"\\t").map(|part| part.replace(r"\t", "\t")).collect();
+    Ok(parts.join(r"\t"))
 }
 
 fn acks(text: &str) -> Result<Acks, String> {
@@ -120,7 +132,7 @@ impl Schemas {
             if let (Some(schema), Some(bytes)) = (schema, part.as_mut()) {
                 let line = &bytes[..];
                 let doing = || format!("writing with a schema: {}", String::from_utf8_lossy(line));
-                let json = str::from_utf8(line).with_context(doing)?;
+                let json = str::from_utf8(line).context("JSON must be saved as UTF-8 or UTF-16")?;
                 *bytes = schema.encode_json(json).with_context(doing)?;
             }
         }
@@ -162,7 +174,10 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
     let delivered = report.await.context("reporting deliveries")?;
     producer.close().await;
     let tally = delivered?;
-    sent?;
+    if let Err(failure) = sent {
+        let message = anyhow::anyhow!("{failure} ({} written)", output::count(tally.records, "record"));
+        return Err(Failure::new(failure.code, message));
+    }
     let value = json!({"records": tally.records, "bytes": tally.bytes, "seconds": tally.seconds});
     output::print(common.output, &value, |_| {
         format!(
@@ -175,7 +190,12 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-type Sent = (u64, DeliveryFuture);
+/// A record that is waiting for its acknowledgement.
+struct Sent {
+    line: u64,
+    bytes: u64,
+    delivery: DeliveryFuture,
+}
 
 async fn send_lines(
     args: &Args,
@@ -183,45 +203,54 @@ async fn send_lines(
     producer: &klamm_client::Producer,
     deliveries: mpsc::Sender<Sent>,
 ) -> Result<(), Failure> {
-    let mut input: Box<dyn AsyncBufRead + Unpin + Send> = match &args.file {
+    let mut input: Box<dyn AsyncRead + Unpin + Send> = match &args.file {
         Some(path) => {
             let file = tokio::fs::File::open(path)
                 .await
                 .with_context(|| format!("opening {}", path.display()))?;
-            Box::new(BufReader::new(file))
+            Box::new(file)
         }
-        None => Box::new(BufReader::new(tokio::io::stdin())),
+        None => Box::new(tokio::io::stdin()),
     };
     let topic: Arc<str> = args.topic.as_str().into();
-    let mut line = Vec::new();
-    loop {
-        line.clear();
-        let read = (&mut input)
-            .take(LINE_BYTES_MAX + 1)
-            .read_until(b'\n', &mut line)
-            .await
-            .context("reading a line")?;
-        if read == 0 {
-            return Ok(());
+    let mut lines = match args.raw {
+        true => Lines::raw(LINE_BYTES_MAX),
+        false => Lines::text(LINE_BYTES_MAX),
+    };
+    let mut chunk = vec![0; CHUNK_BYTES];
+    while !lines.is_finished() {
+        match input.read(&mut chunk).await.context("reading the input")? {
+            0 => lines.finish(),
+            read => lines.push(&chunk[..read]),
         }
-        if read as u64 > LINE_BYTES_MAX {
-            return Err(Failure::from(anyhow::anyhow!(
-                "a line is longer than {LINE_BYTES_MAX} bytes"
-            )));
-        }
-        if line.last() == Some(&b'\n') {
-            line.pop();
-        }
-        let record = schemas.encode(record(args, topic.clone(), &line)?)?;
-        let delivery = producer.send(record).await.context("sending a line")?;
-        if deliveries.send((line.len() as u64, delivery)).await.is_err() {
-            // A delivery has failed; the reporting task returns the error.
-            return Ok(());
+        while let Some(line) = lines.next_line().context("reading the input")? {
+            if line.is_blank() && !can_send_blank(args, line) {
+                continue;
+            }
+            let place = || format!("line {}", line.number);
+            let record = record(args, topic.clone(), line).with_context(place)?;
+            let record = schemas.encode(record).with_context(place)?;
+            let sent = Sent {
+                line: line.number,
+                bytes: line.bytes.len() as u64,
+                delivery: producer.send(record).await.with_context(place)?,
+            };
+            if deliveries.send(sent).await.is_err() {
+                // A delivery has failed; the reporting task returns the error.
+                return Ok(());
+            }
         }
     }
+    Ok(())
 }
 
-fn record(args: &Args, topic: Arc<str>, line: &[u8]) -> anyhow::Result<ProducerRecord> {
+/// A blank line is a valid record in plain text, but not where a key separator or JSON is required.
+fn can_send_blank(args: &Args, line: Line<'_>) -> bool {
+    let has_key = |separator| args.key_schema.is_none() && line.split_once(separator).is_some();
+    args.value_schema.is_none() && args.key_separator.as_deref().is_none_or(has_key)
+}
+
+fn record(args: &Args, topic: Arc<str>, line: Line<'_>) -> anyhow::Result<ProducerRecord> {
     let mut record = ProducerRecord::to(topic);
     if let Some(partition) = args.partition {
         record = record.partition(partition);
@@ -231,24 +260,22 @@ fn record(args: &Args, topic: Arc<str>, line: &[u8]) -> anyhow::Result<ProducerR
     }
     let value = match &args.key_separator {
         Some(separator) => {
-            let at = find(line, separator.as_bytes());
-            let at = at.with_context(|| format!("a line has no {separator:?}: {}", String::from_utf8_lossy(line)))?;
-            record = record.key(Bytes::copy_from_slice(&line[..at]));
-            &line[at + separator.len()..]
+            let missing = || {
+                format!(
+                    "no key separator {separator:?} in {:?}",
+                    String::from_utf8_lossy(line.bytes)
+                )
+            };
+            let (key, value) = line.split_once(separator).with_context(missing)?;
+            record = record.key(Bytes::copy_from_slice(key));
+            value
         }
-        None => line,
+        None => line.bytes,
     };
     if let Some(key) = &args.key {
         record = record.key(key.clone().into_bytes());
     }
     Ok(record.value(Bytes::copy_from_slice(value)))
-}
-
-fn find(line: &[u8], separator: &[u8]) -> Option<usize> {
-    if separator.is_empty() {
-        return None;
-    }
-    line.windows(separator.len()).position(|window| window == separator)
 }
 
 fn print_offset(format: Format, delivery: &Delivery) -> anyhow::Result<()> {
@@ -280,11 +307,11 @@ async fn report(mut waiting: mpsc::Receiver<Sent>, reporting: Reporting) -> anyh
         bytes: 0,
         seconds: 0.0,
     };
-    while let Some((bytes, delivery)) = waiting.recv().await {
-        let records = tally.records;
-        let delivery = delivery
-            .await
-            .with_context(|| format!("delivering record {records}; all before it are acknowledged"))?;
+    while let Some(Sent { line, bytes, delivery }) = waiting.recv().await {
+        let delivery = delivery.await.with_context(|| {
+            let written = output::count(tally.records, "record");
+            format!("delivering line {line} ({written} written before it; later lines may have been written too)")
+        })?;
         tally.records += 1;
         tally.bytes += bytes;
         if let Some(format) = reporting.offsets {

@@ -10,6 +10,7 @@ mod groups;
 mod health;
 mod metrics;
 mod nodes;
+mod produce;
 mod schemas;
 mod security;
 mod settings;

@@ -19,7 +19,7 @@ fn lines_are_written_and_read_with_a_schema() {
     write("other.avsc", &ORDER.replace("long", "string"));
     write(
         "orders.jsonl",
-        "{\"customer\": \"Ada\", \"apples\": 9007199254740993}\n",
+        "\u{feff}{\"customer\": \"Ada\", \"apples\": 9007199254740993}\r\n\r\n",
     );
     write("lines", "\u{0}plain\n");
 

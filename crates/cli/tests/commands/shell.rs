@@ -90,9 +90,9 @@ async fn a_refusal_ends_with_4_and_everything_else_with_1() {
     let missing = folder.path().join("missing").display().to_string();
     ends_with(&run("", &["produce", "orders", "--file", &missing]), 1, &missing);
     ends_with(
-        &run("no separator\n", &["produce", "orders", "--key-separator", ":"]),
+        &run("a:1\n\nb\nc:3\n", &["produce", "orders", "--key-separator", ":"]),
         1,
-        "a line has no",
+        r#"line 3: no key separator ":" in "b" (1 record written)"#,
     );
     let recover = [
         "quorum",
