@@ -86,8 +86,7 @@ pub fn register(
         });
     }
     let (mode, settings) = (state.mode(Some(subject)), state.settings(Some(subject)));
-    let next = state.versions(subject, Filter::WithDeleted).next_back();
-    let next = next.map_or(1, |last| last.number.saturating_add(1));
+    let next = next_version(state, subject);
     let mut content = wanted.content(state, subject)?;
     if !mode.is_import() {
         complete(&mut content, &settings, state.latest(subject).as_ref())?;
@@ -144,6 +143,11 @@ pub fn register(
             }),
         },
     })
+}
+
+fn next_version(state: &State, subject: &str) -> i32 {
+    let last = state.versions(subject, Filter::WithDeleted).next_back();
+    last.map_or(1, |last| last.number.saturating_add(1))
 }
 
 /// An id has a single text, so a schema that shares the id of `owner` is stored with the text of `owner`.
