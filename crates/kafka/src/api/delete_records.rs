@@ -24,6 +24,9 @@ use crate::topics::{self, TopicKey};
 const HIGH_WATERMARK: i64 = -1;
 /// The longest timeout that a client can set.
 const WAIT_MAX: Duration = Duration::from_secs(600);
+/// The shortest wait of a leader without live followers. Kafka applies the timeout only to followers, so such a
+/// deletion must succeed even with a timeout of 0, although the leader first syncs its new log start.
+const LEADER_SYNC_WAIT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn answer(client: &Client, request: &Request) -> Answer {
     let body = request.body();
@@ -79,13 +82,19 @@ fn delete(
     if is_internal_topic(&topic.name) {
         return refused(ErrorCode::InvalidTopicException);
     }
-    let leads = image
-        .partition(partition.topic, partition.partition)
-        .is_some_and(|state| state.leader == Some(client.local_node().node_id()));
+    let own = client.local_node().node_id();
+    let state = topic.partition(partition.partition);
+    let leads = state.is_some_and(|state| state.leader == Some(own));
     // Any other broker answers NOT_LEADER_OR_FOLLOWER first.
     if leads && !image.effective_config(&topic.name).cleanup_delete {
         return refused(ErrorCode::PolicyViolation);
     }
+    let mut replicas = state.iter().flat_map(|state| &state.replicas);
+    let has_live_follower = replicas.any(|&replica| replica != own && image.is_alive(replica));
+    let timeout = match has_live_follower {
+        true => timeout,
+        false => timeout.max(LEADER_SYNC_WAIT),
+    };
     client.records().delete_records(Deletion {
         partition,
         before: (offset != HIGH_WATERMARK).then_some(Offset(offset)),

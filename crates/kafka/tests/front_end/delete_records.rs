@@ -10,7 +10,7 @@ use klamm_wire::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTo
 
 use crate::client::{Front, Reply};
 use crate::fake::Fake;
-use crate::world::{Part, World, partition};
+use crate::world::{LISTENER, Part, World, partition};
 
 async fn front() -> Front {
     let mut world = World::three();
@@ -110,4 +110,27 @@ async fn a_cluster_that_is_not_upgraded_deletes_nothing() {
     let front = Front::start(Fake::new(world)).await;
     let reply = front.call(&delete(&[("t", &[(0, 4)])]), 2).await;
     assert_eq!(results(&reply), [(0, -1, ErrorCode::UnsupportedVersion.code())]);
+}
+
+#[tokio::test]
+async fn a_timeout_of_zero_applies_only_to_live_followers() {
+    let mut world = World::three();
+    world.level(TRANSACTIONS_LEVEL);
+    world.broker(4, true, LISTENER);
+    let with_fenced = Part {
+        isr: vec![1],
+        ..Part::of(&[1, 4])
+    };
+    world.topic("t", 1, &[Part::of(&[1]), with_fenced, Part::of(&[1, 2])]);
+    let front = Front::start(Fake::new(world)).await;
+    for timeout_ms in [0, -1] {
+        let request = DeleteRecordsRequest {
+            timeout_ms,
+            ..delete(&[("t", &[(0, 4), (1, 4), (2, 4)])])
+        };
+        front.call(&request, 2).await;
+        let handed = front.fake.with(|state| std::mem::take(&mut state.deleted));
+        let timeouts: Vec<_> = handed.iter().map(|deletion| deletion.timeout).collect();
+        assert_eq!(timeouts, [5, 5, 0].map(Duration::from_secs));
+    }
 }
