@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 pub use klamm_record::AbortedTransaction;
+use klamm_record::BadRecord;
 pub use klamm_replication::{Acks, EpochEnd, Generation, Isolation, Produced};
 use klamm_types::{
     ErrorCode, HighWatermark, LeaderEpoch, LogStartOffset, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId,
@@ -61,14 +62,17 @@ pub struct LeaderHint {
     pub leader_epoch: LeaderEpoch,
 }
 
+/// How many bad records a Produce response names.
+pub const RECORD_ERRORS_MAX: usize = 100_000;
+
 /// Why one partition's part of a request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionError {
     pub code: ErrorCode,
     /// A sentence for people, if it says more than the code.
     pub message: Option<String>,
-    /// Refused records of the batch: their indexes, and a sentence for each.
-    pub record_errors: Vec<(i32, String)>,
+    /// Refused records of the batch, in order.
+    pub record_errors: Vec<BadRecord>,
     /// The leader, if `code` says that this broker does not lead or that the epoch is stale.
     pub leader: Option<LeaderHint>,
 }

@@ -229,7 +229,8 @@ fn check_producer(header: &BatchHeader) -> Result<(), BatchError> {
     })
 }
 
-fn check_timestamp(rules: &CheckRules, index: i32, timestamp: Timestamp) -> Result<(), BatchError> {
+#[inline]
+pub(crate) fn check_timestamp(rules: &CheckRules, index: i32, timestamp: Timestamp) -> Result<(), BatchError> {
     match rules.timestamps {
         Some(bounds) if timestamp != Timestamp::NONE && !(bounds.min..=bounds.max).contains(&timestamp) => {
             Err(BatchError::TimestampOutOfBounds { index, timestamp })

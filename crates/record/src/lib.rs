@@ -27,6 +27,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod bad_records;
 mod batch;
 mod builder;
 mod check;
@@ -39,6 +40,7 @@ mod record;
 mod rewrite;
 mod varint;
 
+pub use bad_records::{BadRecord, RecordFault};
 pub use batch::{Batch, Batches, split_first};
 pub use builder::{BatchBuilder, BatchOptions, record_size};
 pub use check::{CheckRules, Checked, KeyRule, OriginRule, RecordDepth, TimestampBounds, crc32c};

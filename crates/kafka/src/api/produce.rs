@@ -325,12 +325,14 @@ fn answer(client: &Client, request: &Request, topics: &[TopicPart], results: &Re
     let image = client.image();
     let mut hints = Hints::new(client, &image);
     let mut responses = Vec::with_capacity(topics.len());
+    let mut record_errors_left = api::RECORD_ERRORS_MAX;
     for (topic, results) in topics.iter().zip(results) {
         let with_hints = request.version >= LEADER_HINTS_FROM;
         let partition_responses = topic.parts.iter().zip(results).map(|(part, result)| match result {
             Ok(produced) => acknowledged(part.index, produced),
             Err(error) => PartitionProduceResponse {
                 error_code: code_for(error.error.code, request.version).code(),
+                record_errors: record_errors(&error.error, &mut record_errors_left),
                 ..failed(part, error, with_hints.then_some(&mut hints))
             },
         });
@@ -373,25 +375,28 @@ fn acknowledged(index: i32, produced: &Produced) -> PartitionProduceResponse<'st
     }
 }
 
+/// Names as many bad records as the response still has room for, and always the first one of a batch.
+fn record_errors(error: &PartitionError, left: &mut usize) -> Vec<BatchIndexAndErrorMessage<'static>> {
+    let named = error.record_errors.iter().take((*left).max(1));
+    *left = left.saturating_sub(named.len());
+    let named = named.map(|bad| BatchIndexAndErrorMessage {
+        batch_index: bad.index,
+        batch_index_error_message: Some(bad.fault.message()),
+    });
+    named.collect()
+}
+
 fn failed<'e>(part: &Part, failure: &'e ProduceError, hints: Option<&mut Hints<'_>>) -> PartitionProduceResponse<'e> {
     let error = &failure.error;
     let leader = match (part.partition, hints, error.code) {
         (Some(partition), Some(hints), ErrorCode::NotLeaderOrFollower) => hints.leader(partition, error),
         _ => None,
     };
-    let record_errors = error
-        .record_errors
-        .iter()
-        .map(|(index, text)| BatchIndexAndErrorMessage {
-            batch_index: *index,
-            batch_index_error_message: Some(text),
-        });
     PartitionProduceResponse {
         index: part.index,
         error_code: error.code.code(),
         base_offset: failure.base_offset.0,
         log_start_offset: failure.log_start_offset.0,
-        record_errors: record_errors.collect(),
         error_message: error.message.as_deref(),
         current_leader: leader.map_or_else(LeaderIdAndEpoch::default, |leader| LeaderIdAndEpoch {
             leader_id: leader.id,

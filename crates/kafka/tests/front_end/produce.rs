@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use klamm_broker::api::{Acks, PartitionError, ProduceError};
-use klamm_record::{BatchBuilder, BatchOptions};
+use klamm_record::{BadRecord, BatchBuilder, BatchOptions, RecordFault};
 use klamm_types::{ErrorCode, LogStartOffset, Offset, ProducerId, Timestamp, Uuid};
 use klamm_wire::produce_request::{PartitionProduceData, TopicProduceData};
 use klamm_wire::produce_response::{BatchIndexAndErrorMessage, LeaderIdAndEpoch, PartitionProduceResponse};
@@ -178,7 +178,10 @@ async fn errors_carry_their_text_and_records() {
     let error = PartitionError {
         code: ErrorCode::InvalidTimestamp,
         message: Some("too late".to_owned()),
-        record_errors: vec![(3, "a day late".to_owned())],
+        record_errors: vec![BadRecord {
+            index: 3,
+            fault: RecordFault::Timestamp,
+        }],
         leader: None,
     };
     front.fake.with(|state| state.errors.insert(partition(0), error));
@@ -187,7 +190,7 @@ async fn errors_carry_their_text_and_records() {
         let told = version >= 8;
         let record = BatchIndexAndErrorMessage {
             batch_index: 3,
-            batch_index_error_message: Some("a day late"),
+            batch_index_error_message: Some(RecordFault::Timestamp.message()),
         };
         let expected = PartitionProduceResponse {
             index: 0,
@@ -384,4 +387,29 @@ async fn producer_ids() {
     assert_eq!(call(named(None)).await, (0, 4005, 0));
     // Without a block of producer ids, the error is retriable.
     assert_eq!(call(named(None)).await, (14, -1, -1));
+}
+
+#[tokio::test]
+async fn the_batches_of_a_request_share_the_limit_on_record_errors() {
+    let front = front().await;
+    let fault = RecordFault::KeyMissing;
+    let error = PartitionError {
+        record_errors: (0..60_000).map(|index| BadRecord { index, fault }).collect(),
+        ..ErrorCode::InvalidRecord.into()
+    };
+    front.fake.with(|state| {
+        state
+            .errors
+            .extend([0, 1].map(|number| (partition(number), error.clone())))
+    });
+    let mut request = produce_of("t", 0, batch(b"v"), -1);
+    request
+        .topic_data
+        .extend(produce_of("t", 1, batch(b"v"), -1).topic_data);
+    let reply = front.call(&request, 8).await;
+    let topics = reply.read::<ProduceRequest<'_>>().responses;
+    let named = topics
+        .iter()
+        .map(|topic| topic.partition_responses[0].record_errors.len());
+    assert_eq!(named.collect::<Vec<_>>(), [60_000, 40_000]);
 }

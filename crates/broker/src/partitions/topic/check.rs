@@ -6,12 +6,12 @@
 use bytes::Bytes;
 use klamm_partition::chain;
 use klamm_record::{
-    Batch, BatchError, CheckRules, Checked, Compression, CompressionLevel, HEADER_SIZE, LOG_OVERHEAD, TimestampBounds,
-    TimestampType, check_and_recompress, split_first,
+    BadRecord, Batch, BatchError, CheckRules, Checked, Compression, CompressionLevel, HEADER_SIZE, LOG_OVERHEAD,
+    RecordFault, TimestampBounds, TimestampType, check_and_recompress, split_first,
 };
 use klamm_types::{ErrorCode, Timestamp};
 
-use crate::api::PartitionError;
+use crate::api::{PartitionError, RECORD_ERRORS_MAX};
 
 /// The topic's `compression.type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,10 +56,11 @@ pub fn accept(records: Bytes, rules: &ProduceRules, now: Timestamp) -> Result<Ac
     if rules.timestamp_type == TimestampType::LogAppendTime
         && batch.header().attributes.timestamp_type() == TimestampType::LogAppendTime
     {
-        let text = "a producer must not set the log append time";
+        let fault = RecordFault::LogAppendTime;
+        let indexes = (0..batch.header().records_count).take(record_errors_max(&batch));
         return Err(PartitionError {
-            record_errors: vec![(0, text.to_owned())],
-            ..refused(ErrorCode::InvalidTimestamp, text)
+            record_errors: indexes.map(|index| BadRecord { index, fault }).collect(),
+            ..refused(ErrorCode::InvalidTimestamp, fault.message())
         });
     }
     let (batch, checked) = check_and_convert(batch, rules, now)?;
@@ -144,11 +145,12 @@ fn check_rules(rules: &ProduceRules, now: Timestamp) -> CheckRules {
 /// Checks all records, and compresses them again if the topic has a codec of its own.
 fn check_and_convert(batch: Batch, rules: &ProduceRules, now: Timestamp) -> Result<(Batch, Checked), PartitionError> {
     let checks = check_rules(rules, now);
+    let refuse = |error| with_bad_records(&error, &batch, &checks);
     let TopicCompression::Codec(codec, level) = rules.compression else {
-        let checked = batch.check(&checks).map_err(|error| from_batch(&error))?;
+        let checked = batch.check(&checks).map_err(refuse)?;
         return Ok((batch, checked));
     };
-    let (batch, checked) = check_and_recompress(batch, &checks, codec, level).map_err(|error| from_batch(&error))?;
+    let (batch, checked) = check_and_recompress(batch.clone(), &checks, codec, level).map_err(refuse)?;
     check_size(&batch, rules)?;
     Ok((batch, checked))
 }
@@ -175,17 +177,30 @@ fn refused(code: ErrorCode, text: &str) -> PartitionError {
 }
 
 fn from_batch(error: &BatchError) -> PartitionError {
-    let text = chain(error);
-    let record_errors = error
-        .record_index()
-        .map(|index| (index, text.clone()))
-        .into_iter()
-        .collect();
-    PartitionError {
-        message: Some(text),
-        record_errors,
-        ..PartitionError::from(error.error_code())
+    refused(error.error_code(), &chain(error))
+}
+
+/// Refuses a batch whose first error is `error`, and names its bad records.
+#[cold]
+fn with_bad_records(error: &BatchError, batch: &Batch, checks: &CheckRules) -> PartitionError {
+    let mut refusal = from_batch(error);
+    if error.record_index().is_some() {
+        refusal.record_errors = batch.bad_records(checks, record_errors_max(batch));
     }
+    // As in Kafka, a bad timestamp anywhere in the batch decides the error code.
+    if refusal
+        .record_errors
+        .iter()
+        .any(|bad| bad.fault == RecordFault::Timestamp)
+    {
+        refusal.code = ErrorCode::InvalidTimestamp;
+    }
+    refusal
+}
+
+/// Keeps the list of bad records proportional to the request, however well the batch compresses.
+fn record_errors_max(batch: &Batch) -> usize {
+    batch.size().saturating_mul(2).min(RECORD_ERRORS_MAX)
 }
 
 #[cfg(test)]
@@ -246,10 +261,64 @@ mod tests {
             let late = claiming(codec, &[NOW.0, NOW.0 + 3_600_001, NOW.0], NOW.0);
             let refused = accept(late, &rules(), NOW).unwrap_err();
             assert_eq!(
-                (refused.code, refused.record_errors[0].0),
+                (refused.code, refused.record_errors[0].index),
                 (ErrorCode::InvalidTimestamp, 1),
                 "{codec}"
             );
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_every_bad_record() {
+        let (key, late) = (Some(&b"key"[..]), Timestamp(NOW.0 + 3_600_001));
+        let expected = [
+            (1, RecordFault::KeyMissing),
+            (3, RecordFault::Timestamp),
+            (4, RecordFault::KeyMissing),
+        ];
+        let expected = expected.map(|(index, fault)| BadRecord { index, fault });
+        let to_lz4 = TopicCompression::Codec(Compression::Lz4, CompressionLevel::default());
+        for codec in Compression::ALL {
+            let mut builder = BatchBuilder::new(BatchOptions {
+                compression: codec,
+                ..BatchOptions::default()
+            });
+            for (timestamp, key) in [
+                (NOW, key),
+                (NOW, None),
+                (NOW, key),
+                (late, key),
+                (late, None),
+                (NOW, key),
+            ] {
+                builder.append(timestamp, key, Some(b"value"), &[]).unwrap();
+            }
+            let records = builder.build().unwrap().into_bytes();
+            for compression in [TopicCompression::Producer, to_lz4] {
+                let rules = ProduceRules {
+                    compression,
+                    keys: TopicKeys::Required,
+                    ..rules()
+                };
+                let refusal = accept(records.clone(), &rules, NOW).unwrap_err();
+                assert_eq!(refusal.code, ErrorCode::InvalidTimestamp, "{codec}");
+                assert_eq!(refusal.record_errors, expected, "{codec}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_list_of_bad_records_is_limited() {
+        let rules = ProduceRules {
+            message_bytes_max: usize::MAX,
+            segment_bytes: usize::MAX,
+            keys: TopicKeys::Required,
+            ..rules()
+        };
+        for (codec, count) in [(Compression::Zstd, 10_000), (Compression::None, RECORD_ERRORS_MAX + 1)] {
+            let refusal = accept(claiming(codec, &vec![NOW.0; count], NOW.0), &rules, NOW).unwrap_err();
+            assert_eq!(refusal.code, ErrorCode::InvalidRecord);
+            assert_eq!(refusal.record_errors.len(), count.min(RECORD_ERRORS_MAX));
         }
     }
 
