@@ -10,7 +10,7 @@ use crate::check::{CheckRules, KeyRule, RecordDepth, check_timestamp};
 use crate::compression::{Compression, Unpacked};
 use crate::header::HEADER_SIZE;
 use crate::record::RawRecord;
-use crate::varint::{Cursor, Source};
+use crate::varint::{Cursor, Part, Source};
 
 /// A record that caused its batch to be refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,13 +61,19 @@ impl Batch {
     }
 
     fn find_bad_records<S: Source>(&self, records: &mut S, rules: &CheckRules, count_max: usize) -> Vec<BadRecord> {
+        // Reading through `Part` gives this pass its own copy of the parser. A second caller of the check's copy could
+        // keep the compiler from inlining it.
+        let size = records.remaining_max();
+        let Ok(mut records) = Part::new(records, size) else {
+            return Vec::new();
+        };
         let mut found = Vec::new();
         for index in 0..self.header.records_count {
             let is_accepted = |delta| {
                 let timestamp = self.header.base_timestamp.0.checked_add(delta);
                 timestamp.is_some_and(|timestamp| check_timestamp(rules, index, Timestamp(timestamp)).is_ok())
             };
-            let fault = match RawRecord::read(records) {
+            let fault = match RawRecord::read(&mut records) {
                 Err(_) => RecordFault::Malformed,
                 Ok(record) if record.offset_delta != index => RecordFault::OffsetDelta,
                 Ok(record) if rules.keys == KeyRule::Required && record.key.is_none() => RecordFault::KeyMissing,
