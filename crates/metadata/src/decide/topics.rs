@@ -65,7 +65,8 @@ fn too_many_partitions(image: &Image, request: &CreateTopicsRequest) -> bool {
     let counts = request.topics.iter().map(|topic| match topic.num_partitions {
         -1 if topic.assignments.is_empty() => i64::from(default),
         -1 => topic.assignments.len() as i64,
-        given => i64::from(given),
+        // A negative count must not offset the counts of other topics.
+        given => i64::from(given.max(1)),
     });
     counts.sum::<i64>() > i64::from(PARTITIONS_PER_REQUEST_MAX)
 }
@@ -433,4 +434,22 @@ fn find(image: &Image, asked: &DeletableTopic) -> Result<TopicId, Refusal> {
 fn no_topic(name: &str) -> Refusal {
     let text = format!("This server does not host this topic-partition. There is no topic '{name}'.");
     Refusal::new(ErrorCode::UnknownTopicOrPartition, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_negative_partition_count_does_not_offset_a_huge_one() {
+        let topics = [i32::MAX, i32::MIN].map(|num_partitions| CreatableTopic {
+            num_partitions,
+            ..CreatableTopic::default()
+        });
+        let request = CreateTopicsRequest {
+            topics: topics.into(),
+            validate_only: false,
+        };
+        assert!(too_many_partitions(&Image::default(), &request));
+    }
 }
