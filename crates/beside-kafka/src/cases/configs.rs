@@ -96,12 +96,16 @@ fn describe(cases: &mut Cases) {
             resource(TOPIC, name, Some(&["segment.ms"])),
         ];
         ask(session, version, "an unknown topic beside it", two)?;
+        ask(session, version, "nothing", Vec::new())
+    });
+    cases.add("a repeated topic", ALL, |session, version| {
+        let (topic, _) = session.shared("topic", 1)?;
+        let name = topic.name.as_str();
         let twice = vec![
             resource(TOPIC, name, Some(&["segment.ms"])),
             resource(TOPIC, name, Some(&["flush.ms"])),
         ];
-        ask(session, version, "a topic twice", twice)?;
-        ask(session, version, "nothing", Vec::new())
+        ask(session, version, "with different keys", twice)
     });
 }
 

@@ -38,11 +38,12 @@ pub(super) fn join(draft: &mut Draft<'_>, id: CallId, call: &Join) {
         turn_away(draft, id, &call.member);
         return;
     }
-    let accepted = classic(draft).is_some_and(|group| {
-        let names = call.protocols.iter().map(|(name, _)| name.as_str());
-        group.accepts_protocols(&call.protocol_type, names)
-    });
-    if !accepted || call.protocols.len() > PROTOCOLS_MAX {
+    let accepted = call.protocols.len() <= PROTOCOLS_MAX
+        && classic(draft).is_some_and(|group| {
+            let names = call.protocols.iter().map(|(name, _)| name.as_str());
+            group.accepts_protocols(&call.protocol_type, names)
+        });
+    if !accepted {
         draft.reply(id, join_error(ErrorCode::InconsistentGroupProtocol, &call.member));
     } else if call.member.is_empty() {
         new_member(draft, id, call);

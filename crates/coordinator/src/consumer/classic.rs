@@ -5,6 +5,8 @@
 //! no leader, so that no member computes an assignment. SyncGroup returns the coordinator's assignment, encoded for the
 //! consumer protocol. All calls are answered at once.
 
+use std::collections::BTreeSet;
+
 use klamm_types::{ErrorCode, Uuid};
 
 use crate::call::{CallId, Heartbeat, Join, Leave, LeavingMember, MemberIdRule, PartitionsByTopic, Sync};
@@ -86,13 +88,9 @@ fn join(draft: &mut Draft<'_>, call: &Join) -> Result<Joined, (ErrorCode, String
         members: Vec::new(),
     };
     // It may have replaced the last member that used the consumer protocol.
-    if migration::only_classic_stay(draft, &std::collections::BTreeSet::new()) {
+    if migration::only_classic_stay(draft, &BTreeSet::new()) {
         let cause = "the last member of the consumer protocol was replaced";
-        migration::to_classic(
-            draft,
-            &std::collections::BTreeSet::new(),
-            (!outcome.rests).then_some(cause),
-        );
+        migration::to_classic(draft, &BTreeSet::new(), (!outcome.rests).then_some(cause));
         return Ok(joined);
     }
     disarm(draft, &member_id, Timer::Join);
@@ -216,14 +214,15 @@ fn arm_join(draft: &mut Draft<'_>, member: &str, wait: std::time::Duration) {
 /// LeaveGroup.
 pub fn classic_leave(draft: &mut Draft<'_>, id: CallId, call: &Leave) {
     let mut leaving: Vec<String> = Vec::new();
+    let mut seen = BTreeSet::new();
     let mut members = Vec::new();
     for member in &call.members {
         let found = consumer(draft).ok_or(ErrorCode::UnknownMemberId);
         let found = found.and_then(|group| group.leaving(member));
         let found = found.map(str::to_owned).and_then(|found| {
             // If a member is named twice, it is unknown the second time.
-            let again = leaving.contains(&found);
-            (!again).then_some(found).ok_or(ErrorCode::UnknownMemberId)
+            let is_first = seen.insert(found.clone());
+            is_first.then_some(found).ok_or(ErrorCode::UnknownMemberId)
         });
         members.push(LeftMember {
             member: found.as_ref().unwrap_or(&member.member).clone(),

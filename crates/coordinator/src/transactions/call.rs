@@ -1,5 +1,8 @@
 //! Requests to a transaction coordinator, its answers, and what it asks of its shell.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use klamm_types::ErrorCode;
 
 use super::{Generation, Partitions, State};
@@ -80,10 +83,10 @@ pub struct End {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TransactionFilter {
     pub states: Vec<String>,
-    pub producer_ids: Vec<i64>,
+    /// All shards share one set, which may be large.
+    pub producer_ids: Arc<BTreeSet<i64>>,
     /// Only transactions that have been open for longer.
     pub open_longer_than_ms: Option<i64>,
-    pub pattern: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,7 +4,6 @@ use klamm_types::ErrorCode;
 
 use super::{Described, Listed, ListedTransaction, Partitions, Reply, Shard, State, TransactionFilter};
 use crate::batch::Producer;
-use crate::consumer::pattern::Pattern;
 
 /// The transactions of the shard that match all filters, sorted by transactional id.
 pub fn list(shard: &Shard, now_ms: i64, filter: &TransactionFilter) -> Reply {
@@ -16,15 +15,6 @@ pub fn list(shard: &Shard, now_ms: i64, filter: &TransactionFilter) -> Reply {
         unknown_states: unknown.into_iter().cloned().collect(),
         transactions: Vec::new(),
     };
-    let pattern = filter.pattern.as_deref().filter(|pattern| !pattern.is_empty());
-    let pattern = match pattern.map(Pattern::new) {
-        Some(None) => {
-            listed.error = ErrorCode::InvalidRegularExpression;
-            return Reply::List(listed);
-        }
-        Some(Some(pattern)) => Some(pattern),
-        None => None,
-    };
     let is_open_long = |started_ms: i64, longer_than: i64| started_ms >= 0 && now_ms - started_ms > longer_than;
     for (id, transaction) in shard.transactions() {
         let ids = &filter.producer_ids;
@@ -32,8 +22,7 @@ pub fn list(shard: &Shard, now_ms: i64, filter: &TransactionFilter) -> Reply {
             && (ids.is_empty() || ids.contains(&transaction.producer.id.0))
             && filter
                 .open_longer_than_ms
-                .is_none_or(|longer_than| is_open_long(transaction.started_ms, longer_than))
-            && pattern.as_ref().is_none_or(|pattern| pattern.matches(id));
+                .is_none_or(|longer_than| is_open_long(transaction.started_ms, longer_than));
         if matches {
             listed.transactions.push(ListedTransaction {
                 id: id.to_owned(),

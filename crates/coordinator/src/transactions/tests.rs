@@ -382,7 +382,7 @@ fn transactions_are_listed_by_every_filter() {
     for (id, count) in [(7, 1), (8, 0)] {
         assert_eq!(
             list(TransactionFilter {
-                producer_ids: vec![id],
+                producer_ids: std::sync::Arc::new([id].into()),
                 ..all()
             }),
             fine(count)
@@ -397,20 +397,6 @@ fn transactions_are_listed_by_every_filter() {
             fine(count)
         );
     }
-    for (pattern, count) in [("t", 1), ("u.*", 0), ("", 1)] {
-        assert_eq!(
-            list(TransactionFilter {
-                pattern: Some(pattern.into()),
-                ..all()
-            }),
-            fine(count)
-        );
-    }
-    let broken = list(TransactionFilter {
-        pattern: Some("(".into()),
-        ..all()
-    });
-    assert_eq!(broken.0, ErrorCode::InvalidRegularExpression);
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! The controller decides about them. Changes to a single broker, its loggers or client metrics are not possible, and
 //! this broker explains why.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +26,8 @@ use crate::context::Client;
 use crate::net::request::{Answer, Request};
 use crate::topics::{code_number, message};
 
-use super::{controller, describe_configs};
+use super::controller;
+use super::describe_configs::{self, ResourceKey};
 
 pub(crate) const TOPIC: i8 = 2;
 pub(crate) const BROKER: i8 = 4;
@@ -36,6 +37,8 @@ pub(crate) const GROUP: i8 = 32;
 
 /// The requests contain no timeout; clients wait 30 s by default.
 const TIMEOUT: Duration = Duration::from_secs(25);
+/// How many resources a request may change, in addition to existing topics.
+const OTHER_RESOURCES_MAX: usize = 10_000;
 
 /// Settings that Kafka's tools change while they move replicas.
 const RATES: &[&str] = &[
@@ -49,8 +52,20 @@ pub(crate) async fn replace(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let asked: AlterConfigsRequest<'_> = request.decode(&body)?;
     let image = client.image();
+    let mut seen = BTreeSet::new();
+    let resources = asked.resources.iter().map(|resource| {
+        if seen.insert((resource.resource_type, resource.resource_name)) {
+            return whole(&image, resource);
+        }
+        // A repeated resource is refused, so its stored settings are not copied again.
+        AlterConfigsResource {
+            resource_type: i32::from(resource.resource_type),
+            resource_name: resource.resource_name.to_owned(),
+            configs: Vec::new(),
+        }
+    });
     let changes = schema::IncrementalAlterConfigsRequest {
-        resources: asked.resources.iter().map(|resource| whole(&image, resource)).collect(),
+        resources: resources.collect(),
         validate_only: asked.validate_only,
         replace: true,
     };
@@ -139,16 +154,15 @@ async fn perform(
     client: &Client,
     mut asked: schema::IncrementalAlterConfigsRequest,
 ) -> Vec<AlterConfigsResourceResult> {
-    let mut times_named: BTreeMap<(i32, &str), usize> = BTreeMap::new();
+    let mut times_named: BTreeMap<ResourceKey<'_>, usize> = BTreeMap::new();
     for resource in &asked.resources {
-        let key = (resource.resource_type, resource.resource_name.as_str());
-        *times_named.entry(key).or_default() += 1;
+        *times_named.entry(key(resource)).or_default() += 1;
     }
     let access = client.access();
     let node = client.local_node().node_settings();
+    let (image, mut others) = (client.image(), 0);
     let answered = asked.resources.iter().map(|resource| {
-        let key = (resource.resource_type, resource.resource_name.as_str());
-        if times_named.get(&key) != Some(&1) {
+        if times_named.get(&key(resource)) != Some(&1) {
             let text = "the resource is named twice in the request";
             return Some(outcome(resource, Err(refusal(ErrorCode::InvalidRequest, text))));
         }
@@ -156,6 +170,14 @@ async fn perform(
         let permitted = describe_configs::check(&access, Operation::AlterConfigs, (kind, &resource.resource_name));
         if let Err(code) = permitted {
             return Some(outcome(resource, Err(code.into())));
+        }
+        if kind != TOPIC || image.topic_by_name(&resource.resource_name).is_none() {
+            others += 1;
+            if others > OTHER_RESOURCES_MAX {
+                let text =
+                    format!("a request may change at most {OTHER_RESOURCES_MAX} resources besides existing topics");
+                return Some(outcome(resource, Err(refusal(ErrorCode::PolicyViolation, text))));
+            }
         }
         answer_here(client, &node, resource).map(|answer| outcome(resource, answer))
     });
@@ -167,6 +189,11 @@ async fn perform(
         .into_iter()
         .filter_map(|answer| answer.or_else(|| decided.next()))
         .collect()
+}
+
+fn key(resource: &AlterConfigsResource) -> ResourceKey<'_> {
+    let kind = i8::try_from(resource.resource_type).unwrap_or(0);
+    ResourceKey::new(kind, &resource.resource_name)
 }
 
 /// The controller's outcomes, in the order of the request.

@@ -1,5 +1,7 @@
 //! DescribeConfigs (32) and ListConfigResources (74): the settings of a resource, and the resources that have settings.
 
+use std::cell::LazyCell;
+
 use klamm_broker::backend::{NodeSetting, SettingKind};
 use klamm_metadata::Image;
 use klamm_metadata::access::Operation;
@@ -18,9 +20,12 @@ use crate::net::request::{Answer, Request};
 
 use super::alter_configs::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use super::brokers;
+use super::limits::{merge_repeated, unite};
 
 const SOURCE_STATIC_BROKER: i8 = 4;
 const SOURCE_DEFAULT: i8 = 5;
+/// How many groups a request may describe. Every group name has settings, so the cluster's size is no limit.
+const GROUPS_MAX: usize = 10_000;
 
 /// All settings of one resource.
 #[derive(Default)]
@@ -53,13 +58,23 @@ impl From<ErrorCode> for Refusal {
 /// log filter, as the root logger. GROUP: all effective settings, whether or not the group exists.
 pub(crate) fn describe(client: &Client, request: &Request) -> Answer {
     let body = request.body();
-    let asked: DescribeConfigsRequest<'_> = request.decode(&body)?;
+    let mut asked: DescribeConfigsRequest<'_> = request.decode(&body)?;
+    merge_resources(&mut asked.resources);
     let access = client.access();
     let image = client.image();
+    let node = LazyCell::new(|| client.local_node().node_settings());
+    let mut groups = 0;
     let describe_one = |resource: &DescribeConfigsResource<'_>| {
         let named = (resource.resource_type, resource.resource_name);
         check(&access, Operation::DescribeConfigs, named)?;
-        settings_of(client, &image, resource)
+        if resource.resource_type != GROUP || resource.resource_name.is_empty() {
+            return settings_of(client, &image, resource);
+        }
+        groups += 1;
+        if groups > GROUPS_MAX {
+            return Err(invalid(format!("a request may describe at most {GROUPS_MAX} groups")));
+        }
+        Ok(group(&node, &image, resource.resource_name))
     };
     let described: Vec<Result<Settings, Refusal>> = asked.resources.iter().map(describe_one).collect();
     let results = asked.resources.iter().zip(&described).map(|(resource, described)| {
@@ -85,6 +100,35 @@ pub(crate) fn describe(client: &Client, request: &Request) -> Answer {
     })
 }
 
+/// Leaves one entry for each resource, with all keys that were requested for it.
+fn merge_resources(resources: &mut Vec<DescribeConfigsResource<'_>>) {
+    for resource in resources.iter_mut() {
+        // An empty list selects all keys, as null does.
+        resource.configuration_keys.take_if(|keys| keys.is_empty());
+    }
+    merge_repeated(
+        resources,
+        |resource| ResourceKey::new(resource.resource_type, resource.resource_name),
+        |first, repeated| unite(&mut first.configuration_keys, repeated.configuration_keys),
+    );
+}
+
+/// Identifies a resource by its type and its name or node id. `1`, `01` and `+1` are the same broker.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ResourceKey<'a> {
+    Node(i8, i32),
+    Named(i8, &'a str),
+}
+
+impl<'a> ResourceKey<'a> {
+    pub fn new(kind: i8, name: &'a str) -> Self {
+        match (kind, name.parse()) {
+            (BROKER | BROKER_LOGGER, Ok(node)) => ResourceKey::Node(kind, node),
+            _ => ResourceKey::Named(kind, name),
+        }
+    }
+}
+
 /// Checks a permission for the settings of a resource. Types without settings are refused later.
 pub(super) fn check(access: &Access<'_>, operation: Operation, (kind, name): (i8, &str)) -> Result<(), ErrorCode> {
     let resource = match kind {
@@ -96,6 +140,7 @@ pub(super) fn check(access: &Access<'_>, operation: Operation, (kind, name): (i8
     access.check(operation, resource)
 }
 
+/// The settings of any resource other than a named group.
 fn settings_of(client: &Client, image: &Image, resource: &DescribeConfigsResource<'_>) -> Result<Settings, Refusal> {
     let name = resource.resource_name;
     match (resource.resource_type, name) {
@@ -119,7 +164,6 @@ fn settings_of(client: &Client, image: &Image, resource: &DescribeConfigsResourc
             ..Settings::default()
         }),
         (GROUP | CLIENT_METRICS, "") => Err(invalid("the name is empty".to_owned())),
-        (GROUP, _) => Ok(group(client, image, name)),
         // Client metrics subscriptions are never accepted, so there are none.
         (CLIENT_METRICS, _) => Ok(Settings::default()),
         (kind, _) => Err(invalid(format!("resources of type {kind} have no settings here"))),
@@ -137,8 +181,7 @@ fn root_logger(node: Vec<NodeSetting>) -> Vec<NodeSetting> {
     root.into_iter().collect()
 }
 
-fn group(client: &Client, image: &Image, name: &str) -> Settings {
-    let node = client.local_node().node_settings();
+fn group(node: &[NodeSetting], image: &Image, name: &str) -> Settings {
     let of_node = |name: &str| {
         let setting = node.iter().find(|setting| setting.name == name)?;
         Some((setting.value.clone()?, setting.value == setting.default))

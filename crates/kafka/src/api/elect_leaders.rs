@@ -20,6 +20,7 @@ use crate::net::request::{Answer, Request};
 use crate::topics::{code_number, message, named_partition};
 
 use super::controller;
+use super::limits::check_partitions;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Election {
@@ -45,6 +46,8 @@ struct Elections {
 pub(crate) async fn answer(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let asked: ElectLeadersRequest<'_> = request.decode(&body)?;
+    let named = asked.topic_partitions.iter().flatten();
+    check_partitions(named.map(|topic| (topic.topic, topic.partitions.len())))?;
     let permitted = client.access().check(Operation::Alter, Resource::Cluster);
     // Whoever may not do this learns nothing about topics.
     let image = permitted.map(|()| client.image()).unwrap_or_default();

@@ -26,6 +26,8 @@ const ZERO_LEVELS_FROM: i16 = 4;
 const ONE_ERROR_FROM: i16 = 2;
 /// In version 0 of UpdateFeatures, a flag allows downgrades; later versions name the type of change.
 const TYPES_FROM: i16 = 1;
+/// How many updates a request may have. Old versions repeat the error message for each update.
+const UPDATES_MAX: usize = 100;
 
 /// One of Kafka's features. It has its highest level as soon as the cluster's metadata level is high enough.
 struct KafkaFeature {
@@ -147,6 +149,12 @@ pub(crate) async fn update(client: &Client, request: &Request) -> Answer {
 /// Checks Kafka's features here, and leaves the others to the controller.
 async fn carry_out(client: &Client, asked: &UpdateFeaturesRequest<'_>, version: i16) -> Result<(), RequestError> {
     client.access().check(Operation::Alter, Resource::Cluster)?;
+    if asked.feature_updates.len() > UPDATES_MAX {
+        return Err(RequestError {
+            code: ErrorCode::InvalidRequest,
+            message: format!("a request may update at most {UPDATES_MAX} features"),
+        });
+    }
     let timeout = controller::timeout(asked.timeout_ms)?;
     let image = client.image();
     let mut updates = Vec::new();

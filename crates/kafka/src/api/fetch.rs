@@ -24,6 +24,7 @@ use crate::net::{Exhausted, Hold};
 use crate::topics::{self, TopicKey};
 
 use super::fetch_response::{Part, refuse, refuse_session, write};
+use super::limits::check_partitions;
 
 /// From this version on, topics are named by id.
 pub(super) const BY_ID_FROM: i16 = 13;
@@ -46,6 +47,9 @@ struct Limits {
 pub(crate) async fn answer(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let fetch: FetchRequest<'_> = request.decode(&body)?;
+    let listed = fetch.topics.iter().map(|topic| (topic.topic, topic.partitions.len()));
+    let forgotten = fetch.forgotten_topics_data.iter();
+    check_partitions(listed.chain(forgotten.map(|topic| (topic.topic, topic.partitions.len()))))?;
     let (context, asked) = match open(client, request.version, &fetch) {
         Ok(opened) => opened,
         Err(code) => return refuse_session(request, code),

@@ -25,6 +25,7 @@ use crate::context::Client;
 use crate::net::request::{Answer, Request};
 
 use super::coordinator::{coordinate, error_of, owned};
+use super::limits::check_partitions;
 
 const REBALANCE_TIMEOUT_FROM: i16 = 1;
 const MEMBER_ID_REQUIRED_FROM: i16 = 4;
@@ -221,6 +222,8 @@ const CLIENT_CHOOSES_FROM: i16 = 1;
 pub(crate) async fn consumer_heartbeat(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let asked: ConsumerGroupHeartbeatRequest<'_> = request.decode(&body)?;
+    let named = asked.topic_partitions.iter().flatten();
+    check_partitions(named.map(|topic| ("", topic.partitions.len())))?;
     let call = consumer_call(client, request, &asked);
     let reply = match refuse_heartbeat(&call) {
         Some(refused) => refused,

@@ -27,10 +27,11 @@ use klamm_wire::{
 
 use crate::access::Resource;
 use crate::context::Client;
-use crate::net::request::{Answer, Request};
+use crate::net::request::{Answer, Request, RequestError};
 use crate::topics::TopicKey;
 
 use super::coordinator::{coordinate, error_of, for_each, owned};
+use super::limits::{check_partitions, merge_repeated, merge_topics, unite};
 
 const GROUP_ERROR_FROM: i16 = 2;
 const GROUPS_FROM: i16 = 8;
@@ -53,6 +54,7 @@ impl Answered {
 pub(crate) async fn commit(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let asked: OffsetCommitRequest<'_> = request.decode(&body)?;
+    check_partitions(asked.topics.iter().map(|topic| (topic.name, topic.partitions.len())))?;
     let (image, access) = (client.image(), client.access());
     let permitted = access.check(Operation::Read, Resource::Group(asked.group_id));
     let mut answered = Answered::default();
@@ -166,7 +168,8 @@ async fn commit_known(
 /// Reads committed offsets, of one group before version 8 and of several from then on.
 pub(crate) async fn fetch(client: &Client, request: &Request) -> Answer {
     let body = request.body();
-    let asked: OffsetFetchRequest<'_> = request.decode(&body)?;
+    let mut asked: OffsetFetchRequest<'_> = request.decode(&body)?;
+    limit_fetch(&mut asked)?;
     let stability = if asked.require_stable {
         Stability::Required
     } else {
@@ -188,6 +191,31 @@ pub(crate) async fn fetch(client: &Client, request: &Request) -> Answer {
         groups: groups.collect(),
         ..Default::default()
     })
+}
+
+/// Leaves each group, topic and partition in the request once, because every result copies the offset's metadata.
+fn limit_fetch(asked: &mut OffsetFetchRequest<'_>) -> Result<(), RequestError> {
+    let of_one = asked.topics.iter().flatten();
+    check_partitions(of_one.map(|topic| (topic.name, topic.partition_indexes.len())))?;
+    let of_several = asked.groups.iter().flat_map(|group| group.topics.iter().flatten());
+    check_partitions(of_several.map(|topic| (topic.name, topic.partition_indexes.len())))?;
+
+    if let Some(topics) = &mut asked.topics {
+        merge_topics(topics, |topic| topic.name, |topic| &mut topic.partition_indexes);
+    }
+    merge_repeated(
+        &mut asked.groups,
+        |group| group.group_id,
+        |first, repeated| unite(&mut first.topics, repeated.topics),
+    );
+    for topics in asked.groups.iter_mut().filter_map(|group| group.topics.as_mut()) {
+        merge_topics(
+            topics,
+            |topic| (topic.name, topic.topic_id),
+            |topic| &mut topic.partition_indexes,
+        );
+    }
+    Ok(())
 }
 
 async fn fetch_of_one(

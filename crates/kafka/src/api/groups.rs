@@ -25,6 +25,7 @@ use crate::net::request::{Answer, Request};
 use crate::topics::OPERATIONS_NOT_ASKED;
 
 use super::coordinator::{coordinate, error_of, for_each};
+use super::limits::{distinct, filter_names};
 
 /// From this version on, a group that does not exist is an error.
 const NOT_FOUND_FROM: i16 = 6;
@@ -198,23 +199,15 @@ fn assignment(partitions: &NamedPartitions) -> Assignment<'_> {
     }
 }
 
-/// The names in order, without duplicates, so that repeating a name many times does not make the response longer.
-fn distinct<'a>(names: &[&'a str]) -> Vec<&'a str> {
-    let mut seen = BTreeSet::new();
-    let names = names.iter().copied();
-    names.filter(|name| seen.insert(*name)).collect()
-}
-
 /// The groups that this broker coordinates.
 pub(crate) async fn list(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let asked: ListGroupsRequest<'_> = request.decode(&body)?;
-    let texts = |list: &[&str]| list.iter().map(|&text| text.to_owned()).collect();
-    let filter = ListGroups {
-        states: texts(&asked.states_filter),
-        types: texts(&asked.types_filter),
+    let listed = match (filter_names(&asked.states_filter), filter_names(&asked.types_filter)) {
+        (Ok(states), Ok(types)) => client.groups().list_groups(ListGroups { states, types }).await,
+        (Err(code), _) | (_, Err(code)) => Err(code),
     };
-    let (error, groups) = match client.groups().list_groups(filter).await {
+    let (error, groups) = match listed {
         Ok(groups) => (ErrorCode::None, groups),
         Err(code) => (code, Vec::new()),
     };
@@ -260,15 +253,5 @@ async fn delete_one(client: &Client, group: &str) -> ErrorCode {
     match coordinate(client, Operation::Delete, call).await {
         Ok(Reply::DeleteGroup(code)) => code,
         other => error_of(other),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_name_that_is_repeated_counts_once() {
-        assert_eq!(distinct(&["b", "a", "b", "b", "a", "c"]), ["b", "a", "c"]);
     }
 }

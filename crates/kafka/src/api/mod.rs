@@ -16,6 +16,7 @@ mod fetch_response;
 pub(crate) mod group_members;
 pub(crate) mod group_offsets;
 pub(crate) mod groups;
+mod limits;
 pub(crate) mod metadata;
 pub(crate) mod offsets;
 pub(crate) mod produce;

@@ -23,6 +23,9 @@ use crate::context::Client;
 use crate::net::request::{Answer, Request};
 use crate::topics::{self, TopicKey};
 
+use super::coordinator::for_each;
+use super::limits::check_partitions;
+
 /// The replica id of a debugging client, which reads from any replica.
 const DEBUGGING_REPLICA: i32 = -2;
 const LEADER_EPOCH_FROM: i16 = 4;
@@ -34,6 +37,7 @@ type Lookup<T> = BoxFuture<'static, Result<T, PartitionError>>;
 pub(crate) async fn list(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let asked: ListOffsetsRequest<'_> = request.decode(&body)?;
+    check_partitions(asked.topics.iter().map(|topic| (topic.name, topic.partitions.len())))?;
     let (image, access) = (client.image(), client.access());
     let mut times: BTreeMap<(&str, i32), usize> = BTreeMap::new();
     for topic in &asked.topics {
@@ -161,7 +165,7 @@ pub(crate) async fn epoch_ends(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let asked: OffsetForLeaderEpochRequest<'_> = request.decode(&body)?;
     let (image, access) = (client.image(), client.access());
-    let mut lookups: Vec<Lookup<EpochEnd>> = Vec::new();
+    let mut lookups = Vec::new();
     for topic in &asked.topics {
         let permitted = access.check_either(
             (Operation::ClusterAction, Resource::Cluster),
@@ -170,19 +174,19 @@ pub(crate) async fn epoch_ends(client: &Client, request: &Request) -> Answer {
         let found = image.topic_by_name(topic.topic);
         let found = permitted.and(found.ok_or(ErrorCode::UnknownTopicOrPartition));
         for partition in &topic.partitions {
-            lookups.push(
-                match found.and_then(|found| topics::partition(found, partition.partition)) {
-                    Err(code) => refused(code),
-                    Ok(found) => client.records().epoch_end(EpochEndRequest {
-                        partition: found,
-                        current_leader_epoch: LeaderEpoch(partition.current_leader_epoch),
-                        leader_epoch: LeaderEpoch(partition.leader_epoch),
-                    }),
-                },
-            );
+            let found = found.and_then(|found| topics::partition(found, partition.partition));
+            lookups.push(found.map(|found| EpochEndRequest {
+                partition: found,
+                current_leader_epoch: LeaderEpoch(partition.current_leader_epoch),
+                leader_epoch: LeaderEpoch(partition.leader_epoch),
+            }));
         }
     }
-    let mut results = join_all(lookups).await.into_iter();
+    // A request may repeat a partition many times, so its lookups must not all be queued at once.
+    let results = for_each(&lookups, |lookup| async move {
+        client.records().epoch_end((*lookup)?).await
+    });
+    let mut results = results.await.into_iter();
     let topics = asked.topics.iter().map(|topic| OffsetForLeaderTopicResult {
         topic: topic.topic,
         partitions: topic

@@ -34,6 +34,7 @@ use crate::net::request::{Answer, Reply, Request, RequestError};
 use crate::topics::{self, TopicKey};
 
 use super::brokers::Hints;
+use super::limits::check_partitions;
 use super::transactions;
 
 /// From this version on, topics are named by id.
@@ -72,6 +73,8 @@ struct TopicPart {
 pub(crate) async fn start(client: Arc<Client>, request: Request) -> Result<BoxFuture<'static, Answer>, RequestError> {
     let body = request.body();
     let produce: ProduceRequest<'_> = request.decode(&body)?;
+    let named = produce.topic_data.iter();
+    check_partitions(named.map(|topic| (topic.name, topic.partition_data.len())))?;
     let (image, access) = (client.image(), client.access());
     let rules = Rules {
         version: request.version,

@@ -14,10 +14,14 @@ use crate::access::Resource;
 use crate::context::Client;
 use crate::net::request::{Answer, Request};
 
+use super::limits::check_partitions;
+
 /// A node has one data directory. Its usable space excludes the node's reserve.
 pub(crate) async fn describe_directory(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let asked: DescribeLogDirsRequest<'_> = request.decode(&body)?;
+    let named = asked.topics.iter().flatten();
+    check_partitions(named.map(|topic| (topic.topic, topic.partitions.len())))?;
     if let Err(code) = client.access().check(Operation::Describe, Resource::Cluster) {
         return request.answer(&DescribeLogDirsResponse {
             error_code: code.code(),

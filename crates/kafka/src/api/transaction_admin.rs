@@ -2,9 +2,11 @@
 //! ListTransactions (66).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use klamm_broker::api::ActiveProducer;
-use klamm_coordinator::transactions::{Call, Described, Generation, Reply, TransactionFilter};
+use klamm_coordinator::consumer::pattern::Pattern;
+use klamm_coordinator::transactions::{Call, Described, Generation, Listed, Reply, TransactionFilter};
 use klamm_coordinator::{Marker, Outcome, Producer};
 use klamm_metadata::access::Operation;
 use klamm_metadata::image::Topic;
@@ -20,13 +22,15 @@ use klamm_wire::{
     ListTransactionsRequest, ListTransactionsResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
     list_transactions_response,
 };
+use tokio::sync::Semaphore;
 
 use crate::access::{Access, Resource};
 use crate::context::Client;
 use crate::net::request::{Answer, Request};
 use crate::topics::{self, TopicKey, named_partition};
 
-use super::coordinator::{for_each, owned};
+use super::coordinator::for_each;
+use super::limits::{check_partitions, distinct, filter_names, merge_topics};
 use super::transactions::producer;
 
 /// The version of transactions in which each of them has an epoch of its own.
@@ -35,7 +39,16 @@ const SECOND_GENERATION: i8 = 2;
 /// Ends transactions in partitions that this broker leads, whatever their coordinator says.
 pub(crate) async fn write_markers(client: &Client, request: &Request) -> Answer {
     let body = request.body();
-    let asked: WriteTxnMarkersRequest<'_> = request.decode(&body)?;
+    let mut asked: WriteTxnMarkersRequest<'_> = request.decode(&body)?;
+    let named = asked.markers.iter().flat_map(|marker| &marker.topics);
+    check_partitions(named.map(|topic| (topic.name, topic.partition_indexes.len())))?;
+    for marker in &mut asked.markers {
+        merge_topics(
+            &mut marker.topics,
+            |topic| topic.name,
+            |topic| &mut topic.partition_indexes,
+        );
+    }
     let permitted = client.access().check_either(
         (Operation::Alter, Resource::Cluster),
         (Operation::ClusterAction, Resource::Cluster),
@@ -116,7 +129,14 @@ async fn write_marker<'a>(client: &Client, asked: &'a WritableTxnMarker<'_>) -> 
 /// Lists the producers that replicas on this broker remember.
 pub(crate) async fn describe_producers(client: &Client, request: &Request) -> Answer {
     let body = request.body();
-    let asked: DescribeProducersRequest<'_> = request.decode(&body)?;
+    let mut asked: DescribeProducersRequest<'_> = request.decode(&body)?;
+    let named = asked.topics.iter();
+    check_partitions(named.map(|topic| (topic.name, topic.partition_indexes.len())))?;
+    merge_topics(
+        &mut asked.topics,
+        |topic| topic.name,
+        |topic| &mut topic.partition_indexes,
+    );
     let (image, access) = (client.image(), client.access());
     let mut topics = Vec::with_capacity(asked.topics.len());
     for topic in &asked.topics {
@@ -172,7 +192,8 @@ pub(crate) async fn describe(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let asked: DescribeTransactionsRequest<'_> = request.decode(&body)?;
     let access = client.access();
-    let described = for_each(&asked.transactional_ids, |id| describe_one(client, &access, id)).await;
+    let ids = distinct(&asked.transactional_ids);
+    let described = for_each(&ids, |id| describe_one(client, &access, id)).await;
     let states = described.iter().map(|described| TransactionState {
         error_code: described.error.code(),
         transactional_id: &described.id,
@@ -223,13 +244,7 @@ async fn describe_one(client: &Client, access: &Access<'_>, id: &str) -> Describ
 pub(crate) async fn list(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let asked: ListTransactionsRequest<'_> = request.decode(&body)?;
-    let filter = TransactionFilter {
-        states: asked.state_filters.iter().map(|&state| state.to_owned()).collect(),
-        producer_ids: asked.producer_id_filters.clone(),
-        open_longer_than_ms: (asked.duration_filter >= 0).then_some(asked.duration_filter),
-        pattern: owned(asked.transactional_id_pattern),
-    };
-    let listed = match client.transactions().list_transactions(filter).await {
+    let listed = match list_visible(client, &asked).await {
         Ok(listed) => listed,
         Err(code) => {
             return request.answer(&ListTransactionsResponse {
@@ -238,11 +253,9 @@ pub(crate) async fn list(client: &Client, request: &Request) -> Answer {
             });
         }
     };
-    let access = client.access();
     let states = listed
         .transactions
         .iter()
-        .filter(|one| access.is_visible(Resource::TransactionalId(&one.id)))
         .map(|one| list_transactions_response::TransactionState {
             transactional_id: &one.id,
             producer_id: one.producer.id.0,
@@ -254,4 +267,36 @@ pub(crate) async fn list(client: &Client, request: &Request) -> Answer {
         transaction_states: states.collect(),
         ..Default::default()
     })
+}
+
+/// The transactions that match the request's filters and that the client may see.
+async fn list_visible(client: &Client, asked: &ListTransactionsRequest<'_>) -> Result<Listed, ErrorCode> {
+    let filter = TransactionFilter {
+        states: filter_names(&asked.state_filters)?,
+        producer_ids: Arc::new(asked.producer_id_filters.iter().copied().collect()),
+        open_longer_than_ms: (asked.duration_filter >= 0).then_some(asked.duration_filter),
+    };
+    let mut listed = client.transactions().list_transactions(filter).await?;
+    let access = client.access();
+    listed
+        .transactions
+        .retain(|one| access.is_visible(Resource::TransactionalId(&one.id)));
+    match asked.transactional_id_pattern {
+        None | Some("") => Ok(listed),
+        Some(pattern) => keep_matching(listed, pattern.to_owned()).await,
+    }
+}
+
+/// Filters by transactional id. The client decides how costly its pattern is, so patterns are compiled and matched off
+/// the data threads, one at a time.
+async fn keep_matching(mut listed: Listed, pattern: String) -> Result<Listed, ErrorCode> {
+    static MATCHER: Semaphore = Semaphore::const_new(1);
+    let permit = MATCHER.acquire().await.expect("the semaphore is never closed");
+    let matched = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        let pattern = Pattern::new(&pattern).ok_or(ErrorCode::InvalidRegularExpression)?;
+        listed.transactions.retain(|one| pattern.matches(&one.id));
+        Ok(listed)
+    });
+    matched.await.unwrap_or(Err(ErrorCode::UnknownServerError))
 }

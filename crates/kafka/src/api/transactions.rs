@@ -27,6 +27,7 @@ use crate::net::request::{Answer, Request};
 use crate::topics::{self, TopicKey};
 
 use super::coordinator::for_each;
+use super::limits::check_partitions;
 
 /// From this version on, AddPartitionsToTxn is for brokers, and names several transactions.
 const BATCHES_FROM: i16 = 4;
@@ -70,6 +71,9 @@ type Results = Vec<(String, Vec<(i32, ErrorCode)>)>;
 pub(crate) async fn add_partitions(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let asked: AddPartitionsToTxnRequest<'_> = request.decode(&body)?;
+    let named = asked.transactions.iter().flat_map(|one| &one.topics);
+    let named = named.chain(&asked.v3_and_below_topics);
+    check_partitions(named.map(|topic| (topic.name, topic.partitions.len())))?;
     if request.version >= BATCHES_FROM {
         if let Err(code) = client.access().check(Operation::ClusterAction, Resource::Cluster) {
             return request.answer(&AddPartitionsToTxnResponse {
@@ -145,7 +149,7 @@ async fn add_one(client: &Client, version: i16, asked: &AddPartitionsToTxnTransa
 fn for_all(asked: &AddPartitionsToTxnTransaction<'_>, code: ErrorCode) -> Results {
     let named = asked.topics.iter().flat_map(|topic| {
         let partitions = topic.partitions.iter();
-        partitions.map(move |&partition| (topic.name.to_owned(), partition, code))
+        partitions.map(move |&partition| (topic.name, partition, code))
     });
     by_topic(named)
 }
@@ -172,18 +176,18 @@ fn refused(client: &Client, version: i16, asked: &AddPartitionsToTxnTransaction<
             let refusal = found.and_then(|found| topics::partition(found, number)).err();
             any_refused |= refusal.is_some();
             let code = refusal.unwrap_or(ErrorCode::OperationNotAttempted);
-            results.push((topic.name.to_owned(), number, code));
+            results.push((topic.name, number, code));
         }
     }
     any_refused.then(|| by_topic(results))
 }
 
-fn by_topic(answers: impl IntoIterator<Item = (String, i32, ErrorCode)>) -> Results {
-    let mut topics: BTreeMap<String, Vec<(i32, ErrorCode)>> = BTreeMap::new();
+fn by_topic<N: Ord + Into<String>>(answers: impl IntoIterator<Item = (N, i32, ErrorCode)>) -> Results {
+    let mut topics: BTreeMap<N, Vec<(i32, ErrorCode)>> = BTreeMap::new();
     for (topic, partition, code) in answers {
         topics.entry(topic).or_default().push((partition, code));
     }
-    topics.into_iter().collect()
+    topics.into_iter().map(|(name, codes)| (name.into(), codes)).collect()
 }
 
 fn topic_results(results: &Results) -> Vec<AddPartitionsToTxnTopicResult<'_>> {

@@ -138,13 +138,15 @@ impl Change {
 
     /// A change of several parts, each with its code. Those that failed are left out.
     fn of_parts(self, parts: impl IntoIterator<Item = (i16, String)>) -> Option<Change> {
-        let parts = parts.into_iter();
-        let parts: Vec<(Outcome, String)> = parts
-            .filter_map(|(code, text)| Some((Outcome::of(code)?, text)))
-            .collect();
-        let result = parts.iter().map(|(outcome, _)| *outcome).max()?;
-        let change = self.with(parts.into_iter().map(|(_, text)| text));
-        Some(Change { result, ..change })
+        let mut result = None;
+        let mut texts = parts.into_iter().filter_map(|(code, text)| {
+            result = result.max(Some(Outcome::of(code)?));
+            Some(text)
+        });
+        let change = self.with(&mut texts);
+        // Parts that do not fit into the details still count for the result.
+        texts.for_each(drop);
+        result.map(|result| Change { result, ..change })
     }
 }
 
@@ -360,14 +362,12 @@ fn set_offsets(exchange: &Exchange) -> Changes {
         .collect();
     let set = answered.topics.iter().flat_map(|one| {
         let name = name_or_id(one.name, one.topic_id);
-        let partitions = one.partitions.iter();
-        partitions
-            .map(|each| {
-                let offset = offsets.get(&(one.name, one.topic_id, each.partition_index));
-                let offset = offset.map(|offset| format!("={offset}")).unwrap_or_default();
-                (each.error_code, format!("{name}-{}{offset}", each.partition_index))
-            })
-            .collect::<Vec<_>>()
+        let offsets = &offsets;
+        one.partitions.iter().map(move |each| {
+            let offset = offsets.get(&(one.name, one.topic_id, each.partition_index));
+            let offset = offset.map(|offset| format!("={offset}")).unwrap_or_default();
+            (each.error_code, format!("{name}-{}{offset}", each.partition_index))
+        })
     });
     let change = Change::new("set offsets", group(asked.group_id)).of_parts(set);
     Ok(change.into_iter().collect())

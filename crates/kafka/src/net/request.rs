@@ -38,6 +38,8 @@ pub(crate) enum RequestError {
         #[source]
         source: DecodeError,
     },
+    #[error("the request names too many partitions")]
+    TooManyPartitions,
     #[error("writing the answer to a {key} request")]
     Answer {
         key: ApiKey,

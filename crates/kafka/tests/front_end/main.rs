@@ -22,6 +22,7 @@ mod garbage;
 mod group_offsets;
 mod groups;
 mod inside;
+mod limits;
 mod metadata;
 mod offsets;
 mod produce;

@@ -188,8 +188,14 @@ fn edit_list(current: &str, operation: AlterOperation, value: &str) -> String {
     let mut list = items(current);
     let edited = items(value);
     match operation {
-        AlterOperation::Append => list.extend(edited.into_iter().filter(|item| !items(current).contains(item))),
-        _ => list.retain(|item| !edited.contains(item)),
+        AlterOperation::Append => {
+            let present = BTreeSet::from_iter(items(current));
+            list.extend(edited.into_iter().filter(|item| !present.contains(item)));
+        }
+        _ => {
+            let removed = BTreeSet::from_iter(edited);
+            list.retain(|item| !removed.contains(item));
+        }
     }
     list.join(",")
 }

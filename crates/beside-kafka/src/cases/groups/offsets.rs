@@ -99,8 +99,6 @@ fn partitions(cases: &mut Cases) {
         for (what, wanted) in [
             ("all of the topic", vec![(&topic, &[0, 1, 2][..])]),
             ("the topic has no such partition", vec![(&topic, &[3, -1][..])]),
-            ("a partition twice", vec![(&topic, &[0, 0][..])]),
-            ("the topic twice", vec![(&topic, &[0][..]), (&topic, &[1][..])]),
             ("an unknown topic", vec![(&topic, &[0][..]), (&unknown, &[0, 1][..])]),
             ("no partitions", vec![(&topic, &[][..])]),
             ("no topics", vec![]),
@@ -178,6 +176,16 @@ pub fn callers(member: &Member) -> Vec<(&'static str, Caller<'_>)> {
 }
 
 fn several(cases: &mut Cases) {
+    cases.add("repeated entries", ALL, |session, version| {
+        let (group, topic) = simple(session, version)?;
+        for (what, wanted) in [
+            ("a partition twice", vec![(&topic, &[0, 0][..])]),
+            ("the topic twice", vec![(&topic, &[0][..]), (&topic, &[1][..])]),
+        ] {
+            session.ask_as(what, version, &fetch(version, &group, Some(&wanted)))?;
+        }
+        Ok(())
+    });
     cases.add("several groups", from(8), |session, version| {
         let (group, topic) = simple(session, version)?;
         let wanted = [(&topic, &[0, 1][..])];
