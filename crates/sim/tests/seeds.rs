@@ -3,7 +3,7 @@
 use klamm_sim::{Counts, Keep, Options, Outcome, Plan, run, run_plan};
 
 /// In these seeds, a failing disk keeps a broker from opening one of its logs.
-const RARE_SEEDS: [u64; 2] = [85, 97];
+const RARE_SEEDS: [u64; 2] = [229, 519];
 
 fn outcomes(seeds: impl Iterator<Item = u64>, options: Options) -> Vec<Outcome> {
     seeds.map(|seed| run(seed, options, Keep::Nothing)).collect()

@@ -52,7 +52,7 @@ whats! {
     HangDisk "hang-disk" 3 "A write hangs for a long time; the rest of the process goes on."
     FullDisk "full-disk" 3 "A disk is full: a write fails, or the broker refuses records in time."
     BreakDisk "break-disk" 3 "A disk fails from some operation on, and is replaced by an empty one."
-    FailSync "fail-sync" 2 "One flush fails; the process is restarted on that disk, and then its machine loses power."
+    FailSync "fail-sync" 4 "One flush fails; the process is restarted on that disk, and then its machine loses power."
     FlipBit "flip-bit" 2 "A bit of a flushed batch flips on a disk, or a few bytes become zeros."
     LoseCaches "lose-caches" 3 "A process dies, and files that can be rebuilt are missing when it starts."
     KillMember "kill-member" 3 "A member of a group dies and is replaced by a new one."
