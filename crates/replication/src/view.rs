@@ -98,6 +98,8 @@ pub struct Limits {
     pub credit_bytes: u64,
     /// If a follower that catches up has more unflushed bytes than this, it grants credit only for flushed bytes.
     pub unflushed_bytes_max: u64,
+    /// How far a leader may be ahead of its in-sync replicas before producers must wait.
+    pub ahead_bytes_max: u64,
     /// Produce requests that may wait for the high watermark.
     pub waiting_produces_max: usize,
     /// Fetches that may be parked.
@@ -118,6 +120,7 @@ impl Default for Limits {
             push_bytes_max: 1 << 20,
             credit_bytes: 4 << 20,
             unflushed_bytes_max: 4 << 20,
+            ahead_bytes_max: 16 << 20,
             waiting_produces_max: 10_000,
             parked_fetches_max: 10_000,
             parked_subscriptions_max: 16,

@@ -10,7 +10,8 @@ use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{BrokerEpoch, Moment, NodeId, Offset};
 
 use super::Leader;
-use super::peer::Peer;
+use super::pace::SAMPLES;
+use super::peer::{PATIENCE_TIMES, Peer};
 use crate::effect::{AlterPartition, Effect, ReplaceReason};
 use crate::event::{AlterAttempt, AlterOutcome};
 use crate::log_state::LogState;
@@ -146,12 +147,13 @@ impl Leader {
         let now = ctx.now.moment;
         let settings = self.view.settings;
         self.marks.prune(now, settings.lag_time_max);
+        self.excuse_overloaded(ctx);
         for &node in &self.view.isr {
             let Some(peer) = self.peers.get(&node) else {
                 continue;
             };
             let silent = peer.subscription.is_none() && peer.silent_since + settings.lag_time_max <= now;
-            if silent || self.late_at(peer).is_some_and(|at| at <= now) {
+            if silent || self.late_at(node, peer).is_some_and(|at| at <= now) {
                 self.late.insert(node);
             } else {
                 self.late.remove(&node);
@@ -166,12 +168,33 @@ impl Leader {
         }
     }
 
+    /// Gives more time to the members that lag but advance about as fast as the others.
+    fn excuse_overloaded(&mut self, ctx: &Context<'_>) {
+        let (now, lag_time_max) = (ctx.now.moment, self.view.settings.lag_time_max);
+        let is_overloaded = |&&node: &&NodeId| {
+            !self.marks.reaches(self.level_of(ctx, node)) && self.paces.keeps_pace(now, node, lag_time_max)
+        };
+        let next_check = |&node: &NodeId| {
+            let stalled_at = self.paces.waiting_since(node).unwrap_or(now) + lag_time_max;
+            (node, stalled_at.min(now + lag_time_max / SAMPLES))
+        };
+        self.excused = self.view.isr.iter().filter(is_overloaded).map(next_check).collect();
+    }
+
+    /// When a member that stays at `level` falls, or fell, out of sync. If no other member is ahead of it, all disks
+    /// are stalled and removing one member would not help, so the leader waits much longer.
+    fn behind_at(&self, node: NodeId, level: Option<Offset>) -> Option<Moment> {
+        let lag_time_max = self.view.settings.lag_time_max;
+        match self.marks.late_at(level, lag_time_max) {
+            Some(behind) => Some(self.excused.get(&node).map_or(behind, |&until| until.max(behind))),
+            None => Some(self.paces.waiting_since(node)? + lag_time_max.saturating_mul(PATIENCE_TIMES)),
+        }
+    }
+
     /// When a follower that acknowledges nothing more falls, or fell, out of sync. `None` if it holds everything.
-    fn late_at(&self, peer: &Peer) -> Option<Moment> {
+    fn late_at(&self, node: NodeId, peer: &Peer) -> Option<Moment> {
         let settings = self.view.settings;
-        let behind = self
-            .marks
-            .late_at(peer.level(settings.durability), settings.lag_time_max)?;
+        let behind = self.behind_at(node, peer.level(settings.durability))?;
         let receiving = peer.subscription.as_ref().and_then(|one| one.receiving.as_ref());
         let patience = receiving.map(|receiving| receiving.late_at(settings.lag_time_max));
         Some(patience.map_or(behind, |patience| patience.max(behind)))
@@ -184,7 +207,7 @@ impl Leader {
             .oldest_pending()
             .map(|pending| pending.since + settings.lag_time_max);
         let unflushed = match log.effective(settings.durability) {
-            Durability::Fsync => self.marks.late_at(Some(log.flushed), settings.lag_time_max),
+            Durability::Fsync => self.behind_at(self.view.leader?, Some(log.flushed)),
             Durability::Replicated => None,
         };
         let late_at = unwritten.into_iter().chain(unflushed).min()?;
@@ -208,7 +231,7 @@ impl Leader {
         for (node, peer) in &self.peers {
             // A member that is known to be late is already being removed by the proposal.
             if self.view.isr.contains(node) && !self.late.contains(node) {
-                consider(self.late_at(peer));
+                consider(self.late_at(*node, peer));
                 if peer.subscription.is_none() {
                     consider(Some(peer.silent_since + settings.lag_time_max));
                 }

@@ -7,10 +7,12 @@
 
 mod deletions;
 mod isr;
+mod pace;
 mod peer;
 mod produce;
 mod subscriptions;
 mod verification;
+mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,16 +21,18 @@ use klamm_types::{BrokerEpoch, ErrorCode, HighWatermark, LeaderEpoch, Moment, No
 
 use crate::effect::{self, Effect, Role};
 use crate::event::{SubscribeAnswer, SubscriptionNumber};
-use crate::log_state::LogState;
+use crate::log_state::{LogState, PendingAppend};
 use crate::promises;
 use crate::replica::Context;
 use crate::view::{Durability, PartitionView};
 use deletions::Deletion;
 use isr::Proposal;
+use pace::Paces;
 use peer::{LagMarks, Peer};
 use produce::{AckCondition, Waiting};
 use subscriptions::refuse_subscription;
 use verification::Verifications;
+use window::Window;
 
 pub(crate) use isr::StepDown;
 pub(crate) use produce::{RefusedBatches, refusal};
@@ -48,7 +52,11 @@ pub(crate) struct Leader {
     peers: BTreeMap<NodeId, Peer>,
     /// The ISR members that were out of sync at the last check.
     late: BTreeSet<NodeId>,
+    /// The ISR members that lag but keep pace with the others, and when each is checked again.
+    excused: BTreeMap<NodeId, Moment>,
     marks: LagMarks,
+    paces: Paces,
+    window: Window,
     waiting: Waiting,
     verifications: Verifications,
     deletions: Vec<Deletion>,
@@ -74,7 +82,10 @@ impl Leader {
             propose_after: None,
             peers,
             late: BTreeSet::new(),
+            excused: BTreeMap::new(),
             marks: LagMarks::new(now, epoch_start),
+            paces: Paces::default(),
+            window: Window::default(),
             waiting: Waiting::default(),
             verifications: Verifications::default(),
             deletions: Vec::new(),
@@ -116,6 +127,9 @@ impl Leader {
             }
         }
         self.late.retain(|node| view.isr.contains(node));
+        for &left in self.view.isr.difference(&view.isr) {
+            self.paces.forget(left);
+        }
         let before = std::mem::replace(&mut self.view, view).settings.durability;
         if before == Durability::Replicated && self.view.settings.durability == Durability::Fsync {
             // Records written earlier must be flushed only from now on, so no replica is late with them yet.
@@ -143,9 +157,9 @@ impl Leader {
         }
     }
 
-    pub fn append_written(&mut self, ctx: &Context<'_>) {
-        self.marks
-            .note(ctx.now.moment, ctx.log.written, self.view.settings.lag_time_max);
+    pub fn append_written(&mut self, ctx: &Context<'_>, done: &PendingAppend) {
+        self.window
+            .appended(done.next_offset, done.bytes, ctx.limits.ahead_bytes_max);
     }
 
     /// Handles a follower that unsubscribed or whose stream ended.
@@ -177,6 +191,7 @@ impl Leader {
     pub fn restart_waits(&mut self, ctx: &Context<'_>) {
         let now = ctx.now.moment;
         self.marks = LagMarks::new(now, ctx.log.written);
+        self.paces = Paces::default();
         self.late.clear();
         for peer in self.peers.values_mut() {
             peer.silent_since = now;
@@ -186,6 +201,7 @@ impl Leader {
     /// Ends every step: raises the high watermark, answers the producers whose records it has passed, proposes ISR
     /// changes, and sends followers what they lack.
     pub fn finish_step(&mut self, ctx: &mut Context<'_>) {
+        self.track_progress(ctx);
         if let Some(offset) = self.committed_offset(ctx) {
             let high_watermark = HighWatermark::from(offset);
             if ctx.log.raise_high_watermark(high_watermark) {
@@ -208,15 +224,10 @@ impl Leader {
 
     /// How far each replica is known to hold the log, by the topic's durability.
     fn held(&self, ctx: &Context<'_>) -> impl Iterator<Item = Held> {
-        let durability = self.view.settings.durability;
-        let up_to = move |node: NodeId| match node == ctx.me {
-            true => Some(ctx.log.counted(durability)),
-            false => self.peers.get(&node)?.level(durability),
-        };
         self.view.replicas.iter().map(move |&node| Held {
             node,
             is_in_sync: self.view.isr.contains(&node),
-            up_to: up_to(node),
+            up_to: self.level_of(ctx, node),
         })
     }
 
@@ -250,6 +261,10 @@ impl Leader {
             (
                 "the high watermark covers only written records",
                 log.high_watermark.0 <= log.written.0,
+            ),
+            (
+                "a full window has a deadline",
+                self.has_room() || self.isr_deadline(log).is_some(),
             ),
             ("late replicas are in the ISR", self.late.is_subset(&self.view.isr)),
         ];

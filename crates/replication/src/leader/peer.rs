@@ -1,7 +1,7 @@
-//! One follower as its leader sees it, and the history of the log end, by which its lag is measured.
+//! One follower as its leader sees it, and the history by which its lag is measured.
 //!
-//! A replica is in sync if its acknowledged offset reaches the log end of `replica.lag.time.max.ms` ago. One that is
-//! slowly receiving a large batch may stay behind for longer.
+//! A replica is in sync if it holds the records that the most advanced replica held `replica.lag.time.max.ms` ago. It
+//! may stay behind for longer while it slowly receives a large batch, or keeps pace with the others (`pace`).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -99,9 +99,9 @@ impl Peer {
 /// How many marks the lag time is divided into. A follower is found late by up to one mark too late, never too early.
 const MARKS: u32 = 20;
 
-/// A follower that receives large batches in parts may be behind for this many times `replica.lag.time.max.ms`. With
+/// A large batch, or a stall of all replicas at once, may take this many times `replica.lag.time.max.ms`. With
 /// the default, which is short to detect dead followers early, this is as long as Kafka's default allows any follower.
-const RECEIVING_TIMES: u32 = 15;
+pub(super) const PATIENCE_TIMES: u32 = 15;
 
 /// A follower that receives large batches in parts. As in Kafka's check of fetches, a follower that reaches the log end
 /// of an earlier check was in sync at the time of that check.
@@ -137,11 +137,11 @@ impl Receiving {
 
     /// When it falls, or fell, out of sync: it reports no more parts, or has been behind for too long.
     pub fn late_at(&self, lag_time_max: Duration) -> Moment {
-        (self.told + lag_time_max).min(self.in_sync + lag_time_max * RECEIVING_TIMES)
+        (self.told + lag_time_max).min(self.in_sync + lag_time_max * PATIENCE_TIMES)
     }
 }
 
-/// The log end over the last `replica.lag.time.max.ms`.
+/// The log end of the most advanced replica over the last `replica.lag.time.max.ms`.
 #[derive(Debug)]
 pub(crate) struct LagMarks {
     /// The log end at the start of the window; `None` while the window reaches back to before the leader epoch.
@@ -158,8 +158,12 @@ impl LagMarks {
         }
     }
 
-    /// Adds a new log end.
+    /// Adds a log end, unless another replica has already reached it.
     pub fn note(&mut self, now: Moment, log_end: Offset, lag_time_max: Duration) {
+        let newest = self.marks.back().or(self.base.as_ref());
+        if newest.is_some_and(|&(_, end)| end >= log_end) {
+            return;
+        }
         self.prune(now, lag_time_max);
         match self.marks.back_mut() {
             Some((from, end)) if *from >= now => *end = log_end,

@@ -249,7 +249,7 @@ impl Replica {
             return;
         };
         match &mut self.role {
-            RoleState::Leader(leader) => leader.append_written(&context!(self, now, effects)),
+            RoleState::Leader(leader) => leader.append_written(&context!(self, now, effects), &done),
             RoleState::Follower(follower) => follower.append_written(&done),
             RoleState::None | RoleState::Stopped => {}
         }

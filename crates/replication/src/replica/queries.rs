@@ -19,6 +19,14 @@ pub struct LatestOffset {
 }
 
 impl Replica {
+    /// False while a leader is too far ahead of its in-sync replicas. The shell then holds producers' batches back.
+    pub fn has_room(&self) -> bool {
+        match &self.role {
+            RoleState::Leader(leader) => leader.has_room(),
+            RoleState::Follower(_) | RoleState::None | RoleState::Stopped => true,
+        }
+    }
+
     pub fn role(&self) -> Role {
         match &self.role {
             RoleState::None => Role::None,

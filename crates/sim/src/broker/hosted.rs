@@ -203,6 +203,7 @@ fn limits() -> Limits {
     Limits {
         push_bytes_max: 1_500,
         credit_bytes: 6_000,
+        ahead_bytes_max: 2_000,
         unflushed_bytes_max: 3_000,
         ..Limits::default()
     }

@@ -1,0 +1,80 @@
+//! Backpressure: a leader stays at most `Limits::ahead_bytes_max` ahead of its in-sync replicas.
+//!
+//! While the window is full, the shell holds producers' batches back. A replica that is much slower than the others does
+//! not count, so it falls behind and leaves the ISR instead of throttling the producers.
+
+use std::collections::VecDeque;
+
+use klamm_types::{NodeId, Offset};
+
+use super::Leader;
+use crate::replica::Context;
+
+/// Appends are merged into chunks of at least this fraction of the window.
+const CHUNKS: u64 = 64;
+
+/// The sizes of the most recent appends.
+#[derive(Debug, Default)]
+pub(super) struct Window {
+    /// The end offset and size of each chunk: just enough chunks to fill the window.
+    chunks: VecDeque<(Offset, u64)>,
+    bytes: u64,
+    pub is_full: bool,
+}
+
+impl Window {
+    pub fn appended(&mut self, next_offset: Offset, bytes: u64, bytes_max: u64) {
+        match self.chunks.back_mut() {
+            Some(last) if last.1 < bytes_max / CHUNKS => *last = (next_offset, last.1 + bytes),
+            _ => self.chunks.push_back((next_offset, bytes)),
+        }
+        self.bytes += bytes;
+        while let Some(&(_, oldest)) = self.chunks.front()
+            && self.bytes - oldest >= bytes_max
+        {
+            self.bytes -= oldest;
+            self.chunks.pop_front();
+        }
+    }
+
+    /// The offset that a replica must reach to be less than a full window behind.
+    fn start(&self, bytes_max: u64) -> Option<Offset> {
+        let oldest = self.chunks.front().filter(|_| self.bytes >= bytes_max);
+        oldest.map(|&(end, _)| end)
+    }
+}
+
+impl Leader {
+    pub fn has_room(&self) -> bool {
+        !self.window.is_full
+    }
+
+    /// How far a replica is known to hold the log, by the topic's durability.
+    pub(super) fn level_of(&self, ctx: &Context<'_>, node: NodeId) -> Option<Offset> {
+        let durability = self.view.settings.durability;
+        match node == ctx.me {
+            true => Some(ctx.log.counted(durability)),
+            false => self.peers.get(&node)?.level(durability),
+        }
+    }
+
+    /// Updates the paces, the lag marks and the window after a step.
+    pub(super) fn track_progress(&mut self, ctx: &Context<'_>) {
+        let (now, lag_time_max) = (ctx.now.moment, self.view.settings.lag_time_max);
+        for &node in &self.view.isr {
+            match self.level_of(ctx, node) {
+                Some(level) => {
+                    self.paces.observe(now, node, level, ctx.log.written, lag_time_max);
+                    self.marks.note(now, level, lag_time_max);
+                }
+                None => self.paces.forget(node),
+            }
+        }
+        let start = self.window.start(ctx.limits.ahead_bytes_max);
+        self.window.is_full = self.view.isr.iter().any(|&node| {
+            self.level_of(ctx, node) < start
+                && !self.late.contains(&node)
+                && !self.paces.is_outpaced(now, node, lag_time_max)
+        });
+    }
+}

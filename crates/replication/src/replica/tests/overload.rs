@@ -1,0 +1,133 @@
+//! Overload slows producers down; only a replica that is much slower than the others leaves the ISR.
+
+use std::collections::VecDeque;
+
+use klamm_types::NodeId;
+
+use super::{Stage, plain};
+use crate::{Acks, Effect};
+
+/// The window, in batches of one record.
+const WINDOW: i64 = 100;
+
+/// A leader whose producer sends whenever there is room.
+struct Flood {
+    stage: Stage,
+    ms: u64,
+    sent: i64,
+    /// The offsets that brokers 1, 2 and 3 have flushed.
+    levels: [i64; 3],
+    flush: Option<u64>,
+    /// The brokers that were to leave the ISR.
+    evicted: Vec<i32>,
+}
+
+impl Flood {
+    fn new() -> Flood {
+        let mut stage = Stage::with_followers();
+        stage.replica.limits.ahead_bytes_max = plain(1).size() as u64 * WINDOW as u64;
+        Flood {
+            stage,
+            ms: 0,
+            sent: 0,
+            levels: [0; 3],
+            flush: None,
+            evicted: Vec::new(),
+        }
+    }
+
+    /// Runs for `ms` or until an eviction, and returns the time taken. Each broker flushes one batch per `periods` ms.
+    fn run(&mut self, ms: u64, periods: [u64; 3]) -> u64 {
+        let start = self.ms;
+        while self.ms < start + ms && self.evicted.is_empty() {
+            while self.stage.replica.has_room() {
+                self.sent += 1;
+                let effects = self.stage.produce(self.sent as u64, plain(1), Acks::None);
+                self.perform(effects);
+            }
+            self.ms += 5;
+            let effects = self.stage.pass_ticking(5);
+            self.perform(effects);
+            for (index, period) in periods.into_iter().enumerate() {
+                if self.ms.is_multiple_of(period) && self.levels[index] < self.sent {
+                    self.flush_one(index);
+                }
+            }
+        }
+        self.ms - start
+    }
+
+    fn flush_one(&mut self, index: usize) {
+        self.levels[index] += 1;
+        let level = self.levels[index];
+        let effects = match index {
+            0 => self.stage.flushed(self.flush.take().unwrap(), level),
+            _ => self.stage.acknowledge(index as i32 + 1, 1, level, level),
+        };
+        self.perform(effects);
+    }
+
+    fn perform(&mut self, effects: Vec<Effect>) {
+        let mut effects = VecDeque::from(effects);
+        while let Some(effect) = effects.pop_front() {
+            match effect {
+                Effect::Append { append, .. } => effects.extend(self.stage.written(append.0)),
+                Effect::Push(push) => effects.extend(self.stage.pushed(push.follower.0, 1, push.up_to.0)),
+                Effect::Flush(flush) => self.flush = Some(flush.flush.0),
+                Effect::CompleteProduce { result, .. } => assert!(result.is_ok(), "{result:?}"),
+                Effect::AskToBeReplaced { .. } => self.evicted.push(1),
+                Effect::AlterPartition(alter) => {
+                    let leaves = |&node: &i32| alter.isr.iter().all(|member| member.0 != NodeId(node));
+                    self.evicted.extend((1..=3).filter(leaves));
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+const STALLED: u64 = u64::MAX;
+
+#[test]
+fn replicas_of_similar_speed_stay_and_slow_the_producer_down() {
+    // A full window takes five seconds or more, and the lag limit is two.
+    for periods in [[50, 50, 50], [50, 50, 100], [100, 50, 50], [5, 100, 100]] {
+        let mut flood = Flood::new();
+        flood.run(40_000, periods);
+        assert_eq!(flood.evicted, [0; 0], "{periods:?}");
+        let slowest = flood.levels.into_iter().min().unwrap();
+        assert!(slowest >= 400, "{periods:?}: {slowest}");
+        assert!(flood.sent - slowest <= WINDOW + 2, "{periods:?}: {}", flood.sent);
+    }
+}
+
+#[test]
+fn a_much_slower_or_stalled_replica_leaves_within_the_lag_limit() {
+    let cases = [
+        ([10, 10, 200], 3),
+        ([10, 10, STALLED], 3),
+        ([200, 10, 10], 1),
+        ([STALLED, 10, 10], 1),
+    ];
+    for (periods, victim) in cases {
+        // In the second case, broker 3 is already the bottleneck.
+        for before in [[10, 10, 10], [10, 10, 25]] {
+            let mut flood = Flood::new();
+            flood.run(5000, before);
+            let took = flood.run(10_000, periods);
+            assert_eq!(flood.evicted, [victim], "{before:?}, then {periods:?}");
+            assert!(took <= 2500, "{before:?}, then {periods:?}: {took} ms");
+        }
+    }
+}
+
+#[test]
+fn a_stall_of_all_disks_evicts_nobody_unless_it_lasts() {
+    let mut flood = Flood::new();
+    flood.run(1000, [10; 3]);
+    flood.run(8000, [STALLED; 3]);
+    flood.run(3000, [10; 3]);
+    assert_eq!(flood.evicted, [0; 0]);
+    assert_eq!(flood.run(60_000, [STALLED; 3]), 30_000);
+    assert!(flood.evicted.contains(&1), "the leader asks to be replaced");
+}
