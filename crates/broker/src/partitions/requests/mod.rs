@@ -1,5 +1,6 @@
 //! Client requests, in the caller's task: checks them, queues them for the workers, and returns the results.
 
+mod checking;
 pub(crate) mod delete;
 pub(crate) mod fetch;
 pub(crate) mod produce;

@@ -8,11 +8,11 @@ use klamm_replication::{Generation, Origin};
 use klamm_types::{ErrorCode, LeaderEpoch, LogStartOffset, Timestamp, TopicPartition};
 use tokio::sync::oneshot;
 
+use super::checking;
 use crate::api::{
     Acks, FollowerReads, Isolation, ListOffsetRequest, OffsetSpec, PartitionError, ProduceError, ProduceRequest,
     Produced,
 };
-use crate::clock::wall;
 use crate::partitions::Partitions;
 use crate::partitions::state::command::{AcceptedAt, Command, ProduceCommand, ProduceReply};
 use crate::partitions::state::inbox::Admission;
@@ -77,7 +77,7 @@ impl Partitions {
         let Some(settings) = self.shared.hosting.topic_settings(partition.topic) else {
             return self.refuse(self.shared.hosting.not_hosted(partition));
         };
-        let accepted = match check::accept(request.records.clone(), &settings.produce, wall()) {
+        let accepted = match checking::accept(&self.shared.threads, &request.records, settings.produce).await {
             Ok(accepted) => accepted,
             Err(error) if check::is_one_batch(request.records) => return self.refuse_batch(partition, error).await,
             Err(error) => return self.refuse(error),
@@ -91,8 +91,8 @@ impl Partitions {
             None => (Origin::Client, None),
         };
         produce_trace::done(&mut steps, "checks");
-        let worker = self.shared.workers.inbox_of(partition);
-        let Ok(admission) = worker.admit(accepted.batch.size()).await else {
+        let workers = &self.shared.workers;
+        let Ok(admission) = workers.admit_produced(partition, accepted.batch.size()).await else {
             return self.refuse(self.shared.hosting.not_hosted(partition));
         };
         let (done, answer) = oneshot::channel();

@@ -1,7 +1,7 @@
 //! State shared by the functions of one worker: its partitions' deadlines, the touched partitions, flushes and
 //! waiting fetches.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -39,6 +39,8 @@ pub(crate) struct Context {
     pub ring: Option<WorkerRing>,
     pub fetches: WaitingFetches,
     pub broker_epoch: BrokerEpoch,
+    /// The partitions that have a backlog and room for it, in the order of their turns.
+    pub turns: VecDeque<TopicPartition>,
     touched: Vec<TopicPartition>,
     deadlines: BTreeSet<(Moment, TopicPartition)>,
     next_request: u64,
@@ -56,6 +58,7 @@ impl Context {
             ring: None,
             fetches: WaitingFetches::default(),
             broker_epoch: BrokerEpoch::NONE,
+            turns: VecDeque::new(),
             touched: Vec::new(),
             deadlines: BTreeSet::new(),
             next_request: 0,
@@ -110,6 +113,14 @@ impl Context {
         if !hosted.touched {
             hosted.touched = true;
             self.touched.push(hosted.id);
+        }
+    }
+
+    /// Queues the partition for a turn if it can append from its backlog.
+    pub fn offer_turn(&mut self, hosted: &mut Hosted) {
+        if !hosted.backlog.is_empty() && !hosted.has_turn && hosted.replica.has_room() {
+            hosted.has_turn = true;
+            self.turns.push_back(hosted.id);
         }
     }
 

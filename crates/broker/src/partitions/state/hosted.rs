@@ -10,12 +10,13 @@ use std::sync::Arc;
 use klamm_hosting::NamedPartition;
 use klamm_log::{DiskError, Log, LogConfig};
 use klamm_partition::{Cut, Logs, Marks};
+use klamm_replication::event::ReplicaBatches;
 use klamm_replication::{Isolation, PartitionView, ReadFrom, Replica, RequestId, SubscriptionNumber};
 use klamm_types::{ErrorCode, LeaderEpoch, Moment, NodeId, Offset, Timestamp, TopicPartition};
 use parking_lot::Mutex;
 
 use crate::api::{LeaderHint, PartitionError, PartitionRole, PartitionStatus};
-use crate::partitions::state::command::{Command, DeleteRecordsReply, ProduceReply, Release};
+use crate::partitions::state::command::{Command, DeleteRecordsReply, ProduceCommand, ProduceReply, Release};
 use crate::partitions::state::produce_trace::ProduceTrace;
 use crate::replica::convert::SubscriptionKey;
 use crate::replica::followers::FollowerPair;
@@ -75,11 +76,30 @@ pub(crate) struct Waiting {
     pub release: Option<Box<Release>>,
 }
 
+/// Batches from a producer or from the leader.
+pub(crate) enum Incoming {
+    Produced(Box<ProduceCommand>),
+    Replicated(ReplicaBatches),
+}
+
+impl Incoming {
+    pub fn size(&self) -> usize {
+        match self {
+            Incoming::Produced(produce) => produce.batch.size(),
+            Incoming::Replicated(message) => message.batches.iter().map(|batch| batch.size()).sum(),
+        }
+    }
+}
+
 pub(crate) struct Hosted {
     pub id: TopicPartition,
     /// The name of the directory.
     pub name: Arc<str>,
     pub replica: Replica,
+    /// Batches that the core has not seen yet. Admissions and the leader's credit bound their size.
+    pub backlog: VecDeque<Incoming>,
+    /// The partition is queued in the worker's turns.
+    pub has_turn: bool,
     pub produces: HashMap<RequestId, PendingProduce>,
     /// Traces of the sampled produce requests; usually empty.
     pub traced: Vec<ProduceTrace>,
@@ -142,6 +162,8 @@ impl Hosted {
             id: partition.id,
             name: partition.name,
             replica,
+            backlog: VecDeque::new(),
+            has_turn: false,
             produces: HashMap::new(),
             traced: Vec::new(),
             deletions: HashMap::new(),

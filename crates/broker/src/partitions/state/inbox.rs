@@ -1,9 +1,9 @@
 //! The queue in front of one partition worker: many senders, and one task that takes everything at once.
 //!
-//! Requests from clients and followers first reserve space (`admit`), so the queue is bounded in bytes, and a sender
-//! waits without blocking its thread. Commands from the broker itself (flush completions, answers, metadata) are
-//! limited in number and never wait: a worker that waited for another could end up waiting for itself. The queue knows
-//! nothing of partitions.
+//! Producers, coordinators and followers first reserve space, so the queue is bounded in bytes, and a sender waits
+//! without blocking its thread. Producers have space of their own, because their batches may wait for the followers'
+//! acknowledgements. Commands from the broker itself (flush completions, answers, metadata) are limited in number and
+//! never wait: a worker that waited for another could end up waiting for itself.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,6 +14,10 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// Bytes for each semaphore permit.
 const BYTES_PER_PERMIT: usize = 1024;
+/// Partitions are hashed onto this many shares. It is a prime, because the same hash chooses the worker.
+const SHARES: u64 = 251;
+/// One share may take the producers' space divided by this, so that a flooded partition leaves room for the others.
+const SHARE_DIVISOR: usize = 16;
 
 /// The worker has ended, and handles nothing that is sent to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -22,7 +26,32 @@ pub struct Closed;
 
 /// Reserved space in the queue. Dropping it releases the space.
 #[derive(Debug)]
-pub struct Admission(#[allow(dead_code, reason = "held for its drop")] OwnedSemaphorePermit);
+pub struct Admission {
+    _space: OwnedSemaphorePermit,
+    _share: Option<OwnedSemaphorePermit>,
+}
+
+#[derive(Debug)]
+struct Space {
+    permits: Arc<Semaphore>,
+    permits_max: usize,
+}
+
+impl Space {
+    fn new(bytes_max: usize) -> Space {
+        let permits_max = (bytes_max / BYTES_PER_PERMIT).clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));
+        Space {
+            permits: Arc::new(Semaphore::new(permits_max)),
+            permits_max,
+        }
+    }
+
+    async fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Closed> {
+        let wanted = bytes.div_ceil(BYTES_PER_PERMIT).clamp(1, self.permits_max);
+        let permit = Arc::clone(&self.permits).acquire_many_owned(wanted as u32).await;
+        permit.map_err(|_| Closed)
+    }
+}
 
 #[derive(Debug)]
 struct State<T> {
@@ -34,30 +63,41 @@ struct State<T> {
 pub struct Inbox<T> {
     state: Mutex<State<T>>,
     ready: Notify,
-    permits: Arc<Semaphore>,
-    permits_max: usize,
+    internal: Space,
+    producers: Space,
+    shares: Vec<Space>,
 }
 
 impl<T> Inbox<T> {
     /// A queue that admits about `bytes_max` bytes.
     pub fn new(bytes_max: usize) -> Self {
-        let permits_max = (bytes_max / BYTES_PER_PERMIT).clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));
         Self {
             state: Mutex::new(State {
                 queue: VecDeque::new(),
                 closed: false,
             }),
             ready: Notify::new(),
-            permits: Arc::new(Semaphore::new(permits_max)),
-            permits_max,
+            internal: Space::new(bytes_max),
+            producers: Space::new(bytes_max),
+            shares: (0..SHARES).map(|_| Space::new(bytes_max / SHARE_DIVISOR)).collect(),
         }
     }
 
     /// Waits until the queue has room for `bytes`. An item larger than the whole queue waits until the queue is empty.
     pub async fn admit(&self, bytes: usize) -> Result<Admission, Closed> {
-        let wanted = bytes.div_ceil(BYTES_PER_PERMIT).clamp(1, self.permits_max);
-        let permit = Arc::clone(&self.permits).acquire_many_owned(wanted as u32).await;
-        permit.map(Admission).map_err(|_| Closed)
+        Ok(Admission {
+            _space: self.internal.reserve(bytes).await?,
+            _share: None,
+        })
+    }
+
+    /// Like `admit`, for a producer's batch to the partition with this hash.
+    pub async fn admit_produced(&self, hash: u64, bytes: usize) -> Result<Admission, Closed> {
+        let share = self.shares[(hash % SHARES) as usize].reserve(bytes).await?;
+        Ok(Admission {
+            _space: self.producers.reserve(bytes).await?,
+            _share: Some(share),
+        })
     }
 
     /// Puts an item at the end. Never waits.
@@ -109,7 +149,9 @@ impl<T> Inbox<T> {
     /// Refuses new items. Those in the queue can still be taken.
     pub fn close(&self) {
         self.state.lock().closed = true;
-        self.permits.close();
+        for space in self.shares.iter().chain([&self.internal, &self.producers]) {
+            space.permits.close();
+        }
         self.ready.notify_one();
     }
 }
@@ -153,6 +195,19 @@ mod tests {
         assert!(third.await.is_ok());
         inbox.close();
         assert!(inbox.admit(1).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn a_flooded_partition_leaves_room_for_others_and_for_acknowledgements() {
+        let inbox: Inbox<u8> = Inbox::new(SHARE_DIVISOR * 4096);
+        let _flood = inbox.admit_produced(0, 4096).await.unwrap();
+        let more = inbox.admit_produced(0, 1);
+        tokio::pin!(more);
+        assert!(futures_util::poll!(more.as_mut()).is_pending());
+        let _rest = inbox.admit_produced(1, (SHARE_DIVISOR - 1) * 4096).await.unwrap();
+        assert!(inbox.admit(1).await.is_ok());
+        inbox.close();
+        assert!(more.await.is_err());
     }
 
     #[tokio::test]

@@ -1,4 +1,4 @@
-//! The threads that wait for the disk, so that the workers need not.
+//! The threads that wait for the disk or do long computations, so that the workers need not.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -38,6 +38,11 @@ pub(crate) struct Threads {
     pub removals: DiskThreads,
     /// One thread, because compaction is never urgent and its memory is then limited to that of one run.
     pub compactions: DiskThreads,
+    /// Checks and recompresses produced batches that are too much work for a data thread.
+    pub checks: DiskThreads,
+    /// One thread for invalid batches and the largest ones, so that they delay only each other and only one at a time is
+    /// decompressed in memory.
+    pub large_checks: DiskThreads,
     pub background_pace: Mutex<BackgroundPace>,
     /// Set when the broker stops: compaction and removals end early.
     pub ending: AtomicBool,
@@ -60,6 +65,8 @@ impl Threads {
             background: pool("klamm-background", config.background_threads, BACKGROUND_OPEN_MAX)?,
             removals: pool("klamm-removal", 1, usize::MAX)?,
             compactions: pool("klamm-compaction", 1, COMPACTIONS_OPEN_MAX)?,
+            checks: pool("klamm-check", 2 * workers, usize::MAX)?,
+            large_checks: pool("klamm-large", 1, usize::MAX)?,
             background_pace: Mutex::new(BackgroundPace::new(config.compaction_bytes_per_second)),
             ending: AtomicBool::new(false),
         })

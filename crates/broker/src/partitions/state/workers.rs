@@ -9,7 +9,7 @@ use klamm_replication::Event;
 use klamm_types::{Moment, TopicPartition};
 
 use crate::partitions::state::command::{Command, Events};
-use crate::partitions::state::inbox::{Admission, Inbox};
+use crate::partitions::state::inbox::{Admission, Closed, Inbox};
 use crate::replica::followers::FollowerPair;
 
 pub(crate) struct Workers {
@@ -30,9 +30,12 @@ impl Workers {
 
     /// The number of the worker that owns a partition.
     pub fn owner(&self, partition: TopicPartition) -> usize {
-        let mut hasher = DefaultHasher::new();
-        partition.hash(&mut hasher);
-        (hasher.finish() % self.inboxes.len() as u64) as usize
+        (hash_of(partition) % self.inboxes.len() as u64) as usize
+    }
+
+    /// Waits until a producer's batch may be queued for a partition.
+    pub async fn admit_produced(&self, partition: TopicPartition, bytes: usize) -> Result<Admission, Closed> {
+        self.inbox_of(partition).admit_produced(hash_of(partition), bytes).await
     }
 
     pub fn inboxes(&self) -> &[Arc<Inbox<Command>>] {
@@ -89,6 +92,12 @@ impl Workers {
             }
         }
     }
+}
+
+fn hash_of(partition: TopicPartition) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    partition.hash(&mut hasher);
+    hasher.finish()
 }
 
 /// When a worker started its current task, or the write to its journal.

@@ -8,6 +8,7 @@ mod full;
 pub(crate) mod harness;
 mod marks;
 mod orders;
+mod overload;
 mod replicated;
 mod single;
 mod slow_link;

@@ -1,13 +1,12 @@
 //! Checks a produced batch before it reaches its partition, and applies the topic's settings to it.
 //!
-//! This runs in the task of the connection, so that checksums and recompression use all cores and a worker only
-//! appends. The partition's core checks leadership, the ISR and the producer's sequence.
+//! The partition's core checks leadership, the ISR and the producer's sequence.
 
 use bytes::Bytes;
 use klamm_partition::chain;
 use klamm_record::{
-    BadRecord, Batch, BatchError, CheckRules, Checked, Compression, CompressionLevel, HEADER_SIZE, LOG_OVERHEAD,
-    RecordFault, TimestampBounds, TimestampType, check_and_recompress, split_first,
+    BadRecord, Batch, BatchError, BatchHeader, CheckRules, Checked, Compression, CompressionLevel, HEADER_SIZE,
+    LOG_OVERHEAD, RecordDepth, RecordFault, TimestampBounds, TimestampType, check_and_recompress, split_first,
 };
 use klamm_types::{ErrorCode, Timestamp};
 
@@ -53,9 +52,7 @@ pub struct Accepted {
 pub fn accept(records: Bytes, rules: &ProduceRules, now: Timestamp) -> Result<Accepted, PartitionError> {
     let batch = only_batch(records)?;
     check_size(&batch, rules)?;
-    if rules.timestamp_type == TimestampType::LogAppendTime
-        && batch.header().attributes.timestamp_type() == TimestampType::LogAppendTime
-    {
+    if claims_append_time(&batch, rules) {
         let fault = RecordFault::LogAppendTime;
         let indexes = (0..batch.header().records_count).take(record_errors_max(&batch));
         return Err(PartitionError {
@@ -63,8 +60,43 @@ pub fn accept(records: Bytes, rules: &ProduceRules, now: Timestamp) -> Result<Ac
             ..refused(ErrorCode::InvalidTimestamp, fault.message())
         });
     }
-    let (batch, checked) = check_and_convert(batch, rules, now)?;
+    let checks = check_rules(rules, now);
+    let converted = check_and_convert(batch.clone(), rules, &checks);
+    let (batch, checked) = converted.map_err(|error| with_bad_records(&error, &batch, &checks))?;
+    check_size(&batch, rules)?;
     Ok(stamp(batch, checked, rules, now))
+}
+
+/// Like `accept`, but reads at most `bytes_max` bytes of records. Returns `None` if the batch is larger or invalid.
+pub fn accept_within(records: Bytes, rules: &ProduceRules, now: Timestamp, bytes_max: usize) -> Option<Accepted> {
+    let batch = only_batch(records).ok()?;
+    if batch.size() > bytes_max || check_size(&batch, rules).is_err() || claims_append_time(&batch, rules) {
+        return None;
+    }
+    let checks = CheckRules {
+        depth: RecordDepth::Records {
+            decompressed_size_max: bytes_max,
+        },
+        ..check_rules(rules, now)
+    };
+    let (batch, checked) = check_and_convert(batch, rules, &checks).ok()?;
+    check_size(&batch, rules).ok()?;
+    Some(stamp(batch, checked, rules, now))
+}
+
+/// Whether the broker must compress the batch. At high levels that is slow even for small batches.
+pub fn recompresses(records: &Bytes, rules: &ProduceRules) -> bool {
+    match rules.compression {
+        TopicCompression::Producer | TopicCompression::Codec(Compression::None, _) => false,
+        TopicCompression::Codec(codec, _) => {
+            BatchHeader::parse(records).is_ok_and(|header| header.attributes.compression() != Ok(codec))
+        }
+    }
+}
+
+fn claims_append_time(batch: &Batch, rules: &ProduceRules) -> bool {
+    rules.timestamp_type == TimestampType::LogAppendTime
+        && batch.header().attributes.timestamp_type() == TimestampType::LogAppendTime
 }
 
 /// Whether there is exactly one batch, valid or not. Only the leader may report what is wrong in a batch, but any
@@ -143,16 +175,11 @@ fn check_rules(rules: &ProduceRules, now: Timestamp) -> CheckRules {
 }
 
 /// Checks all records, and compresses them again if the topic has a codec of its own.
-fn check_and_convert(batch: Batch, rules: &ProduceRules, now: Timestamp) -> Result<(Batch, Checked), PartitionError> {
-    let checks = check_rules(rules, now);
-    let refuse = |error| with_bad_records(&error, &batch, &checks);
-    let TopicCompression::Codec(codec, level) = rules.compression else {
-        let checked = batch.check(&checks).map_err(refuse)?;
-        return Ok((batch, checked));
-    };
-    let (batch, checked) = check_and_recompress(batch.clone(), &checks, codec, level).map_err(refuse)?;
-    check_size(&batch, rules)?;
-    Ok((batch, checked))
+fn check_and_convert(batch: Batch, rules: &ProduceRules, checks: &CheckRules) -> Result<(Batch, Checked), BatchError> {
+    match rules.compression {
+        TopicCompression::Producer => batch.check(checks).map(|checked| (batch, checked)),
+        TopicCompression::Codec(codec, level) => check_and_recompress(batch, checks, codec, level),
+    }
 }
 
 fn stamp(batch: Batch, checked: Checked, rules: &ProduceRules, now: Timestamp) -> Accepted {

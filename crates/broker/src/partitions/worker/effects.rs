@@ -37,6 +37,7 @@ pub(super) fn step(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, event:
     );
     klamm_partition::keep_producers(log, &hosted.name, hosted.replica.producers());
     ctx.note_deadline(hosted);
+    ctx.offer_turn(hosted);
 }
 
 struct Step<'a> {

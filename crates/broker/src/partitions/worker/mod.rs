@@ -5,6 +5,7 @@
 //! thread have their turn: they send what the round has produced, and read what has arrived. The worker sleeps until a
 //! command arrives or the deadline of a core or a fetch passes; an idle partition costs nothing.
 
+mod backlog;
 mod effects;
 mod fetch;
 mod flushes;
@@ -24,7 +25,7 @@ use crate::partitions::state::command::{
     Applying, Command, DeleteRecordsCommand, Events, ProduceCommand, PushReadOutcome, ViewChange,
 };
 use crate::partitions::state::context::Context;
-use crate::partitions::state::hosted::{PendingProduce, Slot, Slots};
+use crate::partitions::state::hosted::{Incoming, PendingProduce, Slot, Slots};
 use crate::partitions::state::produce_trace;
 use crate::partitions::state::shared::Shared;
 use crate::partitions::upkeep::{compaction, retention};
@@ -50,6 +51,8 @@ pub(crate) struct Worker {
     cooling: Vec<TopicPartition>,
     /// Partitions that could not be opened.
     broken: Vec<TopicPartition>,
+    /// How many more bytes of the current commands may skip the backlog.
+    direct_bytes: usize,
 }
 
 impl Worker {
@@ -62,6 +65,7 @@ impl Worker {
             stopped: None,
             cooling: Vec::new(),
             broken: Vec::new(),
+            direct_bytes: 0,
         }
     }
 
@@ -73,14 +77,19 @@ impl Worker {
             let deadline = self.ctx.next_deadline();
             self.ctx.rest();
             // `take_all` waits only if nothing has arrived meanwhile. The thread's other tasks have their turn anyway.
-            if !inbox.is_empty() {
+            let has_backlog = !self.ctx.turns.is_empty();
+            if has_backlog || !inbox.is_empty() {
                 tokio::task::yield_now().await;
             }
-            if inbox.take_all(&mut commands, deadline).await.is_err() {
+            let must_not_wait = has_backlog && inbox.is_empty();
+            if !must_not_wait && inbox.take_all(&mut commands, deadline).await.is_err() {
                 break;
             }
+            self.direct_bytes = backlog::DIRECT_BYTES_MAX;
             self.work_off(&mut commands).await;
+            // Lag is judged before the appends, while the acknowledgements are up to date.
             self.tick();
+            self.take_turns();
             self.start_flushes();
             self.work_off(&mut commands).await;
         }
@@ -153,7 +162,10 @@ impl Worker {
             Command::Release(release) => self.release(release),
             Command::LogReturned(returned) => self.log_returned(*returned),
             Command::Events(events) => self.events(*events),
-            Command::Produce(produce) => self.produce(produce),
+            Command::Produce(produce) => match produce.origin {
+                Origin::Client | Origin::Transaction(_) => self.receive(produce.partition, Incoming::Produced(produce)),
+                Origin::Marker { .. } | Origin::Coordinator { .. } => self.produce(produce),
+            },
             Command::Fetch(fetch) => self.fetch(fetch),
             Command::EndWait(request) => self.ctx.fetches.end(request),
             Command::ListOffset(command) => offsets::list_offset(&mut self.slots, &mut self.ctx, *command),
@@ -234,7 +246,10 @@ impl Worker {
         let pair = events.pair.take();
         for (partition, event) in events.events.drain(..) {
             let Some(pair) = &pair else {
-                self.feed(partition, event);
+                match event {
+                    Event::ReplicaBatches(batches) => self.receive(partition, Incoming::Replicated(batches)),
+                    event => self.feed(partition, event),
+                }
                 continue;
             };
             match self.slots.get_mut(&partition) {
