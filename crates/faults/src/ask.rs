@@ -350,7 +350,7 @@ pub async fn take_record(client: &Client, load: &str, broker: i32, max: Duration
     Ok(begin.elapsed())
 }
 
-async fn create_beside(admin: &Admin, topic: NewTopic) -> anyhow::Result<()> {
+pub async fn create_beside(admin: &Admin, topic: NewTopic) -> anyhow::Result<()> {
     match admin.create_topic(topic).await {
         Err(AdminError::Refused {
             code: ErrorCode::TopicAlreadyExists,

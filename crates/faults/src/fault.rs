@@ -99,6 +99,8 @@ pub enum Trouble {
     Stall(Duration),
     /// Each sync takes this much longer.
     StalledSync(Duration),
+    /// Each write and each sync of the flooded topic takes this much longer.
+    SlowFlood(Duration),
 }
 
 /// Which acknowledged records a fault may lose.
@@ -179,6 +181,8 @@ pub enum Step {
     /// Writes this many records of 4 MiB, one after the other, to a topic that the victims follow. Meanwhile no replica
     /// may leave an ISR of this topic or of the load's.
     LargeRecords(u32),
+    /// Floods a topic with this many partitions. No replica may leave an ISR meanwhile.
+    Flood(i32),
     /// Waits until the controllers have fenced the victims.
     Fenced,
     /// Waits until the victim takes a record in a topic of which it has the only replica. The first such step creates

@@ -13,6 +13,7 @@ mod cluster;
 pub mod disk;
 mod fault;
 mod fleet;
+mod flood;
 mod ground;
 mod harm;
 mod ledger;

@@ -110,6 +110,9 @@ impl BreakableDisk {
             Trouble::FailedWrite => disk::Trouble::fail_writes().only(&segments),
             Trouble::FailedSync => disk::Trouble::fail_syncs().only(&segments),
             Trouble::Stall(length) => disk::Trouble::stall(Some(length)),
+            Trouble::SlowFlood(length) => {
+                disk::Trouble::stall(Some(length)).only(&format!("*{}-*.log", crate::flood::name(topic)))
+            }
             Trouble::StalledSync(length) => disk::Trouble::stall_syncs(Some(length)),
         });
     }

@@ -19,7 +19,7 @@ use crate::harm::{harm, log_ends};
 use crate::ledger::{Gaps, Ledger};
 use crate::loss::Facts;
 use crate::others::Others;
-use crate::why;
+use crate::{flood, why};
 
 /// Writes are back once every partition has this many new acknowledgements.
 const BACK: u64 = 10;
@@ -232,6 +232,12 @@ impl<'a> Steps<'a> {
             }
             Step::CatchUp(percent) => self.catch_up(percent).await,
             Step::LargeRecords(count) => self.large_records(count).await,
+            Step::Flood(partitions) => {
+                let http = self.ground.cluster.http(self.brokers[0])?;
+                let took = flood::run(self.run.client(), &http, &self.run.load().topic, partitions).await?;
+                self.measured("flood ms", [took]);
+                Ok(())
+            }
             Step::Fenced => self.fenced().await,
             Step::TakesRecord(max) => {
                 for victim in self.victims.clone() {

@@ -40,6 +40,19 @@ macro_rules! stalls {
     };
 }
 
+/// All disks take about 10 MB/s of the flood.
+macro_rules! floods {
+    ($partitions:expr) => {
+        &[
+            Step::Trouble(Trouble::SlowFlood(Duration::from_millis(25))),
+            Step::Flood($partitions),
+            Step::Mend,
+            Step::WritesBack,
+            Step::InSync,
+        ]
+    };
+}
+
 pub const FAULTS: &[Fault] = &[
     of_disks(
         8,
@@ -85,4 +98,6 @@ pub const FAULTS: &[Fault] = &[
     of_disks(27, "stalled-disk", Target::Leader, stalls!(Trouble::Stall(TEN_SECONDS)))
         .within(4000)
         .quick(),
+    of_disks(48, "flood-one-partition", Target::AllNodes, floods!(1)).within(2000),
+    of_disks(48, "flood-many-partitions", Target::AllNodes, floods!(24)).within(2000),
 ];
