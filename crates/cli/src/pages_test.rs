@@ -25,7 +25,7 @@ fn has_table(page: &str, head: &str, rows: String) {
 
 #[test]
 fn the_page_lists_every_metric() {
-    let head = "| metric | type | unit | labels | what it tells |\n| --- | --- | --- | --- | --- |\n";
+    let head = "| metric | type | unit | labels | description |\n| --- | --- | --- | --- | --- |\n";
     let rows = metrics::catalogue().into_iter().map(|definition| {
         let (name, kind) = (metrics::written_name(definition), metrics::kind_name(definition.kind));
         let (unit, labels, help) = (definition.unit, definition.labels.join(", "), definition.help);

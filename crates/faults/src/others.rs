@@ -71,8 +71,8 @@ impl Others {
         if let Some(members) = self.members.take() {
             let (finding, stable_after) = members.finish().await?;
             figures.insert("stable after s".to_owned(), stable_after);
-            figures.insert("came again".to_owned(), vec![finding.redelivered as f64]);
-            figures.insert("read while stale".to_owned(), vec![finding.stale_reads as f64]);
+            figures.insert("redelivered".to_owned(), vec![finding.redelivered as f64]);
+            figures.insert("stale reads".to_owned(), vec![finding.stale_reads as f64]);
         }
         if let Some(transactions) = self.transactions.take() {
             figures.append(&mut transactions.finish(verdict).await?);

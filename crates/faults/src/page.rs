@@ -25,19 +25,20 @@ fn head(lines: &[Line]) -> String {
     let days = joined(days.iter().map(String::as_str).collect());
     let load = |pick: fn(f64, f64) -> f64| lines.iter().map(|line| line.load).reduce(pick).unwrap_or(0.0);
     format!(
-        "# Failure record\n\nWhat was done to real processes, and what became of the acknowledged records. \
-         `scripts/prove failures` repeats it and writes this page: {} runs, {days}, on one machine ({machines}; load average \
-         {:.1} to {:.1}) that carried all nodes and the load.\n\n\
-         Three brokers, replication factor 3, `acks=all`, `min.insync.replicas=2`; 12 partitions, four idempotent producers, 2,000 \
-         records/s of 1 KiB, a reader for each partition. At the end everything is read back and judged as `klamm verify` does.\n\n\
-         * **Wrong**: acknowledged records that were lost, doubled or reordered, and reads that disagree, over all runs.\n\
-         * **Torn**: transactions that counted in some of their partitions only. Numbers 43 and 47 run 600 records/s, and 60 \
-         transactions a second that move money between 12 accounts; three workers process each entry in a transaction.\n\
-         * **Write gap**: for each partition that the fault hit, the time from the last acknowledgement before it to the first \
-         one after it: median / 99th percentile / longest.\n\
-         * **Failed**: runs in which writes or replicas did not come back in time.\n\n\
+        "# Failure record\n\nThis page lists the faults that were injected into real clusters, and their effect on \
+         acknowledged records. `scripts/prove failures` runs them and generates the page. It covers {} runs ({days}), \
+         with all nodes and the load on one machine ({machines}; load average {:.1} to {:.1}).\n\n\
+         Each run has three brokers, replication factor 3, `acks=all` and `min.insync.replicas=2`. Four idempotent \
+         producers send 2,000 records/s of 1 KiB to 12 partitions, and each partition has one consumer. At the end, all \
+         records are read back and checked as by `klamm verify`.\n\n\
+         * **Anomalies**: acknowledged records that were lost, duplicated or reordered, and inconsistent reads, in all runs.\n\
+         * **Torn**: transactions that committed in only some of their partitions. Rows 43 and 47 send 600 records/s, plus 60 \
+         transactions per second that move money between 12 accounts; three workers process the entries transactionally.\n\
+         * **Write gap**: for each affected partition, the time from the last acknowledgement before the fault to the first \
+         one after it: median / 99th percentile / maximum.\n\
+         * **Failed**: runs in which writes or replicas did not recover in time.\n\n\
          Systems: {systems}.\n\n\
-         | | what happens; what must hold | fault | system | runs | acknowledged | wrong | write gap | target | measured besides |\n\
+         | | scenario; expected result | fault | system | runs | acknowledged | anomalies | write gap | target | other measurements |\n\
          | --: | --- | --- | --- | --: | --: | --- | --- | --- | --- |\n",
         lines.len(),
         load(f64::min),
@@ -101,7 +102,7 @@ fn row(one: &Summary) -> String {
 fn wrong(one: &Summary) -> String {
     let kinds = [
         (one.counts.lost, "lost"),
-        (one.counts.doubled, "doubled"),
+        (one.counts.doubled, "duplicated"),
         (one.counts.reordered, "reordered"),
         (one.counts.torn, "torn"),
         (one.counts.inconsistent, "inconsistent"),

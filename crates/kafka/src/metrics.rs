@@ -13,31 +13,31 @@ use crate::{advertised, fetch_sessions};
 
 klamm_broker::definitions! {
     "klamm_kafka_";
-    /// From the arrival of a request until its answer may be sent, waits included: of a fetch for records, of a produce for its acknowledgement.
+    /// Time from a request's arrival until its response is ready, including waits for records or for replication.
     REQUESTS = "request_seconds": Histogram, "seconds", ["api"];
-    /// Errors in answers, by the name of the code; an answer about several partitions or groups may hold several.
+    /// Error codes in responses. A response for several partitions or groups may contain several.
     ERRORS = "errors": Counter, "errors", ["api", "error"];
-    /// Connections that are open.
+    /// Open connections.
     OPEN = "open_connections": Gauge, "connections", [];
-    /// Connections that have been accepted.
+    /// Accepted connections.
     CONNECTIONS = "connections": Counter, "connections", [];
-    /// Connections refused because there were too many.
+    /// Connections rejected by a connection limit.
     REFUSED = "connections_refused": Counter, "connections", [];
-    /// Connections closed because of what came over them: garbage, half a request, an API that is not served.
+    /// Connections closed because of a malformed, incomplete or unsupported request.
     BROKEN = "connections_broken": Counter, "connections", [];
-    /// Bytes of requests.
+    /// Request bytes received.
     RECEIVED = "received_bytes": Counter, "bytes", [];
-    /// Bytes of answers.
+    /// Response bytes sent.
     SENT = "sent_bytes": Counter, "bytes", [];
-    /// Fetch sessions: consumers whose partitions are remembered, so that they list only changes.
+    /// Incremental fetch sessions in the cache.
     FETCH_SESSIONS = "fetch_sessions": Gauge, "sessions", [];
     /// Partitions in fetch sessions.
     FETCH_SESSION_PARTITIONS = "fetch_session_partitions": Gauge, "partitions", [];
-    /// Fetch sessions that had to make room for others. Their consumers go on with a request that lists everything.
+    /// Fetch sessions evicted from the cache. Their consumers fall back to a full fetch request.
     FETCH_SESSIONS_EVICTED = "fetch_sessions_evicted": Counter, "sessions", [];
-    /// Logins that were refused: somebody may be guessing passwords.
+    /// Failed authentications. A high rate may indicate password guessing.
     LOGINS_REFUSED = "logins_refused": Counter, "logins", [];
-    /// What the access rules refused, or would refuse in the mode `report`.
+    /// Operations that ACLs denied, or would have denied with `authorization=report`.
     ACCESS_REFUSED = "access_refused": Counter, "refusals", ["operation", "resource"];
 }
 

@@ -18,70 +18,69 @@ use super::{Broker, Node};
 
 klamm_broker::definitions! {
     "klamm_";
-    /// 1, with the version of the program.
+    /// Always 1; the label gives the Klamm version.
     NODE = "node_info": Gauge, "", ["version"];
-    /// The last entry of the metadata log that this node has taken up.
+    /// The last metadata log entry that this node has applied.
     APPLIED = "metadata_applied_index": Gauge, "entries", [];
-    /// The last entry of the metadata log that this node knows to be committed.
+    /// The last metadata log entry that this node knows to be committed.
     COMMITTED = "metadata_committed_index": Gauge, "entries", [];
-    /// Registered brokers, as this node's metadata shows them.
+    /// Registered brokers, according to this node's metadata.
     BROKERS = "cluster_brokers": Gauge, "brokers", ["state"];
-    /// Partitions of the cluster that nobody leads, as this node's metadata shows them.
+    /// Offline partitions (without a leader), according to this node's metadata.
     LEADERLESS = "cluster_leaderless_partitions": Gauge, "partitions", [];
-    /// Spans that the collector of traces has taken.
+    /// Spans accepted by the trace collector.
     SPANS_SENT = "trace_spans_sent": Counter, "spans", [];
-    /// Spans that were lost: the queue was full, or the collector did not take them.
+    /// Spans dropped because the queue was full or the collector did not accept them.
     SPANS_DROPPED = "trace_spans_dropped": Counter, "spans", [];
-    /// Connections and requests between nodes that were refused: without the certificate of a node, or too many at once.
-    /// Only with TLS.
+    /// Inter-node connections and requests rejected for lack of a node certificate, or over the limit. TLS only.
     GRPC_REFUSED = "grpc_connections_refused": Counter, "connections", [];
     /// 1 on the active controller, 0 on the others.
     ACTIVE = "quorum_active_controller": Gauge, "", [];
-    /// The term of the quorum, as the active controller knows it.
+    /// The Raft term, reported by the active controller.
     EPOCH = "quorum_epoch": Gauge, "", [];
-    /// Members of the quorum, as the active controller knows them.
+    /// Quorum members, reported by the active controller.
     MEMBERS = "quorum_members": Gauge, "nodes", ["kind"];
-    /// Entries by which a member of the quorum is behind its leader; told by the active controller.
+    /// How far a quorum member is behind, reported by the active controller.
     MEMBER_LAG = "quorum_member_lag": Gauge, "entries", ["node"];
-    /// 1 while the controllers have fenced this broker.
+    /// 1 while this broker is fenced.
     FENCED = "broker_fenced": Gauge, "", [];
-    /// Replicas that this broker holds, by what it is to them.
+    /// Replicas on this broker, by role.
     REPLICAS = "broker_replicas": Gauge, "replicas", ["role"];
-    /// Partitions led here whose ISR lacks a replica.
+    /// Partitions led by this broker that have an out-of-sync replica.
     UNDER_REPLICATED = "broker_under_replicated_partitions": Gauge, "partitions", [];
-    /// Partitions led here whose ISR is smaller than `min.insync.replicas`: they take no records with `acks=all`.
+    /// Partitions led by this broker whose ISR is below `min.insync.replicas`; they reject `acks=all` writes.
     UNDER_MIN_ISR = "broker_under_min_isr_partitions": Gauge, "partitions", [];
-    /// Produce requests that wait for their acknowledgement, by partition.
+    /// Produce requests waiting for acknowledgement, counted once per partition.
     WAITING = "broker_waiting_produces": Gauge, "requests", [];
     /// Bytes of records on this broker's disk.
     LOG_BYTES = "broker_log_bytes": Gauge, "bytes", [];
-    /// Bytes of records that are written and not yet flushed; those of `klamm.durability=replicated` may be acknowledged.
+    /// Bytes written but not yet flushed. With `klamm.durability=replicated` they may already be acknowledged.
     UNFLUSHED = "broker_unflushed_bytes": Gauge, "bytes", [];
-    /// How large the disk of the data directory is.
+    /// Size of the disk that holds the data directory.
     DISK_BYTES = "broker_disk_bytes": Gauge, "bytes", [];
-    /// What is free on that disk, without this node's reserve.
+    /// Free space on the data disk, not counting the node's reserve.
     DISK_FREE = "broker_disk_free_bytes": Gauge, "bytes", [];
-    /// The free bytes below which a level begins: `low` warns, `full` refuses producers, `read-only` appends nothing.
+    /// The free-space threshold of each level: `low` warns, `full` rejects producers, `read-only` stops all appends.
     DISK_MARK = "broker_disk_mark_bytes": Gauge, "bytes", ["level"];
-    /// 1 for the level that the disk is at.
+    /// 1 for the disk's current free-space level.
     DISK_LEVEL = "broker_disk_level": Gauge, "", ["level"];
-    /// How long the oldest flush has been waiting or running; a disk that stalls shows here.
+    /// Age of the oldest unfinished flush; it grows when the disk stalls.
     OLDEST_FLUSH = "broker_oldest_flush_seconds": Gauge, "seconds", [];
-    /// The high watermark of a partition led here: the offset of the next record that consumers will see.
+    /// The high watermark, reported by the leader: the offset of the next record that consumers will see.
     HIGH_WATERMARK = "partition_high_watermark": Gauge, "offset", ["topic", "partition"];
-    /// The first offset of a partition led here that can still be read.
+    /// The first readable offset of a partition, reported by the leader.
     LOG_START = "partition_log_start_offset": Gauge, "offset", ["topic", "partition"];
-    /// Bytes of a partition on the disk of the broker that leads it.
+    /// Size of a partition on its leader's disk.
     PARTITION_BYTES = "partition_log_bytes": Gauge, "bytes", ["topic", "partition"];
-    /// Records that a follower of a partition led here has not acknowledged yet.
+    /// Records that a follower has not yet acknowledged, reported by the leader.
     REPLICA_LAG = "replica_lag": Gauge, "records", ["topic", "partition", "follower"];
     /// Groups that this broker coordinates.
     GROUPS = "groups": Gauge, "groups", ["state"];
-    /// What a group has committed; its lag is `klamm_partition_high_watermark` less this.
+    /// A group's committed offset. Subtract it from `klamm_partition_high_watermark` to get the lag.
     GROUP_OFFSET = "group_committed_offset": Gauge, "offset", ["group", "topic", "partition"];
-    /// Groups whose committed offsets are left out of the metrics, because there are too many.
+    /// Groups whose committed offsets are omitted from the metrics because there are too many.
     GROUPS_LEFT_OUT = "groups_left_out": Gauge, "groups", [];
-    /// Transactional ids that this broker coordinates; `Ongoing` are the open transactions.
+    /// Transactional ids that this broker coordinates. Open transactions have the state `Ongoing`.
     TRANSACTIONS = "transactions": Gauge, "transactional ids", ["state"];
 }
 

@@ -2,38 +2,38 @@
 
 crate::metrics! {
     "klamm_coordinator_";
-    /// Calls given to shards.
+    /// Requests passed to coordinator shards.
     calls: Counter, "calls";
-    /// Records appended by shards.
+    /// Records appended by coordinator shards.
     records: Counter, "records";
-    /// Batches appended by shards.
+    /// Batches appended by coordinator shards.
     batches: Counter, "batches";
-    /// Shards that began to load.
+    /// Shard loads started.
     loads: Counter, "loads";
-    /// How long loads took that ended well.
+    /// Duration of successful shard loads.
     load_seconds: Histogram, "seconds";
-    /// Records read by loads.
+    /// Records read while loading shards.
     loaded_records: Counter, "records";
-    /// Records that loads skipped because this version does not know them.
+    /// Records skipped while loading because this version does not recognise them.
     unknown_records: Counter, "records";
-    /// Shards dropped because an append was refused or leadership was lost.
+    /// Shards unloaded after a failed append or a loss of leadership.
     drops: Counter, "shards";
-    /// Answers given as unknown because a commit took too long.
+    /// Requests whose outcome is unknown because the commit timed out.
     unknown_outcomes: Counter, "calls";
-    /// Entries written to the histories of groups.
+    /// Group history entries written.
     history_entries: Counter, "entries";
-    /// Entries of histories that were lost: the queue was full, or the partition could not be written.
+    /// Group history entries dropped because the queue was full or the write failed.
     history_lost: Counter, "entries";
-    /// Partitions with committed offsets that were found without an owner for too long.
+    /// Partitions with committed offsets that stayed unassigned for too long.
     unowned_partitions: Counter, "partitions";
-    /// Transactions that were committed.
+    /// Committed transactions.
     transactions_committed: Counter, "transactions";
-    /// Transactions that were aborted, by their producers or because they took too long.
+    /// Transactions aborted by their producer or by a timeout.
     transactions_aborted: Counter, "transactions";
-    /// How long transactions took from the decision about them to their last marker.
+    /// Time from the decision to commit or abort a transaction until its last marker is written.
     transaction_end_seconds: Histogram, "seconds";
-    /// Transactions that had not ended 30 seconds after the decision, because a marker could not be written.
+    /// Transactions that still lacked a marker 30 seconds after the decision to commit or abort.
     transactions_late: Counter, "transactions";
-    /// Decisions that were late by more than half a second, so that waits of groups began anew.
+    /// Coordinator stalls of more than 500 ms; each restarts the groups' timeouts.
     late_ticks: Counter, "ticks";
 }

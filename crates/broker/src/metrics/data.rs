@@ -2,62 +2,62 @@
 
 crate::metrics! {
     "klamm_broker_";
-    /// Batches given to partitions by producers.
+    /// Batches received from producers.
     produced_batches: Counter, "batches";
-    /// Bytes of batches given to partitions by producers.
+    /// Bytes of batches received from producers.
     produced_bytes: Counter, "bytes";
-    /// Produce requests, by partition, that were answered with an error.
+    /// Failed produce requests, counted once per partition.
     produce_errors: Counter, "requests";
-    /// Bytes of batches appended, as leader and as follower.
+    /// Bytes appended to logs, as leader and as follower.
     appended_bytes: Counter, "bytes";
     /// Write calls that appended batches.
     appends: Counter, "calls";
-    /// Bytes of batches handed to consumers.
+    /// Bytes of batches returned to consumers.
     fetched_bytes: Counter, "bytes";
-    /// Fetches that found nothing and waited.
+    /// Fetches that had to wait for records.
     fetches_parked: Counter, "requests";
-    /// Bytes of batches handed to follower streams.
+    /// Bytes of batches sent to followers.
     pushed_bytes: Counter, "bytes";
-    /// Reads that had to go to the disk.
+    /// Reads that were served from disk.
     cold_reads: Counter, "reads";
-    /// How long each flush of a partition took.
+    /// Duration of partition flushes.
     flush_seconds: Histogram, "seconds";
-    /// Journals that were opened; small batches become durable in them.
+    /// Journals opened.
     journals: Counter, "journals";
-    /// Rounds written to journals: each makes the batches of many partitions durable at once.
+    /// Journal writes; each makes the batches of many partitions durable at once.
     journal_rounds: Counter, "rounds";
-    /// Flushes that a round completed, each of one partition.
+    /// Partition flushes completed by a journal write.
     journal_flushes: Counter, "flushes";
-    /// Bytes that leaders were let send to catch up with, at the bound for that.
+    /// Bytes that leaders were allowed to send under the catch-up throttle.
     catch_up_bytes: Counter, "bytes";
-    /// How long each pause in flushing what is caught up lasts, in which the disk has time for others.
+    /// Pauses between the flushes of a replica that is catching up; they leave the disk free for other writes.
     catch_up_pause_seconds: Histogram, "seconds";
-    /// Logs that were cut because they had left their leader's.
+    /// Logs truncated because they diverged from the leader's.
     truncations: Counter, "truncations";
-    /// Proposals of a new ISR.
+    /// ISR changes proposed to the controller.
     isr_proposals: Counter, "requests";
-    /// Changes by which the ISR of a partition led here lost a member.
+    /// ISR shrinks of the partitions that this broker leads.
     isr_shrinks: Counter, "changes";
-    /// Changes by which the ISR of a partition led here won a member.
+    /// ISR expansions of the partitions that this broker leads.
     isr_expands: Counter, "changes";
-    /// Leaderships that this broker has taken up; over all brokers, the changes of leaders.
+    /// Times this broker became a partition's leader. The sum over all brokers counts leader changes.
     leaderships: Counter, "leaderships";
-    /// Times at which something was found that a person must look at.
+    /// Problems that need an operator's attention, such as a corrupt log.
     alarms: Counter, "alarms";
-    /// Replicas that have stopped because their disk failed.
+    /// Replicas stopped by a disk error.
     disk_failures: Counter, "replicas";
     /// Segments deleted by retention.
     segments_deleted: Counter, "segments";
-    /// Runs of compaction that have ended well.
+    /// Successful compaction runs.
     compactions: Counter, "runs";
-    /// Runs of compaction that could not be carried out.
+    /// Failed compaction runs.
     compaction_failures: Counter, "runs";
-    /// Segments whose files compaction has replaced.
+    /// Segments replaced by compaction.
     compacted_segments: Counter, "segments";
-    /// Bytes that compaction has read.
+    /// Bytes read by compaction.
     compaction_read_bytes: Counter, "bytes";
-    /// Bytes that compaction has freed.
+    /// Bytes freed by compaction.
     compaction_freed_bytes: Counter, "bytes";
-    /// How long each pause of compaction lasts, in which the disk has time for others.
+    /// Pauses in compaction; they leave the disk free for other writes.
     compaction_pause_seconds: Histogram, "seconds";
 }
