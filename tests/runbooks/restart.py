@@ -3,7 +3,7 @@ from cluster import HOSTS, Cluster, say
 
 
 def run(klamm):
-    with Cluster(klamm, "Restarting one node after another") as cluster:
+    with Cluster(klamm, "Rolling restart") as cluster:
         cluster.start_all()
         cluster.under_load()
         for number in cluster.nodes:
