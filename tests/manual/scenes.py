@@ -1,0 +1,160 @@
+"""The topics, files and nodes that each page assumes, and the results that its commands should have.
+
+A page without an entry in SCENES gets an empty cluster, and its commands only have to succeed.
+"""
+
+import json
+import re
+import tomllib
+from urllib.request import ProxyHandler, build_opener
+
+from cluster import PATIENCE, free_ports, until
+from confluent_kafka import Producer
+from pages import ROOT
+from terminal import Terminal, replaced
+
+
+def free_addresses(count: int) -> list[str]:
+    return [f"127.0.0.1:{port}" for port in free_ports(count)]
+
+
+class Scene:
+    # Maps the start of a command to a text that its output must contain.
+    expected: dict[str, str] = {}
+
+    def __init__(self, terminal: Terminal) -> None:
+        self.terminal = terminal
+
+    def prepare(self) -> None:
+        """Runs before the page's first command."""
+
+    def run(self, command: str) -> str:
+        if command == "klamm dev":  # The terminal has already started it, on free ports.
+            return self.terminal.output(self.terminal.dev)
+        return self.terminal.run(command)
+
+    def write(self, name: str, text: str) -> None:
+        (self.terminal.directory / name).write_text(text)
+
+
+class Readme(Scene):
+    expected = {"klamm consume": "hello", "klamm topic why": "leader 2"}
+
+    def run(self, command: str) -> str:
+        if command.startswith("klamm topic why"):  # Unlike a reader, the test can be faster than the failover.
+            until("the failover", lambda: "leader 2" in self.terminal.run(command))
+        return super().run(command)
+
+
+class Operations(Scene):
+    expected = {"klamm transaction list --state": "transfers-1", "klamm transaction describe": "orders"}
+
+    def prepare(self) -> None:
+        self.terminal.run("klamm topic create orders --partitions 3")
+        self.terminal.run("seq 1042 | klamm produce orders --partition 0")
+        self.terminal.run("seq 6000 | klamm produce orders --partition 2")
+        self.terminal.run("klamm consume orders --group billing --from beginning --max 1")
+        # The coordinator writes the history in the background.
+        until("the group's history", lambda: self.terminal.spawn("klamm group why billing").wait(PATIENCE) == 0)
+        self.terminal.replacements["d.example:9190"] = self.start_fourth_node()
+
+    def run(self, command: str) -> str:
+        if command.startswith("klamm transaction list --state"):
+            self.open_transaction()
+        if command.startswith("klamm consume") and "--isolation" in command:
+            return self.terminal.interrupt_when(command, self.receives_new_records)
+        return super().run(command)
+
+    def start_fourth_node(self) -> str:
+        kafka, grpc, http = free_addresses(3)
+        voters = ",".join(f"{node['id']}@{node['grpc']}" for node in self.terminal.nodes)
+        addresses = {"listeners": f"HOST://{kafka}", "grpc_bind": grpc, "http_bind": http}
+        self.terminal.start_node(node_id=4, data_dir="node-4", controllers=f"{voters},4@{grpc}", **addresses)
+        return grpc
+
+    def open_transaction(self) -> None:
+        producer = Producer({"bootstrap.servers": self.terminal.nodes[0]["kafka"], "transactional.id": "transfers-1"})
+        producer.init_transactions(PATIENCE)
+        producer.begin_transaction()
+        producer.produce("orders", b"uncommitted", partition=0)
+        assert producer.flush(PATIENCE) == 0
+
+    def receives_new_records(self, output: str) -> bool:
+        self.terminal.run("echo latest-order | klamm produce orders --partition 1")
+        return "latest-order" in output
+
+
+class Console(Scene):
+    expected = {"klamm consume": "12.5", "klamm deadletter list": "no customer", "klamm deadletter replay": "orders"}
+
+    def prepare(self) -> None:
+        fields = [{"name": "id", "type": "long"}, {"name": "total", "type": "double"}]
+        self.write("order.avsc", json.dumps({"type": "record", "name": "Order", "fields": fields}))
+        self.terminal.run("klamm topic create orders; klamm topic create orders-dlt")
+        origin = ["topic=orders", "partition=0", "offset=0", "exception.message=no customer"]
+        headers = " ".join(f"--header '__connect.errors.{header}'" for header in origin)
+        self.terminal.run(f"echo order | klamm produce orders-dlt {headers}")
+
+
+class Security(Scene):
+    def prepare(self) -> None:
+        inside, clients, self.grpc, self.http = free_addresses(4)
+        self.terminal.replacements |= {
+            "10.0.0.1:9092": inside,
+            "0.0.0.0:9093": clients,
+            "kafka-1.example:9093": clients,
+            "10.0.0.1": "127.0.0.1",
+            "/etc/klamm": "certificates",
+        }
+        stores = {"truststore": "ca.pem", "keystore": "client-admin.pem"}
+        lines = [f"ssl.{store}.type=PEM\nssl.{store}.location=certificates/{file}" for store, file in stores.items()]
+        self.write("admin.properties", "\n".join(["security.protocol=SSL", *lines]))
+
+    def run(self, command: str) -> str:
+        output = super().run(f"{command} <<<'a long password'" if " user create " in command else command)
+        if command.startswith("klamm security init"):
+            self.start_secured_node()
+        return output
+
+    def start_secured_node(self) -> None:
+        """Starts a node with the page's first settings block and the certificates that the page has just created."""
+        block = (ROOT / "docs/security.md").read_text().split("```toml")[1].split("```")[0]
+        parsed = tomllib.loads(replaced(block, self.terminal.replacements))
+        settings = {key: ",".join(value) if isinstance(value, list) else value for key, value in parsed.items()}
+        settings |= {"controllers": f"1@{self.grpc}", "grpc_bind": self.grpc, "http_bind": self.http}
+        self.terminal.start_node(node_id=1, data_dir="secured", **settings)
+
+
+class Verify(Scene):
+    def run(self, command: str) -> str:
+        if " verify " not in command:
+            return super().run(command)
+        metric = "coordinator_transactions_committed" if "--transactions" in command else "broker_produced_batches"
+        # Without --http, the command would try port 7080 of this machine.
+        command += f" --http {self.terminal.nodes[0]['http']}"
+        return self.terminal.interrupt_when(command, lambda _: self.total(metric) >= 30)
+
+    def total(self, counter: str) -> int:
+        direct = build_opener(ProxyHandler({}))
+        pages = [direct.open(f"http://{node['http']}/metrics", timeout=PATIENCE).read() for node in self.terminal.nodes]
+        return sum(map(int, re.findall(rf"\nklamm_{counter}_total (\d+)", b"".join(pages).decode())))
+
+
+class Testing(Scene):
+    expected = {"klamm-faults page": "| `kill-leader` | Klamm"}
+
+    def prepare(self) -> None:
+        self.terminal.replacements |= {"--seeds 0..1000": "--seeds 0..2", "--runs 20": "--runs 1"}
+
+    def run(self, command: str) -> str:
+        return super().run(f"{command} >FILE" if "--print-plan" in command else command)
+
+
+SCENES = {
+    "README.md": Readme,
+    "docs/console.md": Console,
+    "docs/operations.md": Operations,
+    "docs/security.md": Security,
+    "docs/testing.md": Testing,
+    "docs/verify.md": Verify,
+}

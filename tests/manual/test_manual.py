@@ -1,0 +1,77 @@
+"""Every command in the manual either runs here or is listed in not-run.txt, and every relative link resolves."""
+
+import re
+import tempfile
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from pages import ROOT, Command, anchors, commands, read_exemptions, read_pages, relative_links
+from scenes import SCENES, Scene
+from terminal import Terminal, is_runnable
+
+PAGES = read_pages()
+EXEMPTIONS = list(read_exemptions())
+COMMANDS = [command for page, text in PAGES.items() for command in commands(page, text)]
+NOT_EXEMPT = [command for command in COMMANDS if not any(exemption.covers(command) for exemption in EXEMPTIONS)]
+
+
+def to_run(page: str) -> list[str]:
+    return [one.text for one in NOT_EXEMPT if one.place.startswith(f"{page}#") and is_runnable(one.text)]
+
+
+def test_commands_are_found_in_every_kind_of_block() -> None:
+    text = (
+        "# A `page`\n\n    one \\\n      --flag  # comment\n\n* prose\n    continued\n\n"
+        "## Next, please\n```sh\n# comment\ntwo ' # quoted'\n```\n```text\n\n    output\n```\n"
+        "1. step\n\n       three\n\n   ```\n   four\n   ```\n~~~zsh\nfive\n~~~\n"
+    )
+    later = [Command("p#next-please", command) for command in ("two ' # quoted'", "three", "four", "five")]
+    assert list(commands("p", text)) == [Command("p#a-page", "one --flag"), *later]
+
+
+def test_every_command_is_run_or_exempt() -> None:
+    missing = [f"  {command.place} {command.text}" for command in NOT_EXEMPT if not is_runnable(command.text)]
+    assert not missing, "list these in tests/manual/not-run.txt, or mark their block as text:\n" + "\n".join(missing)
+
+
+def test_every_exemption_is_used_and_explained() -> None:
+    for exemption in EXEMPTIONS:
+        assert any(map(exemption.covers, COMMANDS)), f"no command matches {exemption}"
+        reason = re.match(r"Covered by ([\w./-]*\w)|Not run: \w", exemption.reason)
+        assert reason, f"{exemption} names neither a test nor a reason"
+        assert not reason[1] or (ROOT / reason[1]).is_file(), f"{reason[1]} does not exist"
+
+
+def test_project_files_in_commands_exist() -> None:
+    text = "\n".join(command.text for command in COMMANDS)
+    paths = re.findall(r"(?<![\w/])(?:scripts|deploy|tests)/[\w./-]+", text)
+    assert paths
+    assert [path for path in paths if not (ROOT / path).exists()] == []
+
+
+def test_links_resolve() -> None:
+    broken = []
+    for page, text in PAGES.items():
+        for link in relative_links(text):
+            path, _, anchor = link.partition("#")
+            target = (ROOT / page).parent / path if path else ROOT / page
+            if not target.exists() or (anchor and anchor not in anchors(target.read_text())):
+                broken.append(f"{page}: {link}")
+    assert not broken, "\n".join(broken)
+
+
+@pytest.mark.parametrize("page", sorted({*filter(to_run, PAGES), *SCENES}))
+def test_commands_work(page: str) -> None:
+    assert to_run(page), "the page has a scene, but no commands"
+    with tempfile.TemporaryDirectory(prefix="klamm-manual-") as scratch, closing(Terminal(Path(scratch))) as terminal:
+        terminal.wait_for_cluster()
+        scene = SCENES.get(page, Scene)(terminal)
+        scene.prepare()
+        unchecked = dict(scene.expected)
+        for command in map(terminal.localised, to_run(page)):
+            output = scene.run(command)
+            print(f"$ {command}\n{output[:1000]}")
+            for start in list(filter(command.startswith, unchecked)):
+                assert unchecked.pop(start) in output, command
+        assert not unchecked, "the scene expects commands that are not on the page"
