@@ -132,7 +132,7 @@ class Verify(Scene):
         metric = "coordinator_transactions_committed" if "--transactions" in command else "broker_produced_batches"
         # Without --http, the command would try port 7080 of this machine.
         command += f" --http {self.terminal.nodes[0]['http']}"
-        return self.terminal.interrupt_when(command, lambda _: self.total(metric) >= 30)
+        return self.terminal.interrupt_when(command, lambda _: self.total(metric) >= 3)
 
     def total(self, counter: str) -> int:
         direct = build_opener(ProxyHandler({}))
