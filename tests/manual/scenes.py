@@ -96,6 +96,11 @@ class Console(Scene):
         self.terminal.run(f"echo order | klamm produce orders-dlt {headers}")
 
 
+class ComingFromKafka(Scene):
+    def prepare(self) -> None:
+        self.write("server.properties", "node.id=1\nlog.dirs=data\n")
+
+
 class Security(Scene):
     def prepare(self) -> None:
         inside, clients, self.grpc, self.http = free_addresses(4)
@@ -152,6 +157,7 @@ class Testing(Scene):
 
 SCENES = {
     "README.md": Readme,
+    "docs/coming-from-kafka.md": ComingFromKafka,
     "docs/console.md": Console,
     "docs/operations.md": Operations,
     "docs/security.md": Security,
