@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import { checkAccessOf, launch, problems, visit, visitor } from "./browser.mjs";
-import { EVIL, RECORDS, fill, inSync, run, start } from "./cluster.mjs";
+import { EVIL, RECORDS, fill, inSync, post, run, start } from "./cluster.mjs";
 
 let cluster;
 let browser;
@@ -87,7 +87,7 @@ test("a topic is created, found, and deleted once its name is typed", async () =
   await dialog.getByRole("button", { name: "Create" }).click();
   await page.getByRole("heading", { name: "short-lived" }).waitFor();
   await page.getByText("2 partitions").waitFor();
-  await page.getByText("Change", { exact: true }).click();
+  await page.getByText("Actions", { exact: true }).click();
   await page.getByRole("button", { name: "Delete the topic…" }).click();
   const remove = dialog.getByRole("button", { name: "Delete" });
   assert.equal(await remove.isDisabled(), true);
@@ -96,7 +96,7 @@ test("a topic is created, found, and deleted once its name is typed", async () =
   await page.getByRole("heading", { name: "Topics" }).waitFor();
   await page.keyboard.press("/");
   await page.keyboard.type("short");
-  await page.getByText("No topic has such a name").waitFor();
+  await page.getByText("No topic matches the filter").waitFor();
 });
 
 /** Types what a dialog wants to be sure of, and deletes. */
@@ -109,16 +109,16 @@ test("a topic is copied and created anew; several are emptied and deleted at onc
   run(cluster, ["topic", "create", "draft", "--partitions", "2", "--config", "retention.ms=7000000"]);
   run(cluster, ["produce", "draft"], "old\n");
   const choose = async (name) => {
-    await page.getByText("Change", { exact: true }).click();
+    await page.getByText("Actions", { exact: true }).click();
     await press(name);
   };
   await open("topics/draft/messages");
   await row("old").waitFor();
-  await choose("Delete it, and create it anew…");
+  await choose("Recreate the topic…");
   await confirm("draft");
   await page.getByText("There are no records here yet").waitFor();
-  await choose("Create a topic like it…");
-  assert.equal(await page.getByLabel("Settings, one a line").inputValue(), "retention.ms=7000000");
+  await choose("Copy the topic…");
+  assert.equal(await page.getByLabel("Settings, one per line").inputValue(), "retention.ms=7000000");
   await press("Create");
   await page.getByRole("heading", { name: "draft-copy" }).waitFor();
   await choose("Add partitions…");
@@ -127,20 +127,20 @@ test("a topic is copied and created anew; several are emptied and deleted at onc
   run(cluster, ["produce", "draft-copy"], "new\n");
   await open("topics?filter=draft");
   for (const [button, told] of [["Empty 2 topics…", "2 topics emptied."], ["Delete 2 topics…", "2 topics deleted."]]) {
-    for (const name of ["draft", "draft-copy"]) await page.getByLabel(`Tick ${name}`, { exact: true }).check();
+    for (const name of ["draft", "draft-copy"]) await page.getByLabel(`Select ${name}`, { exact: true }).check();
     await press(button);
     await confirm("2 topics");
     await page.getByText(told).waitFor();
     if (told.includes("emptied")) assert.equal(run(cluster, ["consume", "draft-copy", "--from", "beginning", "--stop-at-end"]), "");
   }
-  await page.getByText("No topic has such a name").waitFor();
+  await page.getByText("No topic matches the filter").waitFor();
 });
 
 test("a topic is counted, and the list is saved", async () => {
   await open("topics/orders/statistics");
-  await press("Count");
-  await page.locator(".facts").filter({ hasText: "Records20,000Different keys97Without a key0" }).waitFor();
-  await row("99.9 %").getByRole("cell", { name: "4 B", exact: true }).waitFor();
+  await press("Analyse");
+  await page.locator(".facts").filter({ hasText: "Records20,000Distinct keys97Null keys0" }).waitFor();
+  await row("99.9%").getByRole("cell", { name: "4 B", exact: true }).waitFor();
   await checkAccess();
   await open("topics?filter=orders");
   const [saved] = await Promise.all([page.waitForEvent("download"), press("Save as CSV")]);
@@ -193,7 +193,7 @@ test("messages are browsed, searched and opened", async () => {
   await open("topics/orders/messages");
   const rows = page.locator("tr.record");
   await rows.nth(49).waitFor();
-  await page.getByRole("button", { name: "Show 50 older ones" }).click();
+  await page.getByRole("button", { name: "Show 50 older records" }).click();
   await rows.nth(99).waitFor();
   const places = await rows.evaluateAll((rows) => rows.map((row) => `${row.cells[1].textContent}/${row.cells[2].textContent}`));
   assert.equal(new Set(places).size, 100, "no record is shown twice");
@@ -206,7 +206,7 @@ test("messages are browsed, searched and opened", async () => {
   await checkAccess();
   assert.ok(RECORDS > 1234);
   await open("topics/orders/messages");
-  await page.getByLabel("Begin with").selectOption("before-offset");
+  await page.getByLabel("Start from").selectOption("before-offset");
   await page.getByLabel("Offset", { exact: true }).fill("2");
   await page.keyboard.press("Tab");
   await page.getByText("2 records", { exact: true }).waitFor();
@@ -218,9 +218,9 @@ test("a filter is an expression, is kept under a name, and fields get columns", 
   const id = 9_007_199_254_740_993n + 1234n;
   await open("topics/orders/messages");
   await menu();
-  await press("Write a filter…");
-  await page.getByLabel("What to search for").fill(`cel:record.value.id == ${id}\n  && has(record.key)`);
-  await page.getByLabel("Name, to keep it").fill("one order");
+  await press("New filter…");
+  await page.getByLabel("Search expression").fill(`cel:record.value.id == ${id}\n  && has(record.key)`);
+  await page.getByLabel("Name (saves").fill("one order");
   await checkAccess();
   await press("Save and search");
   await page.getByText("1 found").waitFor();
@@ -229,11 +229,14 @@ test("a filter is an expression, is kept under a name, and fields get columns", 
   await press("one order");
   await page.getByText("1 found").waitFor();
   assert.deepEqual(await page.locator("td.picked").allTextContents(), [String(id), "Xanadu", "–"]);
+  await page.getByText("Export", { exact: true }).click();
+  const [saved] = await Promise.all([page.waitForEvent("download"), page.getByRole("link", { name: "CSV" }).click()]);
+  assert.match(readFileSync(await saved.path(), "utf8"), new RegExp(`,value.id,city,value.none\r\n.*,${id},Xanadu,\r\n$`));
   await menu();
   await checkAccess();
-  await press("Forget this filter");
-  for (const [filter, told] of [["record.value.town == 'Chur'", "No such key: town"], ["record.offset >", "can't be read at character"]]) {
-    await page.getByLabel("Search in messages").fill(`cel:${filter}`);
+  await press("Delete this filter");
+  for (const [filter, told] of [["record.value.town == 'Chur'", "No such key: town"], ["record.offset >", "syntax error at character"]]) {
+    await page.getByLabel("Search messages").fill(`cel:${filter}`);
     await press("Search");
     await page.getByRole("alert").filter({ hasText: told }).waitFor();
   }
@@ -283,8 +286,8 @@ test("offsets of a group are set after a preview", async () => {
   await checkAccess();
   await page.getByRole("button", { name: "Reset offsets…" }).click();
   await page.getByRole("button", { name: "Preview" }).click();
-  await page.getByRole("button", { name: "Set 3 offsets" }).click();
-  await page.getByText("3 offsets of reports set.").waitFor();
+  await page.getByRole("button", { name: "Reset 3 offsets" }).click();
+  await page.getByText("3 offsets of reports reset.").waitFor();
   await row("orders").getByRole("cell", { name: "0", exact: true }).nth(2).waitFor();
   await press("Delete offsets…");
   await press("Delete");
@@ -321,13 +324,77 @@ test("a schema is registered, and a version that doesn't fit is refused with the
   await page.locator("pre").filter({ hasText: '"total"' }).waitFor();
 });
 
+test("a message is sent with the topic's schema by default, and its row shows the format", async () => {
+  const value = page.getByRole("dialog").getByRole("group", { name: "Value" });
+  for (const [schemaType, schema, format] of [
+    ["AVRO", '{"type":"record","name":"Trip","fields":[{"name":"city","type":"string"}]}', "Avro"],
+    ["PROTOBUF", 'syntax = "proto3"; message Trip { string city = 1; }', "Protobuf"],
+    ["JSON", '{"type":"object"}', "JSON Schema"],
+  ]) {
+    const topic = `trips-${schemaType}`;
+    run(cluster, ["topic", "create", topic, "--partitions", "1"]);
+    const { id } = await post(cluster, `subjects/${topic}-value/versions`, { schemaType, schema });
+    await open(`topics/${topic}/messages`);
+    await press("Send…");
+    await value.locator("textarea:focus").fill('{"city":"Chur"}');
+    await press("Send");
+    await row("Chur").getByRole("cell", { name: format, exact: true }).waitFor();
+    const stored = Buffer.from(await (await fetch(`${cluster.address}/api/topics/${topic}/messages/0/0/value`)).arrayBuffer());
+    assert.deepEqual([stored[0], stored.readUInt32BE(1)], [0, id]);
+  }
+  await press("Send…");
+  await value.getByLabel("Format").selectOption("text");
+  await value.getByText("This topic uses JSON Schema").waitFor();
+  await value.locator("textarea").fill("plain");
+  await press("Send");
+  await row("plain").getByRole("cell", { name: "Text", exact: true }).waitFor();
+});
+
+test("JSON is coloured and folds", async () => {
+  run(cluster, ["produce", "payments"], '{"to":{"city":"Bern {"},"total":1.10}\n');
+  await open("topics/payments/messages");
+  await row("Bern").getByRole("button").click();
+  const colours = await page.locator(".json-line span").evaluateAll((spans) => spans.map((span) => getComputedStyle(span).color));
+  assert.equal(new Set(colours).size, 3);
+  await press('Collapse "to": {');
+  assert.deepEqual(await page.locator(".json-line").allTextContents(), ["{", '  "to": { … },', '  "total": 1.10', "}"]);
+  await press('Expand "to": {');
+  await page.locator("pre").getByText("Bern").waitFor();
+});
+
+test("_schemas is an internal topic that can't be deleted or emptied", async () => {
+  await open("topics");
+  await page.locator("#app table").waitFor();
+  assert.equal(await row("_schemas").count(), 0);
+  await page.getByLabel("Internal topics").check();
+  await row("_schemas").waitFor();
+  assert.equal(await row("_schemas").getByRole("checkbox").count(), 0);
+  await row("_schemas").getByRole("link").click();
+  await page.getByText("internal", { exact: true }).waitFor();
+  assert.equal(await page.locator("main button").filter({ hasText: /Delete|Recreate|Empty/ }).count(), 0);
+});
+
+test("the cluster's charts have axes, and count the traffic of every node", async () => {
+  await open("cluster");
+  const chart = page.getByRole("figure", { name: "Bytes in" });
+  await chart.locator("strong").getByText("0 B/s", { exact: true }).waitFor();
+  assert.match((await chart.locator(".axis span").allTextContents()).join(), /^2 B\/s,1 B\/s,0 B\/s(,\d\d:\d\d:\d\d){3}$/);
+  // Each partition has a different leader.
+  for (const partition of [0, 1, 2]) {
+    await post(cluster, "api/topics/payments/messages", { partition, value: "x".repeat(50_000) });
+    await chart.locator("strong").getByText("kB/s").waitFor();
+    await chart.locator("strong").getByText("0 B/s", { exact: true }).waitFor();
+  }
+  await page.getByRole("columnheader", { name: "Log size" }).waitFor();
+});
+
 test("dead letters say why, and go back", async () => {
   await open("dead-letters/orders.dlq");
   await row("the total is negative").getByRole("button").click();
   await checkAccess();
   await page.getByRole("button", { name: "Replay…" }).click();
   await page.getByRole("dialog").getByRole("button", { name: "Replay" }).click();
-  await page.getByText("1 record sent back.").waitFor();
+  await page.getByText("1 record replayed.").waitFor();
   await open("topics/orders/messages");
   await row("broken").waitFor();
 });
@@ -367,16 +434,29 @@ test("a node is killed while records are written", async () => {
   await page.getByText(/[1-9][\d,]* acknowledged/).waitFor();
   await page.getByRole("button", { name: "Kill node 2" }).click();
   const node = page.getByRole("listitem").filter({ hasText: "Node 2" });
-  await node.getByText("killed").waitFor();
+  await node.getByText("down (killed)").waitFor();
   await checkAccess();
+  const banner = page.getByRole("status", { name: "Cluster state" }).getByText("Node 2 is down.");
+  for (const [hash, detail] of [
+    ["topics", page.getByText("3 under-replicated")],
+    ["topics/orders/partitions", page.getByTitle("Node 2 is down")],
+    ["cluster", page.getByRole("table", { name: "Quorum voters" }).getByText("down")],
+    ["cluster/2", page.getByText("This node is down")],
+    ...["groups", "schemas", "dead-letters", "transactions", "access", "failures"].map((hash) => [hash]),
+  ]) {
+    await open(hash);
+    await banner.waitFor();
+    await detail?.first().waitFor();
+  }
   await page.getByRole("button", { name: "Start node 2" }).click();
-  await node.getByText("running").waitFor();
+  await banner.waitFor({ state: "detached" });
+  await node.getByText("up", { exact: true }).waitFor();
   await page.getByRole("button", { name: "Stop writing" }).click();
   await page.getByText(/records were acknowledged/).waitFor();
   const verdict = await page.getByRole("region", { name: "Verdict" }).textContent();
   assert.match(verdict, /Lost0Duplicated0Reordered0/);
   await open("cluster");
-  await page.getByText(/broker 2 fenced/).waitFor();
+  await page.getByText("node 2 is down (fenced)").waitFor();
   await page.getByRole("table", { name: "Nodes" }).getByRole("row").nth(3).waitFor();
   await checkAccess();
 });
@@ -389,10 +469,10 @@ test("a node is cut off, and another one's disk is filled, while records are wri
   await press("Start writing");
   await writesGoOn();
   await press("Cut off node 1");
-  await node(1).getByText("no byte passes").waitFor();
+  await node(1).getByText("no traffic passes").waitFor();
   // The pages are now served by a node that has noticed it.
   await open("cluster");
-  await row(cluster.nodes[0].kafka).getByText("away").waitFor();
+  await row(cluster.nodes[0].kafka).getByText("down").waitFor();
   await open("failures");
   await writesGoOn();
   await press("Reconnect node 1");
@@ -418,6 +498,12 @@ test("a phone's width is enough", async () => {
     const tooWide = await page.evaluate("document.documentElement.scrollWidth - innerWidth");
     assert.ok(tooWide <= 0, `${hash} is ${tooWide} pixels too wide`);
   }
+});
+
+test("dead nodes are named when no controller is left to fence them", async () => {
+  await open("schemas");
+  for (const id of [2, 3]) await post(cluster, `api/dev/nodes/${id}/kill`, {});
+  await page.getByText("Nodes 2 and 3 are down. There is no active controller").waitFor({ timeout: 30_000 });
 });
 
 test("nothing went wrong meanwhile", () => assert.deepEqual(problems, []));

@@ -46,13 +46,23 @@ async function admitAlice({ page, open, press, row, dialog }) {
   await press("Create");
   await row("alice").filter({ hasText: "SCRAM-SHA-256" }).waitFor();
   await open("topics/orders/access");
-  await press("Create a rule…");
-  await dialog.getByLabel("Who").fill("User:alice");
+  await press("Create an ACL…");
+  await dialog.getByLabel("Principal").fill("User:alice");
   await checkAccessOf(page);
   await press("Create");
   await row("User:alice").filter({ hasText: "topic orders" }).waitFor();
   await open("topics/salaries/access");
-  await page.getByText("There are no rules yet").waitFor();
+  await page.getByText("There are no ACLs yet").waitFor();
+  // Names that consist of several words must be spelt as the server expects.
+  await open("access");
+  await press("Create an ACL…");
+  await dialog.getByLabel("Principal").fill("User:bob");
+  await dialog.getByLabel("Resource type").selectOption("TransactionalId");
+  await dialog.getByLabel("Resource name").fill("transfers");
+  await press("Create");
+  await press("Delete an ACL for User:bob");
+  await press("Delete");
+  await row("User:bob").waitFor({ state: "detached" });
 }
 
 async function findLimits({ page, open, press, row, dialog }) {
@@ -64,7 +74,7 @@ async function findLimits({ page, open, press, row, dialog }) {
   await row("one of the orders").waitFor();
   await press("Send…");
   await press("Send");
-  await dialog.getByRole("alert").filter({ hasText: /write/i }).waitFor();
+  await dialog.getByRole("alert").filter({ hasText: /write permission/i }).waitFor();
   await open("topics/salaries/messages");
   await page.getByRole("alert").first().waitFor();
   assert.equal(await page.getByText("one of the salaries").count(), 0);
@@ -93,9 +103,9 @@ test("an administrator admits a user, who then may do only what the rules say", 
   await findLimits(alice);
 
   await admin.open("access");
-  await admin.press("Delete a rule for User:alice");
+  await admin.press("Delete an ACL for User:alice");
   await admin.press("Delete");
-  await admin.page.getByText("There are no rules yet").waitFor();
+  await admin.page.getByText("There are no ACLs yet").waitFor();
   await alice.open("topics");
   await alice.page.getByText("There are no topics yet").waitFor();
   await admin.press("Delete the user alice");
@@ -120,13 +130,13 @@ test("a console that only reads offers no change, and one without a registry no 
     await open(hash);
     await row(text).first().waitFor();
     const offered = await page.locator("main").locator("button, summary").allTextContents();
-    assert.deepEqual(offered.filter((name) => /^(Create|Change|Delete|Edit|Replay|Reset|Send)/.test(name)), [], hash);
+    assert.deepEqual(offered.filter((name) => /^(Actions|Create|Change|Delete|Edit|Replay|Reset|Send)/.test(name)), [], hash);
   }
   await page.getByText("read-only").waitFor();
   assert.equal(await page.evaluate(`fetch("api/topics/orders", { method: "DELETE" }).then(({ status }) => status)`), 403);
   assert.equal(await page.getByRole("link", { name: "Schemas" }).count(), 0);
   await open("schemas");
-  await page.getByText("The schema registry is switched off").waitFor();
+  await page.getByText("The schema registry is disabled").waitFor();
 });
 
 test("nothing went wrong for those with limits", () => assert.deepEqual(problems, []));

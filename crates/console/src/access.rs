@@ -121,7 +121,10 @@ fn word<W: Copy + ToString>(words: &[W], what: &str, text: &str) -> Result<W, Re
     let found = words.iter().find(|word| word.to_string().eq_ignore_ascii_case(text));
     found.copied().ok_or_else(|| {
         let words: Vec<String> = words.iter().map(W::to_string).collect();
-        Refusal::bad(format!("{text:?} is no {what}; there are {}", words.join(", ")))
+        Refusal::bad(format!(
+            "{text:?} is not a valid {what}; expected one of {}",
+            words.join(", ")
+        ))
     })
 }
 
@@ -161,7 +164,7 @@ async fn delete_rule(Extension(client): Extension<Client>, Posted(rule): Posted<
         .map_err(needs("Alter"))?
         .is_empty()
     {
-        true => Err(Refusal::not_found("There is no such rule")),
+        true => Err(Refusal::not_found("There is no such ACL")),
         false => Ok(Json(json!({}))),
     }
 }
@@ -190,7 +193,7 @@ mod tests {
                 .read()
                 .unwrap_err()
                 .message
-                .starts_with("\"Look\" is no operation; there are All, Read")
+                .starts_with("\"Look\" is not a valid operation; expected one of All, Read")
         );
     }
 }

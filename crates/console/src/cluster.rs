@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::Shared;
-use crate::input::Long;
+use crate::input::{Asked, Long};
+use crate::liveness::liveness;
 use crate::messages::time;
 use crate::offsets::BROKER_PATIENCE;
 use crate::refusal::{Refusal, needs};
@@ -24,11 +25,15 @@ pub fn routes() -> Router<Shared> {
         .route("/api/brokers/{id}/directories", get(directories_of))
 }
 
-/// The broker, if there is one with this id.
+/// The broker with this id, unless it is down: a request to it would only time out.
 pub async fn broker(client: &Client, id: i32) -> Result<ClusterBroker, Refusal> {
     let brokers = client.admin().describe_cluster().await?.brokers;
     let found = brokers.into_iter().find(|broker| broker.id.0 == id);
-    found.ok_or_else(|| Refusal::not_found(format!("There is no broker {id}")))
+    match found {
+        Some(broker) if broker.fenced => Err(Refusal::too_late(format!("Node {id} is down"))),
+        Some(broker) => Ok(broker),
+        None => Err(Refusal::not_found(format!("There is no broker {id}"))),
+    }
 }
 
 /// Where a broker keeps its replicas, and how large each is.
@@ -53,7 +58,12 @@ fn disk_row((total, free): (u64, u64)) -> Value {
     json!({"total": total.to_string(), "free": free.to_string()})
 }
 
-async fn cluster(Extension(client): Extension<Client>) -> Result<Json<Value>, Refusal> {
+/// With `liveness=true`, reports only which nodes are down. Older nodes ignore the parameter, and their full response
+/// also names the fenced brokers.
+async fn cluster(Extension(client): Extension<Client>, asked: Asked) -> Result<Json<Value>, Refusal> {
+    if asked.read("liveness")? == Some(true) {
+        return liveness(&client).await.map(Json);
+    }
     let admin = client.admin();
     let (cluster, topics, quorum) = tokio::join!(
         admin.describe_cluster(),

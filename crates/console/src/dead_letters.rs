@@ -55,7 +55,7 @@ struct RecordPosition {
 async fn replay(Extension(client): Extension<Client>, Posted(wanted): Posted<Replay>) -> Result<Json<Value>, Refusal> {
     let Replay { topic, mut records, to } = wanted;
     if records.is_empty() || records.len() > RECORDS_MAX {
-        return Err(Refusal::bad(format!("Choose between one and {RECORDS_MAX} messages")));
+        return Err(Refusal::bad(format!("Select 1 to {RECORDS_MAX} messages")));
     }
     let known = must_exist(&client, &topic).await?;
     let known: BTreeSet<i32> = known.partitions.iter().map(|partition| partition.partition).collect();
@@ -114,7 +114,7 @@ async fn replay(Extension(client): Extension<Client>, Posted(wanted): Posted<Rep
         (None, Ok(noted)) => Ok(Json(json!({"replayed": replayed, "noted": noted}))),
         (None, Err(refusal)) => Err(Refusal {
             message: format!(
-                "Sent again: {}. This could not be noted, so a replay of all dead letters will repeat them. {}",
+                "Replayed: {}. The replay was not recorded, so replaying all dead letters will repeat these. {}",
                 replayed.len(),
                 refusal.message
             ),
@@ -134,7 +134,7 @@ fn incomplete(replayed: usize, failed: &[(RecordPosition, Refusal)], first: &Ref
     }
     let (count, reason) = (failed.len(), &first.message);
     Refusal {
-        message: format!("Sent again: {replayed}; not sent: {count} ({positions}). {reason}"),
+        message: format!("Replayed: {replayed}; failed: {count} ({positions}). {reason}"),
         ..first.clone()
     }
 }
@@ -163,7 +163,9 @@ impl Targets {
     ) -> Result<ProducerRecord, Refusal> {
         let origin = || DeadLetter::of(record)?.topic;
         let Some(topic) = to.map(str::to_owned).or_else(origin) else {
-            return Err(Refusal::bad("It does not tell which topic it came from, so choose one"));
+            return Err(Refusal::bad(
+                "The record does not name its original topic: enter a target topic",
+            ));
         };
         let partitions = match self.0.get(&topic) {
             Some(partitions) => *partitions,
@@ -194,10 +196,7 @@ mod tests {
         let gone = Refusal::not_found("It was deleted");
         let failed = [(position(5), gone.clone()), (position(7), gone.clone())];
         let refusal = incomplete(4, &failed, &gone);
-        assert_eq!(
-            refusal.message,
-            "Sent again: 4; not sent: 2 (3/5, 3/7). It was deleted."
-        );
+        assert_eq!(refusal.message, "Replayed: 4; failed: 2 (3/5, 3/7). It was deleted.");
         assert_eq!(refusal.status.as_u16(), 404);
     }
 }

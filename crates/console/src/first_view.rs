@@ -20,8 +20,8 @@ const WHOLE_MAX: usize = 100;
 /// The classes and names of the columns after the topic's name.
 const COLUMNS: [(&str, &str); 5] = [
     ("number extra", "Partitions"),
-    ("number extra", "Replicas"),
-    ("number", "Records, about"),
+    ("number extra", "Replication factor"),
+    ("number", "Records (approx.)"),
     ("number", "Size"),
     ("number extra newest", "Newest record"),
 ];
@@ -66,7 +66,7 @@ pub fn first_view(session: &Value, topics: &Value) -> Option<String> {
                     div .actions { @if session.changes { button .primary disabled { "Create a topic" } } }
                 }
                 (bar(topics.len(), has_internal))
-                @if topics.is_empty() { (no_topics(has_internal)) } @else { (table(&topics, session.changes)) }
+                @if topics.is_empty() { (no_topics()) } @else { (table(&topics, session.changes)) }
             }
         }
     };
@@ -105,16 +105,11 @@ fn bar(topics: usize, has_internal: bool) -> Markup {
     }
 }
 
-fn no_topics(has_internal: bool) -> Markup {
+fn no_topics() -> Markup {
     html! {
         div .empty {
-            @if has_internal {
-                p .title { "No topic has such a name" }
-                div { "Change the filter, or show internal topics." }
-            } @else {
-                p .title { "There are no topics yet" }
-                div { "Create one here, or with " code { "klamm topic create orders --partitions 6" } "." }
-            }
+            p .title { "There are no topics yet" }
+            div { "Create one here, or with " code { "klamm topic create orders --partitions 6" } "." }
         }
     }
 }
@@ -124,7 +119,7 @@ fn table(topics: &[Row<'_>], has_ticks: bool) -> Markup {
         table .rows .many[topics.len() > WHOLE_MAX] aria-label="Topics" {
             thead {
                 tr {
-                    @if has_ticks { th .tick scope="col" { span .hidden { "Ticked" } } }
+                    @if has_ticks { th .tick scope="col" { span .hidden { "Selected" } } }
                     th .topic scope="col" { button .sort disabled { "Name" span .arrow aria-hidden="true" { "↑" } } }
                     @for (class, name) in COLUMNS { th class=(class) scope="col" { button .sort disabled { (name) } } }
                 }
@@ -142,9 +137,9 @@ fn row(topic: &Row<'_>, has_tick: bool) -> Markup {
             td {
                 a .name href={ "#/topics/" (topic.name) "/messages" } { (topic.name) }
                 @if topic.offline > 0 {
-                    span .badge .bad { (topic.offline) " without a leader" }
+                    span .badge .bad { (topic.offline) " offline" }
                 } @else if topic.out_of_sync > 0 {
-                    span .badge .warning { (topic.out_of_sync) " out of sync" }
+                    span .badge .warning { (topic.out_of_sync) " under-replicated" }
                 }
             }
             td .number .extra { (topic.partitions) }
@@ -209,13 +204,7 @@ mod tests {
         let topics: Vec<Value> = names.chain(["<b>\"".to_owned()]).map(topic).collect();
         let session = json!({"changes": false, "schemas": false, "dev": false});
         let view = first_view(&session, &json!({"topics": topics})).unwrap();
-        for shown in [
-            "1,005 topics",
-            ">&lt;b&gt;&quot;<",
-            ">t38<",
-            "2 without a leader",
-            "#/groups",
-        ] {
+        for shown in ["1,005 topics", ">&lt;b&gt;&quot;<", ">t38<", "2 offline", "#/groups"] {
             assert!(view.contains(shown), "{shown}");
         }
         for missing in ["<b>", ">t39<", "Create", "box", "#/schemas", "#/failures"] {

@@ -43,7 +43,7 @@ async fn forget(
     match refused.map_err(needs("Delete"))?.into_iter().next() {
         None => Ok(Json(json!({"deleted": partitions.len()}))),
         Some((_, code @ ErrorCode::GroupSubscribedToTopic)) => {
-            let message = format!("Members of the group {group} read {topic}: stop these consumers first");
+            let message = format!("The group {group} is subscribed to {topic}: stop its consumers first");
             Err(Refusal::conflict(code, message))
         }
         Some((partition, code)) => {
@@ -118,7 +118,7 @@ async fn reset(
     Posted(wanted): Posted<Reset>,
 ) -> Result<Json<Value>, Refusal> {
     if wanted.topics.is_empty() || wanted.topics.len() > TOPICS_MAX {
-        return Err(Refusal::bad(format!("Choose between one and {TOPICS_MAX} topics")));
+        return Err(Refusal::bad(format!("Select 1 to {TOPICS_MAX} topics")));
     }
     let admin = client.admin();
     match admin.describe_group(&group).await {
@@ -185,7 +185,7 @@ async fn changes(client: &Client, group: &str, wanted: &Reset) -> Result<Vec<Cha
             offsets::of(&ends, &partition),
             time_is_known,
         ) else {
-            let message = format!("{partition} can't be asked for its offsets now, so nothing was changed");
+            let message = format!("The offsets of {partition} are unavailable, so nothing was changed");
             return Err(Refusal::of_code(ErrorCode::LeaderNotAvailable, message));
         };
         let known = Known {

@@ -103,12 +103,14 @@ async fn describe_or_lags(
 }
 
 /// The offsets that each group has committed. A group without an answer is missing.
-async fn committed(admin: &Admin, groups: &[&str]) -> BTreeMap<String, Committed> {
+/// With `topic`, the offsets of other topics are dropped as each response arrives.
+async fn committed(admin: &Admin, groups: &[&str], topic: Option<&str>) -> BTreeMap<String, Committed> {
     let asked = groups.iter().map(|group| async move {
-        let offsets = timeout(BROKER_PATIENCE, admin.list_group_offsets(group))
+        let mut offsets = timeout(BROKER_PATIENCE, admin.list_group_offsets(group))
             .await
             .ok()?
             .ok()?;
+        offsets.retain(|partition, _| topic.is_none_or(|topic| *partition.topic == *topic));
         Some(((*group).to_owned(), offsets))
     });
     let asked: Vec<_> = asked.collect();
@@ -141,9 +143,11 @@ fn lag(committed: &Committed, ends: &Offsets) -> Option<i64> {
 }
 
 async fn lags(client: &Client, asked: &Asked) -> Result<Json<Value>, Refusal> {
-    let groups = asked.some("id", LAGS_MAX)?;
+    let mut groups = asked.some("id", LAGS_MAX)?;
+    groups.sort_unstable();
+    groups.dedup();
     let admin = client.admin();
-    let committed = committed(&admin, &groups).await;
+    let committed = committed(&admin, &groups, None).await;
     let ends = ends(&admin, &committed.values().flat_map(BTreeMap::keys).collect()).await?;
     let lags = committed
         .iter()
@@ -161,10 +165,7 @@ async fn of_topic(Extension(client): Extension<Client>, Path(topic): Path<String
         .map(|group| group.group_id.as_str())
         .collect();
     let admin = client.admin();
-    let mut committed = committed(&admin, &asked).await;
-    for offsets in committed.values_mut() {
-        offsets.retain(|partition, _| *partition.topic == *topic);
-    }
+    let committed = committed(&admin, &asked, Some(&topic)).await;
     let ends = ends(&admin, &committed.values().flat_map(BTreeMap::keys).collect()).await?;
     let rows = groups.iter().filter_map(|group| {
         let offsets = committed.get(&group.group_id).filter(|offsets| !offsets.is_empty())?;
@@ -174,7 +175,11 @@ async fn of_topic(Extension(client): Extension<Client>, Path(topic): Path<String
             "lag": lag(offsets, &ends).map(Long),
         }))
     });
-    Ok(Json(json!({"groups": rows.collect::<Vec<_>>()})))
+    let mut response = json!({"groups": rows.collect::<Vec<_>>()});
+    if groups.len() > ASKED_MAX {
+        response["unchecked"] = (groups.len() - ASKED_MAX).into();
+    }
+    Ok(Json(response))
 }
 
 async fn describe(client: &Client, group: &str) -> Result<Json<Value>, Refusal> {
@@ -220,21 +225,21 @@ fn rows(
     ends: &Offsets,
     partitions: &BTreeSet<&TopicPartition>,
 ) -> Vec<Value> {
+    let mut owners = BTreeMap::new();
+    for member in &group.members {
+        owners.extend(member.assignment.iter().map(|partition| (partition, &member.member_id)));
+    }
     let row = |partition: &&TopicPartition| {
         let offset = committed.get(*partition);
         let end = offsets::of(ends, partition);
         let lag = offset.and_then(|offset| Some((end? - offset.offset.0).max(0)));
-        let reader = group
-            .members
-            .iter()
-            .find(|member| member.assignment.contains(*partition));
         json!({
             "topic": &*partition.topic,
             "partition": partition.partition.0,
             "committed": offset.map(|offset| Long(offset.offset.0)),
             "end": end.map(Long),
             "lag": lag.map(Long),
-            "member": reader.map(|member| &member.member_id),
+            "member": owners.get(*partition),
             "metadata": offset.map(|offset| &offset.metadata),
         })
     };
@@ -250,7 +255,7 @@ async fn delete(Extension(client): Extension<Client>, Path(group): Path<String>)
 
 /// Members would commit over what is changed.
 pub fn has_members(group: &str) -> Refusal {
-    let message = format!("The group {group} has members: stop its consumers first");
+    let message = format!("The group {group} is active: stop its consumers first");
     Refusal::conflict(ErrorCode::NonEmptyGroup, message)
 }
 

@@ -35,7 +35,7 @@ impl Asked {
         match values.len() {
             0 => Err(Refusal::bad(format!("The parameter {name} is missing"))),
             count if count > max => Err(Refusal::bad(format!(
-                "{name} may be given {max} times at most, not {count}"
+                "The parameter {name} appears {count} times; the limit is {max}"
             ))),
             _ => Ok(values),
         }
@@ -105,7 +105,7 @@ impl<'de> Deserialize<'de> for Long {
             Either::Number(number) => Ok(Long(number)),
             Either::Text(text) => match text.parse() {
                 Ok(number) => Ok(Long(number)),
-                Err(_) => Err(serde::de::Error::custom(format!("{text:?} is not a whole number"))),
+                Err(_) => Err(serde::de::Error::custom(format!("{text:?} is not an integer"))),
             },
         }
     }

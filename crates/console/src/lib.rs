@@ -15,6 +15,7 @@ mod first_view;
 mod group_offsets;
 mod groups;
 mod input;
+mod liveness;
 mod messages;
 mod offsets;
 mod pages;
@@ -36,6 +37,7 @@ use axum::{Extension, Json, Router};
 use klamm_client::Client;
 use klamm_registry::Registry;
 use serde_json::{Value, json};
+use tokio::sync::Semaphore;
 
 pub use pages::{PAGE_POLICY, SCRIPT_PATH, page, script};
 use refusal::Refusal;
@@ -43,6 +45,8 @@ use streams::Streams;
 
 /// How long the cluster may take for an answer.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
+/// Further requests wait, because each one may hold a list of all topics, groups or transactions.
+const REQUESTS_MAX: usize = 64;
 
 /// Whether the console may change anything.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -78,6 +82,7 @@ struct Shared {
     registry: Arc<Registry>,
     changes: Changes,
     streams: Streams,
+    requests: Arc<Semaphore>,
 }
 
 /// `/`, its script, and `/api/…`.
@@ -86,6 +91,7 @@ pub fn routes(console: Console) -> Router {
         registry: console.registry,
         changes: console.changes,
         streams: Streams::default(),
+        requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
     };
     let api = Router::new()
         .route("/api/session", get(session))
@@ -108,12 +114,16 @@ async fn guard(State(shared): State<Shared>, request: Request, next: Next) -> Re
     if shared.changes == Changes::Refused && !reads {
         return Refusal::read_only().into_response();
     }
-    match tokio::time::timeout(ANSWER_MAX, next.run(request)).await {
+    let response = async {
+        let _permit = shared.requests.acquire().await;
+        next.run(request).await
+    };
+    match tokio::time::timeout(ANSWER_MAX, response).await {
         Ok(response) => response,
         Err(_) => {
-            let mut message = format!("The cluster did not answer within {} s", ANSWER_MAX.as_secs());
+            let mut message = format!("The cluster did not respond within {} s", ANSWER_MAX.as_secs());
             if !reads {
-                message += ", so the change may have been made or not";
+                message += ", so the change may or may not have been applied";
             }
             Refusal::too_late(message).into_response()
         }

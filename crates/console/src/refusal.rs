@@ -40,7 +40,7 @@ impl Refusal {
     }
 
     pub fn read_only() -> Refusal {
-        let message = "This console only reads: the setting http_console is read-only";
+        let message = "This console is read-only (http_console=read-only)";
         Refusal::new(StatusCode::FORBIDDEN, "READ_ONLY", message)
     }
 
@@ -89,7 +89,7 @@ pub fn needs<E: Into<Refusal>>(operation: &'static str) -> impl FnOnce(E) -> Ref
         let refusal = error.into();
         match refusal.error.ends_with("AUTHORIZATION_FAILED") {
             true => Refusal {
-                message: format!("{} It needs the permission {operation}.", refusal.message),
+                message: format!("{} This requires the {operation} permission.", refusal.message),
                 ..refusal
             },
             false => refusal,
@@ -233,7 +233,7 @@ mod tests {
         }
         let refusal = needs("Delete")(refused(ErrorCode::TopicAuthorizationFailed));
         assert!(
-            refusal.message.ends_with(". It needs the permission Delete."),
+            refusal.message.ends_with(". This requires the Delete permission."),
             "{}",
             refusal.message
         );

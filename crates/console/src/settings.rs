@@ -97,7 +97,7 @@ async fn change(client: &Client, resource: ConfigResource, changes: Changes) -> 
     let reset = changes.reset.into_iter().map(|name| AlterConfig::Delete { name });
     let changes: Vec<AlterConfig> = set.chain(reset).collect();
     if changes.is_empty() {
-        return Err(Refusal::bad("No setting is to be changed"));
+        return Err(Refusal::bad("The request changes no settings"));
     }
     let changed = client.admin().alter_configs(&resource, &changes).await;
     changed.map_err(needs("AlterConfigs"))?;

@@ -13,6 +13,8 @@ use crate::refusal::Refusal;
 
 /// What is written at once, if nobody waits for it.
 const CHUNK_BYTES: usize = 32 * 1024;
+/// Larger rows are split, so that the queue of a slow reader is limited in bytes.
+const CHUNK_BYTES_MAX: usize = 256 << 10;
 /// So many chunks wait for a slow reader.
 const CHUNKS_MAX: usize = 8;
 /// Streams at the same time, and those of one user. A browser has six connections to a server.
@@ -37,7 +39,7 @@ impl Streams {
         let own = open.get(&user).copied().unwrap_or(0);
         // Where nobody logs in, all share one name.
         if all >= STREAMS_MAX || (user.is_some() && own >= STREAMS_PER_USER_MAX) {
-            let message = format!("{all} searches and live views are open, {own} of them yours: close some of them");
+            let message = format!("Too many open searches, live views and downloads ({all}, of which {own} are yours)");
             return Err(Refusal::busy(message));
         }
         open.insert(user.clone(), own + 1);
@@ -98,8 +100,12 @@ impl Out {
             return Ok(());
         }
         self.has_begun = true;
-        let chunk = Bytes::from(std::mem::take(&mut self.buffer));
-        self.sender.send(Ok(chunk)).await.map_err(|_| Stop::Gone)
+        let mut rest = Bytes::from(std::mem::take(&mut self.buffer));
+        while !rest.is_empty() {
+            let chunk = rest.split_to(rest.len().min(CHUNK_BYTES_MAX));
+            self.sender.send(Ok(chunk)).await.map_err(|_| Stop::Gone)?;
+        }
+        Ok(())
     }
 
     /// Whether it is too late for an answer with another status.
@@ -162,6 +168,24 @@ mod tests {
         assert!(streams.open(Some("bob".to_owned())).is_err());
         drop((open, others));
         assert!(streams.0.lock().unwrap().is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_large_row_waits_for_its_reader() {
+        let streams = Streams::default();
+        let row = "x".repeat(2 * CHUNKS_MAX * CHUNK_BYTES_MAX);
+        let written = row.clone();
+        let response = respond(
+            HeaderMap::new(),
+            streams.open(None).unwrap(),
+            async move |mut out: Out| {
+                out.write(written.as_bytes()).await?;
+                Ok(out)
+            },
+        );
+        let response = response.await;
+        assert_eq!(streams.0.lock().unwrap().len(), 1, "the stream still counts");
+        assert_eq!(answer(response).await, (200, Some(row)));
     }
 
     async fn answer(response: Response) -> (u16, Option<String>) {

@@ -57,7 +57,7 @@ fn row(topic: &TopicDescription) -> Row<'_> {
     let partitions = &topic.partitions;
     Row {
         name: &topic.name,
-        internal: topic.internal,
+        internal: is_internal(topic),
         partitions: partitions.len(),
         replicas: partitions
             .iter()
@@ -67,6 +67,11 @@ fn row(topic: &TopicDescription) -> Row<'_> {
         offline: partitions.iter().filter(|partition| is_offline(partition)).count(),
         out_of_sync: partitions.iter().filter(|partition| is_out_of_sync(partition)).count(),
     }
+}
+
+/// Brokers report the schema registry's topic as an ordinary one, so that clients can mirror it.
+fn is_internal(topic: &TopicDescription) -> bool {
+    topic.internal || topic.name == "_schemas"
 }
 
 pub fn is_offline(partition: &PartitionDescription) -> bool {
@@ -183,7 +188,7 @@ async fn describe(client: &Client, topic: &str) -> Result<Json<Value>, Refusal> 
     Ok(Json(json!({
         "name": topic.name,
         "id": topic.id.to_string(),
-        "internal": topic.internal,
+        "internal": is_internal(&topic),
         "partitions": topic.partitions.iter().map(partition).collect::<Vec<_>>(),
     })))
 }
@@ -252,7 +257,7 @@ async fn delete_records(
 ) -> Result<Json<Value>, Refusal> {
     if before.len() > DELETIONS_MAX {
         return Err(Refusal::bad(format!(
-            "Records of {DELETIONS_MAX} partitions at most can be deleted at once"
+            "One request can delete records from at most {DELETIONS_MAX} partitions"
         )));
     }
     let known = must_exist(&client, &topic).await?;
@@ -261,7 +266,7 @@ async fn delete_records(
         let number = partition.parse::<i32>().ok();
         match number.filter(|number| known.partitions.iter().any(|known| known.partition == *number)) {
             Some(number) if offset >= 0 => wanted.push((number, offset)),
-            Some(_) => return Err(Refusal::bad(format!("{offset} is no offset"))),
+            Some(_) => return Err(Refusal::bad(format!("{offset} is not a valid offset"))),
             None => {
                 let message = format!("{topic} has no partition {partition}");
                 return Err(Refusal::of_code(ErrorCode::UnknownTopicOrPartition, message));

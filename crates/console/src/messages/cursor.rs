@@ -28,7 +28,7 @@ pub struct PagePosition {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("The cursor is not one that an earlier answer contained")]
+#[error("The cursor is not valid")]
 pub struct CursorError;
 
 impl fmt::Display for Cursor {

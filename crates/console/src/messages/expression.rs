@@ -149,7 +149,7 @@ impl Expression {
         match scope.resolve(&self.tree) {
             _ if time().is_over() => Err(NoAnswer::TooSlow),
             Ok(Value::Bool(fits)) => Ok(fits),
-            Ok(_) => Err(NoAnswer::Error("Its result is neither true nor false".to_owned())),
+            Ok(_) => Err(NoAnswer::Error("The result is neither true nor false".to_owned())),
             Err(error) => Err(NoAnswer::Error(short(error.to_string()))),
         }
     }
@@ -211,7 +211,7 @@ fn tree_of(env: &Env, source: &str) -> Result<IdedExpr, FilterError> {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().stack_size(PARSER_STACK_BYTES);
         let parsed = thread.spawn_scoped(scope, parse).map_err(refused)?.join();
-        parsed.map_err(|_| refused("the parser has failed"))?
+        parsed.map_err(|_| refused("the parser failed"))?
     })
 }
 
@@ -276,7 +276,9 @@ impl Check {
         let is_operator = is_operator || [operators::IN, operators::NOT_STRICTLY_FALSE].contains(&name);
         if !is_operator && !FUNCTIONS.contains(&name) {
             let known = FUNCTIONS.join(", ");
-            return Err(refused(format!("there is no function {name}; there are {known}")));
+            return Err(refused(format!(
+                "there is no function {name}; the functions are {known}"
+            )));
         }
         if name == "matches" {
             let Some(Expr::Literal(LiteralValue::String(pattern))) = call.args.last().map(|last| &last.expr) else {
@@ -303,7 +305,7 @@ impl Check {
         let additions = self.additions;
         self.node(&mut each.iter_range, depth)?;
         if self.additions > additions {
-            return Err(refused("a loop can't go through the result of an addition"));
+            return Err(refused("a loop can't iterate over the result of an addition"));
         }
         let outer = self.variables.len();
         self.variables.extend([each.iter_var.clone(), each.accu_var.clone()]);
@@ -325,7 +327,7 @@ impl Check {
 
 fn unknown(name: &str) -> FilterError {
     let known = FIELDS.map(|field| format!("{RECORD}.{field}")).join(", ");
-    refused(format!("{name} is none of {known}"))
+    refused(format!("{name} is not one of {known}"))
 }
 
 #[cfg(test)]
@@ -390,7 +392,7 @@ mod tests {
         for (source, value, expected) in [
             ("record.value.from == 'Chur'", ORDER, "No such key: from"),
             ("record.offset / 0 == 1", ORDER, "Division by zero"),
-            ("record.offset", ORDER, "Its result is neither"),
+            ("record.offset", ORDER, "The result is neither"),
             ("record.value.size() > 0", &large, "JSON of more than"),
         ] {
             let found = answer(source, value);
@@ -415,8 +417,8 @@ mod tests {
         for (source, expected) in [
             ("record.offset >", "at character 16"),
             ("", "at character"),
-            ("record.topic == 'a'", "record.topic is none of record.partition, "),
-            ("value.total > 1", "value is none of"),
+            ("record.topic == 'a'", "record.topic is not one of record.partition, "),
+            ("value.total > 1", "value is not one of"),
             ("record.valueAsText.replace('', 'a') == ''", "no function replace"),
             ("record.valueAsText.matches(record.keyAsText)", "in quotes"),
             ("record.valueAsText.matches('(')", "not a regular expression"),

@@ -28,15 +28,15 @@ pub enum SearchScope {
 pub enum FilterError {
     #[error("The filter is longer than {BYTES_MAX} bytes")]
     TooLong,
-    #[error("The filter names a header without a text: write header.NAME:TEXT")]
+    #[error("The header filter has no search text: use header.NAME:TEXT")]
     HeaderWithoutText,
-    #[error("The text to match is not a regular expression")]
+    #[error("The pattern is not a regular expression")]
     NoExpression,
-    #[error("The regular expression repeats too much")]
+    #[error("The regular expression is too complex")]
     TooComplex,
-    #[error("The expression can't be read {0}")]
+    #[error("The expression has a syntax error {0}")]
     Syntax(String),
-    #[error("The expression can't be used: {0}")]
+    #[error("The expression is not supported: {0}")]
     Refused(String),
 }
 

@@ -136,6 +136,15 @@ impl<T> Merge<T> {
         }
     }
 
+    /// The size of the rows that wait for their turn.
+    pub fn held_bytes(&self) -> usize {
+        self.parts
+            .iter()
+            .flat_map(|part| &part.found)
+            .map(|found| found.bytes)
+            .sum()
+    }
+
     /// Whether everything was shown.
     pub fn is_done(&self) -> bool {
         self.parts
@@ -258,6 +267,25 @@ impl<T> Window<T> {
         self.span.to - self.next
     }
 
+    pub fn held_bytes(&self) -> usize {
+        self.found_bytes
+    }
+
+    /// Leaves at most `length` offsets to read. A later window covers the offsets that are given up.
+    pub fn shorten(&mut self, length: i64) {
+        match self.order {
+            _ if self.left() <= length => {}
+            Order::Oldest => self.span.to = self.next + length,
+            // The newest records are read last, so the window restarts near its end.
+            Order::Newest => {
+                self.span.from = self.span.to - length;
+                (self.next, self.edge) = (self.span.from, self.span.from);
+                (self.reached, self.found_bytes) = (None, 0);
+                self.found.clear();
+            }
+        }
+    }
+
     /// Whether a record belongs into the window, and there is room for it.
     pub fn takes(&self, offset: i64) -> bool {
         !self.is_full && (self.next..self.span.to).contains(&offset)
@@ -326,13 +354,17 @@ mod tests {
     /// Records of a topic: for each partition the offsets with their timestamps, and whether they are looked for.
     type Topic = Vec<Vec<(i64, i64, bool)>>;
 
-    fn read(topic: &Topic, window: &mut Window<i64>) {
+    fn read_some(topic: &Topic, window: &mut Window<i64>, records_max: i64) {
         let records = &topic[usize::try_from(window.partition()).unwrap()];
         for (offset, timestamp, is_wanted) in records {
-            if window.takes(*offset) {
+            if window.takes(*offset) && window.records < records_max {
                 window.pass(*offset, *timestamp, 10, is_wanted.then_some((10, *timestamp)));
             }
         }
+    }
+
+    fn read(topic: &Topic, window: &mut Window<i64>) {
+        read_some(topic, window, i64::MAX);
         window.skip_rest();
         assert_eq!(window.next(), None);
     }
@@ -359,6 +391,11 @@ mod tests {
                     Next::Read(windows) => {
                         assert!(!windows.is_empty());
                         for mut window in windows {
+                            // Every third window runs out of time after its first record.
+                            if window.span.to % 3 == 0 {
+                                read_some(topic, &mut window, 1);
+                                window.shorten(1);
+                            }
                             read(topic, &mut window);
                             merge.put(window);
                         }

@@ -7,6 +7,7 @@
 //! A live view can go on where a page ended: with `follow=true` and the cursor of the newest records it begins with what
 //! came after them; with the cursor of its own last progress it goes on there.
 
+mod csv;
 mod cursor;
 mod expression;
 mod filter;
@@ -33,6 +34,7 @@ use axum::routing::get;
 use axum::{Extension, Router};
 use klamm_client::Client;
 
+use self::csv::Columns;
 use self::follow::Follow;
 use self::look::Looker;
 use self::question::Question;
@@ -133,6 +135,10 @@ async fn export(asker: Asker, Path(topic): Path<String>, asked: Asked) -> Result
         Some("json") => (Output::Json, "json"),
         _ => return Err(Refusal::bad("The parameter format must be csv or json")),
     };
+    let columns = match output {
+        Output::Csv => asked.read("columns")?.unwrap_or_default(),
+        _ => Columns::default(),
+    };
     let mut question = Question::read(&asked)?;
     let filter = std::mem::replace(&mut question.filter, Ok(None));
     let filter = filter.map_err(|error| Refusal::bad(error.to_string()))?;
@@ -141,7 +147,7 @@ async fn export(asker: Asker, Path(topic): Path<String>, asked: Asked) -> Result
     let name = format!("{topic}.{ending}");
     let write = async move |out: Out| -> Result<Out, Stop> {
         let found = find(&client, &topic, &question).await?.whole()?;
-        let looker = Looker::new(shared.registry, question.key, question.value, filter, output);
+        let looker = Looker::new(shared.registry, question.key, question.value, filter, output).with_columns(columns);
         Search::new(client, &found, &question, looker, None, out).run().await
     };
     Ok(respond(headers(output, Some(&name)), open, write).await)

@@ -87,15 +87,15 @@ impl Question {
         };
         if question.partitions.len() > PARTITIONS_MAX {
             return Err(Refusal::bad(format!(
-                "At most {PARTITIONS_MAX} partitions can be chosen"
+                "At most {PARTITIONS_MAX} partitions can be selected"
             )));
         }
         if !(1..=LIMIT_MAX).contains(&question.limit) {
-            return Err(Refusal::bad(format!("The limit must lie between 1 and {LIMIT_MAX}")));
+            return Err(Refusal::bad(format!("The limit must be between 1 and {LIMIT_MAX}")));
         }
         let has_offset = matches!(question.from, From::Offset(_) | From::BeforeOffset(_));
         if has_offset && question.partitions.len() != 1 && question.cursor.is_none() {
-            return Err(Refusal::bad("An offset belongs to a partition, so choose exactly one"));
+            return Err(Refusal::bad("To seek to an offset, select exactly one partition"));
         }
         Ok(question)
     }
@@ -208,10 +208,10 @@ mod tests {
     fn what_is_wrong_is_named() {
         let cases = [
             ("from", "yesterday", "The parameter from: expected newest"),
-            ("from", "offset:5", "An offset belongs to a partition"),
-            ("limit", "0", "The limit must lie between 1 and 500"),
-            ("limit", "501", "The limit must lie"),
-            ("key", "xml", "The parameter key: \"xml\" is no format"),
+            ("from", "offset:5", "To seek to an offset"),
+            ("limit", "0", "The limit must be between 1 and 500"),
+            ("limit", "501", "The limit must be"),
+            ("key", "xml", "The parameter key: \"xml\" is not a valid format"),
             ("cursor", "?", "The parameter cursor: The cursor is not"),
             ("partition", "x", "The parameter partition"),
         ];

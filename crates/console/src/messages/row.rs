@@ -4,6 +4,7 @@ use klamm_client::{ConsumerRecord, DeadLetter, DeadLetterKind, TimestampType};
 use serde::Serialize;
 use serde_json::json;
 
+use super::csv::cell;
 use super::cursor::Cursor;
 use super::value::RenderedPayload;
 use crate::input::Long;
@@ -209,8 +210,12 @@ fn short(rendered: &RenderedPayload, bytes: usize) -> Cell {
         truncated: rendered.text.len() > TEXT_MAX,
         bytes: bytes.to_string(),
         schema,
-        error: rendered.error.clone(),
+        error: preview(&rendered.error).map(str::to_owned),
     }
+}
+
+fn preview(text: &Option<String>) -> Option<&str> {
+    text.as_deref().map(|text| start_of(text, TEXT_MAX))
 }
 
 fn start_of(text: &str, max: usize) -> &str {
@@ -223,13 +228,13 @@ fn dead_letter(record: &ConsumerRecord) -> serde_json::Value {
         return serde_json::Value::Null;
     };
     json!({
-        "topic": letter.topic,
+        "topic": preview(&letter.topic),
         "partition": letter.partition.map(|partition| partition.0),
         "offset": letter.offset.map(|offset| Long(offset.0)),
-        "error": letter.error,
-        "message": letter.message.as_deref().map(|message| start_of(message, TEXT_MAX)),
+        "error": preview(&letter.error),
+        "message": preview(&letter.message),
         "tries": letter.tries,
-        "reader": letter.reader,
+        "reader": preview(&letter.reader),
         "kind": match letter.kind {
             DeadLetterKind::Connect => "connect",
             DeadLetterKind::Spring => "spring",
@@ -268,20 +273,6 @@ fn csv(message: &Message<'_>) -> Vec<u8> {
         cell(&headers.collect::<Vec<_>>().join("\n")),
     ];
     format!("{},\r\n", cells.join(",")).into_bytes()
-}
-
-/// A cell of a table. Spreadsheets run what looks like a formula, so such a text gets a ' in front.
-fn cell(text: &str) -> String {
-    let may_be_formula = text.starts_with(['=', '+', '-', '@', '\t', '\r']) && text.parse::<f64>().is_err();
-    let text = if may_be_formula {
-        format!("'{text}")
-    } else {
-        text.to_owned()
-    };
-    match text.contains(['"', ',', '\n', '\r']) || text.starts_with(' ') || text.ends_with(' ') {
-        true => format!("\"{}\"", text.replace('"', "\"\"")),
-        false => text,
-    }
 }
 
 #[cfg(test)]

@@ -22,10 +22,14 @@ use crate::streams::{Out, Stop};
 /// A search stops after so many records, or after this time, with a cursor to go on.
 const RECORDS_MAX: u64 = 100_000;
 const TIME_MAX: Duration = Duration::from_secs(10);
+/// The extra time for finishing shortened windows. After that, only one more record per partition is read.
+const GRACE: Duration = Duration::from_secs(5);
 /// How often progress is told.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// What is kept of all partitions until its turn comes.
 const FOUND_BYTES_MAX: usize = 4 << 20;
+/// One row per partition is kept whatever its size. A search fails if these rows exceed this limit.
+const HELD_BYTES_MAX: usize = 256 << 20;
 /// Partitions that are read at once, and about how many bytes of records, decompressed.
 const FETCHED_MAX: usize = 8;
 pub const FETCHED_BYTES_MAX: usize = 4 << 20;
@@ -62,7 +66,7 @@ pub async fn fetch(
     config: &ConsumerConfig,
 ) -> Result<BTreeMap<TopicPartition, Result<FetchedRecords, ConsumeError>>, Refusal> {
     let fetched = timeout(FETCH_MAX, client.fetch(from, config)).await;
-    Ok(fetched.map_err(|_| Refusal::too_late("The leaders of the topic do not answer"))??)
+    Ok(fetched.map_err(|_| Refusal::too_late("The partition leaders are not responding"))??)
 }
 
 /// Looks up the offsets that a question is about.
@@ -127,7 +131,7 @@ async fn find_once(client: &Client, topic: &str, question: &Question) -> Result<
             (.., failure) => {
                 let reason = failure.unwrap_or(ErrorCode::LeaderNotAvailable).sentence();
                 found.problems.push(format!(
-                    "{key} can't be read now, so its messages are missing: {reason}"
+                    "Partition {key} is unavailable, so its records are missing: {reason}"
                 ));
             }
         }
@@ -151,6 +155,8 @@ pub struct Search {
     rows: u64,
     has_head: bool,
     started: Instant,
+    /// When the open windows are shortened next. An export has no deadline.
+    deadline: Option<Instant>,
     told: Instant,
     out: Out,
 }
@@ -198,6 +204,7 @@ impl Search {
             rows: 0,
             has_head: false,
             started: now,
+            deadline: limit.map(|_| now + TIME_MAX),
             told: now,
             out,
         }
@@ -246,7 +253,7 @@ impl Search {
     async fn begin(&mut self) -> Result<(), Stop> {
         match std::mem::replace(&mut self.has_head, true) {
             true => Ok(()),
-            false => self.out.write(self.looker.output().head().as_bytes()).await,
+            false => self.out.write(&self.looker.head()).await,
         }
     }
 
@@ -268,7 +275,7 @@ impl Search {
     }
 
     async fn tell_problem(&mut self, problem: &str) -> Result<(), Stop> {
-        let row = self.looker.output().problem(problem);
+        let row = self.looker.problem(problem);
         self.write(&row).await
     }
 
@@ -290,7 +297,9 @@ impl Search {
     async fn read(&mut self, mut windows: Vec<Window<Vec<u8>>>) -> Result<(), Stop> {
         let key = |window: &Window<_>| TopicPartition::new(Arc::clone(&self.topic), window.partition());
         let keys: Vec<TopicPartition> = windows.iter().map(key).collect();
+        let held_before = self.merge.held_bytes();
         loop {
+            self.shorten_if_overdue(&mut windows);
             let open = keys.iter().zip(&windows);
             let open = open.filter_map(|(key, window)| Some((key.clone(), Offset(window.next()?))));
             let open: BTreeMap<TopicPartition, Offset> = open.take(FETCHED_MAX).collect();
@@ -309,12 +318,39 @@ impl Search {
                     None => {}
                 }
             }
+            if held_before + windows.iter().map(Window::held_bytes).sum::<usize>() > HELD_BYTES_MAX {
+                let mib = HELD_BYTES_MAX >> 20;
+                let message = format!("Sorting these records needs more than {mib} MiB: select fewer partitions");
+                return Err(Refusal::bad(message).into());
+            }
             self.tell_progress().await?;
         }
         for window in windows {
             self.merge.put(window);
         }
         Ok(())
+    }
+
+    fn is_overdue(&self) -> bool {
+        self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
+    }
+
+    /// A window of slow records could take hours. Shortened windows still finish, so the cursor advances.
+    fn shorten_if_overdue(&mut self, windows: &mut [Window<Vec<u8>>]) {
+        if !self.is_overdue() {
+            return;
+        }
+        self.deadline = Some(self.started + TIME_MAX + GRACE);
+        // At the pace so far, a quarter of the scanned records take half of the grace period.
+        let affordable = if self.is_overdue() {
+            0
+        } else {
+            self.progress.scanned / 4
+        };
+        let length = i64::try_from(affordable / windows.len().max(1) as u64).unwrap_or(1);
+        for window in windows {
+            window.shorten(length.max(1));
+        }
     }
 
     fn config(&self, records_max: i64) -> ConsumerConfig {
@@ -353,6 +389,9 @@ impl Search {
             let row = self.looker.look(record).await?.map(|row| (row.len(), row));
             window.pass(record.offset.0, record.timestamp.0, size(record), row);
             self.progress.scanned += 1;
+            if self.is_overdue() {
+                return Ok(());
+            }
         }
         window.skip_to(fetched.next.0);
         Ok(())

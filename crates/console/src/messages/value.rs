@@ -67,7 +67,7 @@ impl FromStr for Format {
         let found = FORMATS.iter().find(|(name, _)| *name == text);
         found.map(|(_, format)| *format).ok_or_else(|| {
             let names: Vec<&str> = FORMATS.iter().map(|(name, _)| *name).collect();
-            format!("{text:?} is no format; there are {}", names.join(", "))
+            format!("{text:?} is not a valid format; expected one of {}", names.join(", "))
         })
     }
 }
@@ -140,7 +140,7 @@ pub fn show(payload: &[u8], format: Format, named: Option<(&Named<'_>, &Known)>,
                 },
             };
         }
-        (Format::Schema(_), None) => Err("It does not name a schema".to_owned()),
+        (Format::Schema(_), None) => Err("No schema id found".to_owned()),
         (Format::Text, _) => utf8(payload),
         (Format::Json, _) => json(payload),
         (Format::Hex, _) => Ok(hex(start(payload, max))),
@@ -207,13 +207,13 @@ fn hex(bytes: &[u8]) -> String {
 fn utf8(payload: &[u8]) -> Result<String, String> {
     let text = std::str::from_utf8(payload);
     text.map(str::to_owned)
-        .map_err(|error| format!("It is no text: {error}"))
+        .map_err(|error| format!("Invalid UTF-8: {error}"))
 }
 
 fn json(payload: &[u8]) -> Result<String, String> {
     match serde_json::from_slice::<IgnoredAny>(payload) {
         Ok(_) => utf8(payload),
-        Err(error) => Err(format!("It is no JSON: {error}")),
+        Err(error) => Err(format!("Invalid JSON: {error}")),
     }
 }
 
@@ -226,12 +226,14 @@ impl Number {
             Number::Float => payload.try_into().map(|bytes| f32::from_be_bytes(bytes).to_string()),
             Number::Double => payload.try_into().map(|bytes| f64::from_be_bytes(bytes).to_string()),
         };
-        rendered.map_err(|_| format!("It has {} bytes, which is no such number", payload.len()))
+        rendered.map_err(|_| format!("{} bytes is the wrong length for this number type", payload.len()))
     }
 
     fn read(self, text: &str) -> Result<Vec<u8>, String> {
         fn number<T: FromStr>(text: &str) -> Result<T, String> {
-            text.trim().parse().map_err(|_| format!("{text:?} is no such number"))
+            text.trim()
+                .parse()
+                .map_err(|_| format!("{text:?} is not a valid number of this type"))
         }
         Ok(match self {
             Number::Short => number::<i16>(text)?.to_be_bytes().to_vec(),
@@ -251,12 +253,12 @@ pub fn read(text: &str, format: Format, schema: Option<&(u32, Schema)>) -> Resul
         Format::Hex => unhex(text),
         Format::Base64 => STANDARD
             .decode(text.trim())
-            .map_err(|error| format!("It is no base64: {error}")),
+            .map_err(|error| format!("Invalid Base64: {error}")),
         Format::Number(number) => number.read(text),
         Format::Schema(kind) => match schema {
-            None => Err("There is no schema for it".to_owned()),
+            None => Err("This format requires a schema".to_owned()),
             Some((_, schema)) if schema.kind() != kind => {
-                Err(format!("Its schema is of the type {}, not {kind}", schema.kind()))
+                Err(format!("The schema's type is {}, not {kind}", schema.kind()))
             }
             Some((id, schema)) => match schema.from_json(text) {
                 Ok(payload) => Ok(prefix::write(*id, &payload)),
@@ -274,8 +276,8 @@ fn unhex(text: &str) -> Result<Vec<u8>, String> {
         .collect();
     match digits.as_deref().map(|digits| digits.as_chunks::<2>()) {
         Some((pairs, [])) => Ok(pairs.iter().map(|[high, low]| ((high << 4) | low) as u8).collect()),
-        Some(_) => Err("It has an odd number of hexadecimal digits".to_owned()),
-        None => Err("It contains something else than hexadecimal digits".to_owned()),
+        Some(_) => Err("Odd number of hexadecimal digits".to_owned()),
+        None => Err("Invalid hexadecimal digit".to_owned()),
     }
 }
 

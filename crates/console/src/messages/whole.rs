@@ -1,30 +1,33 @@
 //! A single key, value or header, whole: the bytes, or with `format` the text.
+//!
+//! A value can be very large, so these responses count towards the limit on open streams.
 
 use std::time::Duration;
 
-use axum::Extension;
-use axum::extract::{Path, State};
+use axum::body::Bytes;
+use axum::extract::Path;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
-use axum::response::{IntoResponse, Response};
+use axum::http::{HeaderMap, HeaderValue};
+use axum::response::Response;
 use klamm_client::{Client, ConsumeError, ConsumerConfig, ConsumerRecord, IsolationLevel, Offset, TopicPartition};
 use klamm_serdes::prefix::{KEY_HEADER, VALUE_HEADER};
 
-use super::attachment;
 use super::look::Looker;
 use super::row::Output;
 use super::value::Format;
-use crate::Shared;
+use super::{Asker, attachment};
 use crate::input::Asked;
 use crate::refusal::{Refusal, needs};
+use crate::streams::{OpenStream, Out, Stop, respond};
 use crate::topics::must_exist;
 
 pub async fn part(
-    State(shared): State<Shared>,
-    Extension(client): Extension<Client>,
+    asker: Asker,
     Path((topic, partition, offset, part)): Path<(String, i32, i64, String)>,
     asked: Asked,
 ) -> Result<Response, Refusal> {
-    let record = find(&client, &topic, partition, offset).await?;
+    let open = asker.open()?;
+    let record = find(&asker.client, &topic, partition, offset).await?;
     let (payload, header) = match part.as_str() {
         "key" => (&record.key, KEY_HEADER),
         "value" => (&record.value, VALUE_HEADER),
@@ -38,33 +41,43 @@ pub async fn part(
         return Err(Refusal::not_found(format!("The {part} is null")));
     };
     let Some(format) = asked.read::<Format>("format")? else {
-        return Ok(bytes(&format!("{topic}-{partition}-{offset}.{part}"), payload.clone()));
+        let headers = download(&format!("{topic}-{partition}-{offset}.{part}"));
+        return Ok(send(headers, open, payload.clone()).await);
     };
-    let mut looker = Looker::new(shared.registry, format, format, None, Output::Json);
+    let mut looker = Looker::new(asker.shared.registry, format, format, None, Output::Json);
     let shown = looker
         .show(Some(payload), &record.headers, header, format, usize::MAX)
         .await;
     let text = shown.map(|shown| shown.text).unwrap_or_default();
-    Ok(([(CONTENT_TYPE, "text/plain; charset=utf-8")], text).into_response())
+    let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"))]);
+    Ok(send(headers, open, text.into()).await)
 }
 
 pub async fn header(
-    Extension(client): Extension<Client>,
+    asker: Asker,
     Path((topic, partition, offset, index)): Path<(String, i32, i64, usize)>,
 ) -> Result<Response, Refusal> {
-    let record = find(&client, &topic, partition, offset).await?;
+    let open = asker.open()?;
+    let record = find(&asker.client, &topic, partition, offset).await?;
     let value = record.headers.get(index).and_then(|header| header.value.clone());
     let value = value.ok_or_else(|| Refusal::not_found(format!("The message has no header {index}, or it is null")))?;
-    Ok(bytes(&format!("{topic}-{partition}-{offset}.header-{index}"), value))
+    let headers = download(&format!("{topic}-{partition}-{offset}.header-{index}"));
+    Ok(send(headers, open, value).await)
 }
 
-fn bytes(name: &str, payload: axum::body::Bytes) -> Response {
-    let headers = [
-        (CONTENT_TYPE, "application/octet-stream".parse().ok()),
-        (CONTENT_DISPOSITION, Some(attachment(name))),
-    ];
-    let headers = headers.into_iter().filter_map(|(name, value)| Some((name, value?)));
-    (headers.collect::<axum::http::HeaderMap>(), payload).into_response()
+fn download(name: &str) -> HeaderMap {
+    HeaderMap::from_iter([
+        (CONTENT_TYPE, HeaderValue::from_static("application/octet-stream")),
+        (CONTENT_DISPOSITION, attachment(name)),
+    ])
+}
+
+async fn send(headers: HeaderMap, open: OpenStream, payload: Bytes) -> Response {
+    let write = async move |mut out: Out| -> Result<Out, Stop> {
+        out.write(&payload).await?;
+        Ok(out)
+    };
+    respond(headers, open, write).await
 }
 
 async fn find(client: &Client, topic: &str, partition: i32, offset: i64) -> Result<ConsumerRecord, Refusal> {

@@ -21,6 +21,8 @@ async fn the_pages_get_what_they_ask_for() {
     messages::formats(&api).await;
     messages::new(&api).await;
     messages::files(&api).await;
+    messages::columns(&api).await;
+    messages::downloads_count_as_streams(&api).await;
     messages::statistics(&api).await;
     groups::lag(&api).await;
     groups::offsets(&api).await;
@@ -174,7 +176,7 @@ async fn dead_letters(api: &Api) {
     let (status, refused) = api.post("/api/dead-letters/replay", &places(&["2", "0"])).await;
     let message = refused["message"].as_str().unwrap();
     assert!(
-        status == 400 && message.starts_with("Sent again: 1; not sent: 1 (0/2)"),
+        status == 400 && message.starts_with("Replayed: 1; failed: 1 (0/2)"),
         "{message}"
     );
 }
@@ -210,6 +212,8 @@ async fn cluster_and_users(api: &Api) {
         (&cluster["id"], &cluster["controller"]),
         (&session["cluster"], &json!(1))
     );
+    let all_up = json!({"brokers": [{"id": 1, "fenced": false}], "unreachable": [], "lacksController": false});
+    assert_eq!(api.get("/api/cluster?liveness=true").await, all_up);
     let broker = &cluster["brokers"][0];
     assert!(
         broker["leaders"].as_u64().unwrap() > 5 && broker["disk"]["total"].is_string(),

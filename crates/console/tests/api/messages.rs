@@ -216,10 +216,10 @@ pub async fn new(api: &Api) {
     assert_eq!(headers, [&json!("b"), &Value::Null, &json!("ff")]);
 
     let cases = [
-        (json!({"value": "{", "valueFormat": "json"}), "The value: It is no JSON"),
+        (json!({"value": "{", "valueFormat": "json"}), "The value: Invalid JSON"),
         (
             json!({"key": "x", "keyFormat": "hex"}),
-            "The key: It contains something else",
+            "The key: Invalid hexadecimal digit",
         ),
         (
             json!({"value": "{}", "valueFormat": "avro"}),
@@ -268,4 +268,34 @@ pub async fn files(api: &Api) {
         json!([])
     );
     assert_eq!(api.status("/api/topics/haystack/export?format=xls").await, 400);
+}
+
+pub async fn columns(api: &Api) {
+    api.topic("columns", 1).await;
+    let value = r#"{"total": 1.10, "items": [{"sku": "a;=b"}]}"#;
+    let record = ProducerRecord::to("columns").key(r#"{"id":9007199254740993}"#);
+    api.send(record.value(value).header("trace.id", "abc")).await;
+    let address = "/api/topics/columns/export?format=csv&columns=";
+    let chosen = "key.id,total,value.items%5B0%5D.sku,missing,header.trace.id";
+    let csv = support::text(api.response(&format!("{address}{chosen}")).await).await;
+    assert!(
+        csv.contains(",problem,key.id,total,value.items[0].sku,missing,header.trace.id\r\n"),
+        "{csv}"
+    );
+    assert!(csv.ends_with(",,9007199254740993,1.10,\"a;'=b\",,abc\r\n"), "{csv}");
+    assert_eq!(api.status(&format!("{address}a,b,c,d,e,f,g")).await, 400);
+}
+
+pub async fn downloads_count_as_streams(api: &Api) {
+    let console = api.with(klamm_console::Changes::Allowed);
+    let live = (0..32).map(|_| console.lines("/api/topics/formats/messages?follow=true"));
+    let _open = futures_util::future::join_all(live).await;
+    for part in ["value", "value?format=hex", "headers/0"] {
+        assert_eq!(
+            console
+                .status(&format!("/api/topics/formats/messages/0/0/{part}"))
+                .await,
+            429
+        );
+    }
 }

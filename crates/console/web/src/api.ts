@@ -50,7 +50,7 @@ export async function ask(method: Method, address: string, body?: unknown, signa
     answer = await fetch(address, init);
   } catch (error) {
     if (signal?.aborted) throw error;
-    throw new ApiError(0, "NO_ANSWER", "The node doesn't answer. This page tries again by itself.");
+    throw new ApiError(0, "NO_ANSWER", "The node is not responding.");
   }
   if (!answer.ok) throw await refusal(answer);
   return answer;
@@ -62,7 +62,7 @@ async function refusal(answer: Response): Promise<ApiError> {
     const { error, error_code, message } = JSON.parse(text) as Record<string, unknown>;
     return new ApiError(answer.status, String(error ?? error_code ?? ""), sentence(String(message ?? text)));
   } catch {
-    return new ApiError(answer.status, "", sentence(text.trim() || `The node answered with status ${answer.status}.`));
+    return new ApiError(answer.status, "", sentence(text.trim() || `The node responded with status ${answer.status}.`));
   }
 }
 

@@ -18,6 +18,7 @@ import { TopicPage } from "./pages/topic";
 import { Topics } from "./pages/topics";
 import { Transactions } from "./pages/transactions";
 import { Icon } from "./parts/icon";
+import { Outage } from "./parts/outage";
 import { Empty, Show } from "./parts/state";
 import { route } from "./route";
 import { closeNotice, notices, session, theme, zone, type Theme } from "./state";
@@ -46,10 +47,11 @@ export function App(): JSX.Element {
   return (
     <div class="app">
       <a class="skip" href="#main" onClick={skip}>
-        Skip to the content
+        Skip to content
       </a>
       <Navigation area={area} />
       <main id="main" tabIndex={-1}>
+        <Outage />
         <Show of={loaded}>{() => <Page path={path} />}</Show>
       </main>
       <Choices />
@@ -57,7 +59,7 @@ export function App(): JSX.Element {
         {notices.value.map(({ id, text, isError }) => (
           <p key={id} class={isError ? "notice bad" : "notice"}>
             {text}
-            <button type="button" class="quiet icon" aria-label="Close this notice" onClick={() => closeNotice(id)}>
+            <button type="button" class="quiet icon" aria-label="Dismiss" onClick={() => closeNotice(id)}>
               ✕
             </button>
           </p>
@@ -84,7 +86,7 @@ function Page({ path }: { path: string[] }): JSX.Element {
       return name === undefined ? <ClusterPage /> : <BrokerPage key={name} id={name} tab={tab ?? "settings"} />;
     case "schemas":
       if (!session.value?.schemas) {
-        return <Empty title="The schema registry is switched off">This node runs with http_schema_registry=false.</Empty>;
+        return <Empty title="The schema registry is disabled">This node runs with http_schema_registry=false.</Empty>;
       }
       return name === undefined ? <Schemas /> : <SchemaPage key={name} subject={name} />;
     case "dead-letters":
@@ -97,8 +99,8 @@ function Page({ path }: { path: string[] }): JSX.Element {
       if (session.value?.dev) return <Failures />;
   }
   return (
-    <Empty title="There is no such page">
-      <a href="#/topics">Go to the topics</a>
+    <Empty title="Page not found">
+      <a href="#/topics">Go to topics</a>
     </Empty>
   );
 }
@@ -131,16 +133,16 @@ function Choices(): JSX.Element {
   return (
     <footer class="choices">
       <label>
-        <span>Times</span>
+        <span>Time zone</span>
         <select value={zone.value} onChange={(event) => (zone.value = event.currentTarget.value as Zone)}>
           <option value="local">Local ({zoneName(Date.now())})</option>
           <option value="utc">UTC</option>
         </select>
       </label>
       <label>
-        <span>Colours</span>
+        <span>Theme</span>
         <select value={theme.value} onChange={(event) => (theme.value = event.currentTarget.value as Theme)}>
-          <option value="system">As the system</option>
+          <option value="system">System</option>
           <option value="light">Light</option>
           <option value="dark">Dark</option>
         </select>

@@ -17,7 +17,7 @@ test("sizes have a fitting unit", () => {
 });
 
 test("only counts that could be more even have a skew", () => {
-  deepEqual([10, 20, 0].map((value, _, all) => skew(value, all)), ["", "+100 %", "−100 %"]);
+  deepEqual([10, 20, 0].map((value, _, all) => skew(value, all)), ["", "+100%", "−100%"]);
   deepEqual([1, 0, 0].map((value, _, all) => skew(value, all)), ["", "", ""]);
   deepEqual(skew(0, [0, 0]), "");
 });

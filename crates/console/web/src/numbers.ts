@@ -41,11 +41,17 @@ export function bytes(value: string | number): string {
   return `${unit > 0 && rest < 9.95 ? rest.toFixed(1) : Math.round(rest)} ${UNITS[unit]}`;
 }
 
-/** How far a count lies from the mean of all, such as `+25 %`. Empty if they can't be spread more evenly. */
+/** The top of a chart's axis: a round, even number that is at least `highest`. */
+export function axisTop(highest: number): number {
+  const step = 2 * 10 ** Math.floor(Math.log10(Math.max(1, highest - 1)));
+  return Math.max(1, Math.ceil(highest / step)) * step;
+}
+
+/** How far a count lies from the mean of all, such as `+25%`. Empty if they can't be spread more evenly. */
 export function skew(value: number, all: number[]): string {
   const mean = all.reduce((a, b) => a + b, 0) / all.length;
   if (Math.abs(value - mean) < 1) return "";
-  return `${value > mean ? "+" : "−"}${Math.round((Math.abs(value - mean) / mean) * 100)} %`;
+  return `${value > mean ? "+" : "−"}${Math.round((Math.abs(value - mean) / mean) * 100)}%`;
 }
 
 /** Compares names as people do: `a2` comes before `a10`. `Intl.Collator` would delay the first view by 18 ms. */

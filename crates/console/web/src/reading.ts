@@ -19,14 +19,18 @@ export interface Wish {
 export const PLAIN_FORMATS = [
   ["text", "Text"],
   ["json", "JSON"],
-  ["hex", "Hexadecimal"],
+  ["hex", "Hex"],
   ["base64", "Base64"],
-  ["short", "Number, 2 bytes"],
-  ["int", "Number, 4 bytes"],
-  ["long", "Number, 8 bytes"],
-  ["float", "Float, 4 bytes"],
-  ["double", "Float, 8 bytes"],
+  ["short", "Short"],
+  ["int", "Integer"],
+  ["long", "Long"],
+  ["float", "Float"],
+  ["double", "Double"],
 ] as const;
+
+export const ALL_FORMATS = [...PLAIN_FORMATS, ["avro", "Avro"], ["protobuf", "Protobuf"], ["json-schema", "JSON Schema"]] as const;
+
+export const formatName = (format: string): string => ALL_FORMATS.find(([id]) => id === format)?.[1] ?? format;
 
 /** Whether newer records come first. */
 export const goesBack = ({ from }: Wish): boolean => from === "newest" || from.startsWith("before-");
@@ -57,11 +61,11 @@ export function wishQuery({ from, partitions, filter, key, value }: Wish): Recor
 /** What the server is asked, or what is still missing. */
 export function asked(wish: Wish): { values: Record<string, string | number[]> } | { missing: string } {
   const partitions = partitionList(wish.partitions);
-  if (partitions === null) return { missing: "Write partitions as 0, 2-5." };
+  if (partitions === null) return { missing: "Enter partitions in the form 0, 2-5." };
   if (wish.from.endsWith("time:")) return { missing: "Choose a time." };
   if (wish.from.includes("offset:")) {
-    if (partitions.length !== 1) return { missing: "An offset belongs to a partition: write its number, too." };
-    if (!/offset:\d+$/.test(wish.from)) return { missing: "Write an offset." };
+    if (partitions.length !== 1) return { missing: "To seek to an offset, enter exactly one partition." };
+    if (!/offset:\d+$/.test(wish.from)) return { missing: "Enter an offset." };
   }
   return { values: { ...wishQuery(wish), partition: partitions } };
 }

@@ -5,7 +5,7 @@ export function readSettings(text: string): Record<string, string> {
   return Object.fromEntries(
     pairs.map((line) => {
       const at = line.indexOf("=");
-      if (at < 1) throw new Error(`“${line}” is no setting: write name=value.`);
+      if (at < 1) throw new Error(`“${line}” is not a valid setting: use name=value.`);
       return [line.slice(0, at).trim(), line.slice(at + 1).trim()];
     }),
   );

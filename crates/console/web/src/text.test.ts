@@ -46,5 +46,6 @@ test("differences are found line by line", () => {
 
 test("a name stays text in a spreadsheet", () => {
   const rows = [{ name: "=1+1", lag: "-5" }, { name: 'a,"b"', lag: null }];
+  deepEqual(csv([{ a: "x;y", b: 'x;=1;"@2', c: "x\n+1" }]), `a,b,c\r\n"x;y","x;'=1;""'@2","x\n'+1"\r\n`);
   deepEqual(csv(rows), `name,lag\r\n'=1+1,-5\r\n"a,""b""",\r\n`);
 });

@@ -49,12 +49,12 @@ export function command(words: string[], last: string): string {
 
 export type Cells = Record<string, string | number | boolean | null | undefined>;
 
-/** A table with the names of the first row as its head. A spreadsheet must not take a text for a formula. */
+/** A table with the names of the first row as its head. Formulas are escaped as in `messages/csv.rs`. */
 export function csv(rows: Cells[]): string {
   const cell = (value: Cells[string]): string => {
-    const plain = String(value ?? "");
+    const plain = String(value ?? "").replace(/([;\n\r]"*)([=+\-@])/g, "$1'$2");
     const text = /^[=+\-@\t\r]/.test(plain) && !/^-\d+$/.test(plain) ? `'${plain}` : plain;
-    return /[",\n\r]|^ | $/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
+    return /[",;\t\n\r]|^ | $/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
   };
   const names = Object.keys(rows[0] ?? {});
   return [names, ...rows.map((row) => names.map((name) => row[name]))].map((cells) => `${cells.map(cell).join(",")}\r\n`).join("");

@@ -30,11 +30,18 @@ export function tone(happened: ClusterHappened): Tone {
   }
 }
 
+/** The console says "node" and "down" everywhere, so the history's sentences do too. */
+const inConsoleTerms = (text: string): string =>
+  text
+    .replace(/^broker (\d+) fenced/, "node $1 is down (fenced)")
+    .replace(/^broker (\d+) unfenced/, "node $1 is up (unfenced)")
+    .replace(/\bbroker (?=\d)/g, "node ");
+
 export function tell(entries: Iterable<Entry>): Told[] {
   const told = new Map<string, Told>();
   for (const { at_ms, text, happened } of entries) {
     const key = `${at_ms} ${text}`;
-    const one = told.get(key) ?? { at: at_ms, text, tone: tone(happened), isLeadership: true, places: new Map() };
+    const one = told.get(key) ?? { at: at_ms, text: inConsoleTerms(text), tone: tone(happened), isLeadership: true, places: new Map() };
     told.set(key, one);
     if (happened.what !== "partition_changed") continue;
     one.isLeadership = happened.before.leader !== happened.after.leader;

@@ -20,8 +20,8 @@ export function Access(): JSX.Element {
       <Heading title="Access" />
       {session.value?.security === false && (
         <p class="note">
-          Everybody may do everything here: logins and access rules are off. The setting <code>authorization=on</code> switches
-          the rules on.
+          Authentication and ACLs are disabled, so everyone has full access. Set <code>authorization=on</code> to enforce
+          ACLs.
         </p>
       )}
       <Users />
@@ -36,7 +36,7 @@ function Users(): JSX.Element {
   const [deleted, setDeleted] = useState<string>();
   const columns: Column<User>[] = [
     { id: "name", name: "User", cell: ({ name }) => <span class="name">{name}</span> },
-    { id: "mechanisms", name: "Logs in with", cell: ({ mechanisms }) => mechanisms.join(", ") },
+    { id: "mechanisms", name: "Mechanisms", cell: ({ mechanisms }) => mechanisms.join(", ") },
   ];
   columns.push(...changeColumn<User>("Delete…", ({ name }) => `Delete the user ${name}`, ({ name }) => setDeleted(name)));
   const remove = async (): Promise<void> => {
@@ -51,14 +51,14 @@ function Users(): JSX.Element {
           users.length > 0 ? (
             <Table label="Users" columns={columns} rows={users} keyOf={({ name }) => name} />
           ) : (
-            <Empty title="There are no users yet">A user logs in with a name and a password.</Empty>
+            <Empty title="There are no users yet">Users authenticate with a name and a password.</Empty>
           )
         }
       </Show>
       {isCreating && <CreateUser onClose={() => setCreating(false)} onDone={loaded.reload} />}
       {deleted !== undefined && (
         <DeleteDialog what="user" name={deleted} onDelete={remove} onClose={() => setDeleted(undefined)}>
-          <p>Connections that are open go on until they log in again.</p>
+          <p>Open connections keep working until they re-authenticate.</p>
         </DeleteDialog>
       )}
     </>
@@ -86,14 +86,12 @@ function CreateUser({ onClose, onDone }: Done): JSX.Element {
   const isReady = name !== "" && password !== "";
   return (
     <FormDialog title="Create a user" action="Create" isReady={isReady} onSubmit={create} onClose={onClose}>
-      <p>If there is such a user, the password is changed.</p>
+      <p>If the user already exists, this changes the password.</p>
       <Field label="Name" autoFocus value={name} onChange={setName} />
       <Field label="Password" type="password" autocomplete="new-password" value={password} onChange={setPassword} />
     </FormDialog>
   );
 }
-
-const words = (name: string): string => name.toLowerCase().replaceAll("_", " ");
 
 function isAbout(topic: string, { resourceType, resource, patternType }: Rule): boolean {
   const fits = /prefixed/i.test(patternType) ? topic.startsWith(resource) : resource === topic || resource === "*";
@@ -101,27 +99,20 @@ function isAbout(topic: string, { resourceType, resource, patternType }: Rule): 
 }
 
 const RULE_COLUMNS: Column<Rule>[] = [
-  { id: "who", name: "Who", cell: ({ principal }) => <span class="name">{principal}</span> },
+  { id: "principal", name: "Principal", cell: ({ principal }) => <span class="name">{principal}</span> },
+  { id: "permission", name: "Permission", cell: ({ permission }) => (/deny/i.test(permission) ? <Badge tone="bad">Deny</Badge> : permission) },
+  { id: "operation", name: "Operation", cell: ({ operation }) => operation },
   {
-    id: "may",
-    name: "May",
-    cell: ({ permission, operation }) => (
-      <>
-        {/deny/i.test(permission) && <Badge tone="bad">not</Badge>} {words(operation)}
-      </>
-    ),
-  },
-  {
-    id: "what",
-    name: "What",
+    id: "resource",
+    name: "Resource",
     cell: ({ resourceType, resource, patternType }) => (
       <>
-        {words(resourceType)} <span class="name">{resource}</span>
-        {/prefixed/i.test(patternType) && "…"}
+        {resourceType} <span class="name">{resource}</span>
+        {/prefixed/i.test(patternType) && <Badge tone="plain">prefixed</Badge>}
       </>
     ),
   },
-  { id: "host", name: "From", isExtra: true, cell: ({ host }) => (host === "*" ? "anywhere" : host) },
+  { id: "host", name: "Host", isExtra: true, cell: ({ host }) => host },
 ];
 
 /** All rules, or those that apply to a topic. */
@@ -132,34 +123,34 @@ export function Rules({ topic }: { topic?: string }): JSX.Element {
   });
   const [isCreating, setCreating] = useState(false);
   const [deleted, setDeleted] = useState<Rule>();
-  const columns = [...RULE_COLUMNS, ...changeColumn<Rule>("Delete…", ({ principal }) => `Delete a rule for ${principal}`, setDeleted)];
+  const columns = [...RULE_COLUMNS, ...changeColumn<Rule>("Delete…", ({ principal }) => `Delete an ACL for ${principal}`, setDeleted)];
   const remove = async (): Promise<void> => {
     await send("DELETE", "api/rules", deleted);
     loaded.reload();
   };
   return (
     <>
-      <Section title="Rules" action="Create a rule…" onClick={() => setCreating(true)} />
+      <Section title="ACLs" action="Create an ACL…" onClick={() => setCreating(true)} />
       <Show of={loaded}>
         {({ rules }) =>
           rules.length > 0 ? (
             <Table
-              label="Rules"
+              label="ACLs"
               columns={columns}
               rows={[...rules].sort((a, b) => compareNames(a.principal, b.principal) || compareNames(a.resource, b.resource))}
               keyOf={(rule) => Object.values(rule).join(" ")}
             />
           ) : (
-            <Empty title="There are no rules yet">A rule allows or forbids a user something.</Empty>
+            <Empty title="There are no ACLs yet">An ACL allows or denies a principal an operation on a resource.</Empty>
           )
         }
       </Show>
       {isCreating && <CreateRule topic={topic} onClose={() => setCreating(false)} onDone={loaded.reload} />}
       {deleted && (
-        <FormDialog title="Delete a rule" action="Delete" isDangerous onSubmit={remove} onClose={() => setDeleted(undefined)}>
+        <FormDialog title="Delete an ACL" action="Delete" isDangerous onSubmit={remove} onClose={() => setDeleted(undefined)}>
           <p>
-            The rule about <strong class="name">{deleted.principal}</strong>, {deleted.operation.toLowerCase()} and{" "}
-            {deleted.resourceType.toLowerCase()} <strong class="name">{deleted.resource}</strong> counts no longer.
+            This deletes the ACL for <strong class="name">{deleted.principal}</strong>: {deleted.permission} {deleted.operation} on{" "}
+            {deleted.resourceType} <strong class="name">{deleted.resource}</strong>.
           </p>
         </FormDialog>
       )}
@@ -168,58 +159,58 @@ export function Rules({ topic }: { topic?: string }): JSX.Element {
 }
 
 const CHOICES: Record<"permission" | "operation" | "resourceType" | "patternType", string[]> = {
-  permission: ["ALLOW", "DENY"],
+  permission: ["Allow", "Deny"],
   operation: [
-    "ALL",
-    "READ",
-    "WRITE",
-    "CREATE",
-    "DELETE",
-    "ALTER",
-    "DESCRIBE",
-    "CLUSTER_ACTION",
-    "DESCRIBE_CONFIGS",
-    "ALTER_CONFIGS",
-    "IDEMPOTENT_WRITE",
+    "All",
+    "Read",
+    "Write",
+    "Create",
+    "Delete",
+    "Alter",
+    "Describe",
+    "ClusterAction",
+    "DescribeConfigs",
+    "AlterConfigs",
+    "IdempotentWrite",
   ],
-  resourceType: ["TOPIC", "GROUP", "CLUSTER", "TRANSACTIONAL_ID"],
-  patternType: ["LITERAL", "PREFIXED"],
+  resourceType: ["Topic", "Group", "Cluster", "TransactionalId"],
+  patternType: ["Literal", "Prefixed"],
 };
 
 function CreateRule({ topic = "", onClose, onDone }: Done & { topic: string | undefined }): JSX.Element {
   const [rule, setRule] = useState<Rule>({
     principal: "User:",
     host: "*",
-    operation: "READ",
-    permission: "ALLOW",
-    resourceType: "TOPIC",
+    operation: "Read",
+    permission: "Allow",
+    resourceType: "Topic",
     resource: topic,
-    patternType: "LITERAL",
+    patternType: "Literal",
   });
-  const isCluster = rule.resourceType === "CLUSTER";
+  const isCluster = rule.resourceType === "Cluster";
   const create = async (): Promise<void> => {
-    await send("POST", "api/rules", isCluster ? { ...rule, resource: "kafka-cluster", patternType: "LITERAL" } : rule);
-    tell("The rule has been created.");
+    await send("POST", "api/rules", isCluster ? { ...rule, resource: "kafka-cluster", patternType: "Literal" } : rule);
+    tell("The ACL has been created.");
     onDone();
   };
   const of = (name: keyof Rule) => ({ value: rule[name], onChange: (text: string) => setRule({ ...rule, [name]: text }) });
   const choice = (label: string, name: keyof typeof CHOICES): JSX.Element => (
-    <Select isField label={label} of={CHOICES[name].map((value) => [value, words(value)])} {...of(name)} />
+    <Select isField label={label} of={CHOICES[name].map((value) => [value, value])} {...of(name)} />
   );
   const isReady = /^\w+:./.test(rule.principal) && (isCluster || rule.resource !== "");
   return (
-    <FormDialog title="Create a rule" action="Create" isReady={isReady} onSubmit={create} onClose={onClose}>
-      <Field label="Who, such as User:alice" autoFocus {...of("principal")} />
+    <FormDialog title="Create an ACL" action="Create" isReady={isReady} onSubmit={create} onClose={onClose}>
+      <Field label="Principal, such as User:alice" autoFocus {...of("principal")} />
       <div class="pair">
         {choice("Permission", "permission")}
         {choice("Operation", "operation")}
       </div>
       <div class="pair">
-        {choice("On", "resourceType")}
-        {!isCluster && choice("Name is", "patternType")}
+        {choice("Resource type", "resourceType")}
+        {!isCluster && choice("Pattern type", "patternType")}
       </div>
-      {!isCluster && <Field label="Name, or * for all" {...of("resource")} />}
-      <Field label="From the address, or * for all" {...of("host")} />
+      {!isCluster && <Field label="Resource name, or * for all" {...of("resource")} />}
+      <Field label="Host, or * for all" {...of("host")} />
     </FormDialog>
   );
 }

@@ -5,8 +5,9 @@ import { useMemo, useState } from "preact/hooks";
 import { get, path } from "../api";
 import { useLoaded } from "../load";
 import { bytes, compareNames, compareNumbers, count, sum } from "../numbers";
+import { downNodes } from "../parts/outage";
 import { Facts, Filter, Heading, Tabs } from "../parts/small";
-import { Show } from "../parts/state";
+import { Empty, Show } from "../parts/state";
 import { Table, type Column } from "../parts/table";
 import type { Broker, Place } from "../types";
 import { Metrics } from "./metrics";
@@ -28,13 +29,15 @@ const TABS = [
 const REFRESH_MS = 5000;
 
 export function BrokerPage({ id, tab }: { id: string; tab: string }): JSX.Element {
+  const isDown = downNodes.value.includes(Number(id));
   return (
     <>
       <Heading up="Cluster" title={`Node ${id}`} />
       <Tabs label="About this node" of={TABS} address={path`#/cluster/${id}`} open={tab} />
-      {tab === "settings" && <Settings address={path`api/brokers/${id}/settings`} sharedAt="api/cluster/settings" />}
-      {tab === "disk" && <Directories id={id} />}
-      {tab === "metrics" && <Metrics id={id} />}
+      {isDown && <Empty title="This node is down">Settings, disk usage and metrics will appear when it is up again.</Empty>}
+      {!isDown && tab === "settings" && <Settings address={path`api/brokers/${id}/settings`} sharedAt="api/cluster/settings" />}
+      {!isDown && tab === "disk" && <Directories id={id} />}
+      {!isDown && tab === "metrics" && <Metrics id={id} />}
     </>
   );
 }
@@ -62,8 +65,8 @@ function Replicas({ of }: { of: Directory }): JSX.Element {
     <section class="directory">
       <Facts
         of={[
-          ["Directory", <code>{of.path}</code>],
-          ["Replicas", `${count(of.replicas.length)} with ${bytes(sum(of.replicas.map((replica) => replica.bytes)))}`],
+          ["Log directory", <code>{of.path}</code>],
+          ["Replicas", `${count(of.replicas.length)}, totalling ${bytes(sum(of.replicas.map((replica) => replica.bytes)))}`],
           ["Disk", <Disk of={of.disk} />],
         ]}
       />

@@ -4,7 +4,8 @@ import type { JSX } from "preact";
 import { useMemo, useRef } from "preact/hooks";
 import { get, query } from "../api";
 import { useLoaded } from "../load";
-import { bytes, compareNames, count, plural, skew } from "../numbers";
+import { bytes, compareNames, count, skew } from "../numbers";
+import { DownBadge, downNodes, hasController } from "../parts/outage";
 import { Badge, Facts, Heading } from "../parts/small";
 import { Show } from "../parts/state";
 import { Table, type Column } from "../parts/table";
@@ -12,8 +13,8 @@ import { Timeline } from "../parts/timeline";
 import { showTime } from "../state";
 import type { Broker, Cluster, History } from "../types";
 import { Disk } from "./broker";
-import { Rates, useMetrics } from "./metrics";
-import { Health, loadTopics } from "./topics";
+import { ClusterRates } from "./metrics";
+import { loadTopics } from "./topics";
 
 const REFRESH_MS = 5000;
 /** The timeline asks about so many topics; others have one of their own. */
@@ -27,7 +28,7 @@ export function ClusterPage(): JSX.Element {
     <>
       <Heading title="Cluster" />
       <Show of={loaded}>{(cluster) => <Details cluster={cluster} />}</Show>
-      <h2>What happened, and why</h2>
+      <h2>History</h2>
       <Changes />
     </>
   );
@@ -35,24 +36,24 @@ export function ClusterPage(): JSX.Element {
 
 function Details({ cluster }: { cluster: Cluster }): JSX.Element {
   const { brokers, quorum } = cluster;
-  const isWell = cluster.offline === 0 && cluster.outOfSync === 0;
+  const up = brokers.map(({ id }) => id).filter((id) => !downNodes.value.includes(id));
   return (
     <>
       <Facts
         of={[
-          ["Partitions", isWell ? <Badge tone="good">all in sync</Badge> : <Health of={cluster} />],
-          ["Nodes", count(brokers.length)],
-          ["Topics", `${count(cluster.topics)} with ${plural(cluster.partitions, "partition")}`],
-          ["Active controller", cluster.controller === null ? <Badge tone="bad">none</Badge> : `node ${cluster.controller}`],
+          ["Nodes", `${up.length} of ${brokers.length} up`],
+          ["Topics", count(cluster.topics)],
+          ["Partitions", count(cluster.partitions)],
+          ["Under-replicated", <Badge tone={cluster.outOfSync > 0 ? "warning" : "good"}>{count(cluster.outOfSync)}</Badge>],
+          ["Offline", <Badge tone={cluster.offline > 0 ? "bad" : "good"}>{count(cluster.offline)}</Badge>],
+          ["Active controller", cluster.controller === null || !hasController.value ? <Badge tone="bad">none</Badge> : `node ${cluster.controller}`],
           ["Cluster id", <code>{cluster.id}</code>],
         ]}
       />
       <h2>Nodes</h2>
       <Table label="Nodes" columns={brokerColumns(brokers)} rows={brokers} keyOf={({ id }) => String(id)} />
-      <div class="charts">
-        <OwnRates />
-        {quorum && <Quorum of={quorum} />}
-      </div>
+      <ClusterRates nodes={up} />
+      {quorum && <Quorum of={quorum} />}
     </>
   );
 }
@@ -64,17 +65,17 @@ function Quorum({ of: { leader, voters } }: { of: NonNullable<Cluster["quorum"]>
       name: "Node",
       cell: ({ id }) => (
         <>
-          {id} {id === leader && <Badge tone="good">leads</Badge>}
+          {id} {id === leader && hasController.value && <Badge tone="good">leader</Badge>} <DownBadge node={id} />
         </>
       ),
     },
-    { id: "lag", name: "Entries behind", isNumber: true, cell: ({ lag }) => (lag === null ? "–" : count(lag)) },
+    { id: "lag", name: "Lag", isNumber: true, cell: ({ lag }) => (lag === null ? "–" : count(lag)) },
     { id: "at", name: "Last caught up", isNumber: true, width: "45%", cell: ({ lastCaughtUp }) => showTime(lastCaughtUp) },
   ];
   return (
     <section>
-      <h2 title="Keeps the metadata: which topics there are, and who leads them. It needs most of its members.">Quorum</h2>
-      <Table label="Members of the quorum" columns={columns} rows={voters} keyOf={({ id }) => String(id)} />
+      <h2 title="The quorum stores the cluster metadata, and needs a majority of its voters.">Controller quorum</h2>
+      <Table label="Quorum voters" columns={columns} rows={voters} keyOf={({ id }) => String(id)} />
     </section>
   );
 }
@@ -85,7 +86,7 @@ function Share({ of, among, what }: { of: Broker; among: Broker[]; what: "leader
   return (
     <>
       {uneven !== "" && (
-        <span class="faint" title="Skew: compared with the mean of all nodes">
+        <span class="faint" title="Skew from the mean of all nodes">
           {uneven}{" "}
         </span>
       )}
@@ -100,7 +101,7 @@ const brokerColumns = (all: Broker[]): Column<Broker>[] => [
     name: "Node",
     width: "4em",
     cell: ({ id }) => (
-      <a href={`#/cluster/${id}`} title="Its settings, disk and metrics">
+      <a href={`#/cluster/${id}`} title="Settings, disk and metrics">
         {id}
       </a>
     ),
@@ -109,30 +110,18 @@ const brokerColumns = (all: Broker[]): Column<Broker>[] => [
     id: "address",
     name: "Address",
     width: "22%",
-    cell: ({ host, port, rack, fenced }) => (
+    cell: ({ id, host, port, rack }) => (
       <>
-        {host}:{port} {rack && <span class="faint">{rack}</span>} {fenced && <Badge tone="bad">away</Badge>}
+        {host}:{port} {rack && <span class="faint">{rack}</span>} <DownBadge node={id} />
       </>
     ),
   },
-  { id: "leaders", name: "Leads", isNumber: true, cell: (row) => <Share of={row} among={all} what="leaders" /> },
+  { id: "leaders", name: "Leaders", isNumber: true, cell: (row) => <Share of={row} among={all} what="leaders" /> },
   { id: "replicas", name: "Replicas", isNumber: true, isExtra: true, cell: (row) => <Share of={row} among={all} what="replicas" /> },
-  { id: "inSync", name: "In sync", isNumber: true, isExtra: true, cell: ({ inSync }) => count(inSync) },
-  { id: "bytes", name: "Records", isNumber: true, cell: (row) => (row.bytes === null ? "–" : bytes(row.bytes)) },
+  { id: "inSync", name: "In-sync replicas", isNumber: true, isExtra: true, cell: ({ inSync }) => count(inSync) },
+  { id: "bytes", name: "Log size", isNumber: true, cell: (row) => (row.bytes === null ? "–" : bytes(row.bytes)) },
   { id: "disk", name: "Disk", isExtra: true, width: "29%", cell: ({ disk }) => <Disk of={disk} /> },
 ];
-
-/** How much the node behind this page writes and sends. Not everybody may see that. */
-function OwnRates(): JSX.Element | null {
-  const { data } = useMetrics("metrics");
-  if (data === undefined || !data.text.includes("klamm_broker_produced_bytes_total")) return null;
-  return (
-    <section>
-      <h2>Rates of this page's node</h2>
-      <Rates of={data} />
-    </section>
-  );
-}
 
 /** The histories of the cluster and of its topics. Those of topics are read again only when metadata have changed. */
 function Changes(): JSX.Element {
@@ -150,7 +139,7 @@ function Changes(): JSX.Element {
         <>
           {leftOut > 0 && (
             <p class="note">
-              Contains the first {TOPICS_MAX} topics. The others tell about their leaders on their own pages.
+              This history covers the first {TOPICS_MAX} topics. For other topics, see their Leaders tab.
             </p>
           )}
           <Timeline histories={histories} />

@@ -42,12 +42,12 @@ function Choice({ topics, chosen }: { topics: TopicRow[]; chosen: string | undef
           <span>Topic</span>
           <select value={chosen ?? ""} onChange={(event) => go(path`#/dead-letters/${event.currentTarget.value}`)}>
             {chosen === undefined && <option value="">Choose…</option>}
-            <optgroup label="Named like a dead-letter topic">
+            <optgroup label="Likely dead-letter topics">
               {usual.map((name) => (
                 <option key={name}>{name}</option>
               ))}
             </optgroup>
-            <optgroup label="Others">
+            <optgroup label="Other topics">
               {others.map((name) => (
                 <option key={name}>{name}</option>
               ))}
@@ -56,8 +56,8 @@ function Choice({ topics, chosen }: { topics: TopicRow[]; chosen: string | undef
         </label>
       </div>
       {chosen === undefined && (
-        <Empty title={usual.length > 0 ? "Choose a topic" : "No topic is named like a dead-letter topic"}>
-          Kafka Connect, Spring and Klamm's client library write records here that can't be processed, and say why in their
+        <Empty title={usual.length > 0 ? "Choose a topic" : "No topic name suggests a dead-letter topic"}>
+          Kafka Connect, Spring and Klamm's client library write failed records to a dead-letter topic, with the error in their
           headers.
         </Empty>
       )}
@@ -77,7 +77,7 @@ function Letters({ topic }: { topic: string }): JSX.Element {
   return (
     <>
       <div class="bar">
-        <Search label="Search in dead letters" filter={wish.filter} onSearch={(filter) => setQuery(query({ filter }))} />
+        <Search label="Search dead letters" filter={wish.filter} onSearch={(filter) => setQuery(query({ filter }))} />
         {records.length > 0 && <Change onClick={() => setReplayed(records)}>{`Replay all ${records.length} shown…`}</Change>}
       </div>
       {problem !== undefined && <Problem text={problem} />}
@@ -95,7 +95,7 @@ function Letters({ topic }: { topic: string }): JSX.Element {
       {records.length > 0 && !isAtEnd && cursor !== null && !isReading && (
         <p class="more">
           <button type="button" onClick={() => reader.more()}>
-            Show {PAGE} older ones
+            Show {PAGE} older records
           </button>
         </p>
       )}
@@ -110,17 +110,17 @@ function Replay({ topic, records, onClose }: { topic: string; records: Message[]
   const homes = new Set(records.map(({ deadLetter }) => deadLetter?.topic ?? "an unknown topic"));
   const replay = async (): Promise<void> => {
     await send("POST", "api/dead-letters/replay", { topic, records: places, to: to.trim() || undefined });
-    tell(`${plural(records.length, "record")} sent back.`);
+    tell(`${plural(records.length, "record")} replayed.`);
   };
   return (
     <FormDialog title={`Replay ${plural(records.length, "record")}`} action="Replay" onSubmit={replay} onClose={onClose}>
       <p>
-        The records are written again where they came from ({[...homes].join(", ")}), without the headers about the failure.
-        They stay here, too.
+        The records are produced to their original topic ({[...homes].join(", ")}), without the error headers.
+        They also remain in this topic.
       </p>
       <label class="field">
-        <span>Another topic</span>
-        <input placeholder="where they came from" value={to} onInput={(event) => setTo(event.currentTarget.value)} />
+        <span>Target topic</span>
+        <input placeholder="the original topic" value={to} onInput={(event) => setTo(event.currentTarget.value)} />
       </label>
     </FormDialog>
   );

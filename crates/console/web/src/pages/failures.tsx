@@ -36,8 +36,8 @@ export function Failures(): JSX.Element {
   return (
     <>
       <Heading title="Failures">{watched && <Switch load={watched.state.load} />}</Heading>
-      <p class="summary">Records are written and read all the time. Break a node, and see what becomes of them.</p>
-      {isCut && <Problem text="klamm dev doesn't answer. Does it still run?" />}
+      <p class="summary">Start a test load, then break a node. Every acknowledged record is read back and checked.</p>
+      {isCut && <Problem text="klamm dev is not responding. Is it still running?" />}
       {watched === undefined ? !isCut && <Loading /> : <Panel {...watched} />}
     </>
   );
@@ -85,13 +85,13 @@ function Panel({ state: { nodes, load, actions }, recent }: Watched): JSX.Elemen
 const LONG_MS = 1000;
 
 function sentence({ gapNow, running }: Load, nodes: DevNode[], isWhole: boolean): string {
-  if (!isWhole) return "Acknowledged records were harmed. Please report it, with the folder of this cluster.";
-  if (!running || gapNow <= LONG_MS) return "Every acknowledged record is there, once and in order.";
+  if (!isWhole) return "Acknowledged records were lost, duplicated or reordered. Please report this bug, and include the cluster's data directory.";
+  if (!running || gapNow <= LONG_MS) return "Every acknowledged record is stored exactly once and in order.";
   if (nodes.some(({ state }) => state === "full")) {
-    return "Writes wait: a node with a full disk refuses records for the partitions that it leads. Producers try again until it has room.";
+    return "Writes are blocked: a node with a full disk refuses records for the partitions that it leads. Producers retry until space is freed.";
   }
   const areMostWell = nodes.filter(({ state }) => state === "running").length * 2 > nodes.length;
-  return `Writes wait. They go on as soon as ${areMostWell ? "the other nodes have taken over" : "most nodes run again"}.`;
+  return `Writes are blocked until ${areMostWell ? "new leaders are elected" : "a majority of the nodes is up"}.`;
 }
 
 /** Kafka's time is the one that the README compares with. */
@@ -131,7 +131,7 @@ function Verdict({ load, nodes }: { load: Load; nodes: DevNode[] }): JSX.Element
             </span>
           </>
         ) : (
-          <span>{hasWritten ? `${count(acknowledged)} records were acknowledged` : "Nothing is written yet"}</span>
+          <span>{hasWritten ? `${count(acknowledged)} records were acknowledged` : "No records written yet"}</span>
         )}
       </p>
     </section>
@@ -139,37 +139,37 @@ function Verdict({ load, nodes }: { load: Load; nodes: DevNode[] }): JSX.Element
 }
 
 type Button = [action: string, name: string, does: string];
-const KILL: Button = ["kill", "Kill", "kill -9: the process ends at once"];
-const START: Button = ["start", "Start", "Starts the process again"];
+const KILL: Button = ["kill", "Kill", "SIGKILL: the process exits immediately"];
+const START: Button = ["start", "Start", "Restarts the process"];
 
 /** Each state of a node: its name, what can be done in it, and what of it is simulated. */
 const STATES: Record<DevNode["state"], { name: string; tone: Tone; buttons: Button[]; note?: string }> = {
   running: {
-    name: "running",
+    name: "up",
     tone: "good",
     buttons: [
       KILL,
-      ["pause", "Pause", "The process stands still, but its connections stay open"],
-      ["stop", "Stop", "The process ends in order"],
-      ["cut", "Cut off", "The process runs on, but its connections fall silent"],
-      ["fill", "Fill the disk", "The node finds no free space; your disk stays as it is"],
+      ["pause", "Pause", "SIGSTOP: the process freezes, but its connections stay open"],
+      ["stop", "Stop", "SIGTERM: the process shuts down cleanly"],
+      ["cut", "Cut off", "Simulates a network partition"],
+      ["fill", "Fill the disk", "Simulates a full disk without filling yours"],
     ],
   },
   cut: {
-    name: "cut off",
+    name: "down (cut off)",
     tone: "warning",
-    buttons: [["reconnect", "Reconnect", "Its connections go on"], KILL],
-    note: "Simulated in the node: it runs on, but no byte passes between it and clients or other nodes. All find out by timeouts.",
+    buttons: [["reconnect", "Reconnect", "Ends the network partition"], KILL],
+    note: "Simulated network partition: the process is running, but no traffic passes, so its peers and clients time out.",
   },
   full: {
-    name: "disk full",
+    name: "up (disk full)",
     tone: "warning",
-    buttons: [["free", "Free the disk", "The node finds its free space again"], KILL],
-    note: "Simulated in the node: it measures no free space, so it stops writing records. Your disk is not filled.",
+    buttons: [["free", "Free the disk", "Ends the full-disk simulation"], KILL],
+    note: "Simulated full disk: the node sees no free space and stops writing records. Your disk is not affected.",
   },
-  paused: { name: "paused", tone: "warning", buttons: [["resume", "Resume", "The process goes on"], KILL] },
-  killed: { name: "killed", tone: "bad", buttons: [START] },
-  stopped: { name: "stopped", tone: "plain", buttons: [START] },
+  paused: { name: "down (paused)", tone: "warning", buttons: [["resume", "Resume", "SIGCONT: the process resumes"], KILL] },
+  killed: { name: "down (killed)", tone: "bad", buttons: [START] },
+  stopped: { name: "down (stopped)", tone: "plain", buttons: [START] },
 };
 
 function Node({ node: { id, state, address } }: { node: DevNode }): JSX.Element {
@@ -213,7 +213,7 @@ function Actions({ actions, recent }: { actions: Action[]; recent: Recent }): JS
   const rows = sorted.map((action, index) => ({ ...action, pause: pauseAfter(action, sorted[index + 1], recent.longest) }));
   return (
     <>
-      <h2>What happened</h2>
+      <h2>History</h2>
       <table class="rows done" aria-label="Actions">
         <Heads of={[["Time", "time"], ["Action", ""], ["Writes paused", "number"]]} />
         <tbody>

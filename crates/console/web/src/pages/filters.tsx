@@ -48,11 +48,11 @@ export function Filters({ filter, onSearch }: Props): JSX.Element {
           </button>
         ))}
         <button type="button" onClick={() => setWriting(true)}>
-          {filter === "" ? "Write a filter…" : "Edit or save this filter…"}
+          {filter === "" ? "New filter…" : "Edit or save this filter…"}
         </button>
         {name !== undefined && (
           <button type="button" class="danger" onClick={() => change((filters) => filters.delete(name))}>
-            Forget this filter
+            Delete this filter
           </button>
         )}
       </Menu>
@@ -62,10 +62,10 @@ export function Filters({ filter, onSearch }: Props): JSX.Element {
 }
 
 const EXAMPLES = [
-  ["key:c-42", "a text in the key; also value: and header.NAME:"],
+  ["key:c-42", "text in the key; also value: and header.NAME:"],
   ["value:regex:^\\d+$", "a regular expression"],
-  ["cel:record.value.total > 100 && record.partition == 0", "an expression in CEL, as in Kafka UI"],
-  ["cel:record.value.items.exists(item, item.sku == 'a')", "one of a list"],
+  ["cel:record.value.total > 100 && record.partition == 0", "a CEL expression, as in Kafka UI"],
+  ["cel:record.value.items.exists(item, item.sku == 'a')", "any item of an array"],
   ["cel:has(record.key) && record.headers['trace'].startsWith('ab')", "only records with a key"],
 ];
 
@@ -81,7 +81,7 @@ function WriteFilter(props: Props & { name: string | undefined; onClose: () => v
   const action = name.trim() === "" ? "Search" : "Save and search";
   return (
     <FormDialog title="Filter" isWide action={action} isReady={text.trim() !== ""} onSubmit={submit} onClose={props.onClose}>
-      <Lines label="What to search for" rows={4} autoFocus value={text} onChange={setText} />
+      <Lines label="Search expression" rows={4} autoFocus value={text} onChange={setText} />
       <ul class="examples">
         {EXAMPLES.map(([example, meaning]) => (
           <li key={example}>
@@ -90,9 +90,9 @@ function WriteFilter(props: Props & { name: string | undefined; onClose: () => v
         ))}
       </ul>
       <p class="note">
-        A record has partition, offset, timestampMs, headers, keyAsText and valueAsText; key and value are read as JSON if they can be.
+        A record has partition, offset, timestampMs, headers, keyAsText and valueAsText; key and value are parsed as JSON where possible.
       </p>
-      <Field label="Name, to keep it in this browser" maxLength={40} value={name} onChange={setName} />
+      <Field label="Name (saves the filter in this browser)" maxLength={40} value={name} onChange={setName} />
     </FormDialog>
   );
 }

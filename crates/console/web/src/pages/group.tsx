@@ -41,13 +41,13 @@ export function GroupPage({ id }: { id: string }): JSX.Element {
         {data && <Change look="danger" onClick={() => setQuestion("delete")}>Delete…</Change>}
       </Heading>
       <Show of={loaded}>{(group) => <Details group={group} />}</Show>
-      <h2>What happened</h2>
+      <h2>History</h2>
       <Happened id={id} coordinator={data?.coordinator} />
       {question === "reset" && data && <ResetOffsets group={data} onClose={close} onDone={loaded.reload} />}
       {question === "forget" && data && <DeleteOffsets group={data} onClose={close} onDone={loaded.reload} />}
       {question === "delete" && (
         <DeleteDialog what="group" name={id} onDelete={remove} onClose={close}>
-          <p>Its committed offsets are deleted. Consumers that join it again begin where auto.offset.reset says.</p>
+          <p>This deletes the group's committed offsets. Consumers that rejoin fall back to auto.offset.reset.</p>
         </DeleteDialog>
       )}
     </>
@@ -76,10 +76,10 @@ function Details({ group }: { group: Group }): JSX.Element {
       />
       {uncommitted > 0 && (
         <p class="note">
-          Nothing is committed in {plural(uncommitted, "partition")}, so the lag there is unknown and not part of the sum.
+          The total lag excludes {plural(uncommitted, "partition")} without a committed offset.
         </p>
       )}
-      <Chart label="Lag while this page is open" points={course} format={(lag) => count(Math.round(lag))} />
+      <Chart label="Total lag" points={course} format={(lag) => count(Math.round(lag))} />
       <header class="heading">
         <h2>Partitions</h2>
         <SaveCsv name="offsets" rows={() => sorted.map(({ topic, partition, ...rest }) => ({ topic, partition, ...rest }))} />
@@ -92,13 +92,13 @@ function Details({ group }: { group: Group }): JSX.Element {
           keyOf={({ topic, partition }) => `${topic}/${partition}`}
         />
       ) : (
-        <Empty title="The group reads no partition and has committed nothing" />
+        <Empty title="The group has no assigned partitions or committed offsets" />
       )}
       <h2>Members</h2>
       {group.members.length > 0 ? (
         <Table label="Members" columns={MEMBER_COLUMNS} rows={group.members} keyOf={({ id }) => id} />
       ) : (
-        <Empty title="Nobody is reading now">The group's offsets are kept until a consumer comes back.</Empty>
+        <Empty title="The group has no active members">Committed offsets are kept until their retention period ends.</Empty>
       )}
     </>
   );
@@ -119,21 +119,21 @@ function partitionColumns(members: ReadonlyMap<string, Member>): Column<GroupPar
     { id: "partition", name: "Partition", isNumber: true, cell: ({ partition }) => partition },
     {
       id: "committed",
-      name: "Committed",
+      name: "Committed offset",
       isNumber: true,
       isExtra: true,
-      cell: ({ committed }) => (committed === null ? <span class="faint">nothing</span> : count(committed)),
+      cell: ({ committed }) => (committed === null ? <span class="faint">none</span> : count(committed)),
     },
-    { id: "end", name: "End", isNumber: true, isExtra: true, cell: ({ end }) => (end === null ? "–" : count(end)) },
+    { id: "end", name: "End offset", isNumber: true, isExtra: true, cell: ({ end }) => (end === null ? "–" : count(end)) },
     { id: "lag", name: "Lag", isNumber: true, cell: ({ lag }) => <Lag of={lag} /> },
     {
       id: "member",
-      name: "Read by",
+      name: "Consumer",
       isExtra: true,
       width: "25%",
       cell: ({ member }) => {
         const reader = member === null ? undefined : members.get(member);
-        if (member === null) return <span class="faint">nobody</span>;
+        if (member === null) return <span class="faint">unassigned</span>;
         return <span title={member}>{reader ? `${reader.clientId} at ${reader.host.replace(/^\//, "")}` : member}</span>;
       },
     },
@@ -141,7 +141,7 @@ function partitionColumns(members: ReadonlyMap<string, Member>): Column<GroupPar
 }
 
 const MEMBER_COLUMNS: Column<Member>[] = [
-  { id: "client", name: "Client", cell: ({ clientId }) => clientId },
+  { id: "client", name: "Client id", cell: ({ clientId }) => clientId },
   { id: "host", name: "Host", cell: ({ host }) => host.replace(/^\//, "") },
   { id: "id", name: "Member id", isExtra: true, width: "30%", cell: ({ id, instance }) => instance ?? id },
   {
@@ -185,7 +185,7 @@ function Happened({ id, coordinator }: { id: string; coordinator: number | undef
           );
         }
         if (entries.length === 0) {
-          return <Empty title="Nothing has happened yet">Joins, departures and rebalances appear here with their reasons.</Empty>;
+          return <Empty title="No events yet">Joins, departures and rebalances appear here with their reasons.</Empty>;
         }
         const newest = [...entries].reverse().slice(0, ENTRIES_MAX);
         return (

@@ -19,7 +19,7 @@ export function Groups(): JSX.Element {
   const loaded = useLoaded("groups", (signal) => get<{ groups: GroupRow[] }>("api/groups", signal), REFRESH_MS);
   return (
     <>
-      <Heading title="Groups" />
+      <Heading title="Consumer groups" />
       <Show of={loaded}>{({ groups }) => <List groups={groups} />}</Show>
     </>
   );
@@ -49,7 +49,7 @@ function List({ groups }: { groups: GroupRow[] }): JSX.Element {
   // As with topics, rows keep their order while the lag changes.
   const sorted = useMemo(() => order(found, sort, lags.of), [found, sort, lags.missing === 0]);
   if (groups.length === 0) {
-    return <Empty title="There are no groups yet">They appear as soon as a consumer with a group.id connects.</Empty>;
+    return <Empty title="There are no groups yet">A group appears as soon as a consumer with a group.id connects.</Empty>;
   }
   return (
     <>
@@ -60,7 +60,7 @@ function List({ groups }: { groups: GroupRow[] }): JSX.Element {
         </span>
         <SaveCsv name="groups" rows={() => cellsOf(sorted)} />
       </div>
-      {found.length === 0 && <Empty title="No group has such a name" />}
+      {found.length === 0 && <Empty title="No group matches the filter" />}
       {found.length > 0 && (
         <Table
           label="Groups"

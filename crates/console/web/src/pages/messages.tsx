@@ -37,7 +37,7 @@ export function Messages({ topic, partitions }: { topic: string; partitions: num
   const change = (part: Partial<Wish>): void => setQuery(query({ ...wishQuery({ ...wish, ...part }), columns: columns() }));
   const follow = (): void => {
     if (wish.from === "newest") return void reader.follow();
-    // New records stand above older ones, so the others have to be in the same order.
+    // New records stand above older records, so the others have to be in the same order.
     isToFollow.current = true;
     change({ from: "newest" });
   };
@@ -46,7 +46,7 @@ export function Messages({ topic, partitions }: { topic: string; partitions: num
     <>
       <Places wish={wish} change={change} partitions={partitions} />
       <div class="bar">
-        <Search label="Search in messages" filter={wish.filter} onSearch={(filter) => change({ filter })} />
+        <Search label="Search messages" filter={wish.filter} onSearch={(filter) => change({ filter })} />
         <Filters filter={wish.filter} onSearch={(filter) => change({ filter })} />
         <button type="button" class={isLive ? "live" : ""} aria-pressed={isLive} onClick={isLive ? () => reader.stop() : follow}>
           {isLive ? "Stop following" : "Follow live"}
@@ -75,12 +75,12 @@ interface ChoiceProps {
 
 const FORMATS = [["auto", "Automatic"], ...PLAIN_FORMATS] as const;
 const BEGINNINGS = [
-  ["newest", "the newest"],
-  ["oldest", "the oldest"],
-  ["time", "a time"],
-  ["offset", "an offset"],
-  ["before-time", "a time, going back"],
-  ["before-offset", "an offset, going back"],
+  ["newest", "Newest"],
+  ["oldest", "Oldest"],
+  ["time", "Timestamp"],
+  ["offset", "Offset"],
+  ["before-time", "Timestamp, backwards"],
+  ["before-offset", "Offset, backwards"],
 ] as const;
 
 /** Where to begin, which partitions, and which formats. */
@@ -93,7 +93,7 @@ function Places({ wish, change, partitions }: ChoiceProps): JSX.Element {
   };
   return (
     <div class="bar begin">
-      <Select<string> label="Begin with" value={kind} onChange={begin} of={BEGINNINGS} />
+      <Select<string> label="Start from" value={kind} onChange={begin} of={BEGINNINGS} />
       {kind.endsWith("time") && <TimeField value={Number(place)} onChange={(ms) => change({ from: `${kind}:${ms ?? ""}` })} />}
       {kind.endsWith("offset") && (
         <label class="select">
@@ -115,13 +115,13 @@ function Places({ wish, change, partitions }: ChoiceProps): JSX.Element {
           onChange={(event) => change({ partitions: event.currentTarget.value.trim() })}
         />
       </label>
-      <Select label="Keys as" value={wish.key} onChange={(key) => change({ key })} of={FORMATS} />
-      <Select label="Values as" value={wish.value} onChange={(value) => change({ value })} of={FORMATS} />
+      <Select label="Key format" value={wish.key} onChange={(key) => change({ key })} of={FORMATS} />
+      <Select label="Value format" value={wish.value} onChange={(value) => change({ value })} of={FORMATS} />
       <label class="select">
         <span>Columns</span>
         <input
           placeholder="value.city, key.id"
-          title="Fields to show in columns of their own: value.items[0].sku, key.id, header.trace"
+          title="Fields to show and export as columns: value.items[0].sku, key.id, header.trace"
           spellcheck={false}
           value={columns()}
           onChange={(event) => setQuery(query({ ...wishQuery(wish), columns: event.currentTarget.value.trim() }))}
@@ -135,7 +135,8 @@ function Places({ wish, change, partitions }: ChoiceProps): JSX.Element {
 function Export({ topic, wish }: { topic: string; wish: Wish }): JSX.Element | null {
   const wanted = asked(wish);
   if ("missing" in wanted) return null;
-  const address = (format: string): string => path`api/topics/${topic}/export` + query({ format, ...wanted.values });
+  const chosen = readFields(columns()).map(({ name }) => name).join(",");
+  const address = (format: string): string => path`api/topics/${topic}/export` + query({ format, ...wanted.values, columns: chosen });
   return (
     <Menu name="Export">
       <a href={address("csv")} download>
@@ -183,16 +184,16 @@ function Results({ topic, reader, wish, onSend }: ResultsProps): JSX.Element {
       {records.length > 0 && state === "still" && (
         <p class="more">
           {isAtEnd && (
-            <span class="faint">{goesBack(wish) ? "There is nothing older." : "There is nothing newer."}</span>
+            <span class="faint">{goesBack(wish) ? "No older records." : "No newer records."}</span>
           )}
           {!isAtEnd && cursor !== null && (
             <button type="button" onClick={() => reader.more()}>
-              Show {PAGE} {goesBack(wish) ? "older ones" : "more"}
+              Show {PAGE} {goesBack(wish) ? "older records" : "more"}
             </button>
           )}
           {!isAtEnd && cursor === null && (
             <button type="button" onClick={() => void reader.ask(wish)}>
-              Begin again with the newest
+              Reload from the newest record
             </button>
           )}
         </p>
@@ -203,12 +204,12 @@ function Results({ topic, reader, wish, onSend }: ResultsProps): JSX.Element {
 
 function Nothing({ wish, state }: { wish: Wish; state: string }): JSX.Element {
   if (state === "live") return <Empty title="Waiting for new records">They appear here as soon as they are written.</Empty>;
-  if (wish.filter !== "") return <Empty title="No record fits">Search for a shorter text, or begin elsewhere.</Empty>;
+  if (wish.filter !== "") return <Empty title="No records match">Try a broader search or another starting point.</Empty>;
   if (wish.from === "newest" || wish.from === "oldest") {
-    return <Empty title="There are no records here yet">Send one, or follow live and wait for programs to write.</Empty>;
+    return <Empty title="There are no records here yet">Send one, or follow live and wait for producers.</Empty>;
   }
-  if (goesBack(wish)) return <Empty title="There are no records before that">Begin later.</Empty>;
-  return <Empty title="There are no records from there on">Begin earlier.</Empty>;
+  if (goesBack(wish)) return <Empty title="There are no records before this point">Choose a later starting point.</Empty>;
+  return <Empty title="There are no records after this point">Choose an earlier starting point.</Empty>;
 }
 
 /** One line that says what is going on. It is always there, so nothing moves when it changes. */
@@ -239,7 +240,7 @@ function Status({ reader, wish }: { reader: Reader; wish: Wish }): JSX.Element {
       )}
       {state === "still" && !isAtEnd && cursor !== null && records.length === 0 && (
         <button type="button" class="small" onClick={() => reader.more()}>
-          Search on
+          Continue searching
         </button>
       )}
     </p>

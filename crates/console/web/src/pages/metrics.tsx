@@ -1,10 +1,10 @@
-// The metrics of a node: what it writes and sends, and all values as Prometheus gets them.
+// Throughput charts for a node or the whole cluster, and the table of a node's metrics.
 
 import type { JSX } from "preact";
-import { useMemo, useState } from "preact/hooks";
+import { useMemo, useRef, useState } from "preact/hooks";
 import { ask, path } from "../api";
-import { useLoaded, useRate, type Loaded } from "../load";
-import { metric, samples, type Sample } from "../metrics";
+import { useLoaded, type Loaded } from "../load";
+import { readCounters, samples, totalRates, type Sample } from "../metrics";
 import { bytes, count, plural } from "../numbers";
 import { Chart, useCourse } from "../parts/chart";
 import { SaveCsv } from "../parts/save";
@@ -13,33 +13,68 @@ import { Show } from "../parts/state";
 import { Table, type Column } from "../parts/table";
 
 const REFRESH_MS = 2000;
+/** A frozen node must not hold up the rates of the others. */
+const SCRAPE_MS_MAX = 5000;
 
-/** Each answer is a new object, also if nothing has changed, so that rates fall to 0. */
-export function useMetrics(address: string): Loaded<{ text: string }> {
-  return useLoaded(address, async (signal) => ({ text: await (await ask("GET", address, undefined, signal)).text() }), REFRESH_MS);
+interface Scrape {
+  node: number;
+  at: number;
+  text: string;
 }
 
-export function Rates({ of }: { of: { text: string } }): JSX.Element {
-  const written = useCourse(of, useRate(of, metric(of.text, "klamm_broker_produced_bytes_total")));
-  const read = useCourse(of, useRate(of, metric(of.text, "klamm_broker_fetched_bytes_total")));
-  const format = (value: number): string => `${bytes(value)}/s`;
+/** Leaves out the nodes that don't respond, and fails only if none does. */
+async function scrape(nodes: number[], stop: AbortSignal): Promise<Scrape[]> {
+  const signal = AbortSignal.any([stop, AbortSignal.timeout(SCRAPE_MS_MAX)]);
+  const requests = nodes.map(async (node) => {
+    const text = await (await ask("GET", path`cluster/metrics/${node}`, undefined, signal)).text();
+    return { node, at: Date.now(), text };
+  });
+  const scrapes = (await Promise.allSettled(requests)).flatMap((result) => (result.status === "fulfilled" ? [result.value] : []));
+  return scrapes.length > 0 ? scrapes : Promise.all(requests);
+}
+
+/** Each visit has its own cache key: counters from an earlier visit would distort the first rate. */
+function useScrapes(nodes: number[]): Loaded<Scrape[]> {
+  const [key] = useState(() => `metrics ${Date.now()}`);
+  return useLoaded(key, (signal) => scrape(nodes, signal), REFRESH_MS);
+}
+
+function Rates({ of }: { of: Scrape[] }): JSX.Element {
+  const counters = useMemo(() => new Map(of.map(({ node, at, text }) => [node, readCounters(text, at)])), [of]);
+  const before = useRef(counters);
+  const rates = useMemo(() => totalRates(before.current, counters), [counters]);
+  before.current = counters;
+  const byteRate = (value: number): string => `${bytes(value)}/s`;
+  return (
+    <div class="charts">
+      <Chart label="Records in" points={useCourse(of, rates?.recordsIn ?? null)} format={(value) => `${count(Math.round(value))}/s`} />
+      <Chart label="Bytes in" points={useCourse(of, rates?.bytesIn ?? null)} format={byteRate} />
+      <Chart label="Bytes out" points={useCourse(of, rates?.bytesOut ?? null)} format={byteRate} />
+    </div>
+  );
+}
+
+/** Shows nothing to a user who may not read metrics. */
+export function ClusterRates({ nodes }: { nodes: number[] }): JSX.Element | null {
+  const { data, error } = useScrapes(nodes);
+  if (data === undefined) return null;
+  const missing = nodes.filter((id) => error !== undefined || !data.some(({ node }) => node === id));
   return (
     <>
-      <Chart label="Written by producers" points={written} format={format} />
-      <Chart label="Read by consumers" points={read} format={format} />
+      <h2>Cluster throughput</h2>
+      <Rates of={data} />
+      {missing.length > 0 && <p class="note">No current metrics from {missing.map((id) => `node ${id}`).join(", ")}.</p>}
     </>
   );
 }
 
 export function Metrics({ id }: { id: string }): JSX.Element {
   return (
-    <Show of={useMetrics(path`cluster/metrics/${id}`)}>
-      {(metrics) => (
+    <Show of={useScrapes([Number(id)])}>
+      {(scrapes) => (
         <>
-          <div class="charts">
-            <Rates of={metrics} />
-          </div>
-          <Samples text={metrics.text} />
+          <Rates of={scrapes} />
+          <Samples text={scrapes[0]?.text ?? ""} />
         </>
       )}
     </Show>

@@ -28,7 +28,7 @@ export function DeleteOffsets({ group, onClose, onDone }: Props): JSX.Element {
   };
   return (
     <FormDialog title="Delete offsets" action="Delete" isDangerous isReady={topic !== ""} onSubmit={remove} onClose={onClose}>
-      <p>The group forgets how far it has read a topic. If it reads it again, it begins where auto.offset.reset says.</p>
+      <p>This deletes the group's committed offsets for one topic. Its consumers then fall back to auto.offset.reset.</p>
       <Select isField label="Topic" value={topic} of={topics.map((name) => [name, name])} onChange={setTopic} />
     </FormDialog>
   );
@@ -49,8 +49,8 @@ function Refused({ group, onClose }: { group: Group; onClose: () => void }): JSX
     <>
       <div class="body">
         <p>
-          Offsets can be set only while nobody reads, and {plural(group.members.length, "member")}{" "}
-          {group.members.length === 1 ? "is" : "are"} connected. Stop these programs first; this dialog notices it by itself.
+          Offsets can't be reset while the group is active, and {plural(group.members.length, "member")}{" "}
+          {group.members.length === 1 ? "is" : "are"} connected. Stop these consumers first; this dialog updates automatically.
         </p>
         <ul>
           {group.members.slice(0, 20).map(({ id, clientId, host }) => (
@@ -71,11 +71,11 @@ function Refused({ group, onClose }: { group: Group; onClose: () => void }): JSX
 
 type Kind = "earliest" | "latest" | "time" | "offset" | "shift";
 const KINDS: [Kind, string][] = [
-  ["earliest", "the first record"],
-  ["latest", "the end: only new records"],
-  ["time", "a time"],
-  ["offset", "an offset"],
-  ["shift", "forwards or back by a number of records"],
+  ["earliest", "Earliest"],
+  ["latest", "Latest"],
+  ["time", "Timestamp"],
+  ["offset", "Offset"],
+  ["shift", "Shift by"],
 ];
 
 interface Wish {
@@ -90,17 +90,17 @@ interface Wish {
 export function request(wish: Wish): { body: Record<string, unknown> } | { missing: string } {
   const partitions = partitionList(wish.partitions);
   if (wish.topic === "") return { missing: "Choose a topic." };
-  if (partitions === null) return { missing: "Write partitions as 0, 2-5." };
+  if (partitions === null) return { missing: "Enter partitions in the form 0, 2-5." };
   const topics = [{ topic: wish.topic, ...(partitions.length > 0 ? { partitions } : {}) }];
   switch (wish.kind) {
     case "time":
       return wish.time === null ? { missing: "Choose a time." } : { body: { topics, to: { time: wish.time } } };
     case "offset":
-      return /^\d+$/.test(wish.number) ? { body: { topics, to: { offset: wish.number } } } : { missing: "Write an offset." };
+      return /^\d+$/.test(wish.number) ? { body: { topics, to: { offset: wish.number } } } : { missing: "Enter an offset." };
     case "shift":
       return /^-?\d+$/.test(wish.number)
         ? { body: { topics, to: { shift: wish.number } } }
-        : { missing: "Write a number of records, such as -100." };
+        : { missing: "Enter a number of records, such as -100." };
     default:
       return { body: { topics, to: wish.kind } };
   }
@@ -126,7 +126,7 @@ function Form({ group, onClose, onDone }: Props): JSX.Element {
       const address = path`api/groups/${group.id}/offsets`;
       const { changes } = await send<{ changes: OffsetChange[] }>("POST", address, { ...wanted.body, dryRun });
       if (dryRun) return setPreview(changes);
-      tell(`${plural(changes.length, "offset")} of ${group.id} set.`);
+      tell(`${plural(changes.length, "offset")} of ${group.id} reset.`);
       onDone();
       onClose();
     } catch (error) {
@@ -145,7 +145,7 @@ function Form({ group, onClose, onDone }: Props): JSX.Element {
           Cancel
         </button>
         <button type="submit" class="primary" disabled={preview?.length === 0}>
-          {preview === undefined ? "Preview" : `Set ${plural(preview.length, "offset")}`}
+          {preview === undefined ? "Preview" : `Reset ${plural(preview.length, "offset")}`}
         </button>
       </footer>
     </form>
@@ -173,7 +173,7 @@ function Fields({ wish, topics, change }: FieldsProps): JSX.Element {
               <option key={name}>{name}</option>
             ))}
             {rest.length > 0 && (
-              <optgroup label="Not read by this group">
+              <optgroup label="Not consumed by this group">
                 {rest.map(({ name }) => (
                   <option key={name}>{name}</option>
                 ))}
@@ -184,11 +184,11 @@ function Fields({ wish, topics, change }: FieldsProps): JSX.Element {
         <Field label="Partitions" placeholder="all" value={wish.partitions} onChange={(partitions) => change({ partitions })} />
       </div>
       <div class="pair">
-        <Select isField label="Go to" value={wish.kind} of={KINDS} onChange={(kind) => change({ kind })} />
+        <Select isField label="Reset to" value={wish.kind} of={KINDS} onChange={(kind) => change({ kind })} />
         {wish.kind === "time" && <TimeField label="Time" value={wish.time} onChange={(time) => change({ time })} />}
         {(wish.kind === "offset" || wish.kind === "shift") && (
           <Field
-            label={wish.kind === "offset" ? "Offset" : "Records, back with a minus"}
+            label={wish.kind === "offset" ? "Offset" : "Records (negative to rewind)"}
             inputMode="numeric"
             value={wish.number}
             onChange={(number) => change({ number: number.trim() })}
@@ -203,17 +203,17 @@ function Preview({ changes }: { changes: OffsetChange[] }): JSX.Element {
   const moves = ({ from, to }: OffsetChange): string => {
     if (from === null) return "";
     const by = difference(to, from);
-    if (by === "0") return "stays";
-    return by.startsWith("-") ? `reads ${count(by.slice(1))} again` : `skips ${count(by)}`;
+    if (by === "0") return "no change";
+    return by.startsWith("-") ? `rewinds ${count(by.slice(1))}` : `skips ${count(by)}`;
   };
   const columns: Column<OffsetChange>[] = [
     { id: "partition", name: "Partition", isNumber: true, width: "6em", cell: ({ partition }) => partition },
-    { id: "from", name: "Now", isNumber: true, cell: ({ from }) => (from === null ? "nothing" : count(from)) },
-    { id: "to", name: "Then", isNumber: true, cell: ({ to }) => count(to) },
-    { id: "by", name: "The group", cell: moves },
+    { id: "from", name: "Current offset", isNumber: true, cell: ({ from }) => (from === null ? "none" : count(from)) },
+    { id: "to", name: "New offset", isNumber: true, cell: ({ to }) => count(to) },
+    { id: "by", name: "Effect", cell: moves },
   ];
   return changes.length > 0 ? (
-    <Table label="What would change" columns={columns} rows={changes} keyOf={({ partition }) => String(partition)} />
+    <Table label="Offset changes" columns={columns} rows={changes} keyOf={({ partition }) => String(partition)} />
   ) : (
     <p>Nothing would change.</p>
   );

@@ -6,6 +6,7 @@ import { path, send } from "../api";
 import { bytes, count, difference } from "../numbers";
 import { FormDialog, type Done } from "../parts/dialog";
 import { Field } from "../parts/field";
+import { DownBadge, downNodes } from "../parts/outage";
 import { Badge, Select } from "../parts/small";
 import { Table, type Column } from "../parts/table";
 import { tell } from "../state";
@@ -26,14 +27,14 @@ export function Partitions({ topic }: { topic: Topic }): JSX.Element {
     {
       id: "leader",
       name: "Leader",
-      cell: (row) => (isLeaderless(row) ? <Badge tone="bad">none</Badge> : `node ${row.leader}`),
+      cell: (row) => (isLeaderless(row) ? <Badge tone="bad">offline</Badge> : <>node {row.leader} <DownBadge node={row.leader ?? -1} /></>),
     },
     { id: "replicas", name: "Replicas", cell: (row) => <Replicas of={row} /> },
-    { id: "start", name: "First offset", isNumber: true, isExtra: true, cell: ({ start }) => offset(start) },
+    { id: "start", name: "Start offset", isNumber: true, isExtra: true, cell: ({ start }) => offset(start) },
     { id: "end", name: "End offset", isNumber: true, cell: ({ end }) => offset(end) },
     {
       id: "records",
-      name: "Records, about",
+      name: "Records (approx.)",
       isNumber: true,
       isExtra: true,
       cell: ({ start, end }) => (start === null || end === null ? "–" : count(difference(end, start))),
@@ -57,12 +58,11 @@ function Replicas({ of: { replicas, isr } }: { of: Partition }): JSX.Element {
   return (
     <span class="replicas">
       {replicas.map((node) => {
-        const isInSync = isr.includes(node);
-        const title = `Node ${node} is ${isInSync ? "in sync" : "out of sync"}`;
+        const [look, state] = downNodes.value.includes(node) ? ["behind down", "down"] : isr.includes(node) ? ["", "in sync"] : ["behind", "out of sync"];
         return (
-          <span key={node} class={isInSync ? "" : "behind"} title={title}>
+          <span key={node} class={look} title={`Node ${node} is ${state}`}>
             {node}
-            {!isInSync && <span class="hidden"> out of sync</span>}
+            {look !== "" && <span class="hidden"> {state}</span>}
           </span>
         );
       })}
@@ -77,13 +77,13 @@ export function AddPartitions({ topic, onClose, onDone }: Props): JSX.Element {
   const [total, setTotal] = useState(String(now + 1));
   const add = async (): Promise<void> => {
     await send("POST", path`api/topics/${topic.name}/partitions`, { count: Number(total) });
-    tell(`${topic.name} has ${total} partitions now.`);
+    tell(`${topic.name} now has ${total} partitions.`);
     onDone();
   };
   return (
     <FormDialog title="Add partitions" action="Add" isReady={Number(total) > now} onSubmit={add} onClose={onClose}>
-      <p>New records with the same key may go to another partition than older ones. Partitions can't be taken away again.</p>
-      <Field label={`Partitions in all, now ${now}`} autoFocus type="number" min={now + 1} value={total} onChange={setTotal} />
+      <p>Existing keys may map to different partitions afterwards. The partition count can't be reduced.</p>
+      <Field label={`Total partitions (currently ${now})`} autoFocus type="number" min={now + 1} value={total} onChange={setTotal} />
     </FormDialog>
   );
 }
@@ -103,13 +103,13 @@ export function DeleteRecords({ topic, onClose, onDone }: Props): JSX.Element {
   const isReady = before === "" || (partition !== "" && /^\d+$/.test(before));
   return (
     <FormDialog title="Delete records" action="Delete" isDangerous isReady={isReady} onSubmit={remove} onClose={onClose}>
-      <p>Deletes records from the front, for ever. New records keep counting from where they are.</p>
+      <p>This permanently deletes records from the start of the log. Offsets are not reset.</p>
       <Select isField label="Partition" value={partition} of={choices} onChange={setPartition} />
       <Field
         label="Before this offset"
         inputMode="numeric"
         disabled={partition === ""}
-        placeholder="everything that is there now"
+        placeholder="all current records"
         value={partition === "" ? "" : before}
         onChange={(text) => setBefore(text.trim())}
       />

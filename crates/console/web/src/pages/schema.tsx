@@ -6,6 +6,7 @@ import { get, path, send } from "../api";
 import { useLoaded } from "../load";
 import { Change } from "../parts/changes";
 import { DeleteDialog } from "../parts/dialog";
+import { Json } from "../parts/json";
 import { Copy, Facts, Heading, Select } from "../parts/small";
 import { Show } from "../parts/state";
 import { go, route, setQuery } from "../route";
@@ -55,7 +56,7 @@ function Versions({ subject, versions, onChange }: { subject: string; versions: 
           label="Version"
           value={String(version)}
           onChange={(version) => setQuery(`?version=${version}`)}
-          of={versions.map((one, index) => [String(one), index === 0 ? `${one}, the latest` : String(one)])}
+          of={versions.map((one, index) => [String(one), index === 0 ? `${one} (latest)` : String(one)])}
         />
         {before !== undefined && <Select label="Show" value={shows} onChange={setShows} of={views} />}
         <Level subject={subject} />
@@ -72,7 +73,7 @@ function Versions({ subject, versions, onChange }: { subject: string; versions: 
       )}
       {question === "delete" && (
         <DeleteDialog what="subject" name={subject} onDelete={remove} onClose={() => setQuestion(undefined)}>
-          <p>Serialisers can't look it up any more. Records that were written with it can still be read.</p>
+          <p>Serialisers will no longer find this subject. Existing records can still be read.</p>
         </DeleteDialog>
       )}
     </>
@@ -90,11 +91,11 @@ function Schema({ of, before }: { of: Version; before: Version | undefined }): J
     <>
       <Facts
         of={[
-          ["Type", of.schemaType?.toLowerCase() ?? "avro"],
+          ["Type", of.schemaType ?? "AVRO"],
           ["Id", of.id],
           ...(topic === undefined ? [] : [["Topic", <a href={path`#/topics/${topic}/messages`}>{topic}</a>] as [string, JSX.Element]]),
           ...(of.references?.length
-            ? [["Refers to", of.references.map(({ subject, version }) => `${subject} ${version}`).join(", ")] as [string, string]]
+            ? [["References", of.references.map(({ subject, version }) => `${subject} ${version}`).join(", ")] as [string, string]]
             : []),
         ]}
       />
@@ -102,7 +103,7 @@ function Schema({ of, before }: { of: Version; before: Version | undefined }): J
         <div class="code">
           <Copy text={text} />
           <pre tabIndex={0} aria-label="Schema">
-            {text}
+            {of.schemaType === "PROTOBUF" ? text : <Json key={of.id} text={text} />}
           </pre>
         </div>
       ) : (

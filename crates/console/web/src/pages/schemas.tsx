@@ -57,10 +57,10 @@ export function Schemas(): JSX.Element {
                 <span class="total">{plural(found.length, "subject")}</span>
               </div>
               {found.length > 0 && <Table label="Subjects" columns={COLUMNS} rows={found} keyOf={(subject) => subject} />}
-              {found.length === 0 && subjects.length > 0 && <Empty title="No subject has such a name" />}
+              {found.length === 0 && subjects.length > 0 && <Empty title="No subject matches the filter" />}
               {subjects.length === 0 && (
                 <Empty title="There are no schemas yet">
-                  Serialisers register them by themselves with <code>schema.registry.url</code>{" "}
+                  Serialisers register schemas automatically. Set <code>schema.registry.url</code> to{" "}
                   <code>{location.origin}</code>
                 </Empty>
               )}
@@ -75,12 +75,12 @@ export function Schemas(): JSX.Element {
 
 const LEVELS = [
   ["BACKWARD", "Backward: new readers read old records"],
-  ["BACKWARD_TRANSITIVE", "Backward, with all versions"],
+  ["BACKWARD_TRANSITIVE", "Backward transitive"],
   ["FORWARD", "Forward: old readers read new records"],
-  ["FORWARD_TRANSITIVE", "Forward, with all versions"],
-  ["FULL", "Full: both"],
-  ["FULL_TRANSITIVE", "Full, with all versions"],
-  ["NONE", "None: everything is accepted"],
+  ["FORWARD_TRANSITIVE", "Forward transitive"],
+  ["FULL", "Full: backward and forward"],
+  ["FULL_TRANSITIVE", "Full transitive"],
+  ["NONE", "None: no checks"],
 ] as const;
 
 /** The compatibility level of a subject, or that of all which have none of their own. */
@@ -133,7 +133,7 @@ export function Register({ latest, onClose, onDone }: { latest?: Version; onClos
   };
   return (
     <FormDialog
-      title={latest === undefined ? "Register a schema" : `A new version of ${subject}`}
+      title={latest === undefined ? "Register a schema" : `New version of ${subject}`}
       action="Register"
       isWide
       isReady={subject !== "" && schema.trim() !== ""}

@@ -1,16 +1,17 @@
 // Sends a message: a new one, or one that begins as a copy of another.
 
 import type { JSX } from "preact";
-import { useEffect, useState } from "preact/hooks";
-import { ask, path, reason, send } from "../api";
+import { useEffect, useRef, useState } from "preact/hooks";
+import { ApiError, ask, get, path, reason, send } from "../api";
 import { count } from "../numbers";
 import { FormDialog } from "../parts/dialog";
 import { Field } from "../parts/field";
 import { Select } from "../parts/small";
-import { Problem } from "../parts/state";
-import { PLAIN_FORMATS } from "../reading";
-import { tell } from "../state";
+import { Loading, Problem } from "../parts/state";
+import { ALL_FORMATS, formatName } from "../reading";
+import { session, tell } from "../state";
 import type { Message, Shown } from "../types";
+import type { Version } from "./schemas";
 
 interface Props {
   topic: string;
@@ -27,15 +28,12 @@ interface Typed {
   isNull: boolean;
   /** The subject in the schema registry, for formats that need a schema. */
   subject: string;
+  /** The format of the topic's schema, if it has one. */
+  topicFormat?: string | undefined;
 }
 
-const FORMATS = [
-  ...PLAIN_FORMATS,
-  ["avro", "Avro, by its schema"],
-  ["protobuf", "Protobuf, by its schema"],
-  ["json-schema", "JSON, by its schema"],
-] as const;
-const WITH_SCHEMA = new Set(["avro", "protobuf", "json-schema"]);
+const FORMAT_OF_TYPE: Record<string, string> = { AVRO: "avro", PROTOBUF: "protobuf", JSON: "json-schema" };
+const WITH_SCHEMA = new Set(Object.values(FORMAT_OF_TYPE));
 
 interface Draft {
   partition: string;
@@ -79,12 +77,37 @@ async function draftOf(topic: string, from: Message): Promise<Draft> {
   return { partition: String(from.partition), key, value, headers: await Promise.all(headers) };
 }
 
+/** The format of a subject's latest version, or undefined if the subject doesn't exist. */
+async function registeredFormat(subject: string): Promise<string | undefined> {
+  if (!session.value?.schemas) return undefined;
+  try {
+    return FORMAT_OF_TYPE[(await get<Version>(path`subjects/${subject}/versions/latest`)).schemaType ?? "AVRO"];
+  } catch (error) {
+    if (error instanceof ApiError && error.status === 404) return undefined;
+    throw error;
+  }
+}
+
+/** New keys and values default to the topic's schema. A copy keeps the format of its original. */
+async function firstDraft(topic: string, from: Message | undefined, warn: (text: string) => void): Promise<Draft> {
+  const draft = from === undefined ? empty(topic) : await draftOf(topic, from);
+  const withSchema = async (part: Typed): Promise<Typed> => {
+    const topicFormat = await registeredFormat(part.subject).catch((error) => {
+      warn(`Looking up the topic's schema failed, so check the format. ${reason(error)}`);
+      return undefined;
+    });
+    const isNew = from === undefined || part.isNull;
+    return { ...part, topicFormat, format: (isNew && topicFormat) || part.format };
+  };
+  const [key, value] = await Promise.all([withSchema(draft.key), withSchema(draft.value)]);
+  return { ...draft, key, value };
+}
+
 export function SendDialog({ topic, from, onClose, onSent }: Props): JSX.Element {
-  const [draft, setDraft] = useState<Draft | undefined>(from === undefined ? empty(topic) : undefined);
+  const [draft, setDraft] = useState<Draft>();
   const [problem, setProblem] = useState<string>();
   useEffect(() => {
-    if (from === undefined) return;
-    draftOf(topic, from).then(setDraft, (error) => setProblem(reason(error)));
+    firstDraft(topic, from, setProblem).then(setDraft, (error) => setProblem(reason(error)));
   }, []);
   const change = (part: Partial<Draft>): void => setDraft((draft) => draft && { ...draft, ...part });
   const submit = async (): Promise<void> => {
@@ -103,6 +126,7 @@ export function SendDialog({ topic, from, onClose, onSent }: Props): JSX.Element
       onClose={onClose}
     >
       {problem !== undefined && <Problem text={problem} />}
+      {draft === undefined && problem === undefined && <Loading />}
       {draft && (
         <>
           <Text name="Key" rows={1} of={draft.key} change={(part) => change({ key: { ...draft.key, ...part } })} />
@@ -111,7 +135,7 @@ export function SendDialog({ topic, from, onClose, onSent }: Props): JSX.Element
           <Field
             label="Partition"
             inputMode="numeric"
-            placeholder="chosen by the key"
+            placeholder="automatic"
             value={draft.partition}
             onChange={(text) => change({ partition: text.trim() })}
           />
@@ -124,7 +148,7 @@ export function SendDialog({ topic, from, onClose, onSent }: Props): JSX.Element
 function body({ partition, key, value, headers }: Draft): Record<string, unknown> {
   const subject = ({ format, isNull, subject }: Typed): string | undefined =>
     !isNull && WITH_SCHEMA.has(format) ? subject : undefined;
-  if (partition !== "" && !/^\d{1,9}$/.test(partition)) throw new Error("A partition is a number, or empty.");
+  if (partition !== "" && !/^\d{1,9}$/.test(partition)) throw new Error("The partition must be a number, or empty.");
   return {
     partition: partition === "" ? undefined : Number(partition),
     key: key.isNull ? null : key.text,
@@ -146,11 +170,14 @@ interface TextProps {
 }
 
 function Text({ name, rows, isFirst, of, change }: TextProps): JSX.Element {
+  const field = useRef<HTMLTextAreaElement>(null);
+  // The field appears after the dialog has opened, which is too late for `autofocus`.
+  useEffect(() => void (isFirst && field.current?.focus()), []);
   return (
     <fieldset>
       <legend>{name}</legend>
       <div class="bar">
-        <Select label="Format" value={of.format} of={FORMATS} onChange={(format) => change({ format })} />
+        <Select label="Format" value={of.format} of={ALL_FORMATS} onChange={(format) => change({ format })} />
         {WITH_SCHEMA.has(of.format) && (
           <label class="select">
             <span>Subject</span>
@@ -162,9 +189,13 @@ function Text({ name, rows, isFirst, of, change }: TextProps): JSX.Element {
           null
         </label>
       </div>
+      {of.topicFormat && !of.isNull && !WITH_SCHEMA.has(of.format) && (
+        <Problem text={`This topic uses ${formatName(of.topicFormat)}. Its consumers may fail on a ${name.toLowerCase()} sent without the schema.`} />
+      )}
       <textarea
         aria-label={name}
-        autoFocus={isFirst}
+        ref={field}
+        placeholder={WITH_SCHEMA.has(of.format) && !of.isNull ? "JSON, to be serialised with the subject's latest schema" : ""}
         rows={rows}
         spellcheck={false}
         disabled={of.isNull}
@@ -189,13 +220,13 @@ function Headers({ of, onChange }: HeadersProps): JSX.Element {
       {of.map(({ name, value }, index) => (
         <div key={index} class="header">
           <input
-            aria-label="Name of the header"
+            aria-label="Header name"
             placeholder="name"
             value={name}
             onInput={(event) => change(index, { name: event.currentTarget.value })}
           />
           <input
-            aria-label="Value of the header"
+            aria-label="Header value"
             placeholder={value === null ? "null" : "value"}
             value={value ?? ""}
             onInput={(event) => change(index, { value: event.currentTarget.value })}

@@ -50,7 +50,7 @@ function List({ settings, filter, onEdit }: ListProps): JSX.Element {
     const found = settings.filter(({ name, description }) => `${name} ${description ?? ""}`.toLowerCase().includes(part));
     return found.sort((a, b) => Number(a.isDefault) - Number(b.isDefault) || compareNames(a.name, b.name));
   }, [settings, filter]);
-  if (rows.length === 0) return <Empty title="No setting fits the filter" />;
+  if (rows.length === 0) return <Empty title="No setting matches the filter" />;
   const columns: Column<Setting>[] = [
     {
       id: "name",
@@ -90,7 +90,7 @@ function EditSetting({ address, isShared, setting, onClose, onDone }: EditProps)
   const [isReset, setReset] = useState(false);
   const save = async (): Promise<void> => {
     await send("PATCH", address, isReset ? { set: {}, reset: [name] } : { set: { [name]: value }, reset: [] });
-    tell(isReset ? `${name} has its default again.` : `${name} is ${value} now.`);
+    tell(isReset ? `${name} has been reset to its default.` : `${name} is now ${value}.`);
     onDone();
   };
   return (
@@ -101,7 +101,7 @@ function EditSetting({ address, isShared, setting, onClose, onDone }: EditProps)
       {!isDefault && (
         <label class="check">
           <input type="checkbox" checked={isReset} onChange={() => setReset(!isReset)} />
-          Use the default again
+          Reset to the default
         </label>
       )}
     </FormDialog>

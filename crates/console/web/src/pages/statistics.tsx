@@ -58,26 +58,26 @@ export function Statistics({ topic }: { topic: string }): JSX.Element {
     <>
       <div class="bar">
         <button type="button" class={isReading ? "" : "primary"} onClick={() => setReading(!isReading)}>
-          {isReading ? "Stop" : "Count"}
+          {isReading ? "Stop" : "Analyse"}
         </button>
-        {isReading && <progress aria-label="Read so far" value={counted?.share ?? 0} />}
-        {counted && counted.share < 1 && <span>Only {Math.floor(counted.share * 100)} % of the topic are counted.</span>}
+        {isReading && <progress aria-label="Progress" value={counted?.share ?? 0} />}
+        {counted && counted.share < 1 && <span>{Math.floor(counted.share * 100)}% of the topic analysed</span>}
       </div>
       {problem !== undefined && <Problem text={problem} />}
-      {counted ? <Result of={counted} /> : <Empty title="Nothing is counted yet">Counting reads every record of the topic.</Empty>}
+      {counted ? <Result of={counted} /> : <Empty title="No statistics yet">The analysis reads every record in the topic.</Empty>}
     </>
   );
 }
 
 function sizes(records: number, { nulls, sum, smallest, largest }: Sizes): string {
   if (smallest === null || largest === null) return "–";
-  return `${bytes(smallest)} to ${bytes(largest)}, on average ${bytes(sum / (records - nulls))}`;
+  return `${bytes(smallest)} to ${bytes(largest)}, average ${bytes(sum / (records - nulls))}`;
 }
 
 const COLUMNS: Column<[string, Figures]>[] = [
   { id: "partition", name: "Partition", isNumber: true, width: "6em", cell: ([partition]) => partition },
   { id: "records", name: "Records", isNumber: true, cell: ([, { records }]) => count(records) },
-  { id: "bytes", name: "Keys and values", isNumber: true, cell: ([, { keys, values }]) => bytes(keys.sum + values.sum) },
+  { id: "bytes", name: "Key and value bytes", isNumber: true, cell: ([, { keys, values }]) => bytes(keys.sum + values.sum) },
   { id: "oldest", name: "Oldest", isNumber: true, isExtra: true, cell: ([, { oldest }]) => showTime(oldest) },
   { id: "newest", name: "Newest", isNumber: true, isExtra: true, cell: ([, { newest }]) => showTime(newest) },
 ];
@@ -85,9 +85,9 @@ const COLUMNS: Column<[string, Figures]>[] = [
 const size = (of: number | null): string => (of === null ? "–" : bytes(of));
 
 const PERCENTILE_COLUMNS: Column<Percentile>[] = [
-  { id: "percent", name: "Percentile", isNumber: true, width: "6em", cell: ({ percent }) => `${percent} %` },
-  { id: "key", name: "Keys up to", isNumber: true, cell: ({ key }) => size(key) },
-  { id: "value", name: "Values up to", isNumber: true, cell: ({ value }) => size(value) },
+  { id: "percent", name: "Percentile", isNumber: true, width: "6em", cell: ({ percent }) => `${percent}%` },
+  { id: "key", name: "Key size", isNumber: true, cell: ({ key }) => size(key) },
+  { id: "value", name: "Value size", isNumber: true, cell: ({ value }) => size(value) },
 ];
 
 function Result({ of: { all, percentiles, partitions, differentKeys, mayHaveMoreKeys } }: { of: Counted }): JSX.Element {
@@ -96,17 +96,17 @@ function Result({ of: { all, percentiles, partitions, differentKeys, mayHaveMore
       <Facts
         of={[
           ["Records", count(all.records)],
-          ["Different keys", `${count(differentKeys)}${mayHaveMoreKeys ? " or more" : ""}`],
-          ["Without a key", count(all.keys.nulls)],
-          ["Without a value", count(all.values.nulls)],
-          ["Keys", sizes(all.records, all.keys)],
-          ["Values", sizes(all.records, all.values)],
+          ["Distinct keys", `${count(differentKeys)}${mayHaveMoreKeys ? " or more" : ""}`],
+          ["Null keys", count(all.keys.nulls)],
+          ["Null values", count(all.values.nulls)],
+          ["Key size", sizes(all.records, all.keys)],
+          ["Value size", sizes(all.records, all.values)],
         ]}
       />
       <h2>Sizes</h2>
-      <Table label="Percentiles of sizes" columns={PERCENTILE_COLUMNS} rows={percentiles} keyOf={({ percent }) => String(percent)} />
+      <Table label="Size percentiles" columns={PERCENTILE_COLUMNS} rows={percentiles} keyOf={({ percent }) => String(percent)} />
       <h2>By partition</h2>
-      <Table label="What each partition holds" columns={COLUMNS} rows={Object.entries(partitions)} keyOf={([partition]) => partition} />
+      <Table label="Partition statistics" columns={COLUMNS} rows={Object.entries(partitions)} keyOf={([partition]) => partition} />
     </>
   );
 }

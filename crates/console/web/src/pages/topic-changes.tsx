@@ -45,15 +45,15 @@ export function CreateTopic({ first = NO_PLAN, onClose, onDone }: Done & { first
     go(path`#/topics/${name}/messages`);
   };
   const of = (part: keyof Plan) => ({ value: plan[part], onChange: (text: string) => setPlan({ ...plan, [part]: text }) });
-  const number = { type: "number", min: 1, placeholder: "the cluster's default" } as const;
+  const number = { type: "number", min: 1, placeholder: "cluster default" } as const;
   return (
     <FormDialog title="Create a topic" action="Create" isReady={name !== ""} onSubmit={submit} onClose={onClose}>
       <Field label="Name" autoFocus {...of("name")} />
       <div class="pair">
         <Field label="Partitions" {...number} {...of("partitions")} />
-        <Field label="Replicas" {...number} {...of("replicas")} />
+        <Field label="Replication factor" {...number} {...of("replicas")} />
       </div>
-      <Lines label="Settings, one a line" rows={3} placeholder={"cleanup.policy=compact\nretention.ms=86400000"} {...of("settings")} />
+      <Lines label="Settings, one per line" rows={3} placeholder={"cleanup.policy=compact\nretention.ms=86400000"} {...of("settings")} />
     </FormDialog>
   );
 }
@@ -74,21 +74,21 @@ export function RecreateTopic({ topic, onClose, onDone }: Done & { topic: Topic 
       await create(plan);
     } catch (error) {
       const had = [plural(plan.partitions, "partition"), plural(plan.replicas, "replica"), ...plan.settings.split("\n")];
-      return tell(`${plan.name} was deleted, but not created again. ${reason(error)} It had: ${had.filter(Boolean).join(", ")}.`, true);
+      return tell(`${plan.name} was deleted, but could not be recreated. ${reason(error)} It had: ${had.filter(Boolean).join(", ")}.`, true);
     }
-    tell(`The topic ${plan.name} begins anew.`);
+    tell(`The topic ${plan.name} has been recreated.`);
     onDone();
   };
   return (
-    <DeleteDialog what="topic, and create it anew" name={topic.name} onDelete={recreate} onClose={onClose}>
-      <p>Its records and the offsets of its groups are deleted, for ever. Its partitions and settings stay, and offsets begin at 0.</p>
+    <DeleteDialog what="topic and recreate it" name={topic.name} onDelete={recreate} onClose={onClose}>
+      <p>This permanently deletes the topic's records and committed offsets. The partition count and settings are kept, and offsets restart at 0.</p>
     </DeleteDialog>
   );
 }
 
 async function empty(name: string): Promise<void> {
   const { partitions } = await get<Topic>(path`api/topics/${name}`);
-  if (partitions.some(({ end }) => end === null)) throw new Error("A partition has no leader now.");
+  if (partitions.some(({ end }) => end === null)) throw new Error("A partition is offline.");
   const before = Object.fromEntries(partitions.map(({ partition, end }) => [partition, end]));
   await send("POST", path`api/topics/${name}/delete-records`, { before });
 }
@@ -107,7 +107,7 @@ export function DeleteMany({ names, what, onClose, onDone }: Done & { names: str
   };
   return (
     <DeleteDialog what={what} name={plural(names.length, "topic")} onDelete={remove} onClose={onClose}>
-      <p>{what === "topics" ? "These topics are deleted with all their records" : "All records of these topics are deleted"}, for ever:</p>
+      <p>This permanently deletes {what === "topics" ? "these topics and all their records" : "all records in these topics"}:</p>
       <p class="name">{names.join(", ")}</p>
     </DeleteDialog>
   );

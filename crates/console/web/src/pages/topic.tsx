@@ -7,7 +7,7 @@ import { useLoaded, useRate, type Loaded } from "../load";
 import { bytes, count, plural, sum } from "../numbers";
 import { Change } from "../parts/changes";
 import { DeleteDialog } from "../parts/dialog";
-import { Heading, Menu, Tabs } from "../parts/small";
+import { Badge, Heading, Menu, Tabs } from "../parts/small";
 import { Empty, Show } from "../parts/state";
 import { Table, type Column } from "../parts/table";
 import { Timeline } from "../parts/timeline";
@@ -21,6 +21,7 @@ import { AddPartitions, DeleteRecords, Partitions } from "./partitions";
 import { Settings } from "./settings";
 import { Statistics } from "./statistics";
 import { CopyTopic, RecreateTopic } from "./topic-changes";
+import { Health } from "./topics";
 
 const TABS = [
   ["messages", "Messages"],
@@ -55,12 +56,12 @@ export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Ele
   return (
     <>
       <Heading up="Topics" title={<span class="name">{name}</span>}>
-        {mayChange.value && data && (
-          <Menu name="Change">
+        {mayChange.value && data && !data.internal && (
+          <Menu name="Actions">
             <Change onClick={() => setQuestion("partitions")}>Add partitions…</Change>
-            <Change onClick={() => setQuestion("copy")}>Create a topic like it…</Change>
+            <Change onClick={() => setQuestion("copy")}>Copy the topic…</Change>
             <Change onClick={() => setQuestion("records")}>Delete records…</Change>
-            <Change look="danger" onClick={() => setQuestion("anew")}>Delete it, and create it anew…</Change>
+            <Change look="danger" onClick={() => setQuestion("anew")}>Recreate the topic…</Change>
             <Change look="danger" onClick={() => setQuestion("topic")}>Delete the topic…</Change>
           </Menu>
         )}
@@ -69,7 +70,7 @@ export function TopicPage({ name, tab }: { name: string; tab: string }): JSX.Ele
       {isMissing ? <Show of={loaded}>{() => null}</Show> : <Open key={life} name={name} tab={tab} loaded={loaded} />}
       {question === "topic" && (
         <DeleteDialog what="topic" name={name} onDelete={remove} onClose={close}>
-          <p>All of its records are deleted with it, for ever.</p>
+          <p>This permanently deletes the topic and all its records.</p>
         </DeleteDialog>
       )}
       {Ask && data && <Ask topic={data} onClose={close} onDone={loaded.reload} />}
@@ -101,18 +102,22 @@ function Summary({ topic }: { topic: Topic | undefined }): JSX.Element {
   if (topic === undefined || ends === undefined) return <p class="summary"> </p>;
   const starts = sum(topic.partitions.map(({ start }) => start));
   const size = sum(topic.partitions.map((partition) => partition.bytes));
+  const offline = topic.partitions.filter(({ leader }) => leader === null).length;
+  const outOfSync = topic.partitions.filter(({ isr, replicas }) => isr.length < replicas.length).length;
   return (
     <p class="summary">
+      {topic.internal && <Badge tone="plain">internal</Badge>}
       <span>{plural(topic.partitions.length, "partition")}</span>
       <span>about {plural(String(BigInt(ends) - BigInt(starts)), "record")}</span>
       <span>{bytes(size)}</span>
-      {rate !== null && <span>{count(Math.round(rate))} new records/s</span>}
+      {rate !== null && <span>{count(Math.round(rate))} records/s</span>}
+      <Health of={{ offline, outOfSync }} />
     </p>
   );
 }
 
 function GroupsOfTopic({ topic }: { topic: string }): JSX.Element {
-  type Of = { groups: (Pick<GroupRow, "id" | "state"> & { lag: string | null })[] };
+  type Of = { groups: (Pick<GroupRow, "id" | "state"> & { lag: string | null })[]; unchecked?: number };
   const loaded = useLoaded(`groups of ${topic}`, (signal) => get<Of>(path`api/topics/${topic}/groups`, signal), REFRESH_MS);
   const columns: Column<Of["groups"][number]>[] = [
     {
@@ -130,15 +135,18 @@ function GroupsOfTopic({ topic }: { topic: string }): JSX.Element {
   ];
   return (
     <Show of={loaded}>
-      {({ groups }) =>
-        groups.length > 0 ? (
-          <Table label="Groups that read this topic" columns={columns} rows={groups} keyOf={({ id }) => id} />
-        ) : (
-          <Empty title="No group has committed offsets in this topic">
-            Consumers without a group, and those that never commit, don't appear here.
-          </Empty>
-        )
-      }
+      {({ groups, unchecked }) => (
+        <>
+          {unchecked && <p class="note">The cluster has too many groups to check them all: {plural(unchecked, "group")} skipped.</p>}
+          {groups.length > 0 ? (
+            <Table label="Groups that consume this topic" columns={columns} rows={groups} keyOf={({ id }) => id} />
+          ) : (
+            <Empty title="No group has committed offsets for this topic">
+              Consumers that have no group or never commit don't appear here.
+            </Empty>
+          )}
+        </>
+      )}
     </Show>
   );
 }

@@ -41,7 +41,10 @@ const NONE: string[] = [];
 
 async function cellsOf(topics: TopicRow[]): Promise<Cells[]> {
   const sizes = await loadAll(topics.map(({ name }) => name), loadSizes);
-  return topics.map(({ name, ...rest }) => ({ name, ...rest, records: sizes.get(name)?.records, bytes: sizes.get(name)?.bytes }));
+  return topics.map(({ name, outOfSync, ...rest }) => {
+    const { newest, records, bytes } = sizes.get(name) ?? {};
+    return { name, ...rest, underReplicated: outOfSync, newest: newest && new Date(newest).toISOString(), records, bytes };
+  });
 }
 
 function List({ topics, onDone }: { topics: TopicRow[]; onDone: () => void }): JSX.Element {
@@ -90,7 +93,7 @@ function List({ topics, onDone }: { topics: TopicRow[]; onDone: () => void }): J
           onVisible={(rows) => setVisible(rows.map(({ name }) => name))}
         />
       ) : (
-        <NoTopics isFiltered={topics.length > 0} />
+        <NoTopics isFiltered={filter.trim() !== ""} />
       )}
     </>
   );
@@ -107,7 +110,7 @@ function useTicks(rows: TopicRow[], onDone: () => void): [Column<TopicRow>[], JS
     setTicked(next);
   };
   const cell = ({ name, internal }: TopicRow): JSX.Element | false =>
-    !internal && <input type="checkbox" aria-label={`Tick ${name}`} checked={ticked.has(name)} onChange={() => toggle(name)} />;
+    !internal && <input type="checkbox" aria-label={`Select ${name}`} checked={ticked.has(name)} onChange={() => toggle(name)} />;
   const names = rows.map(({ name }) => name).filter((name) => ticked.has(name));
   const done = (): void => {
     setTicked(new Set());
@@ -120,11 +123,11 @@ function useTicks(rows: TopicRow[], onDone: () => void): [Column<TopicRow>[], JS
       {what && <DeleteMany names={names} what={what} onClose={() => setWhat(undefined)} onDone={done} />}
     </>
   );
-  return [[{ id: "tick", name: <span class="hidden">Ticked</span>, width: "2.4em", cell }], names.length > 0 || what ? buttons : null];
+  return [[{ id: "tick", name: <span class="hidden">Selected</span>, width: "2.4em", cell }], names.length > 0 || what ? buttons : null];
 }
 
 function NoTopics({ isFiltered }: { isFiltered: boolean }): JSX.Element {
-  if (isFiltered) return <Empty title="No topic has such a name">Change the filter, or show internal topics.</Empty>;
+  if (isFiltered) return <Empty title="No topic matches the filter">Change the filter, or show internal topics.</Empty>;
   return (
     <Empty title="There are no topics yet">
       Create one here, or with <code>klamm topic create orders --partitions 6</code>.
@@ -165,10 +168,10 @@ function columns(sizes: ReadonlyMap<string, TopicSize>): Column<TopicRow>[] {
       ),
     },
     { id: "partitions", name: "Partitions", sort: true, isNumber: true, isExtra: true, cell: (row) => row.partitions },
-    { id: "replicas", name: "Replicas", sort: true, isNumber: true, isExtra: true, cell: (row) => row.replicas },
+    { id: "replicas", name: "Replication factor", sort: true, isNumber: true, isExtra: true, cell: (row) => row.replicas },
     {
       id: "records",
-      name: <span title="Compaction and transactions leave gaps between offsets, so this is not exact">Records, about</span>,
+      name: <span title="Compaction and transactions leave gaps between offsets, so this is not exact">Records (approx.)</span>,
       sort: true,
       isNumber: true,
       cell: size(({ records }) => (records === null ? "–" : count(records))),
@@ -193,7 +196,7 @@ function columns(sizes: ReadonlyMap<string, TopicSize>): Column<TopicRow>[] {
 }
 
 export function Health({ of }: { of: { offline: number; outOfSync: number } }): JSX.Element | null {
-  if (of.offline > 0) return <Badge tone="bad">{of.offline} without a leader</Badge>;
-  if (of.outOfSync > 0) return <Badge tone="warning">{of.outOfSync} out of sync</Badge>;
+  if (of.offline > 0) return <Badge tone="bad">{of.offline} offline</Badge>;
+  if (of.outOfSync > 0) return <Badge tone="warning">{of.outOfSync} under-replicated</Badge>;
   return null;
 }

@@ -51,14 +51,14 @@ export function Transactions(): JSX.Element {
       {aborted && (
         <FormDialog
           title="Abort a transaction"
-          action="Abort it"
+          action="Abort"
           isDangerous
           onSubmit={abort}
           onClose={() => setAborted(undefined)}
         >
           <p>
-            What <strong class="name">{aborted.id}</strong> has written in this transaction never counts. Its producer gets an
-            error if it still runs.
+            Consumers with read_committed will skip the records of this transaction. The producer{" "}
+            <strong class="name">{aborted.id}</strong> is fenced if it is still running.
           </p>
         </FormDialog>
       )}

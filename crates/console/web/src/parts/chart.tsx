@@ -1,8 +1,10 @@
-// A line over time. Its latest value stands beside it as text.
+// A line chart over time, with its axes and its latest value.
 
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { showTime } from "../state";
+import { axisTop } from "../numbers";
+import { zone } from "../state";
+import { timeOfDay } from "../time";
 
 export interface Point {
   at: number;
@@ -18,6 +20,7 @@ interface Props {
 const WIDTH = 600;
 const HEIGHT = 80;
 const POINTS_MAX = 900;
+const SPAN_MS_MIN = 60_000;
 
 /** Remembers a value of each answer, as long as the page is open. */
 export function useCourse(answer: unknown, value: number | null): Point[] {
@@ -30,30 +33,40 @@ export function useCourse(answer: unknown, value: number | null): Point[] {
 
 export function Chart({ label, points, format }: Props): JSX.Element {
   const [first, last] = [points[0], points.at(-1)];
-  const top = Math.max(1, ...points.map(({ value }) => value));
-  const from = first?.at ?? 0;
-  const span = Math.max(1, (last?.at ?? 0) - from);
-  const place = ({ at, value }: Point): string =>
-    `${(((at - from) / span) * WIDTH).toFixed(1)} ${(HEIGHT - (value / top) * (HEIGHT - 4) - 2).toFixed(1)}`;
-  const line = points.map(place).join("L");
+  const top = axisTop(Math.max(0, ...points.map(({ value }) => value)));
+  const to = last?.at ?? Date.now();
+  const from = Math.min(first?.at ?? to, to - SPAN_MS_MIN);
+  const x = (at: number): string => (((at - from) / (to - from)) * WIDTH).toFixed(1);
+  const line = points.map(({ at, value }) => `${x(at)} ${(HEIGHT - (value / top) * HEIGHT).toFixed(1)}`).join("L");
   return (
-    <figure class="chart">
+    <figure class="chart" aria-label={label}>
       <figcaption>
         {label}
-        <span>{last && `highest ${format(Math.max(...points.map(({ value }) => value)))}`}</span>
+        <strong>{last && format(last.value)}</strong>
       </figcaption>
+      <ValueAxis top={top} format={format} />
       <svg viewBox={`0 0 ${WIDTH} ${HEIGHT}`} preserveAspectRatio="none" aria-hidden="true">
-        {points.length > 1 && (
-          <>
-            <path class="area" d={`M0 ${HEIGHT}L${line}L${WIDTH} ${HEIGHT}z`} />
-            <path class="line" d={`M${line}`} />
-          </>
-        )}
+        {first && <path class="area" d={`M${x(first.at)} ${HEIGHT}L${line}V${HEIGHT}z`} />}
+        <path class="grid" d={`M0 0H${WIDTH}M0 ${HEIGHT / 2}H${WIDTH}M0 0V${HEIGHT}H${WIDTH}`} />
+        {first && <path class="line" d={`M${line}`} />}
       </svg>
-      <p class="axis" aria-hidden="true">
-        <span>{first && showTime(first.at)}</span>
-        <span>{last && "now"}</span>
-      </p>
+      <TimeAxis from={from} to={to} />
     </figure>
+  );
+}
+
+export function ValueAxis({ top, format }: { top: number; format: Props["format"] }): JSX.Element {
+  return (
+    <p class="axis values" aria-hidden="true">
+      {[top, top / 2, 0].map((value) => <span>{format(value)}</span>)}
+    </p>
+  );
+}
+
+export function TimeAxis({ from, to }: { from: number; to: number }): JSX.Element {
+  return (
+    <p class="axis times" aria-hidden="true">
+      {[from, (from + to) / 2, to].map((at) => <span>{timeOfDay(at, zone.value)}</span>)}
+    </p>
   );
 }

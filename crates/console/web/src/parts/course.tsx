@@ -2,7 +2,9 @@
 
 import type { JSX } from "preact";
 import { SPAN_MS, type Recent, type Sample } from "../failures";
+import { axisTop, count } from "../numbers";
 import type { Action, DevNode } from "../types";
+import { TimeAxis, ValueAxis } from "./chart";
 
 interface Props {
   recent: Recent;
@@ -19,14 +21,15 @@ export function Course({ recent, actions, nodes }: Props): JSX.Element {
   const now = recent.samples.at(-1)?.at ?? 0;
   const begin = now - SPAN_MS;
   const percent = (at: number): string => `${(Math.min(Math.max(at - begin, 0), SPAN_MS) / SPAN_MS) * 100}%`;
+  const top = axisTop(Math.max(0, ...recent.samples.map(({ rate }) => rate)));
   const marks = actions.filter(({ at }) => at >= begin && at <= now);
   return (
     <figure class="course">
-      <figcaption>The last minute</figcaption>
+      <figcaption>Records per second and node states, last minute</figcaption>
       <div class="lanes">
-        <span class="lane-name">Records/s</span>
+        <ValueAxis top={top} format={count} />
         <div class="lane rate">
-          <Rate samples={recent.samples} begin={begin} />
+          <Rate samples={recent.samples} begin={begin} top={top} />
         </div>
         {nodes.map(({ id }) => {
           const spans = recent.nodes.get(id) ?? [];
@@ -43,6 +46,7 @@ export function Course({ recent, actions, nodes }: Props): JSX.Element {
             </div>,
           ];
         })}
+        <TimeAxis from={begin} to={now} />
         <div class="marks" aria-hidden="true">
           {marks.map(({ at, text }) => (
             <span key={`${at} ${text}`} style={{ left: percent(at) }} title={text} />
@@ -53,8 +57,7 @@ export function Course({ recent, actions, nodes }: Props): JSX.Element {
   );
 }
 
-function Rate({ samples, begin }: { samples: Sample[]; begin: number }): JSX.Element {
-  const top = Math.max(1, ...samples.map(({ rate }) => rate)) * 1.1;
+function Rate({ samples, begin, top }: { samples: Sample[]; begin: number; top: number }): JSX.Element {
   const x = (at: number): string => (((at - begin) / SPAN_MS) * WIDTH).toFixed(1);
   const [first, last] = [samples[0], samples.at(-1)];
   const line = samples.map(({ at, rate }) => `${x(at)} ${(HEIGHT - (rate / top) * HEIGHT).toFixed(1)}`).join("L");

@@ -5,11 +5,12 @@ import { useState } from "preact/hooks";
 import { ask, path, reason } from "../api";
 import { fieldOf, type FieldPath } from "../fields";
 import { bytes, count } from "../numbers";
-import { placeOf } from "../reading";
+import { formatName, placeOf } from "../reading";
 import { showExactTime, tell } from "../state";
-import { command, indentJson } from "../text";
+import { command } from "../text";
 import type { Message, Shown } from "../types";
 import { Change } from "./changes";
+import { Coloured, Json } from "./json";
 import { Badge, Copy, Facts } from "./small";
 import { Heads } from "./table";
 
@@ -21,7 +22,7 @@ const SHORT_MAX = 80;
 const WHOLE_BYTES_MAX = 1_000_000;
 
 const FIRST_HEADS: [string, string][] = [
-  ["Time", "time"],
+  ["Timestamp", "time"],
   ["Partition", "number extra partition"],
   ["Offset", "number extra offset"],
 ];
@@ -47,7 +48,7 @@ export function MessageTable({ topic, records, fields = [], open, setOpen, onSen
   const heads = fields.map(({ name }): [string, string] => [name, "picked"]);
   return (
     <table class="rows messages" aria-label="Messages">
-      <Heads of={[...FIRST_HEADS, ...heads, ["Key", "key"], ["Value", ""]]} />
+      <Heads of={[...FIRST_HEADS, ...heads, ["Key", "key"], ["Value", ""], ["Format", "format"]]} />
       <tbody>
         {records.map((record) => {
           const place = placeOf(record);
@@ -57,7 +58,7 @@ export function MessageTable({ topic, records, fields = [], open, setOpen, onSen
               <Row record={record} fields={fields} isOpen={isOpen} onToggle={() => toggle(place)} />
               {isOpen && (
                 <tr class="opened">
-                  <td colSpan={5 + fields.length}>
+                  <td colSpan={6 + fields.length}>
                     <Details topic={topic} record={record} onSend={onSend} onReplay={onReplay} />
                   </td>
                 </tr>
@@ -103,12 +104,22 @@ function Row({ record, fields, isOpen, onToggle }: RowProps): JSX.Element {
         {record.deadLetter && <span class="reason">{record.deadLetter.message ?? record.deadLetter.error}</span>}
         <Preview of={record.value} />
       </td>
+      <td class="format" title={`Key: ${formatOf(record.key)}. Value: ${formatOf(record.value)}.`}>
+        {record.value === null ? "Tombstone" : formatName(record.value.format)}
+      </td>
     </tr>
   );
 }
 
+function formatOf(shown: Shown | null): string {
+  if (shown === null) return "null";
+  return formatName(shown.format) + (shown.schema ? `, schema ${shown.schema.id}` : "");
+}
+
+const isJson = ({ format, text }: Shown): boolean => !["text", "hex", "base64"].includes(format) && /^\s*[{[]/.test(text);
+
 function Picked({ text }: { text: string | null | undefined }): JSX.Element {
-  if (text === null) return <span class="faint">too long to tell</span>;
+  if (text === null) return <span class="faint">truncated</span>;
   return text === undefined ? <span class="faint">–</span> : <>{text.slice(0, PREVIEW_MAX)}</>;
 }
 
@@ -122,7 +133,7 @@ function Preview({ of }: { of: Shown | null }): JSX.Element {
           ⚠<span class="hidden"> can't be decoded:</span>{" "}
         </span>
       )}
-      {of.text.slice(0, PREVIEW_MAX)}
+      {isJson(of) ? <Coloured text={of.text.slice(0, PREVIEW_MAX)} /> : of.text.slice(0, PREVIEW_MAX)}
     </>
   );
 }
@@ -134,14 +145,13 @@ function Details({ topic, record, onSend, onReplay }: DetailsProps): JSX.Element
   const address = path`api/topics/${topic}/messages/${partition}/${offset}`;
   const link = `${location.href.replace(/#.*/, "")}${path`#/topics/${topic}/messages`}?from=offset:${offset}&partition=${partition}`;
   const print = command(["klamm", "consume", "--partition", String(partition), "--from", offset, "--max", "1"], topic);
-  const isAppendTime = /append/i.test(record.timestampType);
   return (
     <div class="message">
       <Facts
         of={[
           ["Partition", count(partition)],
           ["Offset", count(offset)],
-          [isAppendTime ? "Written" : "Created", showExactTime(record.timestamp)],
+          [record.timestampType, showExactTime(record.timestamp)],
           ["Size", bytes(record.size)],
         ]}
       />
@@ -164,12 +174,12 @@ function DeadLetterFacts({ of }: { of: NonNullable<Message["deadLetter"]> }): JS
   return (
     <div class="letter">
       <p>
-        <strong>{message ?? "No reason is given."}</strong>
+        <strong>{message ?? "No error message"}</strong>
       </p>
       <Facts
         of={[
           [
-            "From",
+            "Source",
             topic === null ? (
               "unknown"
             ) : (
@@ -181,7 +191,7 @@ function DeadLetterFacts({ of }: { of: NonNullable<Message["deadLetter"]> }): JS
             ),
           ],
           ["Error", error ?? "–"],
-          ["Tries", tries ?? "unknown"],
+          ["Attempts", tries ?? "unknown"],
         ]}
       />
     </div>
@@ -200,7 +210,7 @@ function Text({ name, of, address }: { name: string; of: Shown | null; address: 
       </section>
     );
   }
-  const { format, truncated, schema, error } = of;
+  const { format, truncated, error } = of;
   const load = async (): Promise<void> => {
     try {
       setWhole(await (await ask("GET", `${address}?format=${format}`)).text());
@@ -211,21 +221,20 @@ function Text({ name, of, address }: { name: string; of: Shown | null; address: 
   const text = whole ?? of.text;
   const isCut = truncated && whole === undefined;
   const isShort = text.length <= SHORT_MAX && !text.includes("\n") && !/^\s*[{[]/.test(text);
-  const isJson = !["text", "hex", "base64"].includes(format) && /^\s*[{[]/.test(text);
   return (
     <section>
       <h3>
-        {name} {isShort && <code>{text}</code>} <Badge tone="plain">{schema ? `${format}, schema ${schema.id}` : format}</Badge>
+        {name} {isShort && <code>{text}</code>} <Badge tone="plain">{formatOf(of)}</Badge>
         <span class="faint">{bytes(of.bytes)}</span>
         <Copy text={text} />
         <a class="button small" href={address} download>
           Download
         </a>
       </h3>
-      {error && <p class="problem">Shown as it is stored: {error}.</p>}
+      {error && <p class="problem">Decoding failed, so the raw data is shown: {error}.</p>}
       {!isShort && (
         <pre tabIndex={0} aria-label={name}>
-          {isJson ? indentJson(text) : text}
+          {isJson(of) ? <Json text={text} /> : text}
           {isCut && "…"}
         </pre>
       )}

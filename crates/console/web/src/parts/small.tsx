@@ -104,7 +104,7 @@ export function Search({ label, filter, onSearch }: { label: string; filter: str
         data-filter
         aria-label={label}
         placeholder="Search  /"
-        title="Text in a key, value or header; or key:TEXT, value:TEXT, header.NAME:TEXT. Instead of TEXT: regex:EXPRESSION. Or cel:record.value.total > 100"
+        title="Searches keys, values and headers. You can also use key:TEXT, value:TEXT, header.NAME:TEXT, regex:PATTERN or cel:record.value.total > 100"
         spellcheck={false}
         autocomplete="off"
         value={text}
@@ -128,7 +128,7 @@ export function Copy({ text, name = "Copy" }: { text: string; name?: string }): 
     const isCopied = document.execCommand("copy");
     document.removeEventListener("copy", give);
     if (isCopied) tell("Copied.");
-    else tell("The browser didn't let this page copy. Select the text instead.", true);
+    else tell("The browser blocked copying. Select the text instead.", true);
   };
   return (
     <button type="button" class="small" onClick={copy}>

@@ -14,8 +14,8 @@ const ROWS = 100;
 /** More topics than this are counted instead of named. */
 const TOPICS_MAX = 4;
 const SHOWS = [
-  ["leaders", "Changes of leaders and nodes"],
-  ["all", "Changes of in-sync replicas, too"],
+  ["leaders", "Leader and node changes"],
+  ["all", "Leader, node and ISR changes"],
 ] as const;
 
 /** `topic`: the only one that the histories are about, so that it needs no mention. */
@@ -39,10 +39,10 @@ export function Timeline({ histories, topic }: { histories: History[]; topic?: s
       />
       {chosen.length > max && (
         <button type="button" onClick={() => setMax(max + ROWS)}>
-          Show older ones
+          Show older entries
         </button>
       )}
-      {leftOut > 0 && chosen.length <= max && <p class="note">{plural(leftOut, "older entry", "older entries")} left out.</p>}
+      {leftOut > 0 && chosen.length <= max && <p class="note">{plural(leftOut, "older entry", "older entries")} not shown.</p>}
     </>
   );
 }
