@@ -1,7 +1,7 @@
 //! Checks values of settings. Kafka's values are accepted even if they have no effect in Klamm. Values that would
 //! promise something unsupported are refused, with the reason.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::suggest;
 use super::table::{self, Bounds, Kind, Rule};
@@ -180,11 +180,12 @@ fn is_one_of(value: &str, bounds: Bounds) -> bool {
 
 fn list(value: &str, bounds: Bounds) -> Option<String> {
     let mut items: Vec<&str> = Vec::new();
+    let mut seen = BTreeSet::new();
     for item in value.split(',').map(str::trim).filter(|item| !item.is_empty()) {
         if !is_one_of(item, bounds) {
             return None;
         }
-        if !items.contains(&item) {
+        if seen.insert(item) {
             items.push(item);
         }
     }

@@ -1,9 +1,10 @@
-//! The settings of topics, groups and the cluster. They are declared in one table, which the other files use to check,
+//! The settings of topics, groups and the cluster. They are declared in tables, which the other files use to check,
 //! resolve and describe them.
 //!
 //! Settings in a broker's own file are not handled here. Nothing here changes an image.
 
 mod check;
+mod cluster_table;
 mod describe;
 mod resolve;
 pub mod suggest;
@@ -13,8 +14,9 @@ mod tests;
 
 pub use check::{SettingError, check_cluster_default, check_group_setting, check_group_settings};
 pub use check::{check_topic_setting, check_topic_settings, is_internal_topic};
+pub use cluster_table::{CLUSTER_SETTINGS, HIGHEST_SCHEMA_ID, SCHEMAS_TOPIC};
 pub use describe::{ConfigEntry, ConfigSource, ConfigSynonym};
 pub(crate) use resolve::min_isr_for;
 pub use resolve::{ClusterConfig, Compression, Durability, GroupConfig, TimestampType, TopicConfig};
-pub use table::{Bounds, CLUSTER_SETTINGS, ClusterSetting, Kind, Rule, TOPIC_SETTINGS, TopicSetting};
+pub use table::{Bounds, ClusterSetting, Kind, Rule, TOPIC_SETTINGS, TopicSetting};
 pub use table::{GROUP_SETTINGS, GroupSetting, cluster_names, cluster_setting, group_setting, topic_setting};

@@ -9,7 +9,7 @@ use std::str::FromStr;
 pub use klamm_types::Durability;
 use klamm_types::NodeId;
 
-use super::table;
+use super::{SCHEMAS_TOPIC, table};
 use crate::image::{Image, PartitionState, Resource, Topic};
 
 /// The codec with which batches are stored.
@@ -72,8 +72,15 @@ pub struct ClusterConfig {
     pub default_replication_factor: i32,
     pub delete_topic_enable: bool,
     pub group_initial_rebalance_delay_ms: i32,
+    pub max_groups: usize,
+    pub max_partitions: usize,
+    pub max_topics: usize,
+    pub max_transactional_ids: usize,
     pub num_partitions: i32,
     pub replica_lag_time_max_ms: i64,
+    pub schemas_highest_id: u32,
+    pub schemas_max_bytes: usize,
+    pub schemas_protection_enable: bool,
 }
 
 /// The settings of a group. For those that are `None`, the settings of the coordinator's node apply.
@@ -114,9 +121,21 @@ impl Image {
             default_replication_factor: cluster(self, "default.replication.factor"),
             delete_topic_enable: cluster(self, "delete.topic.enable"),
             group_initial_rebalance_delay_ms: cluster(self, "group.initial.rebalance.delay.ms"),
+            max_groups: cluster(self, "klamm.max.groups"),
+            max_partitions: cluster(self, "klamm.max.partitions"),
+            max_topics: cluster(self, "klamm.max.topics"),
+            max_transactional_ids: cluster(self, "klamm.max.transactional.ids"),
             num_partitions: cluster(self, "num.partitions"),
             replica_lag_time_max_ms: cluster(self, "replica.lag.time.max.ms"),
+            schemas_highest_id: cluster(self, "klamm.schemas.highest.id"),
+            schemas_max_bytes: cluster(self, "klamm.schemas.max.bytes"),
+            schemas_protection_enable: cluster(self, "klamm.schemas.protection.enable"),
         }
+    }
+
+    /// Whether requests that would destroy this topic's schemas are refused.
+    pub fn is_protected(&self, topic: &str) -> bool {
+        topic == SCHEMAS_TOPIC && self.cluster_config().schemas_protection_enable
     }
 
     /// How many in-sync replicas this partition needs: `min.insync.replicas`, but never more than it has replicas.

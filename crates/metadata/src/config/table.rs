@@ -3,6 +3,8 @@
 //! A topic setting with a cluster-wide default names the key of that default (Kafka's broker-level name), so that both
 //! are declared in one place. The default of a group's setting is a setting of each node.
 
+use super::cluster_table::CLUSTER_SETTINGS;
+
 /// The type of a setting's value, in Kafka's terms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -95,7 +97,7 @@ pub struct ClusterSetting {
 }
 
 const LONG_MAX: &str = "9223372036854775807";
-const INT: i64 = i32::MAX as i64;
+pub(super) const INT: i64 = i32::MAX as i64;
 const NO_TIERS: &str = "tiered storage is not supported yet";
 
 const fn setting(name: &'static str, kind: Kind, default: &'static str, bounds: Bounds) -> TopicSetting {
@@ -128,7 +130,7 @@ impl TopicSetting {
 }
 
 const NON_NEGATIVE: Bounds = Bounds::Range(0, i64::MAX);
-const POSITIVE: Bounds = Bounds::Range(1, i64::MAX);
+pub(super) const POSITIVE: Bounds = Bounds::Range(1, i64::MAX);
 const MINUS_ONE_UP: Bounds = Bounds::Range(-1, i64::MAX);
 
 /// All settings of topics, sorted by name.
@@ -303,82 +305,6 @@ pub const TOPIC_SETTINGS: &[TopicSetting] = &[
 ];
 
 const COMPRESSION_TYPES: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
-
-const fn cluster(
-    name: &'static str,
-    kind: Kind,
-    default: &'static str,
-    bounds: Bounds,
-    doc: &'static str,
-) -> ClusterSetting {
-    ClusterSetting {
-        name,
-        kind,
-        default,
-        bounds,
-        doc,
-    }
-}
-
-/// All settings of the cluster that are not defaults for topics, sorted by name.
-pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
-    cluster(
-        "auto.create.topics.enable",
-        Kind::Boolean,
-        "true",
-        Bounds::Any,
-        "Whether a client that names an unknown topic may have it created.",
-    ),
-    cluster(
-        "auto.leader.rebalance.enable",
-        Kind::Boolean,
-        "true",
-        Bounds::Any,
-        "Whether preferred leaders are put back in the lead from time to time.",
-    ),
-    cluster(
-        "broker.session.timeout.ms",
-        Kind::Int,
-        "2000",
-        Bounds::Range(100, INT),
-        "How long a broker may be silent before it is fenced.",
-    ),
-    cluster(
-        "default.replication.factor",
-        Kind::Int,
-        "3",
-        Bounds::Range(1, 32_767),
-        "Replicas of a topic created without saying how many; never more than there are brokers.",
-    ),
-    cluster(
-        "delete.topic.enable",
-        Kind::Boolean,
-        "true",
-        Bounds::Any,
-        "Whether topics may be deleted.",
-    ),
-    cluster(
-        "group.initial.rebalance.delay.ms",
-        Kind::Int,
-        "3000",
-        Bounds::Range(0, INT),
-        "How long a new group waits for more members before its first assignment.",
-    ),
-    cluster(
-        "num.partitions",
-        Kind::Int,
-        "1",
-        Bounds::Range(1, INT),
-        "Partitions of a topic created without saying how many.",
-    ),
-    cluster(
-        "replica.lag.time.max.ms",
-        Kind::Long,
-        "2000",
-        Bounds::Range(100, i64::MAX),
-        "How long a follower may lag behind before it leaves the ISR.",
-    ),
-];
 
 /// A setting that can be set for a single group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

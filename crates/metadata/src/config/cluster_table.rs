@@ -1,0 +1,139 @@
+//! The table of cluster settings that are not defaults for topics.
+
+use super::table::{Bounds, ClusterSetting, INT, Kind, POSITIVE};
+
+/// The topic in which the schema registry stores its schemas.
+pub const SCHEMAS_TOPIC: &str = "_schemas";
+/// The setting in which the schema registry records its highest id.
+pub const HIGHEST_SCHEMA_ID: &str = "klamm.schemas.highest.id";
+
+const fn cluster(
+    name: &'static str,
+    kind: Kind,
+    default: &'static str,
+    bounds: Bounds,
+    doc: &'static str,
+) -> ClusterSetting {
+    ClusterSetting {
+        name,
+        kind,
+        default,
+        bounds,
+        doc,
+    }
+}
+
+/// All settings of the cluster that are not defaults for topics, sorted by name.
+pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
+    cluster(
+        "auto.create.topics.enable",
+        Kind::Boolean,
+        "true",
+        Bounds::Any,
+        "Whether a client that names an unknown topic may have it created.",
+    ),
+    cluster(
+        "auto.leader.rebalance.enable",
+        Kind::Boolean,
+        "true",
+        Bounds::Any,
+        "Whether preferred leaders are put back in the lead from time to time.",
+    ),
+    cluster(
+        "broker.session.timeout.ms",
+        Kind::Int,
+        "2000",
+        Bounds::Range(100, INT),
+        "How long a broker may be silent before it is fenced.",
+    ),
+    cluster(
+        "default.replication.factor",
+        Kind::Int,
+        "3",
+        Bounds::Range(1, 32_767),
+        "Replicas of a topic created without saying how many; never more than there are brokers.",
+    ),
+    cluster(
+        "delete.topic.enable",
+        Kind::Boolean,
+        "true",
+        Bounds::Any,
+        "Whether topics may be deleted.",
+    ),
+    cluster(
+        "group.initial.rebalance.delay.ms",
+        Kind::Int,
+        "3000",
+        Bounds::Range(0, INT),
+        "How long a new group waits for more members before its first assignment.",
+    ),
+    cluster(
+        "klamm.max.groups",
+        Kind::Int,
+        "1000000",
+        Bounds::Range(1, INT),
+        "The maximum number of groups, including those that only have committed offsets. \
+         Each partition of __consumer_offsets gets an equal share, rounded up. Existing groups keep working.",
+    ),
+    cluster(
+        "klamm.max.partitions",
+        Kind::Int,
+        "200000",
+        Bounds::Range(1, INT),
+        "The maximum number of partitions in the cluster, not counting replicas, internal topics and _schemas. \
+         Existing partitions keep working.",
+    ),
+    cluster(
+        "klamm.max.topics",
+        Kind::Int,
+        "100000",
+        Bounds::Range(1, INT),
+        "The maximum number of topics, not counting internal topics and _schemas. Existing topics keep working.",
+    ),
+    cluster(
+        "klamm.max.transactional.ids",
+        Kind::Int,
+        "10000000",
+        Bounds::Range(1, INT),
+        "The maximum number of transactional ids that have not expired. \
+         Each partition of __transaction_state gets an equal share, rounded up. Existing ids keep working.",
+    ),
+    cluster(
+        HIGHEST_SCHEMA_ID,
+        Kind::Int,
+        "0",
+        Bounds::Range(0, INT),
+        "The highest schema id so far. The schema registry maintains this value so that it never reuses an id, \
+         even after _schemas is deleted. The value can be raised or deleted, but not lowered.",
+    ),
+    cluster(
+        "klamm.schemas.max.bytes",
+        Kind::Long,
+        "268435456",
+        POSITIVE,
+        "The maximum total size of the schema registry's schemas and settings, which every node keeps in memory. \
+         Existing schemas keep working.",
+    ),
+    cluster(
+        "klamm.schemas.protection.enable",
+        Kind::Boolean,
+        "true",
+        Bounds::Any,
+        "Whether to refuse deleting _schemas, deleting its records, adding partitions to it \
+         and changing its cleanup.policy away from compact.",
+    ),
+    cluster(
+        "num.partitions",
+        Kind::Int,
+        "1",
+        Bounds::Range(1, INT),
+        "Partitions of a topic created without saying how many.",
+    ),
+    cluster(
+        "replica.lag.time.max.ms",
+        Kind::Long,
+        "2000",
+        Bounds::Range(100, i64::MAX),
+        "How long a follower may lag behind before it leaves the ISR.",
+    ),
+];
