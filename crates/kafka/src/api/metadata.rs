@@ -13,7 +13,7 @@ use klamm_metadata::Image;
 use klamm_metadata::access::Operation;
 use klamm_metadata::config::is_internal_topic;
 use klamm_metadata::image::{PartitionState, Topic};
-use klamm_metadata_records::requests::{CreatableTopic, CreateTopicsRequest, controller_request};
+use klamm_metadata_records::requests::{CreatableTopic, CreateTopicsRequest, controller_reply, controller_request};
 use klamm_types::{ErrorCode, Uuid, validate_topic_name};
 use klamm_wire::DescribeClusterRequest;
 use klamm_wire::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
@@ -25,6 +25,7 @@ use parking_lot::Mutex;
 
 use crate::access::{Access, Resource};
 use crate::context::Client;
+use crate::log_limit::LogLimit;
 use crate::net::request::{Answer, Request};
 use crate::topics::TopicKey;
 
@@ -261,6 +262,7 @@ const CREATION_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct AutoCreate {
     under_way: Arc<Mutex<BTreeSet<String>>>,
+    log: Arc<LogLimit>,
 }
 
 impl AutoCreate {
@@ -290,16 +292,33 @@ impl AutoCreate {
             validate_only: false,
         });
         let creation = client.metadata().submit(request, CREATION_TIMEOUT);
-        let under_way = self.under_way.clone();
+        let (under_way, log) = (self.under_way.clone(), self.log.clone());
         tokio::spawn(async move {
-            if let Err(error) = creation.await {
-                tracing::info!(%error, topics = ?begun, "creating topics on behalf of clients failed");
+            match creation.await {
+                Ok(reply) => log_refusal(&reply, &log),
+                Err(error) => tracing::info!(%error, topics = ?begun, "creating topics on behalf of clients failed"),
             }
             let mut under_way = under_way.lock();
             for name in &begun {
                 under_way.remove(name);
             }
         });
+    }
+}
+
+/// The client only sees that the topic is still unknown, so the log names the limit.
+fn log_refusal(reply: &controller_reply::Reply, log: &LogLimit) {
+    let refused = i32::from(ErrorCode::PolicyViolation.code());
+    if let controller_reply::Reply::CreateTopics(reply) = reply
+        && let Some(topic) = reply.topics.iter().find(|topic| topic.error_code == refused)
+        && let Some(missed) = log.may_log()
+    {
+        tracing::warn!(
+            topic = topic.name,
+            reason = topic.error_message,
+            missed,
+            "a topic was not created automatically"
+        );
     }
 }
 
