@@ -21,6 +21,9 @@ pub const TRANSACTIONS_LEVEL: u32 = 3;
 /// From this level on the cluster can have users with passwords, and access rules.
 pub const SECURITY_LEVEL: u32 = 4;
 
+/// From this level on, nodes contribute defaults, initial items and the text of the cluster id from their settings.
+pub const SETUP_LEVEL: u32 = 5;
+
 /// A metadata level, and what it adds to the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Level {
@@ -55,6 +58,7 @@ pub const LEVELS: &[Level] = &[
         number: SECURITY_LEVEL,
         adds: "users with passwords, and access rules",
     },
+    Level { number: SETUP_LEVEL, adds: "cluster defaults and initial topics, users and access rules from the nodes' settings" },
 ];
 
 /// The lowest level that this program can run at.
@@ -142,6 +146,18 @@ impl Image {
             format!(
                 "users and access rules need metadata level {SECURITY_LEVEL}, and the cluster is at level {now}; once \
                  every node runs a version that knows it, run `klamm cluster upgrade`"
+            )
+        })
+    }
+
+    /// Why nodes cannot contribute their settings yet, and what to do.
+    pub fn lacks_setup(&self) -> Option<String> {
+        let now = self.metadata_level();
+        (now < SETUP_LEVEL).then(|| {
+            format!(
+                "cluster_defaults, initial topics, users and access rules, and free text as the cluster id need \
+                 metadata level {SETUP_LEVEL}, and the cluster is at level {now}; once every node runs a version that \
+                 knows it, run `klamm cluster upgrade`"
             )
         })
     }

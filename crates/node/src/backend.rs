@@ -27,13 +27,15 @@ use klamm_coordinator::{Call, Marker, Reply};
 use klamm_metadata::Image;
 use klamm_metadata_records::requests::{controller_reply, controller_request};
 use klamm_trace::{Kind, Span, Tracer, current, within};
-use klamm_types::{ClusterId, ErrorCode, LogStartOffset, NodeId, ProducerId, TopicPartition};
+use klamm_types::{ErrorCode, LogStartOffset, NodeId, ProducerId, TopicPartition};
 use tokio::time::Instant;
 
 use crate::config::{NodeConfig, SETTINGS};
 
 pub(crate) struct NodeBackend {
     pub identity: NodeIdentity,
+    /// The text of the cluster id, if the data directory has one.
+    pub cluster_name: Option<String>,
     pub config: NodeConfig,
     pub partitions: Partitions,
     pub controllers: Arc<dyn Controllers>,
@@ -51,9 +53,10 @@ impl LocalNode for NodeBackend {
         self.identity.node_id()
     }
 
-    fn cluster_id(&self) -> ClusterId {
+    fn cluster_id(&self) -> String {
+let text = self.cluster_name.clone().or_else(|| self.published.image().cluster_id_text());
         // Until the node has joined its cluster it is not registered anywhere, so no client is sent to it.
-        self.identity.cluster_id().unwrap_or_default()
+        text.unwrap_or_else(|| self.identity.cluster_id().unwrap_or_default().to_string())
     }
 
     fn tracer(&self) -> Tracer {
@@ -67,10 +70,12 @@ impl LocalNode for NodeBackend {
             .zip(values)
             .map(|(setting, (name, value))| NodeSetting {
                 name: name.replace('_', "."),
-                value: Some(value),
-                default: Some((setting.default)()),
+                // An unset secret equals its default, so it is not reported as configured.
+default: (!setting.is_secret() || !value.is_empty()).then(setting.default),
+value: (!setting.is_secret()).then_some(value),
                 kind: match (setting.kind)() {
-                    "integer" => SettingKind::Long,
+                    _ if setting.is_secret() => SettingKind::Password,
+"integer" => SettingKind::Long,
                     "number" => SettingKind::Double,
                     "list" => SettingKind::List,
                     _ => SettingKind::String,
@@ -244,7 +249,13 @@ impl Quorum for NodeBackend {
 
     fn change_voters(&self, change: VoterChange) -> BoxFuture<'static, Result<(), RequestError>> {
         let client = self.client.clone();
-        async move { super::quorum::change_voters(&client, change).await }.boxed()
+let (controllers, image) = (self.controllers.clone(), self.published.image());
+let removed = match &change { VoterChange::Remove { node, .. } => Some(*node), VoterChange::Add { .. } => None };
+async move {
+    super::quorum::change_voters(&client, change).await?;
+    if let Some(node) = removed { super::setup::forget_controller(controllers.as_ref(), &image, node).await; }
+    Ok(())
+}.boxed()
     }
 }
 

@@ -13,6 +13,8 @@ use std::collections::BTreeSet;
 use klamm_metadata::Image;
 use klamm_types::NodeId;
 
+use crate::setup::Progress;
+
 /// A node that is behind the quorum by more entries than this sends clients to former leaders.
 const BEHIND_MAX: u64 = 100;
 
@@ -49,6 +51,7 @@ pub(super) struct Life {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SeenBroker {
     pub membership: Membership,
+    pub setup: Progress,
     pub in_session: bool,
     pub partitions: SeenPartitions,
     pub replicas: Replicas,
@@ -100,7 +103,10 @@ pub(super) fn not_ready(seen: &Seen) -> Option<String> {
     }
     let reason = match seen.clients {
         Clients::NoMore => "the node is being stopped",
-        Clients::NotYet => "the node is starting: it waits for the cluster's metadata before it serves clients",
+        Clients::NotYet => match seen.broker.as_ref().map(|broker| &broker.setup) {
+            Some(Progress::Waiting(reason)) => reason.as_str(),
+            _ => "the node is starting: it waits for the cluster's metadata before it serves clients",
+        },
         Clients::Served => match &seen.broker {
             Some(broker) => return broker_not_ready(seen, broker),
             None => return metadata_behind(seen),
@@ -114,6 +120,10 @@ fn broker_not_ready(seen: &Seen, broker: &SeenBroker) -> Option<String> {
         Membership::Unregistered => "no controller has registered this broker since it was started",
         Membership::Unknown => "the metadata here is from before this broker was started",
         Membership::Fenced => "this broker is fenced: the controllers did not hear from it in time",
+        Membership::Live if broker.setup != Progress::Done => match &broker.setup {
+            Progress::Waiting(reason) => reason.as_str(),
+            _ => "the node is applying its cluster_defaults and initial topics, users and access rules",
+        },
         Membership::Live => {
             return metadata_behind(seen).or_else(|| match &broker.partitions {
                 SeenPartitions::Silent => Some("the partitions do not answer: a disk may have stalled".to_owned()),

@@ -11,6 +11,7 @@
 
 mod backend;
 mod backup;
+mod cluster_name;
 pub mod config;
 mod controller_requests;
 mod copy;
@@ -24,8 +25,10 @@ pub mod programs;
 mod quorum;
 mod quorum_port;
 mod recovered;
+mod setup;
 mod shared_metrics;
 mod start;
+mod start_error;
 mod status;
 mod suspects;
 pub mod why;
@@ -51,11 +54,12 @@ use klamm_types::{BrokerEpoch, DirectoryId, NodeId};
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
+pub use cluster_name::{BadClusterName, ClusterName};
 pub use health::Clients;
 pub use membership::{MembershipError, Standing};
 pub use metrics::definitions as metric_definitions;
 pub use shared_metrics::{MetricsText, NoMetrics};
-pub use start::StartError;
+pub use start_error::StartError;
 pub use status::{PartitionView, Status};
 
 use crate::lifecycle::directory::{DataDirectory, DirectoryError};
@@ -97,6 +101,7 @@ pub struct Node {
     published: PublishedImage,
     committed: watch::Receiver<u64>,
     failure: watch::Receiver<Option<String>>,
+    setup: watch::Receiver<setup::Progress>,
     clients: watch::Sender<Clients>,
     data_threads: DataThreads,
     stop_grpc: watch::Sender<bool>,
@@ -144,9 +149,15 @@ impl Node {
     }
 
     /// Waits until the metadata published here contains this start of the broker, and so everything that was decided
-    /// before it: a front end that answered earlier would deny topics that exist. Needs an active controller.
+    /// before it: a front end that answered earlier would deny topics that exist. That includes this node's defaults and
+    /// initial items. Needs an active controller.
     pub async fn knows_of_this_start(&self) {
         let Some(broker) = &self.broker else { return };
+        let mut setup = self.setup.clone();
+        if setup.wait_for(|progress| *progress == setup::Progress::Done).await.is_err() {
+            // The node has failed, which is reported elsewhere.
+            std::future::pending::<()>().await;
+        }
         let (mut published, mut standing) = (self.published.watch(), broker.standing.clone());
         loop {
             published.borrow_and_update();

@@ -11,13 +11,13 @@ use klamm_broker::controllers::Controllers;
 use klamm_broker::coordinator::{self, Coordinators, Started};
 use klamm_broker::grpc::kafka::FrontEnd;
 use klamm_broker::grpc::{self, NodeTls};
-use klamm_broker::partitions::{LastStop, Partitions, PartitionsConfig, RecoveryReport, StartError as PartitionsError};
+use klamm_broker::partitions::{LastStop, Partitions, PartitionsConfig, RecoveryReport};
 use klamm_broker::producer_ids::ProducerIds;
 use klamm_broker::published_image::PublishedImage;
 use klamm_broker::services::data_routes;
 use klamm_broker::space::{self, Marks, Space, SpaceConfig};
 use klamm_controller::{
-    Controller, ControllerClient, ControllerConfig, IdentityService, NodeIdentity, StartError as ControllerStartError,
+    Controller, ControllerClient, ControllerConfig, IdentityService, NodeIdentity,
     Timing,
 };
 use klamm_log::RealDisk;
@@ -26,9 +26,8 @@ use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::metadata::Listener;
 use klamm_metadata_records::requests::{DirectoryReport, RegisterBrokerRequest};
 use klamm_replication::Limits;
-use klamm_security::tls::TlsError;
 use klamm_trace::Tracer;
-use klamm_types::{BrokerEpoch, ClusterId, DirectoryId, Incarnation, NodeId};
+use klamm_types::{BrokerEpoch, DirectoryId, Incarnation, NodeId};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
@@ -41,37 +40,12 @@ use super::inside::Inside;
 use super::membership::{Membership, Standing};
 use super::quorum_port::QuorumPort;
 use super::recovered::{damaged, last_run, replica_log};
+use crate::lifecycle::foreign::check_standalone;
+use super::setup::{Progress, Setup};
 use super::shared_metrics::MetricsService;
-use super::{AdvertisedListener, Broker, Clients, Node, Runtimes, controller_requests, suspects};
+use super::{AdvertisedListener, Broker, Clients, ClusterName, Node, Runtimes, StartError, controller_requests, suspects};
 use crate::config::{NodeConfig, Role};
-use crate::lifecycle::directory::{DataDirectory, DirectoryError, LastRun, kernel_boot_id};
-
-/// Why a node does not start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    #[error(transparent)]
-    Directory(#[from] DirectoryError),
-    #[error("binding grpc_bind {address}")]
-    Bind {
-        address: String,
-        #[source]
-        source: std::io::Error,
-    },
-    #[error("preparing TLS for connections between nodes")]
-    Tls(#[from] TlsError),
-    #[error("opening the partitions")]
-    Partitions(#[from] PartitionsError),
-    #[error("watching the free space on the disk of the data directory")]
-    Space(#[source] std::io::Error),
-    #[error("starting the controller")]
-    Controller(#[from] ControllerStartError),
-    #[error("opening the partitions: the thread that did it ended")]
-    Thread(#[source] tokio::task::JoinError),
-    #[error("the address of a controller: {0}")]
-    Address(String),
-    #[error("starting to trace")]
-    Trace(#[from] klamm_trace::StartError),
-}
+use crate::lifecycle::directory::{DataDirectory, LastRun, kernel_boot_id};
 
 /// What a broker is built from.
 struct Parts {
@@ -89,6 +63,7 @@ struct Starting {
     listeners: Vec<AdvertisedListener>,
     runtimes: Runtimes,
     identity: NodeIdentity,
+    cluster_name: Option<String>,
     /// Whether a broker was registered in an earlier run, according to the data directory.
     was_registered: bool,
     boot_id: String,
@@ -131,8 +106,12 @@ async fn start(
     let id = NodeId(config.node_id);
     let boot_id = kernel_boot_id();
     let mut directory = DataDirectory::open(&config.data_dir, id, DirectoryId::from_u128(rand::random()), &boot_id)?;
-    if let Ok(cluster) = config.cluster_id.parse::<ClusterId>() {
+    if config.standalone { check_standalone(&config.data_dir, id).await?; }
+    if let Ok(cluster) = config.cluster_id.parse::<ClusterName>() {
         directory.join(cluster)?;
+    }
+    if let (Some(name), Some(id)) = (&directory.cluster_name, directory.cluster) {
+        tracing::info!("the cluster id is {name}; messages between nodes call it {id}");
     }
     let identity = NodeIdentity::new(id, Incarnation::from_u128(rand::random()), directory.cluster);
     let grpc = TcpListener::bind(&config.grpc_bind).await;
@@ -148,6 +127,7 @@ async fn start(
         listeners,
         runtimes,
         identity,
+cluster_name: directory.cluster_name.clone(),
         was_registered: directory.stored_epoch != BrokerEpoch::NONE,
         boot_id,
         failure,
@@ -178,7 +158,6 @@ impl Starting {
     ) -> Result<Node, StartError> {
         let directory_id = directory.id;
         let opened = if self.config.has_role(Role::Broker) {
-            directory.mark_running(&self.boot_id)?;
             Some(self.open_partitions(&directory).await?)
         } else {
             None
@@ -217,7 +196,7 @@ impl Starting {
             published: following.published.clone(),
             coordinators,
         };
-        let copy = self.keep_copy(&following.published);
+        let (copy, setup) = (self.keep_copy(&following.published), self.set_up(&parts));
         let broker = opened.map(|(partitions, report)| self.start_broker(partitions, &report, directory, parts));
         Ok(Node {
             id,
@@ -228,6 +207,7 @@ impl Starting {
             published: following.published,
             committed: following.committed,
             failure,
+setup,
             clients: watch::Sender::new(Clients::Served),
             data_threads: self.runtimes.data.clone(),
             stop_grpc,
@@ -240,14 +220,34 @@ impl Starting {
         })
     }
 
+    fn set_up(&self, parts: &Parts) -> watch::Receiver<Progress> {
+        let (progress, watched) = watch::channel(Progress::Applying);
+        let setup = Setup {
+            config: self.config.clone(),
+            cluster_name: self.cluster_name.clone(),
+            incarnation: self.identity.incarnation(),
+            controllers: parts.controllers.clone(),
+            published: parts.published.clone(),
+            progress,
+        };
+        let failure = self.failure.clone();
+        tokio::spawn(async move {
+            if let Err(error) = setup.run().await {
+                failure.send_replace(Some(error.to_string()));
+            }
+        });
+        watched
+    }
+
     fn control_services(&self, controller: Option<&Controller>, metrics: &MetricsService) -> Routes {
         let routes = controller.map_or_else(Routes::default, Controller::services);
         let routes = routes.add_service(IdentityService::server(self.identity.clone()));
         routes.add_service(metrics.server())
     }
 
-    /// Recovers every log, on a thread that may block.
+    /// Records the start of this run, then recovers every log on a thread that may block.
     async fn open_partitions(&self, directory: &DataDirectory) -> Result<(Partitions, RecoveryReport), StartError> {
+        directory.mark_running(&self.boot_id)?;
         let config = PartitionsConfig {
             node: NodeId(self.config.node_id),
             data_dir: self.config.data_dir.clone(),
@@ -395,6 +395,7 @@ impl Starting {
         tokio::spawn(suspects::carry(partitions.clone(), parts.client.clone()));
         let backend = NodeBackend {
             identity: self.identity.clone(),
+cluster_name: self.cluster_name.clone(),
             config: self.config.clone(),
             partitions: partitions.clone(),
             controllers: parts.controllers,

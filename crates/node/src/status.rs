@@ -135,6 +135,7 @@ impl Node {
         };
         Some(SeenBroker {
             membership,
+setup: self.setup.borrow().clone(),
             in_session: standing.in_session,
             partitions,
             replicas: health::replicas(&image, self.id),
@@ -168,7 +169,7 @@ impl Node {
         }
         Status {
             node_id: self.id.0,
-            cluster_id: image.cluster_id().map(|cluster| cluster.to_string()),
+            cluster_id: image.cluster_id_text(),
             directory_id: self.directory.to_string(),
             process_id: std::process::id(),
             broker_epoch: standing.epoch.map(|epoch| epoch.0),

@@ -2,15 +2,15 @@
 
 use futures_util::future::BoxFuture;
 use klamm_trace::Tracer;
-use klamm_types::{ClusterId, NodeId, TopicPartition};
+use klamm_types::{NodeId, TopicPartition};
 
 /// This node's identity, tracer, settings and data directory.
 pub trait LocalNode: Send + Sync {
     /// This node's id.
     fn node_id(&self) -> NodeId;
 
-    /// The cluster that this node belongs to.
-    fn cluster_id(&self) -> ClusterId;
+    /// The cluster id as clients see it.
+    fn cluster_id(&self) -> String;
 
     /// Creates the spans of traced requests.
     fn tracer(&self) -> Tracer {

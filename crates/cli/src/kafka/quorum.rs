@@ -210,7 +210,7 @@ fn newest(answers: Vec<(String, Vec<u8>)>) -> anyhow::Result<Vec<u8>> {
         let backup = Backup::decode(&bytes).with_context(|| format!("reading the answer of {address}"))?;
         if let Some((known, first, _)) = &best {
             let same = known.cluster_id == backup.cluster_id;
-            let (one, other) = (known.cluster_id, backup.cluster_id);
+            let (one, other) = (known.cluster_id_text(), backup.cluster_id_text());
             ensure!(
                 same,
                 "{first} belongs to cluster {one}, and {address} to cluster {other}"
@@ -238,7 +238,7 @@ fn show(common: &Common, path: &Path, backup: &Backup, bytes: usize) -> Result<(
     let value = json!({
         "file": path,
         "bytes": bytes,
-        "cluster_id": backup.cluster_id.to_string(),
+        "cluster_id": backup.cluster_id_text(),
         "taken_at_ms": backup.taken_at.0,
         "last_entry": index,
         "term": term,
@@ -251,7 +251,7 @@ fn show(common: &Common, path: &Path, backup: &Backup, bytes: usize) -> Result<(
             "{}: {bytes} bytes, whole\ncluster {}, taken at {}, up to entry {index}\n\
              {brokers} brokers, {topics} topics with {partitions} partitions",
             path.display(),
-            backup.cluster_id,
+            backup.cluster_id_text(),
             backup.taken_at.utc()
         )
     })
@@ -285,10 +285,10 @@ fn recover(args: &RecoverArgs) -> Result<(), Failure> {
     };
     let plan = plan.context("reading the metadata")?;
     let owner = stored_cluster(&args.data_dir).context("reading the cluster id of the data directory")?;
-    if let Some(owner) = owner.filter(|owner| *owner != plan.cluster_id) {
+    if let Some(owner) = owner.filter(|owner| owner.id() != plan.cluster_id) {
         let error = anyhow!(
             "the metadata belongs to cluster {}, but the data directory to cluster {owner}",
-            plan.cluster_id
+            plan.cluster_id_text()
         );
         return Err(Failure::new(Failure::REFUSED, error));
     }

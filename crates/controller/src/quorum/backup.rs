@@ -56,6 +56,11 @@ pub fn write(path: &Path, backup: &[u8]) -> io::Result<()> {
 }
 
 impl Backup {
+    /// The cluster id as operators see it.
+    pub fn cluster_id_text(&self) -> String {
+        self.image().cluster_id_text().unwrap_or_default()
+    }
+
     /// Checks the frame, the checksum and every record.
     pub fn decode(bytes: &[u8]) -> Result<Backup, BackupError> {
         let body = codec::unseal(bytes).map_err(SnapshotError::from)?;

@@ -124,6 +124,18 @@ pub fn plan_from(backup: &Path, folder: &Path, node_id: NodeId, address: &str) -
     build(folder, node_id, address, (source, read.into_state()))
 }
 
+/// The controllers and brokers in the metadata that a quorum folder holds; none if the folder has no metadata. The node
+/// must not be running. Blocking.
+pub fn stored_nodes(folder: &Path) -> Result<BTreeSet<NodeId>, RecoverError> {
+    let state = match newest(folder) {
+        Ok((_, state)) => state,
+        Err(RecoverError::NoSnapshot { .. }) => return Ok(BTreeSet::new()),
+        Err(error) => return Err(error),
+    };
+    let controllers = state.membership.nodes().map(|(_, member)| member.node_id);
+    Ok(controllers.chain(state.image.brokers().keys().copied()).collect())
+}
+
 fn build(folder: &Path, node_id: NodeId, address: &str, (source, old): (Source, State)) -> Result<Plan, RecoverError> {
     let cluster_id = old.image.cluster_id().ok_or(RecoverError::NoCluster)?;
     let store_id = Uuid::from_u128(rand::random());
@@ -152,6 +164,11 @@ fn build(folder: &Path, node_id: NodeId, address: &str, (source, old): (Source, 
 }
 
 impl Plan {
+    /// The cluster id as operators see it.
+    pub fn cluster_id_text(&self) -> String {
+        self.state.image.cluster_id_text().unwrap_or_default()
+    }
+
     /// Moves the node's old store aside and writes the new one. The node must not be running. Blocking.
     pub fn perform(&self) -> Result<(), RecoverError> {
         private_folder(&self.folder).map_err(RecoverError::Write)?;
@@ -176,7 +193,7 @@ impl Plan {
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let image = &self.state.image;
-        writeln!(f, "cluster {}", self.cluster_id)?;
+        writeln!(f, "cluster {}", self.cluster_id_text())?;
         if let Some((path, index)) = &self.source.snapshot {
             writeln!(f, "snapshot {}: up to entry {index}", path.display())?;
         }

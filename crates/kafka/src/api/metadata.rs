@@ -73,7 +73,7 @@ pub(crate) fn metadata(client: &Client, request: &Request) -> Answer {
         port: broker.port,
         rack: broker.rack,
     });
-    let cluster_id = client.local_node().cluster_id().to_string();
+    let cluster_id = client.local_node().cluster_id();
     let with_cluster = asked.include_cluster_authorized_operations && CLUSTER_OPERATIONS_VERSIONS.contains(&version);
     request.answer(&MetadataResponse {
         brokers: brokers.collect(),
@@ -347,7 +347,7 @@ pub(crate) fn describe_cluster(client: &Client, request: &Request) -> Answer {
     if request.version < FENCED_FROM || !asked.include_fenced_brokers {
         brokers.retain(|broker| !broker.fenced);
     }
-    let cluster_id = client.local_node().cluster_id().to_string();
+    let cluster_id = client.local_node().cluster_id();
     let listed = brokers.iter().map(|broker| DescribeClusterBroker {
         broker_id: broker.node.0,
         host: &broker.host,

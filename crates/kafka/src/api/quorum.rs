@@ -178,7 +178,7 @@ async fn change_voters(
     change: VoterChange,
 ) -> Result<(), RequestError> {
     client.access().check(Operation::Alter, Resource::Cluster)?;
-    let own = client.local_node().cluster_id().to_string();
+    let own = client.local_node().cluster_id();
     if cluster_id.is_some_and(|named| named != own) {
         return Err(RequestError {
             code: ErrorCode::InconsistentClusterId,

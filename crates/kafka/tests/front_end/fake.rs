@@ -217,8 +217,8 @@ impl LocalNode for FakeBackend {
         NodeId(1)
     }
 
-    fn cluster_id(&self) -> ClusterId {
-        ClusterId::from_u128(CLUSTER)
+    fn cluster_id(&self) -> String {
+        ClusterId::from_u128(CLUSTER).to_string()
     }
 
     fn node_settings(&self) -> Vec<NodeSetting> {

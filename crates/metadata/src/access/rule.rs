@@ -117,7 +117,8 @@ impl<'a> AccessRule<'a> {
         })
     }
 
-    pub(crate) fn to_message(self) -> schema::AccessRule {
+    /// The rule as records and requests hold it.
+    pub fn to_message(self) -> schema::AccessRule {
         schema::AccessRule {
             resource_type: self.resource_type.code().into(),
             pattern_type: self.pattern_type.code().into(),

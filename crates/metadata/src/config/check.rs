@@ -120,6 +120,18 @@ pub fn check_cluster_default(name: &str, value: &str) -> Result<String, SettingE
     Ok(value)
 }
 
+/// Checks a cluster default from a node's settings and returns the value to store.
+pub fn check_node_default(name: &str, value: &str) -> Result<String, SettingError> {
+    if name == super::HIGHEST_SCHEMA_ID {
+        return Err(SettingError::Refused {
+            name: name.into(),
+            value: value.into(),
+            reason: "the schema registry maintains this value",
+        });
+    }
+    check_cluster_default(name, value)
+}
+
 fn check_rule(setting: &table::TopicSetting, name: &str, value: &str) -> Result<(), SettingError> {
     match setting.rule {
         Rule::DefaultOnly(reason) if value != setting.default => Err(SettingError::Refused {

@@ -62,9 +62,7 @@ impl Image {
                     synonyms.push(synonym(setting.name, value, ConfigSource::Topic));
                 }
                 if let Some(name) = setting.cluster_name {
-                    if let Some(value) = self.config(&Resource::ClusterDefaults, name) {
-                        synonyms.push(synonym(name, value, ConfigSource::ClusterDefault));
-                    }
+                    synonyms.extend(self.cluster_synonyms(name));
                     if !WITHOUT_DEFAULT_SYNONYM.contains(&setting.name) {
                         synonyms.push(synonym(name, setting.default, ConfigSource::Default));
                     }
@@ -80,10 +78,7 @@ impl Image {
         let mut entries: Vec<ConfigEntry> = table::cluster_names()
             .filter_map(table::cluster_setting)
             .map(|setting| {
-                let mut synonyms = Vec::new();
-                if let Some(value) = self.config(&Resource::ClusterDefaults, setting.name) {
-                    synonyms.push(synonym(setting.name, value, ConfigSource::ClusterDefault));
-                }
+                let mut synonyms = self.cluster_synonyms(setting.name);
                 synonyms.push(synonym(setting.name, setting.default, ConfigSource::Default));
                 entry((setting.name, setting.kind, setting.doc), setting.default, synonyms)
             })
@@ -117,6 +112,15 @@ impl Image {
         let mut entries = self.describe_cluster();
         entries.retain(|entry| entry.source == ConfigSource::ClusterDefault);
         entries
+    }
+
+    /// The values that a cluster-wide setting was given, in order of precedence.
+    fn cluster_synonyms(&self, name: &'static str) -> Vec<ConfigSynonym> {
+        let sources = [
+            (self.config(&Resource::ClusterDefaults, name), ConfigSource::ClusterDefault),
+            (self.static_default(name), ConfigSource::Node),
+        ];
+        sources.into_iter().filter_map(|(value, source)| Some(synonym(name, value?, source))).collect()
     }
 }
 

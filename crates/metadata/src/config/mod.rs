@@ -13,7 +13,7 @@ mod table;
 mod tests;
 
 pub use check::{SettingError, check_cluster_default, check_group_setting, check_group_settings};
-pub use check::{check_topic_setting, check_topic_settings, is_internal_topic};
+pub use check::{check_node_default, check_topic_setting, check_topic_settings, is_internal_topic};
 pub use cluster_table::{CLUSTER_SETTINGS, HIGHEST_SCHEMA_ID, SCHEMAS_TOPIC};
 pub use describe::{ConfigEntry, ConfigSource, ConfigSynonym};
 pub(crate) use resolve::min_isr_for;

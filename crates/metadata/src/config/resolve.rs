@@ -164,7 +164,7 @@ pub(crate) fn min_isr_for(min_insync_replicas: i32, replicas: &[NodeId]) -> usiz
 
 /// The value of a setting of the cluster.
 fn cluster<T: FromStr + Default>(image: &Image, name: &str) -> T {
-    let given = image.config(&Resource::ClusterDefaults, name);
+    let given = image.cluster_default(name);
     let default = table::cluster_setting(name).map_or("", |setting| setting.default);
     read(given.unwrap_or(default), default)
 }
@@ -193,7 +193,7 @@ impl Lookup<'_> {
         let Some(setting) = table::topic_setting(name) else {
             return ("", "");
         };
-        let of_cluster = |name| self.image.config(&Resource::ClusterDefaults, name);
+        let of_cluster = |name| self.image.cluster_default(name);
         let own = self.image.config(&self.topic, name);
         let given = own.or_else(|| setting.cluster_name.and_then(of_cluster));
         (given.unwrap_or(setting.default), setting.default)
@@ -222,7 +222,10 @@ impl Lookup<'_> {
                 None => {}
             }
         }
-        Durability::Fsync
+        match self.image.static_default("klamm.durability") {
+            Some("replicated") => Durability::Replicated,
+            _ => Durability::Fsync,
+        }
     }
 
     fn topic_config(&self) -> TopicConfig {

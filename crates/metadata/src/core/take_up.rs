@@ -101,6 +101,7 @@ pub(super) fn is_read_back(request: &Request, reply: &Reply) -> bool {
         (_, Reply::AlterUserScramCredentials(reply)) => reply.results.iter().any(|user| user.error_code == 0),
         (_, Reply::CreateAccessRules(reply)) => reply.results.iter().any(|rule| rule.error_code == 0),
         (_, Reply::DeleteAccessRules(reply)) => reply.results.iter().any(|deleted| !deleted.rules.is_empty()),
+        (_, Reply::SetUp(reply)) => reply.error_code == 0,
         _ => false,
     }
 }

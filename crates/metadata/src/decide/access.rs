@@ -84,7 +84,7 @@ fn check_deletion(image: &Image, asked: &RemoveUserScramCredential, again: bool)
     }
 }
 
-fn check_credential(image: &Image, asked: &UserScramCredential) -> Change {
+pub(super) fn check_credential(image: &Image, asked: &UserScramCredential) -> Change {
     check_level(image)?;
     let mechanism = check_user(&asked.name, asked.mechanism)?;
     let unacceptable = |text: &str| Err(Refusal::new(ErrorCode::UnacceptableCredential, text));
@@ -130,7 +130,7 @@ fn too_much(text: impl Into<String>) -> Refusal {
 }
 
 /// Adds a record if the entry has room for it.
-fn write(overlay: &mut Overlay, record: Record) -> Result<(), Refusal> {
+pub(super) fn write(overlay: &mut Overlay, record: Record) -> Result<(), Refusal> {
     if overlay.bytes() >= ENTRY_BYTES_MAX {
         return Err(too_much(
             "the request changes too much at once: send the rest in another one",
@@ -153,7 +153,7 @@ pub(super) fn create_rules(overlay: &mut Overlay, request: &CreateAccessRulesReq
     }
 }
 
-fn create_rule(overlay: &mut Overlay, asked: &schema::AccessRule) -> Result<(), Refusal> {
+pub(super) fn create_rule(overlay: &mut Overlay, asked: &schema::AccessRule) -> Result<(), Refusal> {
     check_level(overlay.image())?;
     let rule = check_rule(asked)?;
     let rules = overlay.image().access();

@@ -12,6 +12,7 @@ use klamm_metadata_records::{id_bytes, uuid};
 use klamm_types::{BrokerEpoch, DirectoryId, ErrorCode, NodeId, Timestamp, TopicPartition};
 
 use super::leadership::read_partition;
+use super::setup::forget_defaults;
 use super::overlay::{Overlay, Refusal, Why, error_fields};
 use crate::image::{Image, directory_bytes};
 
@@ -144,6 +145,11 @@ pub(super) fn unregister_broker(overlay: &mut Overlay, request: &UnregisterBroke
 
 fn unregister(overlay: &mut Overlay, id: NodeId) -> Result<(), Refusal> {
     let broker = overlay.image().broker(id);
+    if broker.is_none() && overlay.image().node_defaults(id).is_some() {
+        // The defaults are all that is left of a lost controller.
+        forget_defaults(overlay, id);
+        return Ok(());
+    }
     let broker = broker.ok_or_else(|| Refusal::new(ErrorCode::BrokerIdNotRegistered, ""))?;
     if !broker.fenced {
         let text = format!("broker {id} is alive; stop it before it is unregistered");
@@ -160,6 +166,7 @@ fn unregister(overlay: &mut Overlay, id: NodeId) -> Result<(), Refusal> {
         broker_epoch,
         decision: Some(overlay.decision(why)),
     }));
+    forget_defaults(overlay, id);
     Ok(())
 }
 

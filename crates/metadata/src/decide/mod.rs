@@ -16,6 +16,7 @@ mod overlay;
 mod placement;
 mod recover;
 mod registration;
+mod setup;
 #[cfg(test)]
 pub(crate) mod tests;
 mod topics;
@@ -59,5 +60,6 @@ pub fn decide(overlay: &mut Overlay, request: &Request, claim: Claim) -> Reply {
         }
         Request::CreateAccessRules(request) => Reply::CreateAccessRules(access::create_rules(overlay, request)),
         Request::DeleteAccessRules(request) => Reply::DeleteAccessRules(access::delete_rules(overlay, request)),
+Request::SetUp(request) => Reply::SetUp(setup::set_up(overlay, request)),
     }
 }

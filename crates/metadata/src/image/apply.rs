@@ -13,6 +13,7 @@ use klamm_metadata_records::{BadField, uuid};
 use klamm_types::{BrokerEpoch, ClusterId, DirectoryId, Incarnation, NodeId, PartitionId, ProducerId, TopicId};
 
 use super::content::default_or_group;
+use super::setup::Setup;
 use super::{BrokerState, FeatureRange, Image, Listener, PartitionState, Resource, Topic};
 use crate::access::AccessRule;
 use crate::feature::{METADATA_LEVEL, METADATA_LEVEL_MAX, RECORD_VERSION};
@@ -119,7 +120,17 @@ impl Image {
             | Record::RemoveUserScramCredential(_)
             | Record::AccessRule(_)
             | Record::RemoveAccessRule(_)) => self.apply_security(change),
+            Record::ClusterName(name) => self.setup_mut().map(|setup| setup.set_name(name)),
+            Record::NodeDefaults(defaults) => self.setup_mut().map(|setup| setup.set_defaults(defaults)),
+            Record::InitialItemCreated(item) => self.setup_mut().map(|setup| setup.set_created(item)),
             history => self.apply_history(history),
+        }
+    }
+
+    fn setup_mut(&mut self) -> Result<&mut Setup, Misfit> {
+        match self.lacks_setup() {
+            Some(_) => Err(Misfit::Kind("a node's setup", "is of a higher level than the cluster's")),
+            None => Ok(Arc::make_mut(&mut self.setup)),
         }
     }
 
@@ -149,6 +160,7 @@ impl Image {
             self.users = Arc::default();
             self.access = Arc::default();
         }
+        if self.lacks_setup().is_some() { self.setup = Arc::default(); }
         Ok(())
     }
 

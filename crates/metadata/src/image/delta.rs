@@ -80,6 +80,7 @@ impl Image {
                 .map(|(resource, _, _)| resource)
                 .collect();
         }
+        if self.setup.defaults != old.setup.defaults { delta.configs.insert(Resource::ClusterDefaults); }
         delta
     }
 }

@@ -7,6 +7,7 @@
 mod apply;
 mod content;
 mod delta;
+mod setup;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -24,6 +25,7 @@ pub use apply::ApplyError;
 pub use content::{BrokerState, FeatureRange, LastKnown, Listener, LogEnd, PartitionState, Resource, Topic};
 pub(crate) use content::{config_message, directory_bytes};
 pub use delta::{BrokerDelta, Delta, PartitionDelta};
+pub use setup::{CLUSTER_NAME_BYTES_MAX, InitialItem};
 pub use snapshot::SnapshotError;
 pub(crate) use snapshot::partition_message;
 pub use validate::Violation;
@@ -46,6 +48,7 @@ pub struct Image {
     next_producer_id: ProducerId,
     users: Arc<Users>,
     access: Arc<AccessRules>,
+    setup: Arc<setup::Setup>,
     history: Arc<History>,
 }
 

@@ -8,11 +8,12 @@ use klamm_broker::grpc::GrpcTls;
 use klamm_security::sasl::Mechanism;
 use klamm_security::sasl::scram::HashFunction;
 use klamm_security::tls::ClientAuth;
-use klamm_security::{PrincipalMapping, SecurityProtocol};
+use klamm_security::{PrincipalMapping, Secret, SecurityProtocol};
 
 use super::address::{ControllerAddress, Listener, NamedAddress, Role, split_host_port};
 use super::security::{HttpConsole, ListenerProtocol, Principals, is_key_url};
-use super::value::{Ratio, Value};
+use super::initial::{ClusterDefault, InitialAcl, InitialTopic, InitialUser, Items};
+use super::value::{Ratio, SECRET, SECRET_LIST, SEMICOLON_LIST, Value};
 
 /// One setting, as the reference shows it.
 #[derive(Clone, Copy, Debug)]
@@ -23,6 +24,16 @@ pub struct Setting {
     pub default: fn() -> String,
     pub bounds: &'static str,
     pub text: &'static str,
+}
+
+impl Setting {
+    /// Whether the value must never be logged or described.
+    pub fn is_secret(&self) -> bool { matches!((self.kind)(), SECRET | SECRET_LIST) }
+
+    /// The text between the items of a list.
+    pub fn separator(&self) -> &'static str {
+        match (self.kind)() { SEMICOLON_LIST | SECRET_LIST => ";", _ => "," }
+    }
 }
 
 macro_rules! settings {
@@ -65,7 +76,7 @@ macro_rules! settings {
                 Ok(false)
             }
 
-            /// The value of every key as text, in the order of the table.
+            /// The value of every key as text, in the order of the table. Secrets are hidden.
             pub fn values(&self) -> Vec<(&'static str, String)> {
                 vec![$((stringify!($key), Value::show(&self.$key)),)*]
             }
@@ -80,12 +91,26 @@ settings! {
     roles: Vec<Role> = vec![Role::Broker, Role::Controller], "", "at least one of broker, controller",
         |roles| !roles.is_empty();
     /// The cluster to belong to. Empty: agreed at the first start, kept in the data directory.
-    cluster_id: String = String::new(), "", "empty or 22 characters of URL-safe base64",
-        |id| id.is_empty() || id.parse::<klamm_types::ClusterId>().is_ok();
+    cluster_id: String = String::new(), "", "text of up to 1000 bytes without control characters",
+        |id| id.is_empty() || id.parse::<crate::ClusterName>().is_ok();
     /// Where this node keeps everything it must not forget.
     data_dir: PathBuf = PathBuf::from("klamm-data"), "", "a path", |_| true;
     /// The voters of the controller quorum at the first start, as ID@HOST:PORT of their gRPC addresses.
     controllers: Vec<ControllerAddress> = Vec::new(), "", "at least one", |list| !list.is_empty();
+    /// Whether this node is meant to be the whole cluster. If true, it refuses a data directory whose metadata has other
+    /// nodes. A node that is started without any controllers sets this itself.
+    standalone: bool = false, "", "true or false", |_| true;
+    /// Cluster settings and topic defaults, applied at every start. Values set through the API take precedence. A default
+    /// applies to the whole cluster while any node has it; if nodes disagree, the broker with the lowest id wins.
+    cluster_defaults: Items<ClusterDefault> = Items(Vec::new()), "", "NAME=VALUE;…", |_| true;
+    /// Topics to create before this node is ready, each once in the cluster's lifetime. Omitted counts use the defaults.
+    initial_topics: Items<InitialTopic> = Items(Vec::new()), "", "NAME:PARTITIONS:REPLICAS:SETTING=VALUE:…;…", |_| true;
+    /// Users to create for PLAIN and SCRAM before this node is ready, each once in the cluster's lifetime. Existing users
+    /// keep their passwords. A backslash escapes the next character.
+    initial_users: Items<InitialUser> = Items(Vec::new()), "", "NAME=PASSWORD;…", |_| true;
+    /// Access rules to create before this node is ready, each once in the cluster's lifetime, such as
+    /// `allow User:alice read,write topic:orders; deny User:bob all group:billing-* from 10.0.0.7`.
+    initial_acls: Items<InitialAcl> = Items(Vec::new()), "", "rules separated by semicolons", |_| true;
     /// Where Kafka clients connect: NAME://HOST:PORT, one or more.
     listeners: Vec<NamedAddress> = vec![NamedAddress { name: "HOST".to_owned(), host: "0.0.0.0".to_owned(), port: 9092 }],
         "", "at least one, each name once", |list| distinct(list) && !list.is_empty();
@@ -98,8 +123,16 @@ settings! {
     /// A PEM file with the private key of the listeners that use TLS, and its certificates. If it is replaced, new
     /// connections use the new one.
     ssl_keystore_location: Option<PathBuf> = None, "", "a path", |_| true;
+    /// The password of ssl_keystore_location.
+    ssl_keystore_password: Option<Secret> = None, "", "a password", |_| true;
+    /// A separate PEM file with the private key, if ssl_keystore_location holds only the certificates.
+    ssl_key_location: Option<PathBuf> = None, "", "a path", |_| true;
+    /// The password of the private key, if it differs from ssl_keystore_password.
+    ssl_key_password: Option<Secret> = None, "", "a password", |_| true;
     /// A PEM file with the CAs that sign the certificates of clients.
     ssl_truststore_location: Option<PathBuf> = None, "", "a path", |_| true;
+    /// The password of ssl_truststore_location.
+    ssl_truststore_password: Option<Secret> = None, "", "a password", |_| true;
     /// Whether clients of listeners with SSL need a certificate. Those that log in (SASL_SSL) need none.
     ssl_client_auth: ClientAuth = ClientAuth::None, "", "none, requested or required", |_| true;
     /// How the subject of a client's certificate becomes a user name, as in Kafka. The first matching rule wins, and
@@ -147,12 +180,26 @@ settings! {
     grpc_tls: GrpcTls = GrpcTls::Off, "", "off, accepted, used or required", |_| true;
     /// A PEM file with the private key and certificate by which this node shows the others who it is. Not for clients.
     grpc_ssl_keystore_location: Option<PathBuf> = None, "", "a path", |_| true;
+    /// The password of grpc_ssl_keystore_location.
+    grpc_ssl_keystore_password: Option<Secret> = None, "", "a password", |_| true;
+    /// A separate PEM file with the private key, if grpc_ssl_keystore_location holds only the certificates.
+    grpc_ssl_key_location: Option<PathBuf> = None, "", "a path", |_| true;
+    /// The password of the private key, if it differs from grpc_ssl_keystore_password.
+    grpc_ssl_key_password: Option<Secret> = None, "", "a password", |_| true;
     /// A PEM file with the CAs that sign the certificates of nodes.
     grpc_ssl_truststore_location: Option<PathBuf> = None, "", "a path", |_| true;
+    /// The password of grpc_ssl_truststore_location.
+    grpc_ssl_truststore_password: Option<Secret> = None, "", "a password", |_| true;
     /// Where the web console, the schema registry, metrics and health are served by HTTP: HOST:PORT to bind.
     http_bind: String = "0.0.0.0:7080".to_owned(), "", "HOST:PORT", |text| is_host_port(text);
     /// A PEM file with a private key and its certificates. With it, the HTTP port uses TLS.
     http_ssl_keystore_location: Option<PathBuf> = None, "", "a path", |_| true;
+    /// The password of http_ssl_keystore_location.
+    http_ssl_keystore_password: Option<Secret> = None, "", "a password", |_| true;
+    /// A separate PEM file with the private key, if http_ssl_keystore_location holds only the certificates.
+    http_ssl_key_location: Option<PathBuf> = None, "", "a path", |_| true;
+    /// The password of the private key, if it differs from http_ssl_keystore_password.
+    http_ssl_key_password: Option<Secret> = None, "", "a password", |_| true;
     /// Whether the HTTP port asks for the name and password of a user, or for a client's certificate as ssl_client_auth
     /// says. Health checks need none.
     http_login: bool = false, "", "true or false", |_| true;

@@ -2,6 +2,14 @@
 
 use std::path::PathBuf;
 
+use klamm_security::Secret;
+
+pub(super) const SECRET: &str = "secret";
+pub(super) const SECRET_LIST: &str = "secret list with semicolons";
+pub(super) const SEMICOLON_LIST: &str = "list with semicolons";
+/// Shown in place of a secret.
+pub(super) const HIDDEN: &str = "[hidden]";
+
 /// A type that a setting may have.
 pub trait Value: Sized {
     /// The name of the type in the reference.
@@ -10,7 +18,7 @@ pub trait Value: Sized {
     /// Reads the value; the error says what was expected.
     fn parse(text: &str) -> Result<Self, String>;
 
-    /// Writes the value in the form that `parse` reads.
+    /// Writes the value in the form that `parse` reads, unless it is a secret.
     fn show(&self) -> String;
 }
 
@@ -111,6 +119,14 @@ impl Value for String {
     fn show(&self) -> String {
         self.clone()
     }
+}
+
+impl Value for Secret {
+    const TYPE: &'static str = SECRET;
+
+    fn parse(text: &str) -> Result<Self, String> { Ok(Secret::new(text)) }
+
+    fn show(&self) -> String { HIDDEN.to_owned() }
 }
 
 impl Value for PathBuf {

@@ -18,6 +18,9 @@ use klamm_types::{BrokerEpoch, ClusterId, DirectoryId, NodeId};
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
+use super::foreign::kafka_file;
+use crate::ClusterName;
+
 /// How the run before this one ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LastRun {
@@ -50,14 +53,20 @@ pub enum DirectoryError {
     #[error("the data directory {path} belongs to cluster {found}, and this node to {expected}")]
     OtherCluster {
         path: PathBuf,
-        found: ClusterId,
-        expected: ClusterId,
+        found: ClusterName,
+        expected: ClusterName,
     },
     #[error(
         "the data directory {path} holds partitions but no readable identity.json; \
          restore the file, or move the directory away to come back as a new replica"
     )]
     NoIdentity { path: PathBuf },
+    #[error(
+        "the data directory {path} holds Apache Kafka's data (found {file}), which Klamm cannot take over; nothing was \
+         changed. Give Klamm an empty directory or a new volume. To keep the records, run Kafka beside Klamm and copy \
+         the topics, for example with MirrorMaker 2"
+    )]
+    OfKafka { path: PathBuf, file: PathBuf },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -65,6 +74,9 @@ struct Stored {
     version: u32,
     /// Empty until the node belongs to a cluster.
     cluster_id: String,
+    /// The text that `cluster_id` was derived from, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    cluster_name: Option<String>,
     node_id: i32,
     directory_id: String,
     broker_epoch: i64,
@@ -91,6 +103,8 @@ pub struct DataDirectory {
     node: NodeId,
     pub id: DirectoryId,
     pub cluster: Option<ClusterId>,
+    /// The text that `cluster` was derived from, if any.
+    pub cluster_name: Option<String>,
     pub stored_epoch: BrokerEpoch,
     /// The worst end of a run that no registration has reported yet.
     pub last_run: LastRun,
@@ -112,6 +126,10 @@ impl DataDirectory {
                 source,
             }
         };
+        if !path.join(IDENTITY).exists() && let Some(file) = kafka_file(path) {
+            let path = path.to_owned();
+            return Err(DirectoryError::OfKafka { path, file });
+        }
         fs::create_dir_all(path).map_err(failed("creating it"))?;
         let lock = File::options()
             .create(true)
@@ -127,7 +145,7 @@ impl DataDirectory {
             path: path.to_owned(),
             node,
             id: fresh_id,
-            cluster: None,
+            cluster: None, cluster_name: None,
             stored_epoch: BrokerEpoch::NONE,
             last_run: last_run(path, boot_id).map_err(failed("reading how the last run ended"))?,
             _lock: lock,
@@ -162,6 +180,7 @@ impl DataDirectory {
         if !stored.cluster_id.is_empty() {
             self.cluster = Some(stored.cluster_id.parse().map_err(|_| damaged())?);
         }
+        self.cluster_name.clone_from(&stored.cluster_name);
         self.stored_epoch = BrokerEpoch(stored.broker_epoch);
         if stored.unreported_other_boot {
             // The run since then may have ended cleanly, but what was lost before it is still lost.
@@ -175,16 +194,17 @@ impl DataDirectory {
     }
 
     /// Binds the directory to a cluster, durably. Fails if it belongs to another one.
-    pub fn join(&mut self, cluster: ClusterId) -> Result<(), DirectoryError> {
+    pub fn join(&mut self, cluster: impl Into<ClusterName>) -> Result<(), DirectoryError> {
+        let cluster: ClusterName = cluster.into();
         match self.cluster {
-            Some(found) if found != cluster => Err(DirectoryError::OtherCluster {
+            Some(found) if found != cluster.id() => Err(DirectoryError::OtherCluster {
                 path: self.path.clone(),
-                found,
+                found: self.cluster_name.as_ref().and_then(|name| name.parse().ok()).unwrap_or(found.into()),
                 expected: cluster,
             }),
-            Some(_) => Ok(()),
-            None => {
-                self.cluster = Some(cluster);
+            Some(_) if self.cluster_name.is_some() || cluster.free_text().is_none() => Ok(()),
+            _ => {
+                (self.cluster, self.cluster_name) = (Some(cluster.id()), cluster.free_text());
                 self.write_identity()
             }
         }
@@ -220,6 +240,7 @@ impl DataDirectory {
         let stored = Stored {
             version: 1,
             cluster_id: self.cluster.map(|cluster| cluster.to_string()).unwrap_or_default(),
+cluster_name: self.cluster_name.clone(),
             node_id: self.node.0,
             directory_id: self.id.to_string(),
             broker_epoch: self.stored_epoch.0,
@@ -247,9 +268,9 @@ pub fn kernel_boot_id() -> String {
 }
 
 /// The cluster that a data directory belongs to, according to its files. Does not lock or change the directory.
-pub fn stored_cluster(path: &Path) -> io::Result<Option<ClusterId>> {
+pub fn stored_cluster(path: &Path) -> io::Result<Option<ClusterName>> {
     Ok(match read_identity(path)? {
-        Found::Identity(stored) => stored.cluster_id.parse().ok(),
+        Found::Identity(stored) => stored.cluster_name.unwrap_or(stored.cluster_id).parse().ok(),
         Found::Nothing | Found::Damaged => None,
     })
 }

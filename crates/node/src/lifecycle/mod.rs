@@ -1,3 +1,4 @@
 //! The life cycle of a data directory: its owner, its broker epochs, and how runs end.
 
 pub mod directory;
+pub(crate) mod foreign;

@@ -63,7 +63,8 @@ impl HashFunction {
         hmac::sign(&hmac::Key::new(algorithm, key), message).as_ref().to_vec()
     }
 
-    fn digest(self, bytes: &[u8]) -> Vec<u8> {
+    /// The hash of `bytes`.
+    pub fn digest(self, bytes: &[u8]) -> Vec<u8> {
         let algorithm = match self {
             HashFunction::Sha256 => &digest::SHA256,
             HashFunction::Sha512 => &digest::SHA512,
