@@ -344,6 +344,7 @@ mod tests {
                 keystore: at(node),
                 truststore: Some(at(CA_FILE)),
                 client_auth: ClientAuth::Required,
+options: Default::default(),
             };
             server_config(&files).unwrap();
         }
@@ -351,6 +352,7 @@ mod tests {
             node: 7,
             keystore: at("node-7.pem"),
             truststore: at(CA_FILE),
+options: Default::default(),
         };
         Certificates::of_node(of_node).unwrap();
         for client in ["client-alice.pem", "client-bob.pem"] {
@@ -358,6 +360,7 @@ mod tests {
                 truststore: Some(at(CA_FILE)),
                 keystore: Some(at(client)),
                 checks_name: true,
+options: Default::default(),
             };
             client_config(&files).unwrap();
             let mode = std::fs::metadata(at(client)).unwrap().permissions().mode();

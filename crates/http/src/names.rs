@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use axum::http::uri::Authority;
 use klamm_node::config::{ControllerAddress, NodeConfig};
-use klamm_security::tls::read_certificates;
+use klamm_security::CachedChain;
 use tokio_rustls::rustls::client::verify_server_name;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::server::ParsedCertificate;
@@ -30,7 +30,7 @@ pub(crate) struct Names {
     /// In lower case.
     known: BTreeSet<String>,
     /// The certificate of the port, whose names count, too.
-    keystore: Option<PathBuf>,
+    keystore: Option<Arc<CachedChain>>,
 }
 
 impl Names {
@@ -52,7 +52,7 @@ impl Names {
             );
         Names {
             known: names.map(str::to_ascii_lowercase).collect(),
-            keystore: config.http_ssl_keystore_location.clone(),
+            keystore: config.http_tls_files().map(CachedChain::new).map(Arc::new),
         }
     }
 
@@ -66,7 +66,7 @@ impl Names {
         is_address || self.known.contains(&name) || self.is_certified(name).await
     }
 
-    /// The file is read each time, since it may be replaced.
+    /// The file is checked each time, since it may be replaced.
     async fn is_certified(&self, name: String) -> bool {
         let Some(keystore) = self.keystore.clone() else {
             return false;
@@ -76,9 +76,9 @@ impl Names {
     }
 }
 
-/// Whether the first certificate in a PEM file is for this name.
-fn is_certified(keystore: &Path, name: &str) -> bool {
-    let chain = read_certificates(keystore).unwrap_or_default();
+/// Whether the first certificate in a keystore is for this name.
+fn is_certified(keystore: &CachedChain, name: &str) -> bool {
+    let chain = keystore.read();
     let (Some(certificate), Ok(name)) = (chain.first(), ServerName::try_from(name)) else {
         return false;
     };

@@ -27,7 +27,7 @@ use crate::config::{InitialUser, NodeConfig, Role};
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How long initial topics wait for all brokers of a new cluster, so that their partitions are spread evenly.
-const BROKERS_AWAITED: Duration = Duration::from_secs(10);
+const BROKERS_AWAITED: Duration = Duration::from_secs(5);
 
 const MECHANISMS: [(ScramMechanism, HashFunction); 2] = [
     (ScramMechanism::Sha256, HashFunction::Sha256),

@@ -4,11 +4,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use rustls::ServerConfig;
+use rustls::pki_types::CertificateDer;
 use x509_cert::der::Decode;
 
-use crate::tls::{ServerFiles, TlsError, read_certificates, server_config};
+use crate::store;
+use crate::tls::{ServerFiles, StoreOptions, TlsError, server_config};
 
 /// How often the files are looked at.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -20,9 +22,44 @@ type Read<C> = dyn Fn() -> Result<Arc<C>, TlsError> + Send + Sync;
 
 /// A configuration, and the files that it comes from.
 pub struct Certificates<C = ServerConfig> {
-    files: Vec<PathBuf>,
+    files: Stores,
     read: Box<Read<C>>,
     current: ArcSwap<Current<C>>,
+}
+
+pub(crate) struct Stores {
+    /// The keystore, followed by the truststore if there is one.
+    pub paths: Vec<PathBuf>,
+    pub options: StoreOptions,
+}
+
+/// The certificate chain of a keystore. Opening a store is slow by design, so it is read again only after a change.
+#[derive(Debug)]
+pub struct CachedChain {
+    files: ServerFiles,
+    last: ArcSwapOption<(Stamp, Vec<CertificateDer<'static>>)>,
+}
+
+impl CachedChain {
+    pub fn new(files: ServerFiles) -> CachedChain {
+        CachedChain {
+            files,
+            last: ArcSwapOption::empty(),
+        }
+    }
+
+    /// The current chain; empty if the keystore cannot be read. Blocking.
+    pub fn read(&self) -> Vec<CertificateDer<'static>> {
+        let stamp = stamp(&self.files.keystore);
+        if let Some(last) = self.last.load_full().filter(|last| last.0 == stamp) {
+            return last.1.clone();
+        }
+        let Ok(chain) = store::chain(&self.files.keystore, &self.files.options) else {
+            return Vec::new();
+        };
+        self.last.store(Some(Arc::new((stamp, chain.clone()))));
+        chain
+    }
 }
 
 /// The earliest expiry among the certificates of a file.
@@ -49,7 +86,8 @@ impl Certificates {
     pub fn of_server(files: ServerFiles) -> Result<Certificates, TlsError> {
         let paths = [Some(&files.keystore), files.truststore.as_ref()];
         let paths = paths.into_iter().flatten().cloned().collect();
-        Certificates::new(paths, move || server_config(&files))
+        let options = files.options.clone();
+        Certificates::of_stores(Stores { paths, options }, move || server_config(&files))
     }
 }
 
@@ -59,7 +97,15 @@ impl<C: Send + Sync + 'static> Certificates<C> {
     /// # Errors
     /// Those of `read`.
     pub fn new(
-        files: Vec<PathBuf>,
+        paths: Vec<PathBuf>,
+        read: impl Fn() -> Result<Arc<C>, TlsError> + Send + Sync + 'static,
+    ) -> Result<Certificates<C>, TlsError> {
+        let options = StoreOptions::default();
+        Certificates::of_stores(Stores { paths, options }, read)
+    }
+
+    pub(crate) fn of_stores(
+        files: Stores,
         read: impl Fn() -> Result<Arc<C>, TlsError> + Send + Sync + 'static,
     ) -> Result<Certificates<C>, TlsError> {
         // Taken first: a file that is replaced meanwhile is read again.
@@ -105,7 +151,7 @@ impl<C: Send + Sync + 'static> Certificates<C> {
         if !replaced && !before.again {
             return;
         }
-        let keystore = self.files.first().map(|path| path.display());
+        let keystore = self.files.paths.first().map(|path| path.display());
         let current = match (self.read)() {
             Ok(config) => {
                 tracing::info!(
@@ -136,12 +182,14 @@ impl<C: Send + Sync + 'static> Certificates<C> {
     }
 }
 
-fn expiries(files: &[PathBuf]) -> Vec<Expiry> {
-    files.iter().filter_map(|file| expiry(file)).collect()
+fn expiries(files: &Stores) -> Vec<Expiry> {
+    let stores = files.paths.iter().zip([store::chain, store::trusted]);
+    stores
+        .filter_map(|(file, read)| expiry(file, &read(file, &files.options).ok()?))
+        .collect()
 }
 
-fn expiry(file: &Path) -> Option<Expiry> {
-    let certificates = read_certificates(file).ok()?;
+fn expiry(file: &Path, certificates: &[CertificateDer<'_>]) -> Option<Expiry> {
     let parsed = certificates
         .iter()
         .filter_map(|der| x509_cert::Certificate::from_der(der).ok());
@@ -152,8 +200,13 @@ fn expiry(file: &Path) -> Option<Expiry> {
     })
 }
 
-fn stamps(files: &[PathBuf]) -> Vec<Stamp> {
-    files.iter().map(|path| stamp(path)).collect()
+fn stamps(files: &Stores) -> Vec<Stamp> {
+    files
+        .paths
+        .iter()
+        .chain(&files.options.key_file)
+        .map(|path| stamp(path))
+        .collect()
 }
 
 fn stamp(path: &Path) -> Stamp {
@@ -185,6 +238,7 @@ mod tests {
             keystore: keystore.clone(),
             truststore: None,
             client_auth: ClientAuth::None,
+            options: Default::default(),
         };
         let certificates = Certificates::of_server(files).unwrap();
         let refreshed = || {
@@ -202,6 +256,43 @@ mod tests {
         assert!(Arc::ptr_eq(&refreshed(), &second));
         write("b.example");
         assert!(!Arc::ptr_eq(&refreshed(), &second));
+    }
+
+    #[test]
+    fn a_separate_key_may_be_replaced_after_its_certificate() {
+        let folder = tempfile::tempdir().unwrap();
+        let (keystore, key_file) = (folder.path().join("tls.crt"), folder.path().join("tls.key"));
+        let certify = |key: &KeyPair| {
+            let certificate = CertificateParams::default().self_signed(key).unwrap();
+            std::fs::write(&keystore, certificate.pem()).unwrap();
+        };
+        let (old, new) = (
+            KeyPair::generate().unwrap(),
+            KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap(),
+        );
+        certify(&old);
+        std::fs::write(&key_file, old.serialize_pem()).unwrap();
+        let options = StoreOptions {
+            key_file: Some(key_file.clone()),
+            ..StoreOptions::default()
+        };
+        let files = ServerFiles {
+            keystore: keystore.clone(),
+            truststore: None,
+            client_auth: ClientAuth::None,
+            options,
+        };
+        let certificates = Certificates::of_server(files).unwrap();
+        let first = certificates.config();
+        certify(&new);
+        certificates.refresh();
+        assert!(
+            Arc::ptr_eq(&certificates.config(), &first),
+            "the old key does not match"
+        );
+        std::fs::write(&key_file, new.serialize_pem()).unwrap();
+        certificates.refresh();
+        assert!(!Arc::ptr_eq(&certificates.config(), &first));
     }
 
     #[test]
@@ -236,6 +327,7 @@ mod tests {
             keystore: file.path().to_owned(),
             truststore: None,
             client_auth: ClientAuth::None,
+            options: Default::default(),
         };
         let certificates = Certificates::of_server(files).unwrap();
         // The first replacement lacks its key, so the old chain stays in use.

@@ -1,6 +1,6 @@
 //! Who is at the other end of a connection: TLS and SASL, for servers and for clients.
 //!
-//! [`tls`] makes rustls configurations from PEM files, [`Certificates`] makes them again when the files are replaced,
+//! [`tls`] makes rustls configurations from keystores, [`Certificates`] makes them again when the files are replaced,
 //! [`sasl`] computes the messages of a login, and the callers exchange them. [`node`] has the certificates by which the nodes
 //! of a cluster know each other. Only [`sasl::provider`] opens sockets, to ask identity providers.
 
@@ -12,11 +12,12 @@ mod protocol;
 mod read_ahead;
 pub mod sasl;
 mod secret;
+mod store;
 mod subject;
 pub mod tls;
 mod unsupported;
 
-pub use certificates::{Certificates, Expiry};
+pub use certificates::{CachedChain, Certificates, Expiry};
 pub use mapping::{MappingError, PrincipalMapping, UnmappedSubject};
 pub use principal::{Principal, PrincipalError};
 pub use protocol::{SecurityProtocol, UnknownProtocol};

@@ -18,7 +18,9 @@ use x509_cert::der::Decode;
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 
-use crate::tls::{AnyName, TlsError, authorities, identity, provider};
+use crate::certificates::Stores;
+use crate::store::identity;
+use crate::tls::{AnyName, StoreOptions, TlsError, authorities, provider};
 use crate::{Certificates, UnsupportedCertificate};
 
 const URI_BEGIN: &str = "klamm:node:";
@@ -33,6 +35,7 @@ pub struct NodeFiles {
     pub keystore: PathBuf,
     /// The CAs that sign the certificates of nodes.
     pub truststore: PathBuf,
+    pub options: StoreOptions,
 }
 
 /// How a node uses TLS with others. Both sides show their certificates.
@@ -73,7 +76,8 @@ impl Certificates<NodeTlsConfig> {
     /// A file is missing or not valid, or the certificate names another node, or other nodes would refuse it.
     pub fn of_node(files: NodeFiles) -> Result<Certificates<NodeTlsConfig>, TlsError> {
         let paths = vec![files.keystore.clone(), files.truststore.clone()];
-        Certificates::new(paths, move || {
+        let options = files.options.clone();
+        Certificates::of_stores(Stores { paths, options }, move || {
             let contents = read(&files)?;
             check(&files, &contents)?;
             make(&files, contents).map(Arc::new)
@@ -89,8 +93,8 @@ struct Contents {
 }
 
 fn read(files: &NodeFiles) -> Result<Contents, TlsError> {
-    let (chain, key) = identity(&files.keystore)?;
-    let roots = Arc::new(authorities(&files.truststore)?);
+    let (chain, key) = identity(&files.keystore, &files.options)?;
+    let roots = Arc::new(authorities(&files.truststore, &files.options)?);
     Ok(Contents { chain, key, roots })
 }
 
@@ -220,6 +224,7 @@ mod tests {
             node: 2,
             keystore: folder.path().join("node.pem"),
             truststore: folder.path().join("ca.pem"),
+            options: Default::default(),
         };
         let key = || KeyPair::generate().unwrap();
         let ca: Authority = CertifiedIssuer::self_signed(authority("ca"), key()).unwrap();

@@ -1,25 +1,20 @@
-//! TLS configurations from PEM files.
+//! TLS configurations from PEM, PKCS#12 and JKS files.
 //!
-//! The files are those of Kafka with `ssl.keystore.type=PEM`: a keystore holds a private key and its certificate, followed
-//! by those between it and its CA; a truststore holds the certificates of CAs.
+//! As in Kafka, a keystore holds a private key and its certificate chain, and a truststore holds the certificates of CAs.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
 use crate::UnsupportedCertificate;
-
-/// Certificates take a few KiB each.
-const FILE_BYTES_MAX: u64 = 16 << 20;
+use crate::store::{self, FILE_BYTES_MAX, identity};
+pub use crate::store::{StoreError, StoreOptions};
 
 /// Whether a server asks its clients for a certificate; the words are Kafka's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -38,6 +33,7 @@ pub struct ServerFiles {
     /// The CAs of clients' certificates. Needed unless `client_auth` is `None`.
     pub truststore: Option<PathBuf>,
     pub client_auth: ClientAuth,
+    pub options: StoreOptions,
 }
 
 /// The files of a client.
@@ -49,6 +45,19 @@ pub struct ClientFiles {
     pub keystore: Option<PathBuf>,
     /// Whether the server's name must stand in its certificate.
     pub checks_name: bool,
+    pub options: StoreOptions,
+}
+
+impl Default for ClientFiles {
+    /// Trusts the system's CAs, checks the server's name, and shows no certificate.
+    fn default() -> ClientFiles {
+        ClientFiles {
+            truststore: None,
+            keystore: None,
+            checks_name: true,
+            options: StoreOptions::default(),
+        }
+    }
 }
 
 /// Why files can't be used for TLS.
@@ -56,9 +65,9 @@ pub struct ClientFiles {
 pub enum TlsError {
     #[error("reading {0}")]
     Read(PathBuf, #[source] std::io::Error),
-    #[error(
-        "{0} is not a PEM file: it has no line \"-----BEGIN …-----\". Java keystores can be converted with keytool and openssl"
-    )]
+    #[error("opening {0}")]
+    Store(PathBuf, #[source] StoreError),
+    #[error("{0} is not a PEM file, a PKCS#12 store or a JKS store")]
     NotPem(PathBuf),
     #[error("{0} has more than {FILE_BYTES_MAX} bytes, so it is no file of certificates")]
     TooLong(PathBuf),
@@ -68,7 +77,7 @@ pub enum TlsError {
     NoCertificate(PathBuf),
     #[error("{0} has no private key")]
     NoKey(PathBuf),
-    #[error("the private key in {0} is encrypted. Store it unencrypted (openssl pkey), readable by this user only")]
+    #[error("the private key in {0} is encrypted; set the key password")]
     EncryptedKey(PathBuf),
     #[error("a certificate in {0} can't be trusted as a CA")]
     Authority(PathBuf, #[source] rustls::Error),
@@ -104,7 +113,10 @@ pub fn server_config(files: &ServerFiles) -> Result<Arc<rustls::ServerConfig>, T
         (ClientAuth::None, _) => WebPkiClientVerifier::no_client_auth(),
         (_, None) => return Err(TlsError::NoTruststore),
         (auth, Some(path)) => {
-            let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(authorities(path)?), provider.clone());
+            let builder = WebPkiClientVerifier::builder_with_provider(
+                Arc::new(authorities(path, &files.options)?),
+                provider.clone(),
+            );
             let builder = match auth {
                 ClientAuth::Required => builder,
                 ClientAuth::None | ClientAuth::Requested => builder.allow_unauthenticated(),
@@ -114,7 +126,7 @@ pub fn server_config(files: &ServerFiles) -> Result<Arc<rustls::ServerConfig>, T
                 .map_err(|error| TlsError::Verifier(path.clone(), error))?
         }
     };
-    let (chain, key) = identity(&files.keystore)?;
+    let (chain, key) = identity(&files.keystore, &files.options)?;
     let config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(TlsError::Library)?
@@ -131,7 +143,7 @@ pub fn server_config(files: &ServerFiles) -> Result<Arc<rustls::ServerConfig>, T
 pub fn client_config(files: &ClientFiles) -> Result<Arc<rustls::ClientConfig>, TlsError> {
     let provider = provider();
     let roots = match &files.truststore {
-        Some(path) => authorities(path)?,
+        Some(path) => authorities(path, &files.options)?,
         None => system_authorities()?,
     };
     let builder = rustls::ClientConfig::builder_with_provider(provider.clone())
@@ -150,7 +162,7 @@ pub fn client_config(files: &ClientFiles) -> Result<Arc<rustls::ClientConfig>, T
     let config = match &files.keystore {
         None => builder.with_no_client_auth(),
         Some(path) => {
-            let (chain, key) = identity(path)?;
+            let (chain, key) = identity(path, &files.options)?;
             let config = builder.with_client_auth_cert(chain, key);
             config.map_err(|error| unusable(path, error))?
         }
@@ -163,7 +175,7 @@ pub fn client_config(files: &ClientFiles) -> Result<Arc<rustls::ClientConfig>, T
 /// # Errors
 /// The file is missing, is not valid PEM, or has no certificate.
 pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    certificates(path, &read(path)?)
+    store::trusted(path, &StoreOptions::default())
 }
 
 /// Named in each configuration, so that it doesn't matter which other providers are part of the program.
@@ -187,72 +199,9 @@ fn unusable(keystore: &Path, error: rustls::Error) -> TlsError {
     }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    let failed = |error| TlsError::Read(path.to_owned(), error);
-    let mut bytes = Vec::new();
-    let file = File::open(path).map_err(failed)?;
-    let read = file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
-    if read.map_err(failed)? as u64 > FILE_BYTES_MAX {
-        return Err(TlsError::TooLong(path.to_owned()));
-    }
-    let bytes = klamm_text::transcode(&bytes).map_err(|error| failed(error.into()))?;
-    match contains(&bytes, b"-----BEGIN ") {
-        true => Ok(normalize(&bytes)),
-        false => Err(TlsError::NotPem(path.to_owned())),
-    }
-}
-
-/// Puts each PEM marker on a line of its own, because the parser silently skips a section that starts elsewhere.
-/// Byte order marks, indentation and `cat` on files without a final newline all displace markers. A section that is
-/// commented out stays ignored.
-fn normalize(bytes: &[u8]) -> Vec<u8> {
-    const DASHES: &str = "-----";
-    let text = String::from_utf8_lossy(bytes).replace('\u{feff}', "");
-    let mut normalized = String::with_capacity(text.len());
-    for line in text.split(['\r', '\n']).filter(|line| !line.is_empty()).map(str::trim) {
-        if !line.starts_with("-----BEGIN ") && !line.starts_with("-----END ") {
-            normalized.extend([line, "\n"]);
-            continue;
-        }
-        for part in line.split(DASHES).filter(|part| !part.is_empty()) {
-            match part.starts_with("BEGIN ") || part.starts_with("END ") {
-                true => normalized.extend([DASHES, part, DASHES, "\n"]),
-                false => normalized.extend([part, "\n"]),
-            }
-        }
-    }
-    normalized.into_bytes()
-}
-
-fn contains(bytes: &[u8], text: &[u8]) -> bool {
-    bytes.windows(text.len()).any(|window| window == text)
-}
-
-fn certificates(path: &Path, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(bytes).collect();
-    let found = found.map_err(|error| TlsError::Pem(path.to_owned(), error))?;
-    match found.is_empty() {
-        true => Err(TlsError::NoCertificate(path.to_owned())),
-        false => Ok(found),
-    }
-}
-
-pub(crate) fn identity(path: &Path) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsError> {
-    let bytes = read(path)?;
-    let chain = certificates(path, &bytes)?;
-    if contains(&bytes, b"ENCRYPTED") {
-        return Err(TlsError::EncryptedKey(path.to_owned()));
-    }
-    match PrivateKeyDer::from_pem_slice(&bytes) {
-        Ok(key) => Ok((chain, key)),
-        Err(rustls::pki_types::pem::Error::NoItemsFound) => Err(TlsError::NoKey(path.to_owned())),
-        Err(error) => Err(TlsError::Pem(path.to_owned(), error)),
-    }
-}
-
-pub(crate) fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
+pub(crate) fn authorities(path: &Path, options: &StoreOptions) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
-    for certificate in read_certificates(path)? {
+    for certificate in store::trusted(path, options)? {
         let added = roots.add(certificate);
         added.map_err(|error| TlsError::Authority(path.to_owned(), error))?;
     }
@@ -325,6 +274,7 @@ mod tests {
     use std::fs::write;
 
     use rcgen::{CertificateParams, DnType, KeyPair};
+    use rustls::pki_types::pem::PemObject;
 
     use super::*;
 
@@ -348,6 +298,7 @@ mod tests {
                 keystore: keystore.clone(),
                 truststore,
                 client_auth,
+                options: Default::default(),
             };
             server_config(&files).map(drop)
         };

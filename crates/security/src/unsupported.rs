@@ -84,11 +84,13 @@ mod tests {
             keystore: server.to_owned(),
             truststore: Some(client.to_owned()),
             client_auth: ClientAuth::Required,
+            options: Default::default(),
         };
         let of_client = ClientFiles {
             keystore: Some(client.to_owned()),
             truststore: Some(server.to_owned()),
             checks_name: true,
+            options: Default::default(),
         };
         (of_server, of_client)
     }

@@ -52,11 +52,7 @@ impl Http {
         if addresses.is_empty() {
             return Err(RegistryError::BadAddress { address: String::new() });
         }
-        let default = ClientFiles {
-            truststore: None,
-            keystore: None,
-            checks_name: true,
-        };
+        let default = ClientFiles::default();
         let is_needed = addresses.iter().any(|address| address.scheme == Some(Scheme::Https));
         let files = security.tls.as_ref().or_else(|| is_needed.then_some(&default));
         let tls = files.map(client_config).transpose()?;

@@ -20,8 +20,11 @@ use crate::net::Login;
 /// | function | setting of Kafka's clients |
 /// | --- | --- |
 /// | [`Security::tls`], [`Security::login`] | `security.protocol` |
-/// | [`Security::truststore`] | `ssl.truststore.location`, with `ssl.truststore.type=PEM` |
-/// | [`Security::keystore`] | `ssl.keystore.location`, with `ssl.keystore.type=PEM` |
+/// | [`Security::truststore`] | `ssl.truststore.location` |
+/// | [`Security::truststore_password`] | `ssl.truststore.password` |
+/// | [`Security::keystore`] | `ssl.keystore.location` |
+/// | [`Security::keystore_password`], [`Security::key_password`] | `ssl.keystore.password`, `ssl.key.password` |
+/// | [`Security::key_file`] | librdkafka's `ssl.key.location` |
 /// | [`Security::accept_any_name`] | `ssl.endpoint.identification.algorithm=` |
 /// | [`Security::login`] | `sasl.mechanism`, `sasl.jaas.config` |
 /// | [`Security::token`] | `sasl.mechanism=OAUTHBEARER`, `sasl.oauthbearer.token.endpoint.url` |
@@ -60,15 +63,27 @@ impl Security {
         Security::default().with_tls(|_| {})
     }
 
-    /// A PEM file with the CAs that sign the brokers' certificates, instead of those that the system trusts. Turns TLS on.
+    /// A PEM, PKCS#12 or JKS file with the CAs that sign the brokers' certificates, in place of the system's. Turns TLS on.
     pub fn truststore(self, path: impl Into<PathBuf>) -> Security {
         self.with_tls(|files| files.truststore = Some(path.into()))
     }
 
-    /// A PEM file with this client's private key, its certificate, and those between it and its CA. Turns TLS on.
+    /// A PEM, PKCS#12 or JKS file with this client's private key and certificate chain. Turns TLS on.
     pub fn keystore(self, path: impl Into<PathBuf>) -> Security {
         self.with_tls(|files| files.keystore = Some(path.into()))
     }
+
+    /// The password of the truststore. Turns TLS on.
+    pub fn truststore_password(self, password: Secret) -> Security { self.with_tls(|files| files.options.truststore_password = Some(password)) }
+
+    /// The password of the keystore. Turns TLS on.
+    pub fn keystore_password(self, password: Secret) -> Security { self.with_tls(|files| files.options.keystore_password = Some(password)) }
+
+    /// The password of the private key, if it differs from the keystore's. Turns TLS on.
+    pub fn key_password(self, password: Secret) -> Security { self.with_tls(|files| files.options.key_password = Some(password)) }
+
+    /// A PEM file with the private key, if the keystore holds only certificates. Turns TLS on.
+    pub fn key_file(self, path: impl Into<PathBuf>) -> Security { self.with_tls(|files| files.options.key_file = Some(path.into())) }
 
     /// Accepts certificates that are for another name than the broker's. Whoever has any certificate of the CAs can then
     /// pretend to be a broker. Turns TLS on.
@@ -117,11 +132,7 @@ impl Security {
     }
 
     fn with_tls(mut self, change: impl FnOnce(&mut ClientFiles)) -> Security {
-        change(self.tls.get_or_insert(ClientFiles {
-            truststore: None,
-            keystore: None,
-            checks_name: true,
-        }));
+        change(self.tls.get_or_insert_default());
         self
     }
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use klamm_security::sasl::provider::{BadLocation, Location, url_encoded};
 use klamm_security::sasl::{Mechanism, UnknownMechanism};
-use klamm_security::tls::ClientFiles;
+use klamm_security::tls::{ClientFiles, StoreOptions};
 use klamm_security::{Secret, SecurityProtocol, UnknownProtocol};
 
 use super::{Security, TokenEndpoint, TokenSource, jaas};
@@ -25,9 +25,8 @@ pub enum PropertiesError {
     Jaas,
     /// A keystore or truststore of a kind that only Java reads.
     #[error(
-        "{setting} is {kind}, but only PEM files can be read. Convert the store: openssl pkcs12 -in STORE.p12 -nodes -out \
-         STORE.pem. Before that, make a PKCS12 store of a JKS store: keytool -importkeystore -srckeystore STORE.jks \
-         -destkeystore STORE.p12 -deststoretype PKCS12"
+        "{setting} is {kind}, but only PEM, PKCS12 and JKS can be read. Convert the store: keytool -importkeystore \
+         -srckeystore STORE -srcstoretype {kind} -destkeystore STORE.p12 -deststoretype PKCS12"
     )]
     JavaStore { setting: String, kind: String },
     /// Certificates and keys that stand in the settings themselves.
@@ -36,10 +35,7 @@ pub enum PropertiesError {
         setting: &'static str,
         instead: &'static str,
     },
-    #[error(
-        "ssl.key.location and ssl.certificate.location name two files: write the key and then the certificate into one, and \
-         name it in ssl.keystore.location"
-    )]
+    #[error("ssl.key.location and ssl.certificate.location belong together, but only the key is set")]
     SeparateKey,
     #[error("ssl.endpoint.identification.algorithm is {value:?}, but only https, or nothing, is supported")]
     NameCheck { value: String },
@@ -49,9 +45,9 @@ impl Security {
     /// Reads the settings of a Kafka client, in the format of Java's properties. Relative paths are relative to the
     /// current folder. Settings that say nothing about security are ignored.
     ///
-    /// Those of librdkafka are read, too: `ssl.ca.location`, `ssl.certificate.location`, `sasl.mechanisms`,
-    /// `sasl.username`, `sasl.password`, `sasl.oauthbearer.client.id`, `sasl.oauthbearer.client.secret` and
-    /// `https.ca.location`.
+    /// Those of librdkafka are read, too: `ssl.ca.location`, `ssl.certificate.location`, `ssl.key.location`,
+    /// `sasl.mechanisms`, `sasl.username`, `sasl.password`, `sasl.oauthbearer.client.id`,
+    /// `sasl.oauthbearer.client.secret` and `https.ca.location`.
     ///
     /// ```
     /// use klamm_client::{Security, SecurityProtocol};
@@ -103,7 +99,9 @@ impl Settings {
             return Err(PropertiesError::Inline { setting, instead });
         }
         let certificate = self.get("ssl.certificate.location");
-        if self.get("ssl.key.location") != certificate {
+let keystore = self.store("keystore", certificate)?;
+let key_file = self.get("ssl.key.location").filter(|key| Some(*key) != certificate);
+if key_file.is_some() && keystore.is_none() {
             return Err(PropertiesError::SeparateKey);
         }
         let checks_name = match self
@@ -122,14 +120,14 @@ impl Settings {
         };
         Ok(ClientFiles {
             truststore: self.store("truststore", self.get("ssl.ca.location"))?,
-            keystore: self.store("keystore", certificate)?,
-            checks_name,
+            keystore, checks_name, options: StoreOptions { key_file: key_file.map(PathBuf::from),key_password: self.get("ssl.key.password").map(Secret::new),keystore_password: self.get("ssl.keystore.password").map(Secret::new),truststore_password: self.get("ssl.truststore.password").map(Secret::new),},
         })
     }
 
     fn store(&self, store: &str, otherwise: Option<&str>) -> Result<Option<PathBuf>, PropertiesError> {
         let setting = format!("ssl.{store}.type");
-        if let Some(kind) = self.get(&setting).filter(|kind| !kind.eq_ignore_ascii_case("PEM")) {
+let is_known = |kind: &str| ["PEM", "PKCS12", "JKS"].iter().any(|known| kind.eq_ignore_ascii_case(known));
+if let Some(kind) = self.get(&setting).filter(|kind| !is_known(kind)) {
             let kind = kind.to_owned();
             return Err(PropertiesError::JavaStore { setting, kind });
         }
@@ -250,6 +248,20 @@ mod tests {
     }
 
     #[test]
+    fn stores_have_passwords_and_keys_may_be_separate() {
+        let text = "security.protocol=SSL
+            ssl.truststore.type=JKS
+            ssl.truststore.location=ca.jks
+            ssl.truststore.password=a
+            ssl.certificate.location=tls.crt
+            ssl.key.location=tls.key
+            ssl.keystore.password=b
+            ssl.key.password=c";
+        let expected = Security::tls().truststore("ca.jks").truststore_password(Secret::new("a")).keystore("tls.crt").key_file("tls.key").keystore_password(Secret::new("b")).key_password(Secret::new("c"));
+        assert_eq!(Security::from_properties(text), Ok(expected));
+    }
+
+    #[test]
     fn tokens_come_from_a_file_or_from_a_provider() {
         let endpoint = TokenEndpoint {
             url: "https://issuer.example/token".to_owned(),
@@ -310,8 +322,8 @@ mod tests {
         for (text, expected) in [
             ("security.protocol=TLS", "reading security.protocol"),
             (
-                "security.protocol=SSL\nssl.truststore.type=JKS",
-                "ssl.truststore.type is JKS",
+                "security.protocol=SSL\nssl.truststore.type=BCFKS",
+                "ssl.truststore.type is BCFKS",
             ),
             (
                 "security.protocol=SSL\nssl.keystore.key=secret",

@@ -357,6 +357,7 @@ mod tests {
             node,
             keystore,
             truststore,
+options: Default::default(),
         };
         let certificates = Arc::new(NodeCertificates::of_node(files).unwrap());
 

@@ -9,7 +9,7 @@
 //! The other controllers start with empty folders and join. Members of the old quorum cannot take part in the new one,
 //! because its Raft ids are new.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 

@@ -146,6 +146,7 @@ async fn ask(
         truststore: truststore.map(Path::to_owned),
         keystore: None,
         checks_name: true,
+        options: Default::default(),
     };
     let client = if url.scheme_str() == Some("http") && truststore.is_none() {
         // Plain HTTP must also work on a system without CA certificates.
@@ -252,6 +253,7 @@ mod tests {
             keystore: keystore.clone(),
             truststore: None,
             client_auth: ClientAuth::None,
+            options: Default::default(),
         };
         let tls = TlsAcceptor::from(server_config(&files).unwrap());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

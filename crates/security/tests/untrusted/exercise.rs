@@ -39,11 +39,13 @@ pub fn file(path: &Path, bytes: &[u8]) -> Result<(), TlsError> {
         keystore: path.to_owned(),
         truststore: Some(path.to_owned()),
         client_auth: ClientAuth::Required,
+        options: Default::default(),
     };
     let client = ClientFiles {
         truststore: Some(path.to_owned()),
         keystore: Some(path.to_owned()),
         checks_name: true,
+        options: Default::default(),
     };
     let as_client = tls::client_config(&client).map(drop);
     tls::server_config(&server).map(drop).and(as_client)
