@@ -117,10 +117,16 @@ impl Image {
     /// The values that a cluster-wide setting was given, in order of precedence.
     fn cluster_synonyms(&self, name: &'static str) -> Vec<ConfigSynonym> {
         let sources = [
-            (self.config(&Resource::ClusterDefaults, name), ConfigSource::ClusterDefault),
+            (
+                self.config(&Resource::ClusterDefaults, name),
+                ConfigSource::ClusterDefault,
+            ),
             (self.static_default(name), ConfigSource::Node),
         ];
-        sources.into_iter().filter_map(|(value, source)| Some(synonym(name, value?, source))).collect()
+        sources
+            .into_iter()
+            .filter_map(|(value, source)| Some(synonym(name, value?, source)))
+            .collect()
     }
 }
 

@@ -143,8 +143,8 @@ pub const TOPIC_SETTINGS: &[TopicSetting] = &[
     )
     .cluster("log.cleanup.policy")
     .doc(
-        "What happens to old records: delete drops whole segments by age and size; \
-         compact keeps the newest record of each key; both do both; an empty list keeps all.",
+        "How old records are removed: delete drops whole segments by age and size, and compact keeps the newest \
+         record of each key. The two can be combined. An empty list keeps everything.",
     ),
     setting(
         "compression.gzip.level",
@@ -153,10 +153,10 @@ pub const TOPIC_SETTINGS: &[TopicSetting] = &[
         Bounds::ValueOrRange(-1, 1, 9),
     )
     .cluster("compression.gzip.level")
-    .doc("How hard the broker tries when compression.type is gzip; -1 leaves it to the codec."),
+    .doc("The compression level when compression.type is gzip. -1 selects the codec's default."),
     setting("compression.lz4.level", Kind::Int, "9", Bounds::Range(1, 17))
         .cluster("compression.lz4.level")
-        .doc("How hard the broker tries when compression.type is lz4."),
+        .doc("The compression level when compression.type is lz4."),
     setting(
         "compression.type",
         Kind::String,
@@ -164,28 +164,25 @@ pub const TOPIC_SETTINGS: &[TopicSetting] = &[
         Bounds::OneOf(COMPRESSION_TYPES),
     )
     .cluster("compression.type")
-    .doc("The codec that batches are stored in; producer keeps each batch as it came."),
+    .doc("The codec for stored batches. With producer, each batch keeps its original codec."),
     setting("compression.zstd.level", Kind::Int, "3", Bounds::Range(-131_072, 22))
         .cluster("compression.zstd.level")
-        .doc("How hard the broker tries when compression.type is zstd."),
+        .doc("The compression level when compression.type is zstd."),
     setting("delete.retention.ms", Kind::Long, "86400000", NON_NEGATIVE)
         .cluster("log.cleaner.delete.retention.ms")
-        .doc("How long compaction keeps tombstones. Without effect on topics that are not compacted."),
+        .doc("How long compaction keeps tombstones. Accepted without effect on topics that are not compacted."),
     setting("file.delete.delay.ms", Kind::Long, "60000", NON_NEGATIVE)
         .cluster("log.segment.delete.delay.ms")
-        .doc("How long a dropped segment's files stay on disk under another name."),
+        .doc("How long the renamed files of a deleted segment stay on disk."),
     setting("flush.messages", Kind::Long, LONG_MAX, POSITIVE)
         .cluster("log.flush.interval.messages")
         .doc(
-            "After how many records the log is flushed. \
-             Without effect unless it is 1, which means klamm.durability=fsync.",
+            "The number of records between flushes. Accepted without effect, except that 1 means \
+             klamm.durability=fsync.",
         ),
     setting("flush.ms", Kind::Long, LONG_MAX, NON_NEGATIVE)
         .cluster("log.flush.interval.ms")
-        .doc(
-            "How long a record may wait for its flush. \
-             Without effect, for klamm.durability says when records are flushed.",
-        ),
+        .doc("The maximum time between flushes. Accepted without effect, because klamm.durability controls flushing."),
     setting(
         "follower.replication.throttled.replicas",
         Kind::List,
@@ -193,12 +190,12 @@ pub const TOPIC_SETTINGS: &[TopicSetting] = &[
         Bounds::Replicas,
     )
     .doc(
-        "Replicas that fetch no faster than their broker's throttled rate. \
-             Without effect, for brokers have no such rate.",
+        "The replicas to throttle on the follower side. Accepted without effect, because brokers have no such \
+         throttle.",
     ),
     setting("index.interval.bytes", Kind::Int, "4096", Bounds::Range(0, INT))
         .cluster("log.index.interval.bytes")
-        .doc("About how many bytes of log lie between two entries of the offset index."),
+        .doc("The approximate number of log bytes between two entries of the offset index."),
     setting(
         "klamm.durability",
         Kind::String,
@@ -207,9 +204,9 @@ pub const TOPIC_SETTINGS: &[TopicSetting] = &[
     )
     .cluster("klamm.durability")
     .doc(
-        "When a write counts as acknowledged: fsync, once every in-sync replica has flushed it to its disk; \
-             replicated, once every in-sync replica has written it to its file, which survives the death of \
-             processes but not of all machines at once.",
+        "When a write is acknowledged. With fsync, every in-sync replica has flushed it to disk. With \
+         replicated, every in-sync replica has written it to its file, which survives process crashes but not \
+         the failure of all machines at once.",
     ),
     setting(
         "leader.replication.throttled.replicas",
@@ -218,30 +215,36 @@ pub const TOPIC_SETTINGS: &[TopicSetting] = &[
         Bounds::Replicas,
     )
     .doc(
-        "Replicas that send no faster than their broker's throttled rate. \
-             Without effect, for brokers have no such rate.",
+        "The replicas to throttle on the leader side. Accepted without effect, because brokers have no such \
+         throttle.",
     ),
     setting("local.retention.bytes", Kind::Long, "-2", Bounds::Range(-2, i64::MAX))
         .cluster("log.local.retention.bytes")
-        .doc("How much of a tiered log stays on local disk, by size. Without effect, for no topic is tiered."),
+        .doc(
+            "The size limit for the local part of a tiered log. Accepted without effect, because Klamm has no tiered \
+             storage.",
+        ),
     setting("local.retention.ms", Kind::Long, "-2", Bounds::Range(-2, i64::MAX))
         .cluster("log.local.retention.ms")
-        .doc("How much of a tiered log stays on local disk, by age. Without effect, for no topic is tiered."),
+        .doc(
+            "The age limit for the local part of a tiered log. Accepted without effect, because Klamm has no tiered \
+             storage.",
+        ),
     setting("max.compaction.lag.ms", Kind::Long, LONG_MAX, POSITIVE)
         .cluster("log.cleaner.max.compaction.lag.ms")
         .doc(
-            "The longest that a record stays out of compaction's reach. \
-             Without effect on topics that are not compacted.",
+            "The maximum time before a record becomes eligible for compaction. Accepted without effect on topics \
+             that are not compacted.",
         ),
     setting("max.message.bytes", Kind::Int, "1048588", Bounds::Range(0, INT))
         .cluster("message.max.bytes")
-        .doc("The largest batch that the topic takes, as it is stored."),
+        .doc("The maximum size of a record batch, after compression."),
     setting("message.timestamp.after.max.ms", Kind::Long, "3600000", NON_NEGATIVE)
         .cluster("log.message.timestamp.after.max.ms")
-        .doc("How far a record's CreateTime may lie ahead of the broker's clock."),
+        .doc("How far a record's CreateTime may be ahead of the broker's clock."),
     setting("message.timestamp.before.max.ms", Kind::Long, LONG_MAX, NON_NEGATIVE)
         .cluster("log.message.timestamp.before.max.ms")
-        .doc("How far a record's CreateTime may lie behind the broker's clock."),
+        .doc("How far a record's CreateTime may be behind the broker's clock."),
     setting(
         "message.timestamp.type",
         Kind::String,
@@ -249,7 +252,7 @@ pub const TOPIC_SETTINGS: &[TopicSetting] = &[
         Bounds::OneOf(&["CreateTime", "LogAppendTime"]),
     )
     .cluster("log.message.timestamp.type")
-    .doc("Whose clock stamps records: the producer's (CreateTime) or the leader's (LogAppendTime)."),
+    .doc("Whether record timestamps come from the producer (CreateTime) or the leader (LogAppendTime)."),
     setting(
         "min.cleanable.dirty.ratio",
         Kind::Double,
@@ -258,50 +261,54 @@ pub const TOPIC_SETTINGS: &[TopicSetting] = &[
     )
     .cluster("log.cleaner.min.cleanable.ratio")
     .doc(
-        "The share of uncompacted log from which on compaction starts. \
-         Without effect on topics that are not compacted.",
+        "Compaction starts when this fraction of the log is uncompacted. Accepted without effect on topics that \
+         are not compacted.",
     ),
     setting("min.compaction.lag.ms", Kind::Long, "0", NON_NEGATIVE)
         .cluster("log.cleaner.min.compaction.lag.ms")
         .doc(
-            "The shortest that a record stays out of compaction's reach. \
-             Without effect on topics that are not compacted.",
+            "The minimum time before a record becomes eligible for compaction. Accepted without effect on topics \
+             that are not compacted.",
         ),
     setting("min.insync.replicas", Kind::Int, "2", Bounds::Range(1, INT))
         .cluster("min.insync.replicas")
-        .doc("How many replicas must be in sync for a write with acks=all; never more than there are replicas."),
+        .doc("The number of in-sync replicas that a write with acks=all needs, capped at the replication factor."),
     setting("preallocate", Kind::Boolean, "false", Bounds::Any)
         .cluster("log.preallocate")
-        .doc("Whether a new segment's file is allocated whole. Without effect, for files grow as they are written."),
-    setting("remote.log.copy.disable", Kind::Boolean, "false", Bounds::Any)
-        .doc("Whether a tiered log stops copying segments away. Without effect, for no topic is tiered."),
-    setting("remote.log.delete.on.disable", Kind::Boolean, "false", Bounds::Any)
-        .doc("Whether remote segments are dropped when tiering ends. Without effect, for no topic is tiered."),
+        .doc("Whether to preallocate segment files. Accepted without effect, because files grow as they are written."),
+    setting("remote.log.copy.disable", Kind::Boolean, "false", Bounds::Any).doc(
+        "Whether a tiered log stops uploading segments. Accepted without effect, because Klamm has no tiered \
+             storage.",
+    ),
+    setting("remote.log.delete.on.disable", Kind::Boolean, "false", Bounds::Any).doc(
+        "Whether remote segments are deleted when tiering is turned off. Accepted without effect, because Klamm \
+             has no tiered storage.",
+    ),
     setting("remote.storage.enable", Kind::Boolean, "false", Bounds::Any)
         .rule(Rule::DefaultOnly(NO_TIERS))
-        .doc("Whether the log is tiered."),
+        .doc("Whether the topic uses tiered storage."),
     // Any negative number means "no limit", as in Kafka.
     setting("retention.bytes", Kind::Long, "-1", Bounds::Range(i64::MIN, i64::MAX))
         .cluster("log.retention.bytes")
-        .doc("The size from which on a partition drops its oldest segments; -1 for no limit."),
+        .doc("The size above which a partition deletes its oldest segments. -1 means no limit."),
     setting("retention.ms", Kind::Long, "604800000", MINUS_ONE_UP)
         .cluster("log.retention.ms")
-        .doc("The age from which on segments are dropped; -1 for no limit."),
+        .doc("How long segments are kept before they are deleted. -1 means no limit."),
     setting("segment.bytes", Kind::Int, "1073741824", Bounds::Range(1_048_576, INT))
         .cluster("log.segment.bytes")
-        .doc("The size at which a segment is closed and the next begun."),
+        .doc("The segment size at which the log rolls to a new segment."),
     setting("segment.index.bytes", Kind::Int, "10485760", Bounds::Range(4, INT))
         .cluster("log.index.size.max.bytes")
-        .doc("The size of a segment's index at which the next segment is begun."),
+        .doc("The index size at which the log rolls to a new segment."),
     setting("segment.jitter.ms", Kind::Long, "0", NON_NEGATIVE)
         .cluster("log.roll.jitter.ms")
-        .doc("Up to so much earlier a segment is closed by age, so that not all are closed at once."),
+        .doc("The maximum jitter subtracted from segment.ms, so that logs do not all roll at once."),
     setting("segment.ms", Kind::Long, "604800000", POSITIVE)
         .cluster("log.roll.ms")
-        .doc("The age at which a segment is closed even if it is not full."),
+        .doc("The age at which the log rolls to a new segment, even if the current one is not full."),
     setting("unclean.leader.election.enable", Kind::Boolean, "false", Bounds::Any)
         .cluster("unclean.leader.election.enable")
-        .doc("Whether a replica that may lack acknowledged records may lead when no other can."),
+        .doc("Whether a replica that may be missing acknowledged records can become leader as a last resort."),
 ];
 
 const COMPRESSION_TYPES: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
@@ -325,21 +332,21 @@ pub const GROUP_SETTINGS: &[GroupSetting] = &[
         range: (0, 15_000),
         node_name: "group.consumer.assignment.interval.ms",
         default: 0,
-        doc: "The group is assigned at most once in so long; 0 as soon as something changes.",
+        doc: "The minimum time between two assignments. With 0, every change is assigned immediately.",
     },
     GroupSetting {
         name: "consumer.heartbeat.interval.ms",
         range: (1, INT),
         node_name: "group.consumer.heartbeat.interval.ms",
         default: 5_000,
-        doc: "How often members of the group are asked to report at least.",
+        doc: "The longest heartbeat interval for the group's members.",
     },
     GroupSetting {
         name: "consumer.session.timeout.ms",
         range: (1, INT),
         node_name: "group.consumer.session.timeout.ms",
         default: 45_000,
-        doc: "How long a member of the group may be silent before it is removed.",
+        doc: "How long a member may go without a heartbeat before it is removed.",
     },
 ];
 
