@@ -344,7 +344,7 @@ mod tests {
                 keystore: at(node),
                 truststore: Some(at(CA_FILE)),
                 client_auth: ClientAuth::Required,
-options: Default::default(),
+                options: Default::default(),
             };
             server_config(&files).unwrap();
         }
@@ -352,7 +352,7 @@ options: Default::default(),
             node: 7,
             keystore: at("node-7.pem"),
             truststore: at(CA_FILE),
-options: Default::default(),
+            options: Default::default(),
         };
         Certificates::of_node(of_node).unwrap();
         for client in ["client-alice.pem", "client-bob.pem"] {
@@ -360,7 +360,7 @@ options: Default::default(),
                 truststore: Some(at(CA_FILE)),
                 keystore: Some(at(client)),
                 checks_name: true,
-options: Default::default(),
+                options: Default::default(),
             };
             client_config(&files).unwrap();
             let mode = std::fs::metadata(at(client)).unwrap().permissions().mode();

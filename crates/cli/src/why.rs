@@ -229,7 +229,10 @@ impl Places {
         let security = security(common)?;
         let is_needed = self.http.as_ref().is_some_and(|list| list.contains("https://"));
         // Without a file, the CAs that the system trusts.
-        let files = security.tls_files().cloned().or_else(|| is_needed.then(ClientFiles::default));
+        let files = security
+            .tls_files()
+            .cloned()
+            .or_else(|| is_needed.then(ClientFiles::default));
         let client = match files {
             Some(files) => http::Client::with_tls(client_config(&files).context("preparing TLS")?),
             None => http::Client::default(),

@@ -27,7 +27,7 @@ pub fn request_name(request: &Request) -> &'static str {
         Request::AlterUserScramCredentials(_) => "AlterUserScramCredentials",
         Request::CreateAccessRules(_) => "CreateAccessRules",
         Request::DeleteAccessRules(_) => "DeleteAccessRules",
-Request::SetUp(_) => "SetUp",
+        Request::SetUp(_) => "SetUp",
     }
 }
 

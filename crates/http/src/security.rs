@@ -79,7 +79,10 @@ impl Security {
     /// # Errors
     /// The certificate can't be used.
     pub fn of(config: &NodeConfig, machine: &str, metrics: Arc<Metrics>) -> Result<Security, TlsError> {
-let files = config.http_tls_files().map(|files| ServerFiles { client_auth: client_auth(config), ..files });
+        let files = config.http_tls_files().map(|files| ServerFiles {
+            client_auth: client_auth(config),
+            ..files
+        });
         let login = config.http_login.then(|| Login {
             logins: Logins::new(metrics.clone()),
             metrics_are_open: config.http_metrics_open,

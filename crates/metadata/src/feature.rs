@@ -58,7 +58,10 @@ pub const LEVELS: &[Level] = &[
         number: SECURITY_LEVEL,
         adds: "users with passwords, and access rules",
     },
-    Level { number: SETUP_LEVEL, adds: "cluster defaults and initial topics, users and access rules from the nodes' settings" },
+    Level {
+        number: SETUP_LEVEL,
+        adds: "cluster defaults and initial topics, users and access rules from the nodes' settings",
+    },
 ];
 
 /// The lowest level that this program can run at.

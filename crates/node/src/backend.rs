@@ -54,7 +54,10 @@ impl LocalNode for NodeBackend {
     }
 
     fn cluster_id(&self) -> String {
-let text = self.cluster_name.clone().or_else(|| self.published.image().cluster_id_text());
+        let text = self
+            .cluster_name
+            .clone()
+            .or_else(|| self.published.image().cluster_id_text());
         // Until the node has joined its cluster it is not registered anywhere, so no client is sent to it.
         text.unwrap_or_else(|| self.identity.cluster_id().unwrap_or_default().to_string())
     }
@@ -71,11 +74,11 @@ let text = self.cluster_name.clone().or_else(|| self.published.image().cluster_i
             .map(|(setting, (name, value))| NodeSetting {
                 name: name.replace('_', "."),
                 // An unset secret equals its default, so it is not reported as configured.
-default: (!setting.is_secret() || !value.is_empty()).then(setting.default),
-value: (!setting.is_secret()).then_some(value),
+                default: (!setting.is_secret() || !value.is_empty()).then(setting.default),
+                value: (!setting.is_secret()).then_some(value),
                 kind: match (setting.kind)() {
                     _ if setting.is_secret() => SettingKind::Password,
-"integer" => SettingKind::Long,
+                    "integer" => SettingKind::Long,
                     "number" => SettingKind::Double,
                     "list" => SettingKind::List,
                     _ => SettingKind::String,
@@ -249,13 +252,19 @@ impl Quorum for NodeBackend {
 
     fn change_voters(&self, change: VoterChange) -> BoxFuture<'static, Result<(), RequestError>> {
         let client = self.client.clone();
-let (controllers, image) = (self.controllers.clone(), self.published.image());
-let removed = match &change { VoterChange::Remove { node, .. } => Some(*node), VoterChange::Add { .. } => None };
-async move {
-    super::quorum::change_voters(&client, change).await?;
-    if let Some(node) = removed { super::setup::forget_controller(controllers.as_ref(), &image, node).await; }
-    Ok(())
-}.boxed()
+        let (controllers, image) = (self.controllers.clone(), self.published.image());
+        let removed = match &change {
+            VoterChange::Remove { node, .. } => Some(*node),
+            VoterChange::Add { .. } => None,
+        };
+        async move {
+            super::quorum::change_voters(&client, change).await?;
+            if let Some(node) = removed {
+                super::setup::forget_controller(controllers.as_ref(), &image, node).await;
+            }
+            Ok(())
+        }
+        .boxed()
     }
 }
 

@@ -154,7 +154,11 @@ impl Node {
     pub async fn knows_of_this_start(&self) {
         let Some(broker) = &self.broker else { return };
         let mut setup = self.setup.clone();
-        if setup.wait_for(|progress| *progress == setup::Progress::Done).await.is_err() {
+        if setup
+            .wait_for(|progress| *progress == setup::Progress::Done)
+            .await
+            .is_err()
+        {
             // The node has failed, which is reported elsewhere.
             std::future::pending::<()>().await;
         }

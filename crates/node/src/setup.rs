@@ -68,7 +68,9 @@ impl Setup {
             own.is_some_and(|own| own.incarnation == self.incarnation)
         };
         // A second process with this broker's id is never registered, so it cannot replace the broker's defaults.
-        let mut image = self.until(|image| image.metadata_level() > 0 && (!is_broker || is_registered(image))).await;
+        let mut image = self
+            .until(|image| image.metadata_level() > 0 && (!is_broker || is_registered(image)))
+            .await;
         if let Some(advice) = image.lacks_setup() {
             if self.has_settings() {
                 tracing::warn!("some settings have no effect yet: {advice}");
@@ -77,7 +79,9 @@ impl Setup {
             image = self.until(|image| image.lacks_setup().is_none()).await;
         }
         let users = self.config.initial_users.0.iter().cloned();
-        let new: Vec<_> = users.filter(|user| !image.has_created(InitialItem::User(&user.name))).collect();
+        let new: Vec<_> = users
+            .filter(|user| !image.has_created(InitialItem::User(&user.name)))
+            .collect();
         let credentials = spawn_blocking(move || new.iter().flat_map(credentials).collect::<Vec<_>>()).await?;
         let rules = self.config.initial_acls.0.iter().flat_map(|acl| &acl.rules);
         let request = SetUpRequest {
@@ -85,7 +89,10 @@ impl Setup {
             // Only a broker knows, from its registration, that its image is current.
             defaults: Some(self.defaults()).filter(|own| !is_broker || !image.has_node_defaults(own)),
             credentials,
-            rules: rules.filter(|rule| !image.has_created(InitialItem::Rule(rule))).cloned().collect(),
+            rules: rules
+                .filter(|rule| !image.has_created(InitialItem::Rule(rule)))
+                .cloned()
+                .collect(),
             topics: Vec::new(),
         };
         self.submit(request).await?;
@@ -137,7 +144,11 @@ impl Setup {
             }
             self.until(suffices).await;
         }
-        self.submit(SetUpRequest { topics, ..SetUpRequest::default() }).await
+        self.submit(SetUpRequest {
+            topics,
+            ..SetUpRequest::default()
+        })
+        .await
     }
 
     /// Repeats the request until it is decided, and waits until this node has the result.
@@ -152,7 +163,12 @@ impl Setup {
                     return Ok(());
                 }
                 // The second code means that the brokers were fenced in the meantime.
-                Err(error) if matches!(error.code, ErrorCode::RequestTimedOut | ErrorCode::InvalidReplicationFactor) => {
+                Err(error)
+                    if matches!(
+                        error.code,
+                        ErrorCode::RequestTimedOut | ErrorCode::InvalidReplicationFactor
+                    ) =>
+                {
                     tracing::info!(%error, "the controller has not applied this node's settings yet");
                     sleep(RETRY_PAUSE).await;
                 }
@@ -198,7 +214,10 @@ pub(crate) async fn forget_controller(controllers: &dyn Controllers, image: &Ima
         return;
     }
     let request = SetUpRequest {
-        defaults: Some(NodeDefaults { node: node.0, ..NodeDefaults::default() }),
+        defaults: Some(NodeDefaults {
+            node: node.0,
+            ..NodeDefaults::default()
+        }),
         ..SetUpRequest::default()
     };
     if let Err(error) = submit(controllers, request).await {
@@ -243,11 +262,18 @@ fn credentials(user: &InitialUser) -> [UserScramCredential; 2] {
 fn warn_of_differences(config: &NodeConfig, image: &Image) {
     for own in &config.cluster_defaults.0 {
         if let Some(other) = image.static_default(&own.name).filter(|other| *other != own.value) {
-            tracing::warn!(setting = own.name, own = own.value, other, "another node's cluster_defaults take precedence");
+            tracing::warn!(
+                setting = own.name,
+                own = own.value,
+                other,
+                "another node's cluster_defaults take precedence"
+            );
         }
     }
     for user in &config.initial_users.0 {
-        let stored = MECHANISMS.iter().find_map(|&(mechanism, hash)| Some((hash, image.scram_credential(&user.name, mechanism)?)));
+        let stored = MECHANISMS
+            .iter()
+            .find_map(|&(mechanism, hash)| Some((hash, image.scram_credential(&user.name, mechanism)?)));
         let Some((hash, stored)) = stored else { continue };
         let own = Credential::from_password(hash, &user.password, stored.salt.clone(), stored.iterations);
         if own.stored_key != stored.stored_key {

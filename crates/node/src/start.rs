@@ -16,10 +16,7 @@ use klamm_broker::producer_ids::ProducerIds;
 use klamm_broker::published_image::PublishedImage;
 use klamm_broker::services::data_routes;
 use klamm_broker::space::{self, Marks, Space, SpaceConfig};
-use klamm_controller::{
-    Controller, ControllerClient, ControllerConfig, IdentityService, NodeIdentity,
-    Timing,
-};
+use klamm_controller::{Controller, ControllerClient, ControllerConfig, IdentityService, NodeIdentity, Timing};
 use klamm_log::RealDisk;
 use klamm_metadata::feature::{METADATA_LEVEL_MAX, supported};
 use klamm_metadata_records::id_bytes;
@@ -40,12 +37,14 @@ use super::inside::Inside;
 use super::membership::{Membership, Standing};
 use super::quorum_port::QuorumPort;
 use super::recovered::{damaged, last_run, replica_log};
-use crate::lifecycle::foreign::check_standalone;
 use super::setup::{Progress, Setup};
 use super::shared_metrics::MetricsService;
-use super::{AdvertisedListener, Broker, Clients, ClusterName, Node, Runtimes, StartError, controller_requests, suspects};
+use super::{
+    AdvertisedListener, Broker, Clients, ClusterName, Node, Runtimes, StartError, controller_requests, suspects,
+};
 use crate::config::{NodeConfig, Role};
 use crate::lifecycle::directory::{DataDirectory, LastRun, kernel_boot_id};
+use crate::lifecycle::foreign::check_standalone;
 
 /// What a broker is built from.
 struct Parts {
@@ -106,7 +105,9 @@ async fn start(
     let id = NodeId(config.node_id);
     let boot_id = kernel_boot_id();
     let mut directory = DataDirectory::open(&config.data_dir, id, DirectoryId::from_u128(rand::random()), &boot_id)?;
-    if config.standalone { check_standalone(&config.data_dir, id).await?; }
+    if config.standalone {
+        check_standalone(&config.data_dir, id).await?;
+    }
     if let Ok(cluster) = config.cluster_id.parse::<ClusterName>() {
         directory.join(cluster)?;
     }
@@ -127,7 +128,7 @@ async fn start(
         listeners,
         runtimes,
         identity,
-cluster_name: directory.cluster_name.clone(),
+        cluster_name: directory.cluster_name.clone(),
         was_registered: directory.stored_epoch != BrokerEpoch::NONE,
         boot_id,
         failure,
@@ -207,7 +208,7 @@ impl Starting {
             published: following.published,
             committed: following.committed,
             failure,
-setup,
+            setup,
             clients: watch::Sender::new(Clients::Served),
             data_threads: self.runtimes.data.clone(),
             stop_grpc,
@@ -395,7 +396,7 @@ setup,
         tokio::spawn(suspects::carry(partitions.clone(), parts.client.clone()));
         let backend = NodeBackend {
             identity: self.identity.clone(),
-cluster_name: self.cluster_name.clone(),
+            cluster_name: self.cluster_name.clone(),
             config: self.config.clone(),
             partitions: partitions.clone(),
             controllers: parts.controllers,

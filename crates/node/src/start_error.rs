@@ -43,4 +43,3 @@ pub enum StartError {
     #[error("starting to trace")]
     Trace(#[from] klamm_trace::StartError),
 }
-

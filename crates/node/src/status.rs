@@ -135,7 +135,7 @@ impl Node {
         };
         Some(SeenBroker {
             membership,
-setup: self.setup.borrow().clone(),
+            setup: self.setup.borrow().clone(),
             in_session: standing.in_session,
             partitions,
             replicas: health::replicas(&image, self.id),

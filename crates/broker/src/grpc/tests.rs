@@ -114,7 +114,7 @@ impl Files {
             node: SERVER.0,
             keystore: self.at("server"),
             truststore: self.truststore(),
-options: Default::default(),
+            options: Default::default(),
         };
         NodeTls::open(mode, files).unwrap()
     }
@@ -125,7 +125,7 @@ options: Default::default(),
             node: 0,
             keystore: self.at(name),
             truststore: self.truststore(),
-options: Default::default(),
+            options: Default::default(),
         };
         let certificates = NodeCertificates::new(Vec::new(), move || config(&files).map(Arc::new));
         Dialer::with(Arc::new(certificates.unwrap()), Arc::default())
@@ -301,7 +301,7 @@ fn files_that_are_missing_are_named() {
         node: SERVER.0,
         keystore: PathBuf::from("/nowhere/node.pem"),
         truststore: PathBuf::new(),
-options: Default::default(),
+        options: Default::default(),
     };
     let error = NodeTls::open(GrpcTls::Accepted, files).err().unwrap();
     assert_eq!(error.to_string(), "reading /nowhere/node.pem");

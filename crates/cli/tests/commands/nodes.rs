@@ -1,4 +1,4 @@
-//! Single nodes: one that restarts, and a controller whose disk fills up.
+//! Nodes that start and restart, data directories that they refuse, and a controller whose disk fills up.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use klamm_faults::{Member, Roles, SmallDisk};
 use klamm_types::ErrorCode;
 use tokio::time::{sleep, timeout};
 
-use crate::support::{fleet, samples};
+use crate::support::{fleet, klamm, samples};
 
 const RESTARTS: usize = 8;
 
@@ -84,4 +84,67 @@ async fn a_controller_alone_looks_after_its_disk() {
     nodes.start(&[1]).await.unwrap();
     assert!(is_at("ample") && data.join("reserve").exists());
     assert!(!data.join("quorum/raft.damaged-1").exists());
+}
+
+#[tokio::test]
+async fn three_nodes_set_up_their_cluster_once() {
+    let member = |id| {
+        Member::new(id, Roles::Both)
+            .set("initial_topics", "orders::3;prices:1:1:cleanup.policy=compact")
+            .set("initial_users", "alice=marker")
+            .set("initial_acls", "allow User:alice read topic:orders")
+    };
+    let first = |id| {
+        member(id)
+            .set("cluster_id", "my cluster")
+            .set("cluster_defaults", "num.partitions=4")
+    };
+    let (mut nodes, _folder) = fleet((1..=3).map(first).collect());
+    nodes.start_all().await.unwrap();
+    let bootstrap = nodes.bootstrap();
+    let run = |arguments: &[&str]| klamm(&[&["--bootstrap", &bootstrap], arguments].concat()).good();
+    let settings = || run(&["config", "describe", "--broker", "1", "--changed"]);
+    let client = Client::connect(ClientConfig::new(&bootstrap)).await.unwrap();
+    assert_eq!(
+        client.admin().describe_topic("orders").await.unwrap().partitions.len(),
+        4
+    );
+    assert!(run(&["user", "list"]).contains("alice") && run(&["acl", "list"]).contains("User:alice"));
+    assert!(settings().contains("num.partitions") && !settings().contains("marker"));
+    client.admin().delete_topic("prices").await.unwrap();
+
+    nodes.kill_all().await;
+    for id in 1..=3 {
+        nodes.change(member(id)).unwrap();
+    }
+    nodes.start_all().await.unwrap();
+    assert_eq!(
+        client.admin().describe_cluster().await.unwrap().cluster_id,
+        "my cluster"
+    );
+    assert!(!run(&["topic", "list"]).contains("prices"));
+    assert!(!settings().contains("num.partitions"));
+
+    nodes.kill_all().await;
+    nodes.change(member(1).set("standalone", true)).unwrap();
+    nodes.start(&[1]).await.unwrap_err();
+    let log = std::fs::read_to_string(nodes.log(1)).unwrap();
+    assert!(
+        log.contains("a cluster with other nodes (2, 3)") && !log.contains("marker"),
+        "{log}"
+    );
+}
+
+#[tokio::test]
+async fn kafkas_data_stays_untouched() {
+    for file in ["meta.properties", "data/meta.properties"] {
+        let (mut nodes, _folder) = fleet(vec![Member::new(1, Roles::Both)]);
+        let file = nodes.data(1).join(file);
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        std::fs::write(file, "node.id=1").unwrap();
+        nodes.start_all().await.unwrap_err();
+        let log = std::fs::read_to_string(nodes.log(1)).unwrap();
+        assert!(log.contains("holds Apache Kafka's data"), "{log}");
+        assert_eq!(std::fs::read_dir(nodes.data(1)).unwrap().count(), 1);
+    }
 }

@@ -74,16 +74,24 @@ impl Security {
     }
 
     /// The password of the truststore. Turns TLS on.
-    pub fn truststore_password(self, password: Secret) -> Security { self.with_tls(|files| files.options.truststore_password = Some(password)) }
+    pub fn truststore_password(self, password: Secret) -> Security {
+        self.with_tls(|files| files.options.truststore_password = Some(password))
+    }
 
     /// The password of the keystore. Turns TLS on.
-    pub fn keystore_password(self, password: Secret) -> Security { self.with_tls(|files| files.options.keystore_password = Some(password)) }
+    pub fn keystore_password(self, password: Secret) -> Security {
+        self.with_tls(|files| files.options.keystore_password = Some(password))
+    }
 
     /// The password of the private key, if it differs from the keystore's. Turns TLS on.
-    pub fn key_password(self, password: Secret) -> Security { self.with_tls(|files| files.options.key_password = Some(password)) }
+    pub fn key_password(self, password: Secret) -> Security {
+        self.with_tls(|files| files.options.key_password = Some(password))
+    }
 
     /// A PEM file with the private key, if the keystore holds only certificates. Turns TLS on.
-    pub fn key_file(self, path: impl Into<PathBuf>) -> Security { self.with_tls(|files| files.options.key_file = Some(path.into())) }
+    pub fn key_file(self, path: impl Into<PathBuf>) -> Security {
+        self.with_tls(|files| files.options.key_file = Some(path.into()))
+    }
 
     /// Accepts certificates that are for another name than the broker's. Whoever has any certificate of the CAs can then
     /// pretend to be a broker. Turns TLS on.

@@ -99,9 +99,9 @@ impl Settings {
             return Err(PropertiesError::Inline { setting, instead });
         }
         let certificate = self.get("ssl.certificate.location");
-let keystore = self.store("keystore", certificate)?;
-let key_file = self.get("ssl.key.location").filter(|key| Some(*key) != certificate);
-if key_file.is_some() && keystore.is_none() {
+        let keystore = self.store("keystore", certificate)?;
+        let key_file = self.get("ssl.key.location").filter(|key| Some(*key) != certificate);
+        if key_file.is_some() && keystore.is_none() {
             return Err(PropertiesError::SeparateKey);
         }
         let checks_name = match self
@@ -120,14 +120,25 @@ if key_file.is_some() && keystore.is_none() {
         };
         Ok(ClientFiles {
             truststore: self.store("truststore", self.get("ssl.ca.location"))?,
-            keystore, checks_name, options: StoreOptions { key_file: key_file.map(PathBuf::from),key_password: self.get("ssl.key.password").map(Secret::new),keystore_password: self.get("ssl.keystore.password").map(Secret::new),truststore_password: self.get("ssl.truststore.password").map(Secret::new),},
+            keystore,
+            checks_name,
+            options: StoreOptions {
+                key_file: key_file.map(PathBuf::from),
+                key_password: self.get("ssl.key.password").map(Secret::new),
+                keystore_password: self.get("ssl.keystore.password").map(Secret::new),
+                truststore_password: self.get("ssl.truststore.password").map(Secret::new),
+            },
         })
     }
 
     fn store(&self, store: &str, otherwise: Option<&str>) -> Result<Option<PathBuf>, PropertiesError> {
         let setting = format!("ssl.{store}.type");
-let is_known = |kind: &str| ["PEM", "PKCS12", "JKS"].iter().any(|known| kind.eq_ignore_ascii_case(known));
-if let Some(kind) = self.get(&setting).filter(|kind| !is_known(kind)) {
+        let is_known = |kind: &str| {
+            ["PEM", "PKCS12", "JKS"]
+                .iter()
+                .any(|known| kind.eq_ignore_ascii_case(known))
+        };
+        if let Some(kind) = self.get(&setting).filter(|kind| !is_known(kind)) {
             let kind = kind.to_owned();
             return Err(PropertiesError::JavaStore { setting, kind });
         }
@@ -257,7 +268,13 @@ mod tests {
             ssl.key.location=tls.key
             ssl.keystore.password=b
             ssl.key.password=c";
-        let expected = Security::tls().truststore("ca.jks").truststore_password(Secret::new("a")).keystore("tls.crt").key_file("tls.key").keystore_password(Secret::new("b")).key_password(Secret::new("c"));
+        let expected = Security::tls()
+            .truststore("ca.jks")
+            .truststore_password(Secret::new("a"))
+            .keystore("tls.crt")
+            .key_file("tls.key")
+            .keystore_password(Secret::new("b"))
+            .key_password(Secret::new("c"));
         assert_eq!(Security::from_properties(text), Ok(expected));
     }
 

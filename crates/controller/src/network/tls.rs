@@ -357,7 +357,7 @@ mod tests {
             node,
             keystore,
             truststore,
-options: Default::default(),
+            options: Default::default(),
         };
         let certificates = Arc::new(NodeCertificates::of_node(files).unwrap());
 

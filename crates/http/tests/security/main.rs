@@ -340,7 +340,7 @@ fn client(truststore: &Path, keystore: Option<&Path>) -> klamm_http_client::Clie
         truststore: Some(truststore.to_owned()),
         keystore: keystore.map(Path::to_owned),
         checks_name: true,
-options: Default::default(),
+        options: Default::default(),
     };
     klamm_http_client::Client::with_tls(client_config(&files).unwrap())
 }

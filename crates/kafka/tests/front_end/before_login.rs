@@ -109,7 +109,7 @@ async fn node() -> Node {
         truststore: Some(keystore.clone()),
         keystore: None,
         checks_name: true,
-options: Default::default(),
+        options: Default::default(),
     };
     let front = Front::start_with(Fake::new(world()), |settings| {
         settings.mechanisms = Mechanism::ALL.to_vec();
@@ -118,7 +118,7 @@ options: Default::default(),
             keystore,
             truststore: None,
             client_auth: ClientAuth::None,
-options: Default::default(),
+            options: Default::default(),
         });
         let mut other = settings.listeners[0].clone();
         (other.name, other.protocol) = ("TLS".to_owned(), SecurityProtocol::SaslSsl);

@@ -12,8 +12,8 @@ use klamm_metadata_records::{id_bytes, uuid};
 use klamm_types::{BrokerEpoch, DirectoryId, ErrorCode, NodeId, Timestamp, TopicPartition};
 
 use super::leadership::read_partition;
-use super::setup::forget_defaults;
 use super::overlay::{Overlay, Refusal, Why, error_fields};
+use super::setup::forget_defaults;
 use crate::image::{Image, directory_bytes};
 
 /// Writes a change of a registered broker's state. `edit` gets the state as it is.

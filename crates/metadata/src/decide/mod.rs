@@ -60,6 +60,6 @@ pub fn decide(overlay: &mut Overlay, request: &Request, claim: Claim) -> Reply {
         }
         Request::CreateAccessRules(request) => Reply::CreateAccessRules(access::create_rules(overlay, request)),
         Request::DeleteAccessRules(request) => Reply::DeleteAccessRules(access::delete_rules(overlay, request)),
-Request::SetUp(request) => Reply::SetUp(setup::set_up(overlay, request)),
+        Request::SetUp(request) => Reply::SetUp(setup::set_up(overlay, request)),
     }
 }

@@ -27,7 +27,10 @@ pub(super) fn set_up(overlay: &mut Overlay, request: &SetUpRequest) -> SetUpRepl
         *overlay = trial;
     }
     let (error_code, error_message) = error_fields(&outcome);
-    SetUpReply { error_code, error_message }
+    SetUpReply {
+        error_code,
+        error_message,
+    }
 }
 
 fn decide(overlay: &mut Overlay, request: &SetUpRequest) -> Result<(), Refusal> {
@@ -36,7 +39,10 @@ fn decide(overlay: &mut Overlay, request: &SetUpRequest) -> Result<(), Refusal> 
     }
     if let (Some(name), None) = (&request.cluster_name, overlay.image().cluster_name()) {
         if !(1..=CLUSTER_NAME_BYTES_MAX).contains(&name.len()) {
-            return Err(Refusal::new(ErrorCode::InvalidRequest, "the cluster id is empty or too long"));
+            return Err(Refusal::new(
+                ErrorCode::InvalidRequest,
+                "the cluster id is empty or too long",
+            ));
         }
         overlay.write(Record::ClusterName(ClusterName { name: name.clone() }));
     }
@@ -59,7 +65,10 @@ fn decide(overlay: &mut Overlay, request: &SetUpRequest) -> Result<(), Refusal> 
 
 /// Removes the defaults of a node that has left the cluster.
 pub(super) fn forget_defaults(overlay: &mut Overlay, node: NodeId) {
-    let none = NodeDefaults { node: node.0, ..NodeDefaults::default() };
+    let none = NodeDefaults {
+        node: node.0,
+        ..NodeDefaults::default()
+    };
     replace_defaults(overlay, none);
 }
 
@@ -80,7 +89,10 @@ fn mark(overlay: &mut Overlay, item: InitialItem<'_>) -> Result<bool, Refusal> {
         let text = format!("the cluster has reached its limit of {ITEMS_MAX} initial topics, users and access rules");
         return Err(Refusal::new(ErrorCode::PolicyViolation, text));
     }
-    write(overlay, Record::InitialItemCreated(InitialItemCreated { key: item.key() }))?;
+    write(
+        overlay,
+        Record::InitialItemCreated(InitialItemCreated { key: item.key() }),
+    )?;
     Ok(true)
 }
 

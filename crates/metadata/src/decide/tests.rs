@@ -7,6 +7,7 @@ mod configs;
 mod create_topics;
 mod registration;
 pub(crate) mod script;
+mod setup;
 mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};

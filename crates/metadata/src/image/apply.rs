@@ -129,7 +129,10 @@ impl Image {
 
     fn setup_mut(&mut self) -> Result<&mut Setup, Misfit> {
         match self.lacks_setup() {
-            Some(_) => Err(Misfit::Kind("a node's setup", "is of a higher level than the cluster's")),
+            Some(_) => Err(Misfit::Kind(
+                "a node's setup",
+                "is of a higher level than the cluster's",
+            )),
             None => Ok(Arc::make_mut(&mut self.setup)),
         }
     }
@@ -160,7 +163,9 @@ impl Image {
             self.users = Arc::default();
             self.access = Arc::default();
         }
-        if self.lacks_setup().is_some() { self.setup = Arc::default(); }
+        if self.lacks_setup().is_some() {
+            self.setup = Arc::default();
+        }
         Ok(())
     }
 

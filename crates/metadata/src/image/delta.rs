@@ -80,7 +80,9 @@ impl Image {
                 .map(|(resource, _, _)| resource)
                 .collect();
         }
-        if self.setup.defaults != old.setup.defaults { delta.configs.insert(Resource::ClusterDefaults); }
+        if self.setup.defaults != old.setup.defaults {
+            delta.configs.insert(Resource::ClusterDefaults);
+        }
         delta
     }
 }

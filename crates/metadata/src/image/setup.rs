@@ -28,7 +28,13 @@ impl InitialItem<'_> {
             InitialItem::User(name) => format!("user {name}"),
             InitialItem::Rule(rule) => format!(
                 "rule {} {} {} {} {} {} {}",
-                rule.permission, rule.operation, rule.resource_type, rule.pattern_type, rule.host, rule.resource_name, rule.principal
+                rule.permission,
+                rule.operation,
+                rule.resource_type,
+                rule.pattern_type,
+                rule.host,
+                rule.resource_name,
+                rule.principal
             ),
         }
     }
@@ -66,8 +72,16 @@ impl Setup {
     }
 
     pub fn to_records(&self) -> impl Iterator<Item = Record> {
-        let name = self.cluster_name.iter().cloned().map(|name| schema::ClusterName { name });
-        let created = self.created.iter().cloned().map(|key| schema::InitialItemCreated { key });
+        let name = self
+            .cluster_name
+            .iter()
+            .cloned()
+            .map(|name| schema::ClusterName { name });
+        let created = self
+            .created
+            .iter()
+            .cloned()
+            .map(|key| schema::InitialItemCreated { key });
         name.map(Record::ClusterName)
             .chain(self.by_node.values().cloned().map(Record::NodeDefaults))
             .chain(created.map(Record::InitialItemCreated))
@@ -104,7 +118,8 @@ impl Image {
 
     /// The value of a cluster-wide setting: the one set through the API, or else the one from the nodes' settings.
     pub fn cluster_default(&self, name: &str) -> Option<&str> {
-        self.config(&Resource::ClusterDefaults, name).or_else(|| self.static_default(name))
+        self.config(&Resource::ClusterDefaults, name)
+            .or_else(|| self.static_default(name))
     }
 
     /// Whether an initial item has been created, even if it was deleted later.

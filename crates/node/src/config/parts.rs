@@ -22,12 +22,32 @@ impl NodeConfig {
 
     /// The certificate files for the Kafka listeners, if a keystore is set.
     pub fn listener_tls_files(&self) -> Option<ServerFiles> {
-        Some(ServerFiles { keystore: self.ssl_keystore_location.clone()?, truststore: self.ssl_truststore_location.clone(), client_auth: self.ssl_client_auth, options: StoreOptions { key_file: self.ssl_key_location.clone(), key_password: self.ssl_key_password.clone(), keystore_password: self.ssl_keystore_password.clone(), truststore_password: self.ssl_truststore_password.clone() }, })
+        Some(ServerFiles {
+            keystore: self.ssl_keystore_location.clone()?,
+            truststore: self.ssl_truststore_location.clone(),
+            client_auth: self.ssl_client_auth,
+            options: StoreOptions {
+                key_file: self.ssl_key_location.clone(),
+                key_password: self.ssl_key_password.clone(),
+                keystore_password: self.ssl_keystore_password.clone(),
+                truststore_password: self.ssl_truststore_password.clone(),
+            },
+        })
     }
 
     /// The certificate files for the HTTP port, if a keystore is set.
     pub fn http_tls_files(&self) -> Option<ServerFiles> {
-        Some(ServerFiles { keystore: self.http_ssl_keystore_location.clone()?, truststore: self.ssl_truststore_location.clone(), client_auth: self.ssl_client_auth, options: StoreOptions { key_file: self.http_ssl_key_location.clone(), key_password: self.http_ssl_key_password.clone(), keystore_password: self.http_ssl_keystore_password.clone(), truststore_password: self.ssl_truststore_password.clone() }, })
+        Some(ServerFiles {
+            keystore: self.http_ssl_keystore_location.clone()?,
+            truststore: self.ssl_truststore_location.clone(),
+            client_auth: self.ssl_client_auth,
+            options: StoreOptions {
+                key_file: self.http_ssl_key_location.clone(),
+                key_password: self.http_ssl_key_password.clone(),
+                keystore_password: self.http_ssl_keystore_password.clone(),
+                truststore_password: self.ssl_truststore_password.clone(),
+            },
+        })
     }
 
     /// The certificate files for the gRPC port. Both paths are set unless `grpc_tls` is off.
@@ -35,7 +55,13 @@ impl NodeConfig {
         NodeFiles {
             node: self.node_id,
             keystore: self.grpc_ssl_keystore_location.clone().unwrap_or_default(),
-            truststore: self.grpc_ssl_truststore_location.clone().unwrap_or_default(),options: StoreOptions { key_file: self.grpc_ssl_key_location.clone(), key_password: self.grpc_ssl_key_password.clone(), keystore_password: self.grpc_ssl_keystore_password.clone(), truststore_password: self.grpc_ssl_truststore_password.clone() },
+            truststore: self.grpc_ssl_truststore_location.clone().unwrap_or_default(),
+            options: StoreOptions {
+                key_file: self.grpc_ssl_key_location.clone(),
+                key_password: self.grpc_ssl_key_password.clone(),
+                keystore_password: self.grpc_ssl_keystore_password.clone(),
+                truststore_password: self.grpc_ssl_truststore_password.clone(),
+            },
         }
     }
 

@@ -145,7 +145,9 @@ pub(super) fn check_security(config: &NodeConfig) -> Result<(), String> {
     }
     // Otherwise the HTTP port would silently stay unencrypted.
     if config.http_ssl_key_location.is_some() && config.http_ssl_keystore_location.is_none() {
-        return Err("http_ssl_key_location is set, but http_ssl_keystore_location does not name its certificate".into());
+        return Err(
+            "http_ssl_key_location is set, but http_ssl_keystore_location does not name its certificate".into(),
+        );
     }
     check_tokens(config)
 }

@@ -124,9 +124,13 @@ impl Value for String {
 impl Value for Secret {
     const TYPE: &'static str = SECRET;
 
-    fn parse(text: &str) -> Result<Self, String> { Ok(Secret::new(text)) }
+    fn parse(text: &str) -> Result<Self, String> {
+        Ok(Secret::new(text))
+    }
 
-    fn show(&self) -> String { HIDDEN.to_owned() }
+    fn show(&self) -> String {
+        HIDDEN.to_owned()
+    }
 }
 
 impl Value for PathBuf {

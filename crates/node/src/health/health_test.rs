@@ -15,7 +15,8 @@ fn good() -> Seen {
         clients: Clients::Served,
         applied_index: 500,
         committed_index: 500,
-        broker: Some(SeenBroker { setup: Progress::Done,
+        broker: Some(SeenBroker {
+            setup: Progress::Done,
             membership: Membership::Live,
             in_session: true,
             partitions: SeenPartitions::Good,

@@ -126,7 +126,9 @@ impl DataDirectory {
                 source,
             }
         };
-        if !path.join(IDENTITY).exists() && let Some(file) = kafka_file(path) {
+        if !path.join(IDENTITY).exists()
+            && let Some(file) = kafka_file(path)
+        {
             let path = path.to_owned();
             return Err(DirectoryError::OfKafka { path, file });
         }
@@ -145,7 +147,8 @@ impl DataDirectory {
             path: path.to_owned(),
             node,
             id: fresh_id,
-            cluster: None, cluster_name: None,
+            cluster: None,
+            cluster_name: None,
             stored_epoch: BrokerEpoch::NONE,
             last_run: last_run(path, boot_id).map_err(failed("reading how the last run ended"))?,
             _lock: lock,
@@ -199,7 +202,11 @@ impl DataDirectory {
         match self.cluster {
             Some(found) if found != cluster.id() => Err(DirectoryError::OtherCluster {
                 path: self.path.clone(),
-                found: self.cluster_name.as_ref().and_then(|name| name.parse().ok()).unwrap_or(found.into()),
+                found: self
+                    .cluster_name
+                    .as_ref()
+                    .and_then(|name| name.parse().ok())
+                    .unwrap_or(found.into()),
                 expected: cluster,
             }),
             Some(_) if self.cluster_name.is_some() || cluster.free_text().is_none() => Ok(()),
@@ -240,7 +247,7 @@ impl DataDirectory {
         let stored = Stored {
             version: 1,
             cluster_id: self.cluster.map(|cluster| cluster.to_string()).unwrap_or_default(),
-cluster_name: self.cluster_name.clone(),
+            cluster_name: self.cluster_name.clone(),
             node_id: self.node.0,
             directory_id: self.id.to_string(),
             broker_epoch: self.stored_epoch.0,

@@ -25,7 +25,11 @@ pub(crate) async fn check_standalone(data_dir: &Path, own: NodeId) -> Result<(),
     let folder = data_dir.join("quorum");
     let nodes = tokio::task::spawn_blocking(move || klamm_controller::recover::stored_nodes(&folder)).await;
     let nodes = nodes.map_err(StartError::Thread)?.map_err(StartError::Metadata)?;
-    let others: Vec<String> = nodes.iter().filter(|node| **node != own).map(NodeId::to_string).collect();
+    let others: Vec<String> = nodes
+        .iter()
+        .filter(|node| **node != own)
+        .map(NodeId::to_string)
+        .collect();
     if others.is_empty() {
         return Ok(());
     }

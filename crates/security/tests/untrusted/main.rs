@@ -5,4 +5,5 @@
 mod exercise;
 mod files;
 mod logins;
+mod stores;
 mod tokens;

@@ -69,7 +69,7 @@ impl Fake {
             keystore: folder.path().join(settings.keystore),
             truststore: Some(folder.path().join("ca.pem")),
             client_auth: settings.client_auth,
-options: Default::default(),
+            options: Default::default(),
         };
         let tls = settings
             .protocol

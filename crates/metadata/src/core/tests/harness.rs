@@ -363,9 +363,9 @@ impl Shell {
             Record::RemoveUserScramCredential(user) => format!("no password of {}", user.name),
             Record::AccessRule(rule) => format!("rule about {}", rule.resource_name),
             Record::ClusterName(cluster) => format!("cluster name {}", cluster.name),
-        Record::NodeDefaults(defaults) => format!("defaults of {}", defaults.node),
-        Record::InitialItemCreated(item) => format!("created {}", item.key),
-        Record::RemoveAccessRule(rule) => format!("no rule about {}", rule.resource_name),
+            Record::NodeDefaults(defaults) => format!("defaults of {}", defaults.node),
+            Record::InitialItemCreated(item) => format!("created {}", item.key),
+            Record::RemoveAccessRule(rule) => format!("no rule about {}", rule.resource_name),
         }
     }
 }
