@@ -6,6 +6,7 @@
 
 mod document;
 mod input;
+pub mod jaas;
 mod lines;
 pub mod properties;
 mod transcoder;
