@@ -1,0 +1,231 @@
+//! Merges the file, the variables and the overrides into one set of properties, and checks their names against the table.
+
+use std::collections::BTreeMap;
+
+use crate::table::{Class, class_of, dotted};
+use crate::{Error, Files, Input, Translation};
+
+const PROPERTIES_MAX: usize = 4096;
+const VALUE_BYTES_MAX: usize = 1 << 20;
+const LISTENER_PREFIX: &str = "listener.name.";
+
+/// The prefixes with which a listener's setting applies to one SASL mechanism.
+pub(crate) const MECHANISM_PREFIXES: [&str; 5] =
+    ["plain.", "scram.sha.256.", "scram.sha.512.", "oauthbearer.", "gssapi."];
+
+/// A value, with its name as the user spelled it.
+#[derive(Clone)]
+pub(crate) struct Property {
+    pub name: String,
+    pub value: String,
+}
+
+/// Kafka's settings by dotted name.
+#[derive(Default)]
+pub(crate) struct Properties {
+    global: BTreeMap<String, Property>,
+    /// Keyed by the listener's name and the rest of the setting's name.
+    per_listener: BTreeMap<(String, String), Property>,
+}
+
+/// The names of the variables that would configure a broker. `CLUSTER_ID` is too generic a name to count.
+pub fn broker_variables(variables: &BTreeMap<String, String>) -> Vec<&str> {
+    let is_setting = |key: String| {
+        key == "zookeeper.connect" || (key != "opts" && !matches!(class_of(&key), None | Some(Class::NoEffect(_))))
+    };
+    let found = variables
+        .iter()
+        .filter(|(name, value)| name.starts_with("KAFKA_") && key_of_variable(name, value).is_some_and(is_setting));
+    found.map(|(name, _)| name.as_str()).collect()
+}
+
+impl Property {
+    pub fn new(name: &str, value: impl Into<String>) -> Self {
+        Self {
+            name: name.to_owned(),
+            value: value.into(),
+        }
+    }
+
+    /// The items of a comma-separated list.
+    pub fn items(&self) -> impl Iterator<Item = &str> {
+        self.value.split(',').map(str::trim).filter(|item| !item.is_empty())
+    }
+
+    pub fn integer(&self) -> Result<i64, Error> {
+        self.value.parse().map_err(|_| self.invalid("expected an integer"))
+    }
+
+    /// Treats the value as a path, and returns the file's content under the same name.
+    pub fn read(&self, files: &dyn Files) -> Result<Property, Error> {
+        let text = files.read(&self.value).map_err(|reason| Error::Unreadable {
+            name: self.name.clone(),
+            path: self.value.clone(),
+            reason,
+        })?;
+        Ok(Property::new(&self.name, text.trim()))
+    }
+
+    pub fn invalid(&self, reason: impl Into<String>) -> Error {
+        Error::Invalid {
+            name: self.name.clone(),
+            reason: reason.into(),
+        }
+    }
+
+    pub fn unsupported(&self, advice: &'static str) -> Error {
+        Error::Unsupported {
+            name: self.name.clone(),
+            advice,
+        }
+    }
+}
+
+impl Properties {
+    pub fn collect(input: &Input) -> Result<Self, Error> {
+        let mut properties = Self::default();
+        for (name, value) in &input.file {
+            properties.insert(key_of_property(name)?, Property::new(name, value.trim()))?;
+        }
+        let mut variables: Vec<_> = input.variables.iter().collect();
+        variables.sort_by_key(|(name, _)| name.starts_with("KAFKA_CFG_"));
+        for (name, value) in variables {
+            if let Some(key) = key_of_variable(name, value) {
+                properties.insert(key, Property::new(name, value.trim()))?;
+            }
+        }
+        for (name, value) in &input.overrides {
+            properties.insert(key_of_property(name)?, Property::new(name, value.trim()))?;
+        }
+        Ok(properties)
+    }
+
+    fn insert(&mut self, key: String, property: Property) -> Result<(), Error> {
+        if self.global.len() >= PROPERTIES_MAX || property.value.len() > VALUE_BYTES_MAX {
+            let reason = format!("the limits are {PROPERTIES_MAX} settings and {VALUE_BYTES_MAX} bytes per value");
+            return Err(property.invalid(reason));
+        }
+        // An empty value unsets a setting, but an empty cleanup policy means that records are kept forever.
+        if property.value.is_empty() && key != "log.cleanup.policy" {
+            self.global.remove(&key);
+        } else {
+            self.global.insert(key, property);
+        }
+        Ok(())
+    }
+
+    pub fn get(&self, key: &str) -> Option<&Property> {
+        self.global.get(key)
+    }
+
+    /// The value that is set with the prefix of this listener.
+    pub fn of_listener(&self, listener: &str, key: &str) -> Option<&Property> {
+        self.per_listener.get(&(listener.to_owned(), key.to_owned()))
+    }
+
+    /// Refuses unsupported settings, reports ignored ones, and assigns prefixed ones to the client `listeners`.
+    pub fn classify(&mut self, listeners: &[&str], out: &mut Translation) -> Result<(), Error> {
+        for (key, property) in &self.global {
+            let Some(rest) = key.strip_prefix(LISTENER_PREFIX) else {
+                check(key, property, out)?;
+                continue;
+            };
+            let Some((listener, rest)) = split_listener(rest, listeners) else {
+                out.without_effect.push(property.name.clone());
+                continue;
+            };
+            let setting = without_mechanism(rest);
+            if matches!(class_of(setting), Some(Class::Node | Class::Renamed(_))) {
+                return Err(property.unsupported("Klamm has one value for all listeners; remove the listener prefix"));
+            }
+            check(setting, property, out)?;
+            self.per_listener
+                .insert((listener.to_owned(), rest.to_owned()), property.clone());
+        }
+        Ok(())
+    }
+}
+
+/// The last segment of a Java class name.
+pub(crate) fn unqualified(class: &str) -> &str {
+    class.rsplit('.').next().unwrap_or(class)
+}
+
+fn check(key: &str, property: &Property, out: &mut Translation) -> Result<(), Error> {
+    match class_of(key) {
+        Some(Class::NoEffect(_)) => out.without_effect.push(property.name.clone()),
+        Some(Class::Refused(advice, accepted)) => {
+            if !accepted
+                .iter()
+                .any(|value| value.eq_ignore_ascii_case(unqualified(&property.value)))
+            {
+                return Err(property.unsupported(advice));
+            }
+            out.without_effect.push(property.name.clone());
+        }
+        Some(_) => {}
+        None => out.unknown.push(property.name.clone()),
+    }
+    Ok(())
+}
+
+/// Splits `LISTENER.SETTING`. One listener's name may be a prefix of another's, so the rest must be a known setting.
+fn split_listener<'a>(key: &'a str, listeners: &[&'a str]) -> Option<(&'a str, &'a str)> {
+    let splits = listeners
+        .iter()
+        .filter_map(|&name| Some((name, key.strip_prefix(&dotted(name))?.strip_prefix('.')?)));
+    splits
+        .filter(|(_, rest)| class_of(without_mechanism(rest)).is_some())
+        .max_by_key(|(name, _)| name.len())
+}
+
+fn without_mechanism(key: &str) -> &str {
+    MECHANISM_PREFIXES
+        .iter()
+        .find_map(|prefix| key.strip_prefix(prefix))
+        .unwrap_or(key)
+}
+
+fn key_of_property(name: &str) -> Result<String, Error> {
+    if name.starts_with("KAFKA_") || name == "export" {
+        let reason = "this is not a property; a file of variables needs a name that ends in .env";
+        return Err(Property::new(name, "").invalid(reason));
+    }
+    Ok(match name {
+        _ if name.starts_with(LISTENER_PREFIX) => dotted(name),
+        _ => name.to_owned(),
+    })
+}
+
+fn key_of_variable(name: &str, value: &str) -> Option<String> {
+    // Compose passes an undefined `${NAME}` as an empty variable.
+    if value.trim().is_empty() || is_service_link(name, value) {
+        return None;
+    }
+    let rest = match name {
+        "CLUSTER_ID" | "BROKER_ID_COMMAND" | "HOSTNAME_COMMAND" | "PORT_COMMAND" | "RACK_COMMAND" => name,
+        _ => name.strip_prefix("KAFKA_CFG_").or(name.strip_prefix("KAFKA_"))?,
+    };
+    // Bitnami spells a listener's client authentication as KAFKA_TLS_<LISTENER>_CLIENT_AUTH.
+    Some(
+        match rest
+            .strip_prefix("TLS_")
+            .and_then(|rest| rest.strip_suffix("_CLIENT_AUTH"))
+        {
+            Some(listener) => format!("{LISTENER_PREFIX}{}.ssl.client.auth", dotted(listener)),
+            None => dotted(rest),
+        },
+    )
+}
+
+/// Whether Kubernetes or Docker generated the variable for a service whose name starts with `kafka`.
+fn is_service_link(name: &str, value: &str) -> bool {
+    let has_port_number = name
+        .split("_PORT_")
+        .skip(1)
+        .any(|rest| rest.starts_with(|c: char| c.is_ascii_digit()));
+    has_port_number
+        || name.ends_with("_SERVICE_HOST")
+        || name.contains("_SERVICE_PORT")
+        || (name.ends_with("_PORT") && value.contains("://"))
+}

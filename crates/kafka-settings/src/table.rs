@@ -1,0 +1,196 @@
+//! The table that classifies Kafka's broker settings and the variables of its images.
+
+use Class::{Cluster, ClusterAlias, Derived, NoEffect, Node, Refused, Renamed};
+
+/// How a setting is treated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Class {
+    /// The node setting of the same name gets the value.
+    Node,
+    /// This node setting gets the value.
+    Renamed(&'static str),
+    /// The cluster default of the same name gets the value.
+    Cluster,
+    /// These cluster defaults get the value times a factor, unless an earlier row has set them.
+    ClusterAlias(&'static [&'static str], i64),
+    /// A module of this crate combines the setting with others. The text describes the result.
+    Derived(&'static str),
+    /// The setting is accepted without effect, for this reason.
+    NoEffect(&'static str),
+    /// The setting stops the start with this advice, unless it has one of these values or unqualified class names.
+    Refused(&'static str, &'static [&'static str]),
+}
+
+const MINUTE: i64 = 60_000;
+const HOUR: i64 = 60 * MINUTE;
+
+/// Each class with its names, separated by spaces. Upper-case names exist only in the images. A name with `*` covers
+/// the names that no row lists exactly.
+#[rustfmt::skip]
+pub const TABLE: &[(Class, &str)] = &[
+    (Derived("`node_id`; 1 by default"), "node.id broker.id"),
+    (Derived("`roles`"), "process.roles"),
+    (Derived("`controllers`"), "controller.quorum.voters controller.quorum.bootstrap.servers KAFKA_INITIAL_CONTROLLERS"),
+    (Renamed("cluster_id"), "CLUSTER_ID KAFKA_KRAFT_CLUSTER_ID"),
+    (Derived("`data_dir`; only one directory"), "log.dirs log.dir"),
+    (Derived("`listeners`, `advertised_listeners`, `listener_security_protocol_map`"),
+        "listeners advertised.listeners listener.security.protocol.map host.name port advertised.host.name advertised.port"),
+    (Derived("`grpc_bind`, `grpc_advertised`"),
+        "controller.listener.names inter.broker.listener.name security.inter.broker.protocol"),
+    (Derived("`initial_topics`"), "KAFKA_CREATE_TOPICS KAFKA_CREATE_TOPICS_SEPARATOR"),
+    (Derived("`initial_users`"),
+        "sasl.jaas.config KAFKA_OPTS KAFKA_CLIENT_USERS KAFKA_CLIENT_PASSWORDS KAFKA_CLIENT_PASSWORDS_FILE"),
+    (Derived("`authorization`; only Kafka's own authorizers"), "authorizer.class.name"),
+    (Derived("the node setting of the same name; also with the prefix `listener.name.NAME.`"),
+        "ssl.keystore.location ssl.keystore.password ssl.key.password ssl.truststore.location ssl.truststore.password \
+         ssl.client.auth ssl.principal.mapping.rules sasl.enabled.mechanisms connections.max.reauth.ms \
+         sasl.oauthbearer.jwks.endpoint.url sasl.oauthbearer.jwks.endpoint.refresh.ms sasl.oauthbearer.expected.audience \
+         sasl.oauthbearer.expected.issuer sasl.oauthbearer.sub.claim.name sasl.oauthbearer.clock.skew.seconds"),
+    (Derived("TLS 1.2 and 1.3; the list must include `TLSv1.2`"), "ssl.enabled.protocols"),
+    (Derived("stores and password files in `/etc/kafka/secrets`"),
+        "KAFKA_SSL_KEYSTORE_FILENAME KAFKA_SSL_KEYSTORE_CREDENTIALS KAFKA_SSL_KEY_CREDENTIALS \
+         KAFKA_SSL_TRUSTSTORE_FILENAME KAFKA_SSL_TRUSTSTORE_CREDENTIALS"),
+    (Derived("stores in `/opt/bitnami/kafka/config/certs` or `/bitnami/kafka/config/certs`"),
+        "KAFKA_TLS_TYPE KAFKA_TLS_CLIENT_AUTH KAFKA_TLS_TRUSTSTORE_FILE KAFKA_CERTIFICATE_PASSWORD \
+         KAFKA_CERTIFICATE_PASSWORD_FILE"),
+    (Node,
+        "super.users allow.everyone.if.no.acl.found max.connections.per.ip max.incremental.fetch.session.cache.slots \
+         offset.metadata.max.bytes offsets.commit.timeout.ms offsets.retention.check.interval.ms offsets.retention.minutes \
+         offsets.topic.num.partitions offsets.topic.replication.factor transaction.max.timeout.ms \
+         transaction.state.log.num.partitions transaction.state.log.replication.factor transactional.id.expiration.ms \
+         group.min.session.timeout.ms group.max.session.timeout.ms group.max.size group.consumer.assignment.interval.ms \
+         group.consumer.heartbeat.interval.ms group.consumer.max.size group.consumer.session.timeout.ms"),
+    (Renamed("rack"), "broker.rack"),
+    (Renamed("connections_idle_ms_max"), "connections.max.idle.ms"),
+    (Renamed("connections_max"), "max.connections"),
+    (Renamed("checkpoint_interval_ms"), "log.flush.offset.checkpoint.interval.ms"),
+    (Renamed("retention_check_interval_ms"), "log.retention.check.interval.ms"),
+    (Renamed("request_memory_bytes_max"), "queued.max.request.bytes"),
+    (Renamed("socket_request_bytes_max"), "socket.request.max.bytes"),
+    (Cluster,
+        "auto.create.topics.enable auto.leader.rebalance.enable broker.session.timeout.ms compression.type \
+         compression.gzip.level compression.lz4.level compression.zstd.level default.replication.factor delete.topic.enable \
+         group.initial.rebalance.delay.ms log.cleaner.delete.retention.ms log.cleaner.max.compaction.lag.ms \
+         log.cleaner.min.cleanable.ratio log.cleaner.min.compaction.lag.ms log.cleanup.policy log.flush.interval.messages \
+         log.index.interval.bytes log.index.size.max.bytes log.message.timestamp.after.max.ms \
+         log.message.timestamp.before.max.ms log.message.timestamp.type log.retention.bytes log.retention.ms \
+         log.roll.jitter.ms log.roll.ms log.segment.bytes log.segment.delete.delay.ms message.max.bytes min.insync.replicas \
+         num.partitions replica.lag.time.max.ms unclean.leader.election.enable klamm.durability"),
+    (ClusterAlias(&["log.retention.ms"], MINUTE), "log.retention.minutes"),
+    (ClusterAlias(&["log.retention.ms"], HOUR), "log.retention.hours"),
+    (ClusterAlias(&["log.roll.ms"], HOUR), "log.roll.hours"),
+    (ClusterAlias(&["log.roll.jitter.ms"], HOUR), "log.roll.jitter.hours"),
+    (ClusterAlias(&["log.message.timestamp.before.max.ms", "log.message.timestamp.after.max.ms"], 1),
+        "log.message.timestamp.difference.max.ms"),
+
+    (NoEffect("Klamm does not use ZooKeeper"),
+        "zookeeper.* broker.id.generation.enable reserved.broker.max.id control.plane.listener.name password.encoder.* \
+         KAFKA_ENABLE_KRAFT"),
+    (NoEffect("Klamm has its own threads, buffers and queues"),
+        "background.threads num.io.threads num.network.threads num.recovery.threads.per.data.dir queued.max.requests \
+         socket.* *.purgatory.purge.interval.requests fetch.max.bytes max.request.partition.size.limit"),
+    (NoEffect("Klamm has its own quorum and replication protocols"),
+        "controller.* metadata.* internal.metadata.* replica.* num.replica.* controlled.shutdown.* leader.imbalance.* \
+         broker.heartbeat.interval.ms early.start.listeners eligible.leader.replicas.enable \
+         initial.broker.registration.timeout.ms inter.broker.protocol.version request.timeout.ms server.max.startup.time.ms \
+         unclean.leader.election.interval.ms unstable.*"),
+    (NoEffect("Klamm has its own log implementation, which flushes before acknowledging"),
+        "log.flush.* log.cleaner.* log.dir.failure.timeout.ms log.initial.task.delay.ms log.message.downconversion.enable \
+         log.message.format.version log.preallocate"),
+    (NoEffect("Klamm's coordinators have no such option"),
+        "group.consumer.* group.coordinator.* offsets.* transaction.* producer.id.expiration.* add.partitions.to.txn.*"),
+    (NoEffect("they tune features that Klamm lacks"),
+        "group.share.* share.coordinator.* group.streams.* remote.* log.local.retention.* \
+         follower.fetch.last.tiered.offset.enable *quota.window.num *quota.window.size.seconds delegation.token.* \
+         sasl.kerberos.* telemetry.max.bytes"),
+    (NoEffect("nodes do not connect to each other's Kafka listeners"),
+        "sasl.mechanism.* sasl.login.* sasl.client.callback.handler.class sasl.oauthbearer.assertion.* \
+         sasl.oauthbearer.client.credentials.* sasl.oauthbearer.jwt.retriever.class sasl.oauthbearer.scope \
+         sasl.oauthbearer.token.endpoint.url ssl.endpoint.identification.algorithm KAFKA_INTER_BROKER_USER \
+         KAFKA_INTER_BROKER_PASSWORD KAFKA_CLIENT_LISTENER_NAME"),
+    (NoEffect("Klamm detects store formats, and has its own TLS and login code"),
+        "ssl.keystore.type ssl.truststore.type ssl.protocol ssl.keymanager.algorithm ssl.trustmanager.algorithm \
+         ssl.secure.random.implementation ssl.allow.* sasl.server.max.receive.size sasl.oauthbearer.scope.claim.name \
+         sasl.oauthbearer.jwks.endpoint.retry.* connection.failed.authentication.delay.ms"),
+    (NoEffect("there is no JVM; see `log_level` and the Prometheus metrics"),
+        "metric.reporters metrics.* kafka.metrics.* auto.include.jmx.reporter KAFKA_JMX_* KAFKA_LOG4J_* KAFKA_TOOLS_LOG4J_* \
+         KAFKA_HEAP_OPTS KAFKA_JVM_PERFORMANCE_OPTS KAFKA_GC_LOG_OPTS KAFKA_HOME KAFKA_VERSION"),
+
+    (Refused("Klamm cannot load Java policies; restrict changes with access rules", &[]),
+        "alter.config.policy.class.name create.topic.policy.class.name"),
+    (Refused("Klamm cannot load Java classes; use ssl.principal.mapping.rules", &["DefaultKafkaPrincipalBuilder"]),
+        "principal.builder.class"),
+    (Refused("Klamm cannot load Java classes; use stored users or OAUTHBEARER with a JWKS endpoint",
+        &["OAuthBearerValidatorCallbackHandler", "DefaultJwtValidator", "BrokerJwtValidator"]),
+        "sasl.server.callback.handler.class sasl.oauthbearer.jwt.validator.class"),
+    (Refused("Klamm uses rustls with its default cipher suites; remove the setting to accept them", &[]),
+        "ssl.cipher.suites ssl.engine.factory.class ssl.provider security.providers"),
+    (Refused("save the PEM text in a file, and set ssl.keystore.location or ssl.truststore.location", &[]),
+        "ssl.keystore.key ssl.keystore.certificate.chain ssl.truststore.certificates"),
+    (Refused("Klamm has no delegation tokens; use SCRAM or OAUTHBEARER", &[]),
+        "delegation.token.secret.key delegation.token.master.key"),
+    (Refused("Klamm does not compute values; pass the final values in environment variables", &[]),
+        "config.providers BROKER_ID_COMMAND HOSTNAME_COMMAND PORT_COMMAND RACK_COMMAND"),
+    (Refused("Klamm has no quotas; use max.connections and max.connections.per.ip", &["2147483647", "9223372036854775807"]),
+        "client.quota.callback.class quota.consumer.default quota.producer.default max.connection.creation.rate \
+         max.connections.per.ip.overrides"),
+    (Refused("Klamm lacks this feature; remove the setting to run without it", &["false"]),
+        "remote.log.storage.system.enable transaction.two.phase.commit.enable group.share.enable \
+         zookeeper.metadata.migration.enable cordoned.log.dirs"),
+    (Refused("compaction is always on; change the topics' cleanup.policy instead", &["true"]), "log.cleaner.enable"),
+];
+
+/// The three tables of the manual, in Markdown.
+pub fn reference() -> String {
+    let mut works = String::from("| settings that work | result |\n| --- | --- |\n");
+    let mut ignored = String::from("| settings without effect | reason |\n| --- | --- |\n");
+    let mut refused =
+        String::from("| settings that stop the start | advice | accepted values |\n| --- | --- | --- |\n");
+    let code = |names: &[&str]| {
+        names
+            .iter()
+            .map(|name| format!("`{name}`"))
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
+    for &(class, names) in TABLE {
+        let (table, text) = match class {
+            Node => (&mut works, "the node setting of the same name".to_owned()),
+            Renamed(key) => (&mut works, code(&[key])),
+            Cluster => (&mut works, "`cluster_defaults`".to_owned()),
+            ClusterAlias(targets, _) => (&mut works, format!("{} in `cluster_defaults`", code(targets))),
+            Derived(text) => (&mut works, text.to_owned()),
+            NoEffect(reason) => (&mut ignored, reason.to_owned()),
+            Refused(advice, accepted) => (&mut refused, format!("{advice} | {}", code(accepted))),
+        };
+        *table += &format!("| {} | {text} |\n", code(&names.split(' ').collect::<Vec<_>>()));
+    }
+    [works, ignored, refused].join("\n")
+}
+
+/// Every name of the table in its dotted form, with its class.
+pub(crate) fn entries() -> impl Iterator<Item = (String, Class)> {
+    let key = |name: &str| dotted(name.strip_prefix("KAFKA_").unwrap_or(name));
+    TABLE
+        .iter()
+        .flat_map(move |&(class, names)| names.split(' ').map(move |name| (key(name), class)))
+}
+
+pub(crate) fn class_of(key: &str) -> Option<Class> {
+    let covers = |pattern: &str| {
+        pattern
+            .split_once('*')
+            .is_some_and(|(start, end)| key.starts_with(start) && key.ends_with(end))
+    };
+    let exact = entries().find(|(name, _)| name == key);
+    exact
+        .or_else(|| entries().find(|(name, _)| covers(name)))
+        .map(|(_, class)| class)
+}
+
+/// Converts to lower case, with one dot for each run of separators. The images disagree on how a variable spells `_`
+/// and `-` in a listener or mechanism name, and this form matches all of their spellings.
+pub(crate) fn dotted(name: &str) -> String {
+    let words: Vec<_> = name.split(['.', '_', '-']).filter(|word| !word.is_empty()).collect();
+    words.join(".").to_ascii_lowercase()
+}
