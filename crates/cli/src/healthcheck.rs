@@ -3,13 +3,12 @@
 //!
 //! The question needs no login, and the node's certificate is not checked: it is hardly for 127.0.0.1.
 
-use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context;
-use klamm_node::config;
+use klamm_node::config::{self, ConfigError, NodeConfig, Sources};
 
 use crate::failure::Failure;
 use crate::output;
@@ -33,14 +32,20 @@ pub struct Args {
     /// The file with the node's settings, if they are not all in KLAMM_* variables.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// The Kafka properties that the node was started with.
+    #[arg(value_name = "FILE.properties")]
+    properties: Option<PathBuf>,
 }
 
 pub async fn run(args: Args) -> Result<ExitCode, Failure> {
     let address = match args.address {
         Some(address) => address,
         None => {
-            let environment: BTreeMap<_, _> = std::env::vars().collect();
-            let config = config::read(args.config.as_deref(), &environment, &[]).map_err(anyhow::Error::new)?;
+            let config = node_config(&Sources {
+                file: args.config,
+                kafka_file: args.properties,
+                ..Sources::from_environment()
+            })?;
             let address = reached_from_here(&config.http_bind);
             match config.http_ssl_keystore_location {
                 Some(_) => format!("https://{address}"),
@@ -62,6 +67,17 @@ pub async fn run(args: Args) -> Result<ExitCode, Failure> {
     answer.with_context(|| format!("the node is not {quality}"))?;
     output::print_out(&format!("{address} is {quality}"))?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// A health check does not see the node's flags, nor the variables that a start script exported. If the remaining settings
+/// are incomplete, Klamm's own settings and the defaults decide.
+fn node_config(sources: &Sources) -> anyhow::Result<NodeConfig> {
+    match sources.load() {
+        Err(ConfigError::Kafka(_) | ConfigError::Inconsistent { .. }) => {
+            Ok(config::read(sources.file.as_deref(), &sources.environment, &[])?)
+        }
+        loaded => Ok(loaded?.config),
+    }
 }
 
 /// The address at which this machine reaches a listener that is bound to `bound`.

@@ -1,9 +1,9 @@
 //! `klamm server`: runs one node from its start to its orderly stop.
 
+mod announce;
 mod logging;
+mod settings;
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,17 +12,17 @@ use anyhow::Context;
 use klamm_broker::access::AccessMode;
 use klamm_broker::data_threads::DataThreads;
 use klamm_kafka::{Bound, BoundListener, ListenerSettings, Settings, TokenSettings};
-use klamm_node::config::{self, NodeConfig, Role};
+use klamm_node::config::{Loaded, NodeConfig, Role};
 use klamm_node::{AdvertisedListener, Clients, Node, Runtimes};
 use klamm_security::sasl::Mechanism;
 use klamm_security::sasl::provider::Location;
 use klamm_security::sasl::token::Expected;
-use klamm_security::tls::ServerFiles;
 use rustix::process::{Resource, Rlimit, getrlimit, setpriority_process, setrlimit};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::timeout;
 
+pub use self::settings::SettingsArgs;
 use crate::addresses;
 use crate::failure::Failure;
 use crate::runtime::StopSignals;
@@ -42,12 +42,8 @@ const CONSOLE_NICENESS: i32 = 10;
 
 #[derive(clap::Args)]
 pub struct Args {
-    /// The node's settings as TOML; `klamm config example` prints a file with every setting.
-    #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
-    /// One setting; takes precedence over the file and over KLAMM_* variables.
-    #[arg(long = "set", value_name = "KEY=VALUE")]
-    settings: Vec<String>,
+    #[command(flatten)]
+    settings: SettingsArgs,
     /// Exit when the parent process ends, for whatever reason.
     #[arg(long, hide = true)]
     end_with_parent: bool,
@@ -60,8 +56,10 @@ pub fn run(args: Args) -> Result<ExitCode, Failure> {
     if args.end_with_parent {
         end_with_parent()?;
     }
-    let config = load(&args)?;
+    let loaded = args.settings.load()?;
+    let config = &loaded.config;
     logging::start(&config.log_level, &config.log_format)?;
+    announce::remarks(&loaded);
     if args.dev_faults {
         crate::dev::obey()?;
     }
@@ -82,8 +80,8 @@ pub fn run(args: Args) -> Result<ExitCode, Failure> {
         connections,
         console: console.handle().clone(),
     };
-    let addresses = bound_addresses(&config);
-    let outcome = control.block_on(serve(config, &control, &data_threads(&data)?, http_threads));
+    let addresses = bound_addresses(config);
+    let outcome = control.block_on(serve(loaded, &control, &data_threads(&data)?, http_threads));
     let others = data.into_iter().chain(http).chain([console]);
     others.for_each(Runtime::shutdown_background);
     control.shutdown_background();
@@ -101,18 +99,6 @@ fn bound_addresses(config: &NodeConfig) -> Vec<String> {
     addresses.extend(listeners.filter(|_| config.has_role(Role::Broker)));
     addresses.push(config.grpc_bind.clone());
     addresses
-}
-
-fn load(args: &Args) -> anyhow::Result<NodeConfig> {
-    let pair = |text: &String| -> anyhow::Result<(String, String)> {
-        let (key, value) = text
-            .split_once('=')
-            .with_context(|| format!("--set {text}: expected KEY=VALUE"))?;
-        Ok((key.to_owned(), value.to_owned()))
-    };
-    let flags: Vec<_> = args.settings.iter().map(pair).collect::<Result<_, _>>()?;
-    let environment: BTreeMap<_, _> = std::env::vars().collect();
-    Ok(config::load(args.config.as_deref(), &environment, &flags)?)
 }
 
 fn end_with_parent() -> anyhow::Result<()> {
@@ -162,11 +148,13 @@ fn data_threads(runtimes: &[Runtime]) -> anyhow::Result<DataThreads> {
 }
 
 async fn serve(
-    config: NodeConfig,
+    loaded: Loaded,
     control: &Runtime,
     data: &DataThreads,
     http_threads: HttpThreads,
 ) -> Result<ExitCode, Failure> {
+    let config = loaded.config;
+    let announced_id = loaded.is_translated.then_some(config.node_id);
     let mut stop = crate::runtime::stop_signals()?;
     let http = bind(&config.http_bind).await?;
     let has_login = config
@@ -205,7 +193,7 @@ async fn serve(
     }
     let end = match early {
         Some(end) => end,
-        None => end_of(&node, &mut stop).await,
+        None => announce_until_end(&node, announced_id, &mut stop).await,
     };
     if let End::Failed(reason) = end {
         return Err(Failure::from(anyhow::anyhow!("the node cannot continue: {reason}")));
@@ -274,6 +262,17 @@ async fn metadata_is_known(node: &Node, is_secured: bool) {
 enum End {
     Asked,
     Failed(String),
+}
+
+/// Waits for the node's end. Meanwhile, prints the ready lines if there is an id to announce.
+async fn announce_until_end(node: &Node, id: Option<i32>, stop: &mut StopSignals) -> End {
+    if let Some(id) = id {
+        tokio::select! {
+            () = announce::ready(node, id) => {}
+            end = end_of(node, stop) => return end,
+        }
+    }
+    end_of(node, stop).await
 }
 
 async fn end_of(node: &Node, stop: &mut StopSignals) -> End {
@@ -362,11 +361,7 @@ fn front_end_settings(config: &NodeConfig) -> anyhow::Result<Settings> {
     });
     Ok(Settings {
         listeners: listeners.collect(),
-        tls: config.ssl_keystore_location.clone().map(|keystore| ServerFiles {
-            keystore,
-            truststore: config.ssl_truststore_location.clone(),
-            client_auth: config.ssl_client_auth,
-        }),
+        tls: config.listener_tls_files(),
         principal_mapping: config.ssl_principal_mapping_rules.clone(),
         mechanisms: config.sasl_enabled_mechanisms.clone(),
         tokens: token_settings(config)?,

@@ -1,4 +1,4 @@
-//! `klamm config`: settings of topics, brokers, groups and the cluster, and an example of a node's settings file.
+//! `klamm config`: settings of topics, brokers, groups and the cluster, and the generation of a node's settings file.
 
 use std::process::ExitCode;
 
@@ -10,6 +10,7 @@ use super::{connect, key_value};
 use crate::Common;
 use crate::failure::Failure;
 use crate::output::{self, Table};
+use crate::server::SettingsArgs;
 
 #[derive(clap::Subcommand)]
 pub enum Command {
@@ -37,6 +38,8 @@ pub enum Command {
     },
     /// Print a node's settings file with every setting and its default.
     Example,
+    /// Print Kafka's properties and KAFKA_* variables as a node's settings file, with remarks and without passwords.
+    Translate(SettingsArgs),
 }
 
 #[derive(clap::Args)]
@@ -75,6 +78,7 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
             let admin = connect(common).await?.admin();
             alter(&admin, &whose, &changes).await?;
         }
+        Command::Translate(settings) => output::print_out(&settings.load()?.to_toml())?,
         Command::Example => output::print_out(klamm_node::config::example_file().trim_end())?,
     }
     Ok(ExitCode::SUCCESS)

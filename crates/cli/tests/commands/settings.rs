@@ -1,9 +1,12 @@
 //! Settings of topics, groups, brokers and the cluster, as people set and read them.
 
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+
 use klamm_faults::{Member, Roles};
 use serde_json::Value;
 
-use crate::support::{Done, fleet, klamm};
+use crate::support::{Done, fleet, klamm, program};
 
 /// The value and the source of a setting, as `klamm config describe` lists them.
 fn entry(listed: &Value, name: &str) -> (String, String) {
@@ -80,4 +83,53 @@ async fn settings_are_shown_with_where_they_come_from() {
         text(&["config", "alter", "--broker", "1", "disk_low_bytes=1"]),
         "disk.low.bytes is read when a node starts",
     );
+}
+
+#[test]
+fn a_node_starts_from_kafkas_properties_and_variables() {
+    // The fleet only supplies free ports and a folder.
+    let (ports, folder) = fleet(vec![Member::new(1, Roles::Both)]);
+    let (bootstrap, controller) = (ports.bootstrap(), ports.grpc(1).unwrap());
+    let properties = format!(
+        "node.id=4\nprocess.roles=broker,controller\nlisteners=PLAINTEXT://{bootstrap},CONTROLLER://{controller}\n\
+         controller.listener.names=CONTROLLER\ncontroller.quorum.bootstrap.servers={controller}\n\
+         log.dirs=logs\nlog.retention.hours=1\nnum.io.threads=8\n"
+    );
+    std::fs::write(folder.path().join("server.properties"), properties).unwrap();
+    let command = |line: &str| {
+        let mut command = Command::new(program());
+        command.args(line.split(' ')).current_dir(&folder);
+        command.env("KAFKA_CREATE_TOPICS", "prices:2:1:compact");
+        command.env("KLAMM_HTTP_BIND", ports.http(1).unwrap());
+        command
+    };
+    let run = |line: &str| Done::from(command(line).output().unwrap());
+    let format = |rest: &str| run(&format!("format --config server.properties --cluster-id {rest}"));
+    assert_eq!(format("my-cluster").good(), "my-cluster\n");
+    assert_eq!(format("other --ignore-formatted").good(), "my-cluster\n");
+    assert_eq!(format("other").code, 4);
+    assert!(run("config translate server.properties").good().contains("node_id = 4"));
+    assert_eq!(run("server server.properties --override ssl.provider=x").code, 2);
+
+    let mut server = command("server server.properties --override log.retention.hours=2 --end-with-parent");
+    let mut node = server.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let lines = BufReader::new(node.stdout.take().unwrap()).lines();
+    let ready: String = lines.take(3).map(Result::unwrap).collect();
+    let health = run("healthcheck server.properties");
+    let topic = run(&format!("-b {bootstrap} config describe --topic prices --output json"));
+    node.kill().unwrap();
+    let log = Done::from(node.wait_with_output().unwrap()).stderr;
+
+    for line in [
+        "from RECOVERY to RUNNING",
+        "[KafkaServer id=4] started",
+        "Kafka Server started",
+    ] {
+        assert!(ready.contains(line), "{ready}\n{log}");
+    }
+    assert!(log.contains("without effect: num.io.threads"), "{log}");
+    health.good();
+    let topic = topic.json();
+    assert_eq!(entry(&topic, "cleanup.policy"), pair("compact", "topic"));
+    assert_eq!(entry(&topic, "retention.ms").0, "7200000");
 }

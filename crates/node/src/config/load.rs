@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use klamm_metadata::config::{cluster_names, cluster_setting, suggest, topic_setting};
 
-use super::declared::{NodeConfig, SETTINGS};
+use super::declared::{NodeConfig, SETTINGS, Setting};
 use super::security::check_security;
 
 /// Where a value came from.
@@ -15,6 +15,8 @@ pub enum Source {
     File(PathBuf),
     Environment,
     Flag,
+    /// The Kafka setting that was translated.
+    Kafka(String),
 }
 
 impl fmt::Display for Source {
@@ -23,6 +25,7 @@ impl fmt::Display for Source {
             Source::File(path) => write!(f, "the file {}", path.display()),
             Source::Environment => f.write_str("the environment"),
             Source::Flag => f.write_str("the command line"),
+            Source::Kafka(origin) => f.write_str(origin),
         }
     }
 }
@@ -62,6 +65,10 @@ pub enum ConfigError {
     },
     #[error("the settings do not fit together: {reason}")]
     Inconsistent { reason: String },
+    #[error(transparent)]
+    Kafka(#[from] klamm_kafka_settings::Error),
+    #[error("{name} belongs to Klamm's own settings, which need --config, --set or a KLAMM_* variable")]
+    NotKafka { name: String },
 }
 
 /// Settings that have another name in Kafka's `server.properties`. Kafka's names are not accepted, because their values
@@ -85,6 +92,9 @@ const NAMES_OF_KAFKA: &[(&str, &str)] = &[
     ("socket_request_max_bytes", "socket_request_bytes_max"),
 ];
 
+/// An image's data directory. Unlike `KLAMM_DATA_DIR`, it yields to Kafka's `log.dirs`.
+const DEFAULT_DATA_DIR: &str = "KLAMM_DEFAULT_DATA_DIR";
+
 /// Reads the file, the environment and the flags over the defaults, and checks that the settings fit together.
 pub fn load(
     file: Option<&Path>,
@@ -104,21 +114,37 @@ pub fn read(
     environment: &BTreeMap<String, String>,
     flags: &[(String, String)],
 ) -> Result<NodeConfig, ConfigError> {
-    let mut config = NodeConfig::default();
+    Ok(read_given(file, environment, flags)?.0)
+}
+
+/// Like [`read`], but also returns the text of each key that was set.
+pub(super) fn read_given(
+    file: Option<&Path>,
+    environment: &BTreeMap<String, String>,
+    flags: &[(String, String)],
+) -> Result<(NodeConfig, BTreeMap<String, String>), ConfigError> {
+    let (mut config, mut given) = (NodeConfig::default(), BTreeMap::new());
+    if let Some(directory) = environment.get(DEFAULT_DATA_DIR) {
+        set(&mut config, "data_dir", directory, Source::Environment)?;
+    }
+    let mut apply = |key: &str, value: &str, source| {
+        given.insert(canonical(key), value.to_owned());
+        set(&mut config, key, value, source)
+    };
     if let Some(path) = file {
         for (key, value) in read_file(path)? {
-            set(&mut config, &key, &value, Source::File(path.to_owned()))?;
+            apply(&key, &value, Source::File(path.to_owned()))?;
         }
     }
     for (name, value) in environment {
-        if let Some(key) = name.strip_prefix("KLAMM_") {
-            set(&mut config, &key.to_ascii_lowercase(), value, Source::Environment)?;
+        if let Some(key) = name.strip_prefix("KLAMM_").filter(|_| name != DEFAULT_DATA_DIR) {
+            apply(&key.to_ascii_lowercase(), value, Source::Environment)?;
         }
     }
     for (key, value) in flags {
-        set(&mut config, key, value, Source::Flag)?;
+        apply(key, value, Source::Flag)?;
     }
-    Ok(config)
+    Ok((config, given))
 }
 
 fn read_file(path: &Path) -> Result<Vec<(String, String)>, ConfigError> {
@@ -126,9 +152,14 @@ fn read_file(path: &Path) -> Result<Vec<(String, String)>, ConfigError> {
         path: path.to_owned(),
         source,
     })?;
-    let table: toml::Table = text.parse().map_err(|error: toml::de::Error| ConfigError::NotToml {
-        path: path.to_owned(),
-        reason: error.to_string(),
+    let table: toml::Table = text.parse().map_err(|error: toml::de::Error| {
+        // The error's own text quotes the line, which may hold a password.
+        let before = text.bytes().take(error.span().map_or(0, |span| span.start));
+        let line = before.filter(|&byte| byte == b'\n').count() + 1;
+        ConfigError::NotToml {
+            path: path.to_owned(),
+            reason: format!("line {line}: {}", error.message()),
+        }
     })?;
     let mut pairs = Vec::new();
     for (key, value) in &table {
@@ -145,27 +176,45 @@ fn flatten(key: &str, value: &toml::Value, pairs: &mut Vec<(String, String)>) {
                 flatten(&format!("{key}_{inner}"), value, pairs);
             }
         }
-        other => pairs.push((key.to_owned(), text_of(other))),
+        other => {
+            let separator = declared(key).map_or(",", Setting::separator);
+            pairs.push((key.to_owned(), text_of(other, separator)));
+        }
     }
 }
 
-fn text_of(value: &toml::Value) -> String {
+fn text_of(value: &toml::Value, separator: &str) -> String {
     match value {
         toml::Value::String(text) => text.clone(),
-        toml::Value::Array(items) => items.iter().map(text_of).collect::<Vec<_>>().join(","),
+        toml::Value::Array(items) => items
+            .iter()
+            .map(|item| text_of(item, separator))
+            .collect::<Vec<_>>()
+            .join(separator),
         other => other.to_string(),
     }
 }
 
-fn set(config: &mut NodeConfig, key: &str, value: &str, given: Source) -> Result<(), ConfigError> {
+fn canonical(key: &str) -> String {
     let name = key.replace(['.', '-'], "_");
-    let name = name.strip_prefix("klamm_").unwrap_or(&name);
+    name.strip_prefix("klamm_").unwrap_or(&name).to_owned()
+}
+
+/// The setting that a key names, in any spelling.
+pub(super) fn declared(key: &str) -> Option<&'static Setting> {
+    let name = canonical(key);
+    SETTINGS.iter().find(|setting| setting.key == name)
+}
+
+pub(super) fn set(config: &mut NodeConfig, key: &str, value: &str, given: Source) -> Result<(), ConfigError> {
+    let name = &canonical(key);
+    let is_secret = declared(key).is_some_and(Setting::is_secret);
     match config.set(name, value) {
         Ok(true) => Ok(()),
         Ok(false) => Err(not_of_a_node(key, name, given)),
         Err(reason) => Err(ConfigError::BadValue {
             key: name.to_owned(),
-            value: value.to_owned(),
+            value: if is_secret { "[hidden]" } else { value }.to_owned(),
             reason,
             given,
         }),
@@ -195,7 +244,7 @@ fn not_of_a_node(key: &str, name: &str, given: Source) -> ConfigError {
     }
 }
 
-fn check_together(config: &NodeConfig) -> Result<(), ConfigError> {
+pub(super) fn check_together(config: &NodeConfig) -> Result<(), ConfigError> {
     let inconsistent = |reason: String| Err(ConfigError::Inconsistent { reason });
     if config.controllers.is_empty() {
         return inconsistent(

@@ -1,11 +1,13 @@
 //! A node's settings, each declared once: key, type, default, unit, bounds and text.
 //!
-//! The sources, later ones win: the defaults, a TOML file, `KLAMM_*` variables, flags. A wrong value or an unknown key
-//! stops the start. Settings of the cluster (durability, `min.insync.replicas`, topic defaults) are part of the
-//! metadata, and are refused here. Nothing else in Klamm reads an environment variable.
+//! Later sources win: the defaults, Kafka's settings, a TOML file, `KLAMM_*` variables, flags. In Klamm's own sources, a
+//! wrong value or an unknown key stops the start. Settings of the cluster (durability, `min.insync.replicas`, topic
+//! defaults) are part of the metadata, and a node can only supply their defaults, in `cluster_defaults`.
 
 mod address;
 mod declared;
+mod initial;
+mod kafka;
 mod load;
 mod parts;
 mod security;
@@ -13,5 +15,7 @@ mod value;
 
 pub use address::{ControllerAddress, Listener, NamedAddress, Role};
 pub use declared::{NodeConfig, SETTINGS, Setting};
+pub(crate) use initial::InitialUser;
+pub use kafka::{Loaded, Sources};
 pub use load::{ConfigError, Source, example_file, load, read};
 pub use security::{HttpConsole, ListenerProtocol, Principals};
