@@ -63,13 +63,14 @@ pub(crate) struct Setup {
 impl Setup {
     pub async fn run(self) -> Result<(), SetupError> {
         let is_broker = self.config.has_role(Role::Broker);
-        let is_registered = |image: &Image| {
+        let has_joined = |image: &Image| {
             let own = image.broker(NodeId(self.config.node_id));
-            own.is_some_and(|own| own.incarnation == self.incarnation)
+            own.is_some_and(|own| own.incarnation == self.incarnation && own.last_unfenced_epoch == own.epoch)
         };
         // A second process with this broker's id is never registered, so it cannot replace the broker's defaults.
+        // A fenced broker is missing from Metadata responses, which makes the first clients back off for a second.
         let mut image = self
-            .until(|image| image.metadata_level() > 0 && (!is_broker || is_registered(image)))
+            .until(|image| image.metadata_level() > 0 && (!is_broker || has_joined(image)))
             .await;
         if let Some(advice) = image.lacks_setup() {
             if self.has_settings() {

@@ -135,11 +135,20 @@ impl Value for InitialTopic {
             settings.insert(key.trim().to_owned(), value);
         }
         check_topic_settings(&settings).map_err(|error| error.to_string())?;
-        Ok(InitialTopic { name, partitions, replicas, settings })
+        Ok(InitialTopic {
+            name,
+            partitions,
+            replicas,
+            settings,
+        })
     }
 
     fn show(&self) -> String {
-        let mut fields = vec![self.name.clone(), self.partitions.to_string(), self.replicas.to_string()];
+        let mut fields = vec![
+            self.name.clone(),
+            self.partitions.to_string(),
+            self.replicas.to_string(),
+        ];
         fields.extend(self.settings.iter().map(|(key, value)| format!("{key}={value}")));
         fields.join(":")
     }
@@ -230,7 +239,10 @@ impl Value for InitialAcl {
             };
             rules.push(rule.to_message());
         }
-        Ok(InitialAcl { text: words.join(" "), rules })
+        Ok(InitialAcl {
+            text: words.join(" "),
+            rules,
+        })
     }
 
     fn show(&self) -> String {
@@ -278,7 +290,10 @@ mod tests {
     #[test]
     fn topics_and_defaults_are_checked_when_they_are_read() {
         for (text, expected) in [
-            ("a; b:3:1:cleanup.policy=compact,delete;", "a:-1:-1;b:3:1:cleanup.policy=compact,delete"),
+            (
+                "a; b:3:1:cleanup.policy=compact,delete;",
+                "a:-1:-1;b:3:1:cleanup.policy=compact,delete",
+            ),
             ("a:0", "item 1: expected 1 to 10000 partitions, not \"0\""),
             ("a:1:1:compact", "item 1: expected SETTING=VALUE, not \"compact\""),
             ("a;a:2", "item 2 repeats an earlier item"),
@@ -292,7 +307,11 @@ mod tests {
     #[test]
     fn passwords_keep_every_character_and_are_never_shown() {
         let users = Items::<InitialUser>::parse(r"alice= a\;b=c\\; b\=b=x").unwrap();
-        let read: Vec<_> = users.0.iter().map(|user| (user.key(), user.password.reveal())).collect();
+        let read: Vec<_> = users
+            .0
+            .iter()
+            .map(|user| (user.key(), user.password.reveal()))
+            .collect();
         assert_eq!(read, [("alice", r" a;b=c\"), ("b=b", "x")]);
         for text in ["alice=marker", "alice=a;marker", r"alice=marker\"] {
             let all = format!("{} {:?}", shown::<InitialUser>(text), Items::<InitialUser>::parse(text));
@@ -312,7 +331,10 @@ mod tests {
             operation,
             permission: Permission::Deny,
         };
-        assert_eq!(acl.rules, [None, Some(Operation::DescribeConfigs)].map(|one| rule(one).to_message()));
+        assert_eq!(
+            acl.rules,
+            [None, Some(Operation::DescribeConfigs)].map(|one| rule(one).to_message())
+        );
         for bad in [
             "allow alice read topic:a",
             "deny User:a read, write topic:a",
