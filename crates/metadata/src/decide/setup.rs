@@ -9,7 +9,6 @@ use klamm_metadata_records::requests::{CreateTopicsRequest, SetUpReply, SetUpReq
 use klamm_types::{ErrorCode, NodeId};
 
 use super::access::{check_credential, create_rule, write};
-use super::configs::{election_rules, settle_partitions};
 use super::overlay::{Overlay, Refusal, error_fields};
 use super::topics::create_topics;
 use crate::access::ScramMechanism;
@@ -74,9 +73,7 @@ pub(super) fn forget_defaults(overlay: &mut Overlay, node: NodeId) {
 
 fn replace_defaults(overlay: &mut Overlay, defaults: NodeDefaults) {
     if !overlay.image().has_node_defaults(&defaults) {
-        let before = election_rules(overlay.image());
         overlay.write(Record::NodeDefaults(defaults));
-        settle_partitions(overlay, &before);
     }
 }
 
