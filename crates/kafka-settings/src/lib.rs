@@ -115,6 +115,16 @@ impl Context<'_> {
         self.input.native.contains_key(key)
     }
 
+    /// Warns about the first of `keys` that is set although no listener uses `feature`.
+    fn warn_unused(&self, keys: &[&str], feature: &str, out: &mut Translation) {
+        if let Some(property) = keys.iter().find_map(|key| self.properties.get(key)) {
+            out.warnings.push(format!(
+                "{} is set, but no client listener uses {feature}",
+                property.name
+            ));
+        }
+    }
+
     /// Whether the variables were written for Bitnami's image, which has its own defaults.
     fn is_bitnami(&self) -> bool {
         let is_marker = |name: &String| {

@@ -20,6 +20,9 @@ pub(crate) fn translate(context: &Context<'_>, quorum: &Quorum, out: &mut Transl
             .is_empty();
     protect_peers(context, quorum, out)?;
     grpc(context, quorum, out);
+    if is_secured || out.get("authorization") == Some("on") {
+        warn_if_grpc_is_open(out);
+    }
 
     let http_port = shared_port(quorum, SHARED_HTTP_PORTS).unwrap_or(HTTP_PORT);
     if !is_secured {
@@ -47,6 +50,10 @@ pub(crate) fn translate(context: &Context<'_>, quorum: &Quorum, out: &mut Transl
     if !context.listeners.using(Protocol::has_login).is_empty() || out.get("ssl_client_auth") == Some("required") {
         out.set("http_login", "true", "clients must authenticate");
     }
+    Ok(())
+}
+
+fn warn_if_grpc_is_open(out: &mut Translation) {
     let exposed = out
         .get("grpc_bind")
         .and_then(Address::parse)
@@ -57,7 +64,6 @@ pub(crate) fn translate(context: &Context<'_>, quorum: &Quorum, out: &mut Transl
              grpc_tls=required"
         ));
     }
-    Ok(())
 }
 
 /// Kafka's certificates and logins don't apply to gRPC. A single node needs no peers, so it closes the port to the network.

@@ -25,6 +25,8 @@ type Users = BTreeMap<String, String>;
 pub(crate) fn translate(context: &Context<'_>, out: &mut Translation) -> Result<(), Error> {
     let listeners = context.listeners.using(Protocol::has_login);
     if listeners.is_empty() {
+        let keys = ["sasl.enabled.mechanisms", "sasl.jaas.config", "client.users"];
+        context.warn_unused(&keys, "SASL", out);
         return Ok(());
     }
     mechanisms(context, &listeners, out)?;

@@ -168,6 +168,7 @@ fn ignored_names_are_reported_except_for_service_links() {
     let out = run(&[links, "num.io.threads=8 | KAFKA_JMX_PORT=1 | KAFKA_TOPIC=t"]).unwrap();
     assert_eq!(out.without_effect, ["KAFKA_JMX_PORT", "num.io.threads"]);
     assert_eq!(out.unknown, ["KAFKA_TOPIC"]);
+    assert!(run(&["KAFKA_CLIENT_USERS=a"]).unwrap().warnings[0].contains("no client listener uses SASL"));
 }
 
 #[test]

@@ -30,6 +30,8 @@ type Generated = BTreeMap<&'static str, Property>;
 pub(crate) fn translate(context: &Context<'_>, out: &mut Translation) -> Result<(), Error> {
     let encrypted = context.listeners.using(Protocol::has_tls);
     if encrypted.is_empty() {
+        let keys = ["ssl.keystore.location", "ssl.keystore.filename", "certificate.password"];
+        context.warn_unused(&keys, "TLS", out);
         return Ok(());
     }
     check_supported(context)?;

@@ -59,7 +59,10 @@ async fn settings_are_shown_with_where_they_come_from() {
     assert_eq!(entry(&topic, "retention.ms"), pair("70000", "cluster"));
     assert_eq!(entry(&topic, "max.message.bytes"), pair("1048588", "default"));
     let described = text(&["topic", "describe", "t"]).good();
-    assert!(described.contains("flush.ms=1000  (Accepted without effect"), "{described}");
+    assert!(
+        described.contains("flush.ms=1000  (Accepted without effect"),
+        "{described}"
+    );
     assert!(described.contains("segment.ms=80000\n"), "{described}");
 
     text(&["config", "alter", "--group", "g", "consumer.session.timeout.ms=9000"]).good();

@@ -54,21 +54,22 @@ impl Sources {
     /// Reads all sources, and checks that the settings fit together.
     pub fn load(&self) -> Result<Loaded, ConfigError> {
         let mut input = self.kafka_input()?;
-        let (mut config, native) = load::read_given(self.file.as_deref(), &input.variables, &self.flags)?;
+        let has_explicit_source = !input.file.is_empty() || !input.variables.is_empty() || !input.overrides.is_empty();
+        let mut environment = input.variables.clone();
+        environment.extend(self.environment.clone());
+        let (mut config, native) = load::read_given(self.file.as_deref(), &environment, &self.flags)?;
         let has_controllers = native.contains_key("controllers");
-        let variables = broker_variables(&input.variables).join(", ");
+        let variables = broker_variables(&self.environment).join(", ");
         let mut warnings = Vec::new();
-        if has_controllers {
-            input.variables.clear();
-            if !variables.is_empty() {
-                warnings.push(format!(
-                    "Kafka's variables are ignored, because controllers is set: {variables}"
-                ));
-            }
+        if !has_controllers {
+            input.variables = environment;
+        } else if !variables.is_empty() {
+            warnings.push(format!(
+                "Kafka's variables are ignored, because controllers is set: {variables}"
+            ));
         }
-        let has_properties = !input.file.is_empty() || !input.overrides.is_empty();
         let is_member = !config.standalone && MEMBERSHIP_KEYS.iter().any(|key| native.contains_key(*key));
-        let is_translated = has_properties || (!has_controllers && (!variables.is_empty() || !is_member));
+        let is_translated = has_explicit_source || (!has_controllers && (!variables.is_empty() || !is_member));
         input.native = native;
         let translation = if is_translated {
             translate(&input, &Disk)?
@@ -124,7 +125,6 @@ impl Sources {
                 _ => input.file = klamm_text::properties::parse(&text),
             }
         }
-        input.variables.extend(self.environment.clone());
         Ok(input)
     }
 }
@@ -248,6 +248,13 @@ mod tests {
         assert_eq!(loaded.config, load::load(None, &native.environment, &[]).unwrap());
         assert_eq!(loaded.config.data_dir, Path::new("/d"));
         assert!(!loaded.is_translated && loaded.warnings[0].contains("KAFKA_NODE_ID"));
+        let file = tempfile::Builder::new().suffix(".env").tempfile().unwrap();
+        std::fs::write(&file, "KAFKA_NODE_ID=0\nKAFKA_BROKER_RACK=named").unwrap();
+        let explicit = Sources {
+            kafka_file: Some(file.path().to_owned()),
+            ..native
+        };
+        assert_eq!(explicit.load().unwrap().config.rack.as_deref(), Some("named"));
         let forgotten = sources("KLAMM_NODE_ID=1 KAFKA_HOME=/opt KAFKA_PORT=tcp://a:1 CLUSTER_ID=x");
         assert!(error(&forgotten).contains("controllers is not set"));
         assert!(error(&sources("KAFKA_NODE_ID=1 KLAMM_NOD_ID=1")).contains("does not exist"));
