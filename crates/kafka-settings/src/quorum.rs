@@ -7,6 +7,8 @@ use crate::{Context, Error, Translation, single_broker};
 /// Klamm's default port between nodes.
 pub(crate) const GRPC_PORT: u16 = 9190;
 
+const DEFAULT_ID: i32 = 1;
+
 pub(crate) struct Quorum {
     pub id: i32,
     pub is_broker: bool,
@@ -31,21 +33,8 @@ impl Quorum {
 pub(crate) fn translate(context: &Context<'_>, out: &mut Translation) -> Result<Quorum, Error> {
     let native = |key: &str| context.input.native.get(key).map(|value| Property::new(key, value));
     let kafka = |key: &str| context.properties.get(key).cloned();
-    let id_property = match native("node_id") {
-        Some(id) => Some(id),
-        None => kafka_id(context)?,
-    };
-    let given_id = id_property
-        .as_ref()
-        .map(|id| parse_id(&id.value).ok_or_else(|| id.invalid("expected 0 or more")))
-        .transpose()?;
-    let id = given_id.unwrap_or(1);
-    out.set(
-        "node_id",
-        id.to_string(),
-        id_property.as_ref().map_or("the default", |id| &id.name),
-    );
-
+    let given_id = node_id(context, out)?;
+    let id = given_id.unwrap_or(DEFAULT_ID);
     let roles = native("roles").or(kafka("process.roles"));
     let has_role = |role: &str| {
         roles
@@ -100,6 +89,21 @@ pub(crate) fn translate(context: &Context<'_>, out: &mut Translation) -> Result<
         None => {}
     }
     Ok(quorum)
+}
+
+/// Sets `node_id`, and returns the id if the user gave one.
+fn node_id(context: &Context<'_>, out: &mut Translation) -> Result<Option<i32>, Error> {
+    let given = match context.input.native.get("node_id") {
+        Some(id) => Some(Property::new("node_id", id)),
+        None => kafka_id(context)?,
+    };
+    let Some(property) = given else {
+        out.set("node_id", DEFAULT_ID.to_string(), "the default");
+        return Ok(None);
+    };
+    let id = parse_id(&property.value).ok_or_else(|| property.invalid("expected 0 or more"))?;
+    out.set("node_id", id.to_string(), &property.name);
+    Ok(Some(id))
 }
 
 fn kafka_id(context: &Context<'_>) -> Result<Option<Property>, Error> {
