@@ -1,7 +1,7 @@
 //! Checks values of settings. Kafka's values are accepted even if they have no effect in Klamm. Values that would
 //! promise something unsupported are refused, with the reason.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::suggest;
 use super::table::{self, Bounds, Kind, Rule};
@@ -120,6 +120,18 @@ pub fn check_cluster_default(name: &str, value: &str) -> Result<String, SettingE
     Ok(value)
 }
 
+/// Checks a cluster default from a node's settings and returns the value to store.
+pub fn check_node_default(name: &str, value: &str) -> Result<String, SettingError> {
+    if name == super::HIGHEST_SCHEMA_ID {
+        return Err(SettingError::Refused {
+            name: name.into(),
+            value: value.into(),
+            reason: "the schema registry maintains this value",
+        });
+    }
+    check_cluster_default(name, value)
+}
+
 fn check_rule(setting: &table::TopicSetting, name: &str, value: &str) -> Result<(), SettingError> {
     match setting.rule {
         Rule::DefaultOnly(reason) if value != setting.default => Err(SettingError::Refused {
@@ -180,11 +192,12 @@ fn is_one_of(value: &str, bounds: Bounds) -> bool {
 
 fn list(value: &str, bounds: Bounds) -> Option<String> {
     let mut items: Vec<&str> = Vec::new();
+    let mut seen = BTreeSet::new();
     for item in value.split(',').map(str::trim).filter(|item| !item.is_empty()) {
         if !is_one_of(item, bounds) {
             return None;
         }
-        if !items.contains(&item) {
+        if seen.insert(item) {
             items.push(item);
         }
     }

@@ -16,6 +16,7 @@ fn good() -> Seen {
         applied_index: 500,
         committed_index: 500,
         broker: Some(SeenBroker {
+            setup: Progress::Done,
             membership: Membership::Live,
             in_session: true,
             partitions: SeenPartitions::Good,
