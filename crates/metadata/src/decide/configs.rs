@@ -13,9 +13,11 @@ use klamm_metadata_records::requests::{
 use klamm_types::{ErrorCode, TopicId, validate_topic_name};
 
 use super::overlay::{Overlay, Refusal, Why, error_fields, repeated};
+use super::topics::check_unprotected;
 use crate::config::{
-    Kind, SettingError, check_cluster_default, check_group_setting, check_group_settings, check_topic_setting,
-    check_topic_settings, cluster_setting, group_setting, min_isr_for, topic_setting,
+    HIGHEST_SCHEMA_ID, Kind, SCHEMAS_TOPIC, SettingError, check_cluster_default, check_group_setting,
+    check_group_settings, check_topic_setting, check_topic_settings, cluster_setting, group_setting, min_isr_for,
+    topic_setting,
 };
 use crate::image::{Image, PartitionState, Resource, config_message};
 
@@ -66,12 +68,18 @@ fn alter(overlay: &mut Overlay, asked: &AlterConfigsResource, replace: bool) -> 
         }
     }
     if replace && let Some(set) = overlay.image().configs().get(&resource) {
-        let unnamed = set.keys().filter(|name| !names.contains(name.as_str()));
+        let unnamed = set
+            .keys()
+            .filter(|name| !names.contains(name.as_str()) && *name != HIGHEST_SCHEMA_ID);
         changes.extend(unnamed.map(|name| (name.clone(), None)));
     }
     check_together(overlay.image(), &resource, &changes)?;
     // An invalid value is reported even if the topic does not exist.
     must_exist(overlay.image(), &resource)?;
+    check_schemas_stay_compacted(overlay.image(), &resource, &changes)?;
+    if !changes.is_empty() {
+        check_room_for_group(overlay.image(), &resource)?;
+    }
     let before = changes
         .keys()
         .any(|name| concerns_elections(name))
@@ -137,7 +145,13 @@ fn new_value(image: &Image, resource: &Resource, config: &AlterableConfig) -> Re
             edit_list(current_list(image, resource, &config.name)?, operation, value)
         }
     };
-    check(resource, &config.name, &value).map(Some)
+    let value = check(resource, &config.name, &value)?;
+    if config.name == HIGHEST_SCHEMA_ID {
+        // Reports from different nodes may arrive out of order.
+        let highest = image.cluster_config().schemas_highest_id;
+        return Ok(Some(highest.max(value.parse().unwrap_or(0)).to_string()));
+    }
+    Ok(Some(value))
 }
 
 fn check(resource: &Resource, name: &str, value: &str) -> Result<String, Refusal> {
@@ -225,10 +239,49 @@ fn check_together(
     check(&settings).map_err(invalid_config)
 }
 
-/// The settings that affect elections, by topic.
-type ElectionRules = BTreeMap<TopicId, (i32, bool)>;
+/// The schema registry's topic may have a cleanup policy of its own or inherit the cluster's.
+fn check_schemas_stay_compacted(
+    image: &Image,
+    resource: &Resource,
+    changes: &BTreeMap<String, Option<String>>,
+) -> Result<(), Refusal> {
+    if image.topic_by_name(SCHEMAS_TOPIC).is_none() {
+        return Ok(());
+    }
+    let sources = [
+        (Resource::Topic(SCHEMAS_TOPIC.into()), "cleanup.policy"),
+        (Resource::ClusterDefaults, "log.cleanup.policy"),
+    ];
+    let before = sources.iter().find_map(|(source, name)| image.config(source, name));
+    let after = sources.iter().find_map(|(source, name)| match changes.get(*name) {
+        Some(changed) if source == resource => changed.as_deref(),
+        _ => image.config(source, name),
+    });
+    if before == Some("compact") && after != before {
+        return check_unprotected(image, SCHEMAS_TOPIC, "Its cleanup.policy must stay compact");
+    }
+    Ok(())
+}
 
-fn election_rules(image: &Image) -> ElectionRules {
+/// A group can have settings without existing, so the coordinators' limit does not cover them.
+fn check_room_for_group(image: &Image, resource: &Resource) -> Result<(), Refusal> {
+    if !matches!(resource, Resource::Group(_)) || image.configs().contains_key(resource) {
+        return Ok(());
+    }
+    let max = image.cluster_config().max_groups;
+    // Count the other resources, which sort before the groups and are far fewer when the limit is near.
+    let others = image.configs().range(..Resource::Group("".into()));
+    if image.configs().len() < max || image.configs().len() - others.count() < max {
+        return Ok(());
+    }
+    let text = format!("the cluster setting klamm.max.groups allows settings for {max} group(s)");
+    Err(Refusal::new(ErrorCode::PolicyViolation, text))
+}
+
+/// The settings that affect elections, by topic.
+pub(super) type ElectionRules = BTreeMap<TopicId, (i32, bool)>;
+
+pub(super) fn election_rules(image: &Image) -> ElectionRules {
     let rules = image.topics().values().map(|topic| {
         let min_isr = image.min_insync_replicas(&topic.name);
         (topic.id, (min_isr, image.allows_unclean_election(&topic.name)))
@@ -241,7 +294,7 @@ fn concerns_elections(name: &str) -> bool {
     matches!(name, "min.insync.replicas" | "unclean.leader.election.enable")
 }
 
-fn settle_partitions(overlay: &mut Overlay, before: &ElectionRules) {
+pub(super) fn settle_partitions(overlay: &mut Overlay, before: &ElectionRules) {
     let after = election_rules(overlay.image());
     let lowered = |topic: TopicId, state: &PartitionState| {
         let minimum = |rules: &ElectionRules| {

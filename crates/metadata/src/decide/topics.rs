@@ -2,6 +2,8 @@
 //! order, and error messages begin with Kafka's own words, because scripts search for them. The core delays the replies
 //! until the brokers know the change. Brokers delete a topic's files when they see its record.
 
+mod room;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -17,8 +19,9 @@ use klamm_types::{ErrorCode, NodeId, TopicId, TopicNameError, Uuid, names_collid
 
 use super::overlay::{Overlay, Refusal, Why, error_fields, repeated};
 use super::placement::{Wanted, check_assignment, new_partition, place};
-use crate::config::{SettingError, check_topic_setting, check_topic_settings};
+use crate::config::{SCHEMAS_TOPIC, SettingError, check_topic_setting, check_topic_settings};
 use crate::image::{Image, PartitionState, Resource, config_message, partition_message};
+use room::Room;
 
 /// The error message for a request that names a topic twice.
 const TWICE: &str = "Duplicate topic name.";
@@ -32,6 +35,7 @@ pub(super) fn create_topics(overlay: &mut Overlay, request: &CreateTopicsRequest
     let mut trial = request.validate_only.then(|| overlay.clone());
     let overlay = trial.as_mut().unwrap_or(overlay);
     let too_many = too_many_partitions(overlay.image(), request);
+    let mut room = Room::of(overlay.image());
     let mut topics = Vec::new();
     for (topic, is_repeated) in named_once(&request.topics, |topic| &topic.name) {
         let outcome = if is_repeated {
@@ -42,7 +46,7 @@ pub(super) fn create_topics(overlay: &mut Overlay, request: &CreateTopicsRequest
             );
             Err(Refusal::new(ErrorCode::PolicyViolation, text))
         } else {
-            create(overlay, topic)
+            create(overlay, topic, &mut room)
         };
         topics.push(match outcome {
             Ok(id) => describe(overlay.image(), id, &topic.name),
@@ -71,7 +75,7 @@ fn too_many_partitions(image: &Image, request: &CreateTopicsRequest) -> bool {
     counts.sum::<i64>() > i64::from(PARTITIONS_PER_REQUEST_MAX)
 }
 
-fn create(overlay: &mut Overlay, asked: &CreatableTopic) -> Result<TopicId, Refusal> {
+fn create(overlay: &mut Overlay, asked: &CreatableTopic, room: &mut Room) -> Result<TopicId, Refusal> {
     let wanted = TopicId::from_slice(&asked.topic_id).filter(|id| *id != TopicId::ZERO);
     let holder = wanted.and_then(|id| overlay.image().topic(id));
     if let (Some(id), Some(topic)) = (wanted, holder)
@@ -88,6 +92,7 @@ fn create(overlay: &mut Overlay, asked: &CreatableTopic) -> Result<TopicId, Refu
     } else {
         read_assignments(overlay.image(), asked)?
     };
+    room.take_topic(&asked.name, assignments.len())?;
     let id = free.unwrap_or_else(|| draw_topic_id(overlay));
     overlay.write(Record::Topic(schema::Topic {
         topic_id: id_bytes(id.as_bytes()),
@@ -149,6 +154,10 @@ fn name_fault(name: &str, error: TopicNameError) -> String {
 fn read_settings(asked: &CreatableTopic) -> Result<BTreeMap<String, String>, Refusal> {
     let invalid = |error: SettingError| Refusal::new(ErrorCode::InvalidConfig, error.to_string());
     let mut settings = BTreeMap::new();
+    if asked.name == SCHEMAS_TOPIC {
+        // A mirroring tool may create this topic, and the usual default would expire its schemas after a week.
+        settings.insert("cleanup.policy".to_owned(), "compact".to_owned());
+    }
     for setting in &asked.configs {
         let name = &setting.name;
         let value = setting.value.as_ref();
@@ -272,12 +281,13 @@ pub(super) fn create_partitions(overlay: &mut Overlay, request: &CreatePartition
     let mut trial = request.validate_only.then(|| overlay.clone());
     let overlay = trial.as_mut().unwrap_or(overlay);
     let mut left = PARTITIONS_PER_REQUEST_MAX;
+    let mut room = Room::of(overlay.image());
     let mut results = Vec::new();
     for (topic, is_repeated) in named_once(&request.topics, |topic| &topic.name) {
         let outcome = if is_repeated {
             Err(Refusal::new(ErrorCode::InvalidRequest, TWICE))
         } else {
-            add_partitions(overlay, topic, &mut left, request.again)
+            add_partitions(overlay, topic, &mut left, &mut room, request.again)
         };
         let (error_code, error_message) = error_fields(&outcome);
         results.push(CreatePartitionsTopicResult {
@@ -294,6 +304,7 @@ fn add_partitions(
     overlay: &mut Overlay,
     asked: &CreatePartitionsTopic,
     left: &mut i32,
+    room: &mut Room,
     again: bool,
 ) -> Result<(), Refusal> {
     let topic = overlay.image().topic_by_name(&asked.name);
@@ -314,6 +325,7 @@ fn add_partitions(
             "The topic {name} currently has {first} partition(s); {count} would not be an increase."
         ));
     }
+    check_unprotected(overlay.image(), name, "The registry needs exactly one partition")?;
     let added = count - first;
     if added > *left {
         return refuse(format!(
@@ -346,6 +358,7 @@ fn add_partitions(
         }
         lists
     };
+    room.take_growth(name, existing.len(), assignments.len())?;
     for (replicas, number) in assignments.into_iter().zip(first..) {
         let state = new_partition(overlay, replicas);
         write_partition(overlay, id, number, &state);
@@ -383,6 +396,8 @@ pub(super) fn delete_topics(overlay: &mut Overlay, request: &DeleteTopicsRequest
                 let text = "Topic deletion is disabled. The setting delete.topic.enable of the cluster allows it.";
                 return Err(Refusal::new(ErrorCode::TopicDeletionDisabled, text));
             }
+            let name = topic.as_ref().map_or("", |topic| &topic.name);
+            check_unprotected(overlay.image(), name, "Records can't be decoded without their schemas")?;
             let topic_id = id_bytes(id.as_bytes());
             overlay.write(Record::RemoveTopic(RemoveTopic { topic_id }));
             Ok(())
@@ -410,6 +425,18 @@ pub(super) fn delete_topics(overlay: &mut Overlay, request: &DeleteTopicsRequest
         });
     }
     DeleteTopicsReply { topics }
+}
+
+/// Refuses a destructive change to the schema registry's topic. `harm` is a sentence that gives the reason.
+pub(super) fn check_unprotected(image: &Image, topic: &str, harm: &str) -> Result<(), Refusal> {
+    if !image.is_protected(topic) {
+        return Ok(());
+    }
+    let text = format!(
+        "The topic {topic} holds the schema registry's data and is protected. {harm}. To proceed anyway, first set \
+         the cluster setting klamm.schemas.protection.enable=false."
+    );
+    Err(Refusal::new(ErrorCode::PolicyViolation, text))
 }
 
 fn find(image: &Image, asked: &DeletableTopic) -> Result<TopicId, Refusal> {

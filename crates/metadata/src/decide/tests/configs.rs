@@ -226,3 +226,57 @@ fn a_group_has_settings_of_its_own() {
     );
     assert_eq!(configs(&world), both[1..]);
 }
+
+#[test]
+fn the_schemas_topic_stays_compacted_while_it_is_protected() {
+    let mut world = World::with_brokers(1);
+    world.run("create _schemas partitions=1 rf=1");
+    let (topic, cluster, refused) = ((2, "_schemas"), (4, ""), "POLICY_VIOLATION");
+    for (operation, value) in [(0, "delete"), (1, ""), (2, "delete"), (3, "compact")] {
+        assert_eq!(
+            alter(&mut world, topic, &[("cleanup.policy", operation, Some(value))]),
+            refused
+        );
+    }
+    assert_eq!(replace(&mut world, topic, &[]), refused);
+    assert_eq!(alter(&mut world, topic, &[("segment.ms", 0, Some("5"))]), "NONE");
+    // An inherited policy is protected too.
+    assert_eq!(
+        alter(&mut world, cluster, &[("log.cleanup.policy", 0, Some("compact"))]),
+        "NONE"
+    );
+    assert_eq!(replace(&mut world, topic, &[]), "NONE");
+    assert_eq!(replace(&mut world, cluster, &[]), refused);
+    alter(
+        &mut world,
+        cluster,
+        &[("klamm.schemas.protection.enable", 0, Some("false"))],
+    );
+    assert_eq!(
+        alter(&mut world, topic, &[("cleanup.policy", 0, Some("delete"))]),
+        "NONE"
+    );
+}
+
+#[test]
+fn only_deleting_the_setting_lowers_the_highest_schema_id() {
+    let mut world = World::with_brokers(1);
+    let (cluster, name) = ((4, ""), "klamm.schemas.highest.id");
+    for id in ["9", "12", "10"] {
+        assert_eq!(alter(&mut world, cluster, &[(name, 0, Some(id))]), "NONE");
+    }
+    assert_eq!(replace(&mut world, cluster, &[]), "NONE");
+    assert_eq!(world.image.cluster_config().schemas_highest_id, 12);
+    assert_eq!(alter(&mut world, cluster, &[(name, 1, None)]), "NONE");
+    assert_eq!(world.image.cluster_config().schemas_highest_id, 0);
+}
+
+#[test]
+fn groups_with_settings_are_limited() {
+    let mut world = World::with_brokers(1);
+    alter(&mut world, (4, ""), &[("klamm.max.groups", 0, Some("1"))]);
+    for (group, value, expected) in [("a", "1", "NONE"), ("b", "1", "POLICY_VIOLATION"), ("a", "2", "NONE")] {
+        let change = ("consumer.assignment.interval.ms", 0, Some(value));
+        assert_eq!(alter(&mut world, (32, group), &[change]), expected);
+    }
+}
