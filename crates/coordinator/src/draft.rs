@@ -41,6 +41,8 @@ pub struct Draft<'a> {
     pub at: At,
     pub settings: &'a Settings,
     pub topics: &'a Topics,
+    /// The group does not exist, and the shard has no room for another one.
+    pub exceeds_group_limit: bool,
     name: &'a str,
     origin: &'a Option<Group>,
     group: Cow<'a, Option<Group>>,
@@ -63,6 +65,7 @@ impl<'a> Draft<'a> {
             at: ground.at,
             settings: ground.settings,
             topics: ground.topics,
+            exceeds_group_limit: false,
             name,
             origin: group,
             group: Cow::Borrowed(group),

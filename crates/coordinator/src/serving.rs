@@ -278,6 +278,13 @@ impl Serving {
     }
 }
 
+impl Serving<crate::transactions::Shard> {
+    /// Replaces the shard's limit on transactional ids.
+    pub fn set_ids_max(&mut self, ids_max: usize) {
+        self.shard.set_ids_max(ids_max);
+    }
+}
+
 impl<S: Coordinator> Serving<S> {
     /// For a shard that is loaded and started.
     pub fn new(shard: S, limits: Limits) -> Serving<S> {

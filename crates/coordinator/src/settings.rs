@@ -12,6 +12,8 @@ pub struct Settings {
     pub session_timeout_max: Duration,
     /// `group.initial.rebalance.delay.ms`
     pub initial_rebalance_delay: Duration,
+    /// One shard's share of `klamm.max.groups`.
+    pub groups_max: usize,
     /// `group.max.size`
     pub members_max: usize,
     /// `group.consumer.session.timeout.ms`
@@ -49,6 +51,7 @@ impl Default for Settings {
             session_timeout_min: Duration::from_secs(6),
             session_timeout_max: Duration::from_secs(1800),
             initial_rebalance_delay: Duration::from_secs(3),
+            groups_max: usize::MAX,
             members_max: i32::MAX as usize,
             consumer_session_timeout: Duration::from_secs(45),
             consumer_heartbeat_interval: Duration::from_secs(5),

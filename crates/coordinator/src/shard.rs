@@ -53,6 +53,8 @@ pub struct Shard {
     /// Never holds `None`: a group that does not exist has no entry. The values are options because drafts borrow them.
     groups: BTreeMap<String, Option<Group>>,
     offsets: Offsets,
+    /// Includes the groups that only have offsets.
+    group_count: usize,
     /// At most one entry per group, never later than its next deadline. An entry that is too early costs one needless
     /// look.
     wakes: BTreeSet<(Moment, String)>,
@@ -90,6 +92,7 @@ impl Shard {
             topics,
             groups: BTreeMap::new(),
             offsets: Offsets::default(),
+            group_count: 0,
             wakes: BTreeSet::new(),
             wake_of: BTreeMap::new(),
             next_expiry: None,
@@ -223,6 +226,15 @@ impl Shard {
     /// Checks what must hold after every change.
     pub fn validate(&self) -> Result<(), String> {
         self.offsets.validate()?;
+        let with_offsets = self.offsets.groups().chain(self.offsets.staged().groups());
+        let names: BTreeSet<&str> = with_offsets.chain(self.groups().map(|(name, _)| name)).collect();
+        if names.len() != self.group_count {
+            return Err(format!(
+                "{} groups are counted, but {} exist",
+                self.group_count,
+                names.len()
+            ));
+        }
         for (name, group) in &self.groups {
             let group = group
                 .as_ref()
@@ -257,6 +269,7 @@ impl Shard {
         let name = call.group().unwrap_or_default().to_owned();
         let group = self.groups.get(&name).unwrap_or(&None);
         let mut draft = Draft::new(self.ground_of(at, &name), &name, group);
+        draft.exceeds_group_limit = self.group_count >= self.settings.groups_max && !self.has_group(&name);
         match &call {
             Call::Join(call) => classic::join(&mut draft, id, call),
             Call::Sync(call) => classic::sync(&mut draft, id, call),
@@ -329,7 +342,29 @@ impl Shard {
             .map(|(_, name)| name.as_str())
     }
 
+    fn has_group(&self, name: &str) -> bool {
+        self.groups.contains_key(name) || self.offsets.has_group(name)
+    }
+
     fn apply_one(&mut self, at: At, change: &Change) {
+        match change {
+            Change::EndTransaction(marker) => {
+                let groups = self.offsets.staged().groups_of(marker.producer.id);
+                self.apply_and_count(at, change, &groups);
+            }
+            _ => self.apply_and_count(at, change, &[change.group()]),
+        }
+    }
+
+    /// `affected` names every group that the change may create or remove.
+    fn apply_and_count(&mut self, at: At, change: &Change, affected: &[impl AsRef<str>]) {
+        let count = |shard: &Shard| affected.iter().filter(|name| shard.has_group(name.as_ref())).count();
+        self.group_count -= count(self);
+        self.apply_uncounted(at, change);
+        self.group_count += count(self);
+    }
+
+    fn apply_uncounted(&mut self, at: At, change: &Change) {
         let of_offsets = matches!(
             change,
             Change::Record(Record::Offset { .. }) | Change::InTransaction { .. } | Change::EndTransaction(_)

@@ -16,7 +16,7 @@ use tokio::time::Interval;
 
 use super::kind::Kind;
 use super::load::Source;
-use super::{Inner, OFFSETS_TOPIC, topics};
+use super::{Inner, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, topics};
 
 /// How often partitions without an owner are looked for.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
@@ -28,6 +28,8 @@ pub(super) struct Surroundings {
     pub topics: Arc<Topics>,
     /// The leader epochs of `__consumer_offsets` in the same image.
     pub epochs: Arc<[LeaderEpoch]>,
+    /// One shard's share of `klamm.max.transactional.ids`.
+    pub transactional_ids_max: usize,
 }
 
 impl Surroundings {
@@ -135,7 +137,7 @@ pub(super) struct Seen {
     topics: BTreeMap<TopicId, Arc<Topic>>,
     /// A partition is in the racks of its brokers.
     racks: BTreeMap<NodeId, String>,
-    rebalance_delay_ms: Option<i32>,
+    cluster_settings: Option<(i32, usize, usize)>,
     groups: BTreeMap<String, GroupConfig>,
     access: Arc<AccessRules>,
 }
@@ -150,7 +152,7 @@ impl Seen {
             || *image.shared_access() != self.access
             || !pairs.all(|(one, other)| Arc::ptr_eq(one, other))
             || !racks(image).eq(self.racks.iter().map(|(node, rack)| (*node, rack.as_str())))
-            || self.rebalance_delay_ms != Some(image.cluster_config().group_initial_rebalance_delay_ms)
+            || self.cluster_settings != Some(cluster_settings(image))
             || !image
                 .group_configs()
                 .eq(self.groups.iter().map(|(name, config)| (name.as_str(), *config)))
@@ -160,7 +162,7 @@ impl Seen {
         self.topics = image.topics().clone();
         self.racks = racks(image).map(|(node, rack)| (node, rack.to_owned())).collect();
         self.access = Arc::clone(image.shared_access());
-        self.rebalance_delay_ms = Some(image.cluster_config().group_initial_rebalance_delay_ms);
+        self.cluster_settings = Some(cluster_settings(image));
         let groups = image.group_configs();
         self.groups = groups.map(|(name, config)| (name.to_owned(), config)).collect();
     }
@@ -168,9 +170,10 @@ impl Seen {
     pub fn look(&mut self, inner: &Inner) -> Surroundings {
         let image = inner.published.image();
         self.see(&image);
-        let delay = image.cluster_config().group_initial_rebalance_delay_ms;
+        let (delay, groups_max, transactional_ids_max) = cluster_settings(&image);
         let mut settings = Settings {
             initial_rebalance_delay: Duration::from_millis(u64::try_from(delay).unwrap_or(0)),
+            groups_max,
             ..inner.config.groups.clone()
         };
         let own = self.groups.iter();
@@ -183,8 +186,25 @@ impl Seen {
             settings: Arc::new(settings),
             topics: Arc::<Topics>::new(topics::from_image(&image)),
             epochs: epochs.unwrap_or_default(),
+            transactional_ids_max,
         }
     }
+}
+
+/// The initial rebalance delay, and one shard's limits on groups and on transactional ids. Names are hashed to shards, so
+/// equal shares enforce the cluster's limits without any coordination.
+fn cluster_settings(image: &Image) -> (i32, usize, usize) {
+    let config = image.cluster_config();
+    let shards = |name| {
+        image
+            .topic_by_name(name)
+            .map_or(1, |topic| topic.partitions.len().max(1))
+    };
+    (
+        config.group_initial_rebalance_delay_ms,
+        config.max_groups.div_ceil(shards(OFFSETS_TOPIC)),
+        config.max_transactional_ids.div_ceil(shards(TRANSACTIONS_TOPIC)),
+    )
 }
 
 /// The node's settings, with the group's own in their place. A heartbeat interval that is set for a group also applies

@@ -31,7 +31,7 @@ pub(super) async fn run(inner: Weak<Inner>) {
                 .start_and_stop(&inner, &ended, || Groups::new(&inner, &watched));
             inner
                 .transactions
-                .start_and_stop(&inner, &ended, || Transactions::new(&inner));
+                .start_and_stop(&inner, &ended, || Transactions::new(&inner, &watched));
         }
         tokio::select! {
             // An error means that the last handle is gone.

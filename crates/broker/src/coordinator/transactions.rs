@@ -9,8 +9,9 @@ use klamm_coordinator::transactions::{
     Change, Effect, Event, MarkerAnswer, MarkersAnswered, Record, Shard, State, Transaction,
 };
 use klamm_coordinator::{Coordinator, Outcome, Serving};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
+use super::groups::Surroundings;
 use super::kind::Kind;
 use super::load::Source;
 use super::markers::{self, Order};
@@ -26,6 +27,7 @@ const END_MAX: Duration = Duration::from_secs(30);
 /// The surroundings of one shard of transactions.
 pub(super) struct Transactions {
     inner: Arc<Inner>,
+    surroundings: watch::Receiver<Surroundings>,
     events: mpsc::UnboundedReceiver<Event>,
     sender: mpsc::UnboundedSender<Event>,
     is_asking_for_ids: bool,
@@ -62,10 +64,11 @@ impl Ending {
 }
 
 impl Transactions {
-    pub fn new(inner: &Arc<Inner>) -> Transactions {
+    pub fn new(inner: &Arc<Inner>, surroundings: &watch::Receiver<Surroundings>) -> Transactions {
         let (sender, events) = mpsc::unbounded_channel();
         Transactions {
             inner: inner.clone(),
+            surroundings: surroundings.clone(),
             events,
             sender,
             is_asking_for_ids: false,
@@ -142,14 +145,22 @@ impl Transactions {
     }
 }
 
+/// What a shard of transactions learns besides calls and the time.
+pub(super) enum News {
+    Event(Event),
+    Surroundings,
+}
+
 impl Kind for Transactions {
     type Shard = Shard;
-    type News = Event;
+    type News = News;
 
     const TOPIC: &'static str = TRANSACTIONS_TOPIC;
 
     fn begin(&mut self, source: &Source) -> Shard {
-        Shard::new(Arc::new(self.inner.config.transactions.clone()), source.leader_epoch.0)
+        let mut shard = Shard::new(Arc::new(self.inner.config.transactions.clone()), source.leader_epoch.0);
+        shard.set_ids_max(self.surroundings.borrow_and_update().transactional_ids_max);
+        shard
     }
 
     fn look(&mut self, _: &Source, shard: &Shard) {
@@ -158,11 +169,18 @@ impl Kind for Transactions {
         }
     }
 
-    async fn news(&mut self) -> Option<Event> {
-        self.events.recv().await
+    async fn news(&mut self) -> Option<News> {
+        tokio::select! {
+            event = self.events.recv() => event.map(News::Event),
+            Ok(()) = self.surroundings.changed() => Some(News::Surroundings),
+        }
     }
 
-    fn take(&mut self, source: &Source, core: &mut Serving<Shard>, event: Event) -> Result<(), Unwritable> {
+    fn take(&mut self, source: &Source, core: &mut Serving<Shard>, news: News) -> Result<(), Unwritable> {
+        let News::Event(event) = news else {
+            core.set_ids_max(self.surroundings.borrow_and_update().transactional_ids_max);
+            return Ok(());
+        };
         match &event {
             Event::ProducerIds(_) => self.is_asking_for_ids = false,
             Event::MarkersAnswered(answers) => self.report_late(answers, core.shard()),

@@ -32,6 +32,10 @@ pub(super) fn join(draft: &mut Draft<'_>, id: CallId, call: &Join) {
             draft.reply(id, join_error(ErrorCode::UnknownMemberId, &call.member));
             return;
         }
+        if draft.exceeds_group_limit {
+            draft.reply(id, join_error(ErrorCode::PolicyViolation, ""));
+            return;
+        }
         create(draft);
     }
     if !has_room(draft, &call.member) {

@@ -233,6 +233,10 @@ fn find_group(draft: &mut Draft<'_>, call: &ConsumerHeartbeat) -> Result<(), Ref
             "there is no such consumer group",
         )),
         Some(AnyGroup::Classic(group)) => migration::to_consumer(draft, group),
+        None if draft.exceeds_group_limit => Err(Refusal::new(
+            ErrorCode::PolicyViolation,
+            "the cluster setting klamm.max.groups allows no more groups",
+        )),
         None => Ok(()),
     }
 }

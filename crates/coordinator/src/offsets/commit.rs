@@ -93,7 +93,8 @@ fn decide(
         .flat_map(|topic| &topic.partitions)
         .any(|(_, error)| reaches(*error))
     {
-        match check_size(call).and_then(|()| validate(draft, offsets, call, &answer)) {
+        let validated = check_size(call).and_then(|()| validate(draft, offsets, call, &answer));
+        match validated.and_then(|()| check_room(draft)) {
             Ok(()) => records = accepted(draft, call, &answer),
             Err(refused) => {
                 let partitions = answer.iter_mut().flat_map(|topic| &mut topic.partitions);
@@ -105,6 +106,14 @@ fn decide(
     }
     draft.reply(id, Reply::CommitOffsets(answer));
     records
+}
+
+/// A commit from a client that is not a member creates its group.
+fn check_room(draft: &Draft<'_>) -> Result<(), ErrorCode> {
+    match draft.exceeds_group_limit {
+        true => Err(ErrorCode::PolicyViolation),
+        false => Ok(()),
+    }
 }
 
 /// Every record repeats the names of group and topic, so a small request could produce very large records.

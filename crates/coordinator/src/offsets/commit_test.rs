@@ -206,3 +206,28 @@ fn a_commit_whose_records_would_be_very_large_is_refused() {
         assert_eq!(served.log.len(), if error == ErrorCode::None { times } else { 0 });
     }
 }
+
+#[test]
+fn a_full_shard_accepts_commits_only_for_its_groups() {
+    let mut served = orders(&[classic("consumer", &[])]);
+    served.reload_with(crate::Settings {
+        groups_max: 2,
+        ..Default::default()
+    });
+    let commit = |group: &str| CommitOffsets {
+        group: group.into(),
+        ..simple(vec![partition(0, 1)])
+    };
+    let codes = ["g", "second", "third", "second"].map(|group| served.commit_code(commit(group)));
+    assert_eq!(
+        codes,
+        [
+            ErrorCode::None,
+            ErrorCode::None,
+            ErrorCode::PolicyViolation,
+            ErrorCode::None
+        ]
+    );
+    served.answer(Call::DeleteGroup { group: "second".into() });
+    assert_eq!(served.commit_code(commit("third")), ErrorCode::None);
+}

@@ -179,6 +179,12 @@ impl Staged {
         self.groups.keys().map(String::as_str)
     }
 
+    /// The groups for which this producer's open transaction has written offsets.
+    pub fn groups_of(&self, producer: ProducerId) -> Vec<String> {
+        let writer = self.writers.get(&producer).into_iter();
+        writer.flat_map(|writer| writer.groups.iter().cloned()).collect()
+    }
+
     /// The topics and partitions for which open transactions have written offsets of a group.
     pub fn of_group(&self, group: &str) -> impl Iterator<Item = (&str, i32)> {
         let offsets = self.groups.get(group).into_iter().flatten();

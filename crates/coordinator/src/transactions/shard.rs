@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use klamm_types::{Moment, ProducerId};
+use klamm_types::{ErrorCode, Moment, ProducerId};
 use klamm_wire::EncodeError;
 
 use super::draft::{Draft, Entry, Ground, Progress};
@@ -20,6 +20,8 @@ use crate::shard::At;
 const IDS_PER_TICK_MAX: usize = 64;
 /// With fewer spare producer ids than this, the shell should provide some.
 const SPARE_IDS_MIN: usize = 2;
+/// Exempt from the limit on ids, so that schemas can be registered in a full cluster.
+const SCHEMA_REGISTRY_ID: &str = "klamm-schema-registry";
 
 /// What can happen to a shard that is serving.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +48,7 @@ pub struct Shard {
     settings: Arc<Settings>,
     coordinator_epoch: i32,
     entries: BTreeMap<String, Entry>,
+    ids_max: usize,
     spare_ids: Vec<ProducerId>,
     /// One entry for each id with a deadline.
     wakes: BTreeSet<(Moment, String)>,
@@ -59,10 +62,16 @@ impl Shard {
             settings,
             coordinator_epoch,
             entries: BTreeMap::new(),
+            ids_max: usize::MAX,
             spare_ids: Vec::new(),
             wakes: BTreeSet::new(),
             wake_of: BTreeMap::new(),
         }
+    }
+
+    /// Sets this shard's share of `klamm.max.transactional.ids`. The limit refuses only new ids.
+    pub fn set_ids_max(&mut self, ids_max: usize) {
+        self.ids_max = ids_max;
     }
 
     /// Whether the shell should provide producer ids ([`Event::ProducerIds`]). Without any, new transactional ids get
@@ -86,12 +95,17 @@ impl Shard {
             Call::List(filter) => queries::list(self, at.wall.0, filter),
             Call::Describe { id } => queries::describe(self, id),
             Call::Verify(call) => partitions::verify(self.transaction(&call.id), call),
+            Call::Init(init) if !self.has_room_for(&init.id) => call.refusal(ErrorCode::PolicyViolation),
             Call::Init(_) | Call::AddPartitions(_) | Call::End(_) => {
                 let name = call.id().unwrap_or_default().to_owned();
                 return self.draft(at, &name, decided, |draft| draft.call(id, call));
             }
         };
         decided.replies.push((id, reply));
+    }
+
+    fn has_room_for(&self, id: &str) -> bool {
+        self.entries.len() < self.ids_max || self.entries.contains_key(id) || id == SCHEMA_REGISTRY_ID
     }
 
     /// Lets `decide` change a copy of the id's state, and adds the outcome to `decided`.
