@@ -21,6 +21,7 @@ use crate::log_limit::LogLimit;
 use crate::metrics::Metrics;
 use crate::net::{Budget, TokenKeys};
 use crate::passwords::Passwords;
+use crate::refused_batches::RefusedBatches;
 use crate::session::Session;
 use crate::settings::Settings;
 
@@ -38,6 +39,8 @@ pub(crate) struct Shared {
     backend: Arc<dyn Backend>,
     pub settings: Settings,
     pub budget: Budget,
+    /// For answering requests that have many entries.
+    pub entry_budget: Budget,
     /// For clients that have not logged in, so that strangers take no memory from others.
     pub login_budget: Budget,
     /// For those of them that show a long token. Each address has only a few permits.
@@ -49,6 +52,7 @@ pub(crate) struct Shared {
     pub tracer: Tracer,
     pub passwords: Passwords,
     pub login_log: LogLimit,
+    pub limit_log: LogLimit,
     pub audit: Audit,
     failed_logins: Mutex<FailedLogins>,
     fetch_sessions: Mutex<Sessions>,
@@ -70,6 +74,7 @@ impl Shared {
             tracer: backend.tracer(),
             backend,
             budget,
+            entry_budget: Budget::new(memory, settings.request_memory_wait_max),
             login_budget: Budget::new(LOGIN_MEMORY_BYTES, settings.request_memory_wait_max),
             token_limit: ConnectionLimit::new(TOKEN_PERMITS, TOKEN_PERMITS_PER_ADDRESS),
             token_keys: settings.tokens.clone().map(|tokens| Arc::new(TokenKeys::new(tokens))),
@@ -78,6 +83,7 @@ impl Shared {
             metrics,
             passwords: Passwords::default(),
             login_log: LogLimit::default(),
+            limit_log: LogLimit::default(),
             audit: Audit::default(),
             failed_logins: Mutex::default(),
             fetch_sessions: Mutex::new(Sessions::new(limits)),
@@ -100,7 +106,7 @@ impl Shared {
         self.failed_logins.lock().count(address, now)
     }
 
-    fn now(&self) -> Moment {
+    pub fn now(&self) -> Moment {
         Moment::default() + self.started.elapsed()
     }
 }
@@ -125,6 +131,7 @@ pub(crate) struct Client {
     /// The client's address.
     pub peer: SocketAddr,
     pub session: Session,
+    pub refused_batches: Mutex<RefusedBatches>,
 }
 
 impl Client {

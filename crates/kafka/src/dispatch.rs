@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use futures_util::future::BoxFuture;
 use klamm_trace::{Kind, Span, within};
+use klamm_types::ErrorCode;
 use klamm_wire::ApiKey;
 
 use crate::context::Client;
@@ -58,64 +59,93 @@ pub(crate) fn answer_raw_message(client: Arc<Client>, frame: Frame) -> BoxFuture
 fn perform(client: Arc<Client>, request: Request, served: Served) -> BoxFuture<'static, Answer> {
     Box::pin(async move {
         let (client, request, began) = (client.as_ref(), &request, Instant::now());
-        let answer = match request.key {
-            ApiKey::ApiVersions => api::api_versions::answer(client, request, served),
-            ApiKey::Metadata => api::metadata::metadata(client, request),
-            ApiKey::DescribeCluster => api::metadata::describe_cluster(client, request),
-            ApiKey::DescribeTopicPartitions => api::describe_topic_partitions::answer(client, request),
-            ApiKey::SaslHandshake => api::sasl::handshake(client, request),
-            ApiKey::SaslAuthenticate => api::sasl::authenticate(client, request).await,
-            ApiKey::DescribeUserScramCredentials => api::users::describe(client, request),
-            ApiKey::AlterUserScramCredentials => api::users::alter(client, request).await,
-            ApiKey::DescribeAcls => api::acls::describe(client, request),
-            ApiKey::CreateAcls => api::acls::create(client, request).await,
-            ApiKey::DeleteAcls => api::acls::delete(client, request).await,
-            ApiKey::DescribeConfigs => api::describe_configs::describe(client, request),
-            ApiKey::DescribeLogDirs => api::replicas::describe_directory(client, request).await,
-            ApiKey::ListConfigResources => api::describe_configs::list(client, request),
-            ApiKey::Fetch => api::fetch::answer(client, request).await,
-            ApiKey::ListOffsets => api::offsets::list(client, request).await,
-            ApiKey::OffsetForLeaderEpoch => api::offsets::epoch_ends(client, request).await,
-            ApiKey::CreateTopics => api::topic_changes::create(client, request).await,
-            ApiKey::DeleteTopics => api::topic_changes::delete(client, request).await,
-            ApiKey::DeleteRecords => api::delete_records::answer(client, request).await,
-            ApiKey::CreatePartitions => api::topic_changes::add_partitions(client, request).await,
-            ApiKey::AlterConfigs => api::alter_configs::replace(client, request).await,
-            ApiKey::IncrementalAlterConfigs => api::alter_configs::change(client, request).await,
-            ApiKey::ElectLeaders => api::elect_leaders::answer(client, request).await,
-            ApiKey::ListPartitionReassignments => api::replicas::list_moves(request),
-            ApiKey::InitProducerId => api::produce::init_producer_id(client, request).await,
-            ApiKey::AddPartitionsToTxn => api::transactions::add_partitions(client, request).await,
-            ApiKey::AddOffsetsToTxn => api::transactions::add_offsets(client, request).await,
-            ApiKey::EndTxn => api::transactions::end(client, request).await,
-            ApiKey::TxnOffsetCommit => api::transaction_offsets::commit(client, request).await,
-            ApiKey::WriteTxnMarkers => api::transaction_admin::write_markers(client, request).await,
-            ApiKey::DescribeProducers => api::transaction_admin::describe_producers(client, request).await,
-            ApiKey::DescribeTransactions => api::transaction_admin::describe(client, request).await,
-            ApiKey::ListTransactions => api::transaction_admin::list(client, request).await,
-            ApiKey::FindCoordinator => api::coordinator::find(client, request),
-            ApiKey::JoinGroup => api::group_members::join(client, request).await,
-            ApiKey::SyncGroup => api::group_members::sync(client, request).await,
-            ApiKey::Heartbeat => api::group_members::heartbeat(client, request).await,
-            ApiKey::LeaveGroup => api::group_members::leave(client, request).await,
-            ApiKey::OffsetCommit => api::group_offsets::commit(client, request).await,
-            ApiKey::OffsetFetch => api::group_offsets::fetch(client, request).await,
-            ApiKey::OffsetDelete => api::group_offsets::delete(client, request).await,
-            ApiKey::DescribeGroups => api::groups::describe(client, request).await,
-            ApiKey::ListGroups => api::groups::list(client, request).await,
-            ApiKey::DeleteGroups => api::groups::delete(client, request).await,
-            ApiKey::ConsumerGroupHeartbeat => api::group_members::consumer_heartbeat(client, request).await,
-            ApiKey::ConsumerGroupDescribe => api::groups::describe_consumer_groups(client, request).await,
-            ApiKey::DescribeQuorum => api::quorum::describe(client, request).await,
-            ApiKey::UpdateFeatures => api::features::update(client, request).await,
-            ApiKey::AddRaftVoter => api::quorum::add_voter(client, request).await,
-            ApiKey::RemoveRaftVoter => api::quorum::remove_voter(client, request).await,
-            key => Err(RequestError::NotServed(key)),
+        let answer = loop {
+            match handle(client, request, served).await {
+                Err(RequestError::NeedsMemory { entries }) => request.entry_memory.reserve(entries).await?,
+                answer => break answer,
+            }
         };
+        log_limit_refusal(client, request.key, &answer);
         count(client, request.key, began, &answer);
         audit::log(client, request, &answer);
         answer
     })
+}
+
+async fn handle(client: &Client, request: &Request, served: Served) -> Answer {
+    match request.key {
+        ApiKey::ApiVersions => api::api_versions::answer(client, request, served),
+        ApiKey::Metadata => api::metadata::metadata(client, request),
+        ApiKey::DescribeCluster => api::metadata::describe_cluster(client, request),
+        ApiKey::DescribeTopicPartitions => api::describe_topic_partitions::answer(client, request),
+        ApiKey::SaslHandshake => api::sasl::handshake(client, request),
+        ApiKey::SaslAuthenticate => api::sasl::authenticate(client, request).await,
+        ApiKey::DescribeUserScramCredentials => api::users::describe(client, request),
+        ApiKey::AlterUserScramCredentials => api::users::alter(client, request).await,
+        ApiKey::DescribeAcls => api::acls::describe(client, request),
+        ApiKey::CreateAcls => api::acls::create(client, request).await,
+        ApiKey::DeleteAcls => api::acls::delete(client, request).await,
+        ApiKey::DescribeConfigs => api::describe_configs::describe(client, request),
+        ApiKey::DescribeLogDirs => api::replicas::describe_directory(client, request).await,
+        ApiKey::ListConfigResources => api::describe_configs::list(client, request),
+        ApiKey::Fetch => api::fetch::answer(client, request).await,
+        ApiKey::ListOffsets => api::offsets::list(client, request).await,
+        ApiKey::OffsetForLeaderEpoch => api::offsets::epoch_ends(client, request).await,
+        ApiKey::CreateTopics => api::topic_changes::create(client, request).await,
+        ApiKey::DeleteTopics => api::topic_changes::delete(client, request).await,
+        ApiKey::DeleteRecords => api::delete_records::answer(client, request).await,
+        ApiKey::CreatePartitions => api::topic_changes::add_partitions(client, request).await,
+        ApiKey::AlterConfigs => api::alter_configs::replace(client, request).await,
+        ApiKey::IncrementalAlterConfigs => api::alter_configs::change(client, request).await,
+        ApiKey::ElectLeaders => api::elect_leaders::answer(client, request).await,
+        ApiKey::ListPartitionReassignments => api::replicas::list_moves(request),
+        ApiKey::InitProducerId => api::produce::init_producer_id(client, request).await,
+        ApiKey::AddPartitionsToTxn => api::transactions::add_partitions(client, request).await,
+        ApiKey::AddOffsetsToTxn => api::transactions::add_offsets(client, request).await,
+        ApiKey::EndTxn => api::transactions::end(client, request).await,
+        ApiKey::TxnOffsetCommit => api::transaction_offsets::commit(client, request).await,
+        ApiKey::WriteTxnMarkers => api::transaction_admin::write_markers(client, request).await,
+        ApiKey::DescribeProducers => api::transaction_admin::describe_producers(client, request).await,
+        ApiKey::DescribeTransactions => api::transaction_admin::describe(client, request).await,
+        ApiKey::ListTransactions => api::transaction_admin::list(client, request).await,
+        ApiKey::FindCoordinator => api::coordinator::find(client, request),
+        ApiKey::JoinGroup => api::group_members::join(client, request).await,
+        ApiKey::SyncGroup => api::group_members::sync(client, request).await,
+        ApiKey::Heartbeat => api::group_members::heartbeat(client, request).await,
+        ApiKey::LeaveGroup => api::group_members::leave(client, request).await,
+        ApiKey::OffsetCommit => api::group_offsets::commit(client, request).await,
+        ApiKey::OffsetFetch => api::group_offsets::fetch(client, request).await,
+        ApiKey::OffsetDelete => api::group_offsets::delete(client, request).await,
+        ApiKey::DescribeGroups => api::groups::describe(client, request).await,
+        ApiKey::ListGroups => api::groups::list(client, request).await,
+        ApiKey::DeleteGroups => api::groups::delete(client, request).await,
+        ApiKey::ConsumerGroupHeartbeat => api::group_members::consumer_heartbeat(client, request).await,
+        ApiKey::ConsumerGroupDescribe => api::groups::describe_consumer_groups(client, request).await,
+        ApiKey::DescribeQuorum => api::quorum::describe(client, request).await,
+        ApiKey::UpdateFeatures => api::features::update(client, request).await,
+        ApiKey::AddRaftVoter => api::quorum::add_voter(client, request).await,
+        ApiKey::RemoveRaftVoter => api::quorum::remove_voter(client, request).await,
+        key => Err(RequestError::NotServed(key)),
+    }
+}
+
+/// Most of these responses have no field for a message, so the log names the setting.
+fn log_limit_refusal(client: &Client, key: ApiKey, answer: &Answer) {
+    let (refused, setting) = match key {
+        ApiKey::JoinGroup | ApiKey::ConsumerGroupHeartbeat | ApiKey::OffsetCommit | ApiKey::TxnOffsetCommit => {
+            ("group", "klamm.max.groups")
+        }
+        ApiKey::InitProducerId => ("transactional id", "klamm.max.transactional.ids"),
+        _ => return,
+    };
+    if let Ok(Reply::Frame(_, errors)) = answer
+        && errors
+            .names()
+            .is_some_and(|names| names.contains(ErrorCode::PolicyViolation.name()))
+        && let Some(missed) = client.shared.limit_log.may_log()
+    {
+        tracing::warn!(peer = %client.peer, missed, "refused a new {refused}: the limit {setting} is reached");
+    }
 }
 
 fn count(client: &Client, key: ApiKey, began: Instant, answer: &Answer) {

@@ -2,7 +2,8 @@
 //! broker's types.
 //!
 //! It decides nothing that other brokers must agree on. The broker does that, behind
-//! [`klamm_broker::backend::Backend`]. Between requests it remembers only what consumers fetch, in `fetch_sessions`.
+//! [`klamm_broker::backend::Backend`]. Between requests it remembers only what consumers fetch, in `fetch_sessions`,
+//! and batches for unknown partitions, in `refused_batches`.
 //! [`advertised`] lists the APIs and versions that are served.
 //!
 //! ```text
@@ -22,6 +23,7 @@ mod logins;
 mod metrics;
 mod net;
 mod passwords;
+mod refused_batches;
 mod session;
 mod settings;
 mod topics;

@@ -28,6 +28,7 @@ pub struct Reader<'a> {
     end: usize,
     /// How many more array elements this message may have.
     elements_left: usize,
+    elements_read: usize,
 }
 
 impl<'a> Reader<'a> {
@@ -37,12 +38,18 @@ impl<'a> Reader<'a> {
             position: 0,
             end: frame.len(),
             elements_left: ELEMENTS_MAX,
+            elements_read: 0,
         }
     }
 
     /// The number of unread bytes. Kafka allows surplus bytes after a message.
     pub fn remaining(&self) -> usize {
         self.end - self.position
+    }
+
+    /// The total number of elements in the arrays read so far, including arrays of numbers.
+    pub fn elements_read(&self) -> usize {
+        self.elements_read
     }
 
     fn take(&mut self, length: usize) -> Result<&'a [u8]> {
@@ -173,6 +180,7 @@ impl<'a> Reader<'a> {
         if needed > left {
             return Err(DecodeError::Truncated { needed, left });
         }
+        self.elements_read += count;
         Ok(Some(count))
     }
 

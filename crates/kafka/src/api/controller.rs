@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use klamm_broker::backend::RequestError;
+use klamm_metadata::Image;
 use klamm_metadata_records::requests::{self, controller_reply, controller_request};
 use klamm_types::ErrorCode;
 
@@ -10,6 +11,8 @@ use crate::context::Client;
 
 /// The longest timeout that a client can set.
 const WAIT_MAX: Duration = Duration::from_secs(600);
+/// How many more topics or partitions a request may name than the cluster has.
+const EXTRA_ENTRIES_MAX: usize = 10_000;
 
 /// The client's timeout. If it is zero or negative, the request is refused without an attempt. The answer would be a
 /// timeout anyway, and this way the client knows that nothing was changed.
@@ -76,13 +79,38 @@ pub(crate) async fn submit<R: Decided>(
     request: R,
     timeout: Duration,
 ) -> Result<R::Reply, RequestError> {
-    match client.metadata().submit(request.request(), timeout).await {
+    let request = request.request();
+    check_entries(&client.image(), &request)?;
+    match client.metadata().submit(request, timeout).await {
         // To clients every broker is the controller, so this error would confuse them. A timeout makes them try again.
         Err(error) if error.code == ErrorCode::NotController => Err(timed_out("no controller has answered")),
         Err(error) if error.code == ErrorCode::RequestTimedOut => Err(timed_out(&error.message)),
         Ok(reply) => R::reply(reply).ok_or_else(wrong_reply),
         Err(error) => Err(error),
     }
+}
+
+/// The controller writes a message for each bad entry. A reply that is too large to deliver would be requested again and
+/// again until the timeout.
+fn check_entries(image: &Image, request: &controller_request::Request) -> Result<(), RequestError> {
+    use controller_request::Request;
+    let partitions = || image.topics().values().map(|topic| topic.partitions.len()).sum();
+    let (named, existing) = match request {
+        Request::CreateTopics(request) => (request.topics.len(), 0),
+        Request::CreatePartitions(request) => (request.topics.len(), image.topics().len()),
+        Request::DeleteTopics(request) => (request.topics.len(), image.topics().len()),
+        Request::ElectLeaders(request) => (request.partitions.len(), partitions()),
+        Request::OperatorElect(request) => (request.elections.len(), partitions()),
+        _ => return Ok(()),
+    };
+    let max = existing + EXTRA_ENTRIES_MAX;
+    if named <= max {
+        return Ok(());
+    }
+    Err(RequestError {
+        code: ErrorCode::PolicyViolation,
+        message: format!("Excessively large number of partitions per request. At most {max} entries are allowed."),
+    })
 }
 
 /// Kafka's own words come first, because scripts search for them.

@@ -86,7 +86,7 @@ fn delete(
     let state = topic.partition(partition.partition);
     let leads = state.is_some_and(|state| state.leader == Some(own));
     // Any other broker answers NOT_LEADER_OR_FOLLOWER first.
-    if leads && !image.effective_config(&topic.name).cleanup_delete {
+    if leads && (!image.effective_config(&topic.name).cleanup_delete || image.is_protected(&topic.name)) {
         return refused(ErrorCode::PolicyViolation);
     }
     let mut replicas = state.iter().flat_map(|state| &state.replicas);

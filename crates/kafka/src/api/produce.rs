@@ -72,7 +72,13 @@ struct TopicPart {
 /// Passes the batches to the broker in order.
 pub(crate) async fn start(client: Arc<Client>, request: Request) -> Result<BoxFuture<'static, Answer>, RequestError> {
     let body = request.body();
-    let produce: ProduceRequest<'_> = request.decode(&body)?;
+    let produce: ProduceRequest<'_> = match request.decode(&body) {
+        Err(RequestError::NeedsMemory { entries }) => {
+            request.entry_memory.reserve(entries).await?;
+            request.decode(&body)?
+        }
+        decoded => decoded?,
+    };
     let named = produce.topic_data.iter();
     check_partitions(named.map(|topic| (topic.name, topic.partition_data.len())))?;
     let (image, access) = (client.image(), client.access());
@@ -99,7 +105,7 @@ pub(crate) async fn start(client: Arc<Client>, request: Request) -> Result<BoxFu
         let mut parts = Vec::with_capacity(topic.partition_data.len());
         for (at, data) in topic.partition_data.iter().enumerate() {
             if last.get(&(topic.name, topic.topic_id.0, data.index)) == Some(&(topic_at, at)) {
-                parts.push(start_partition(&client, &rules, found, data).await);
+                parts.push(start_partition(&client, &rules, key, found, data).await);
             }
         }
         if !parts.is_empty() {
@@ -171,6 +177,7 @@ fn acks(acks: i16) -> Option<Acks> {
 async fn start_partition(
     client: &Client,
     rules: &Rules,
+    key: TopicKey<'_>,
     topic: Result<&Topic, ErrorCode>,
     data: &PartitionProduceData,
 ) -> Part {
@@ -184,7 +191,7 @@ async fn start_partition(
         return part;
     }
     let found = topic.and_then(|found| Ok((found, topics::partition(found, data.index)?)));
-    let (found, partition) = match found {
+    let (found, partition) = match keep_order(client, key, found, data) {
         Ok(found) => found,
         Err(code) => {
             part.outcome = Outcome::Refused(refusal(code));
@@ -207,6 +214,35 @@ async fn start_partition(
         }
     }
     part
+}
+
+/// Remembers a batch whose partition is unknown, and refuses the batches that would overtake it.
+fn keep_order<'t>(
+    client: &Client,
+    key: TopicKey<'_>,
+    found: Result<(&'t Topic, TopicPartition), ErrorCode>,
+    data: &PartitionProduceData,
+) -> Result<(&'t Topic, TopicPartition), ErrorCode> {
+    let mut refused = client.refused_batches.lock();
+    if found.is_ok() && refused.is_empty() {
+        return found;
+    }
+    let Some(Ok(header)) = data.records.as_ref().map(|records| BatchHeader::parse(records)) else {
+        return found;
+    };
+    let now = client.shared.now();
+    match found {
+        // A producer may switch between the topic's name and its id.
+        Ok((topic, _)) => {
+            refused.check(TopicKey::Name(&topic.name), data.index, &header, now)?;
+            refused.check(TopicKey::Id(topic.id.0), data.index, &header, now)?;
+        }
+        Err(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId) => {
+            refused.note(key, data.index, &header, now)
+        }
+        Err(_) => {}
+    }
+    found
 }
 
 /// Checks what the request alone shows, in Kafka's order: the topic, the shape of the batch, then acks.

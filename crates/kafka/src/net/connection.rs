@@ -232,7 +232,7 @@ impl Connection {
             let most = self.client.shared.settings.request_memory_bytes_max / 4;
             frame.hold.grow_to(wanted.min(most)).await?;
         }
-        let (request, served) = Request::parse(frame.bytes, frame.hold)?;
+        let (request, served) = Request::parse(frame.bytes, frame.hold, &self.client.shared.entry_budget)?;
         self.client
             .session
             .admits(request.key, self.last_active.into_std())

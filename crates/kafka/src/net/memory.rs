@@ -15,6 +15,7 @@ const UNIT_BYTES: usize = 1024;
 #[derive(Clone, Debug)]
 pub(crate) struct Budget {
     units: Arc<Semaphore>,
+    units_total: usize,
     wait_max: Duration,
 }
 
@@ -28,6 +29,7 @@ impl Budget {
         let units = (bytes / UNIT_BYTES).clamp(1, u32::MAX as usize);
         Self {
             units: Arc::new(Semaphore::new(units)),
+            units_total: units,
             wait_max,
         }
     }
@@ -38,6 +40,19 @@ impl Budget {
             budget: self.clone(),
             permit: None,
         }
+    }
+
+    /// Reserves memory only if it is free now.
+    pub fn try_hold(&self, bytes: usize) -> Option<Hold> {
+        let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).ok()?;
+        Some(Hold {
+            permit: Some(self.units.clone().try_acquire_many_owned(units).ok()?),
+            budget: self.clone(),
+        })
+    }
+
+    pub fn total_bytes(&self) -> usize {
+        self.units_total * UNIT_BYTES
     }
 
     #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Networking: listeners, connections, frames, and the memory that they use.
 
 mod connection;
+mod entries;
 mod frame;
 mod memory;
 mod outgoing;

@@ -7,7 +7,8 @@ use crate::advertised;
 use crate::metrics::Errors;
 use crate::session::NotAdmitted;
 
-use super::memory::Hold;
+use super::entries::EntryMemory;
+use super::memory::{Budget, Exhausted, Hold};
 
 /// One request whose body is not decoded yet.
 #[derive(Debug)]
@@ -20,6 +21,7 @@ pub(crate) struct Request {
     client_id: Option<std::ops::Range<usize>>,
     /// Reserved memory, held until the request is answered.
     _hold: Hold,
+    pub entry_memory: EntryMemory,
 }
 
 /// Why a connection is closed instead of sending a response. Kafka has no general error response.
@@ -40,6 +42,11 @@ pub(crate) enum RequestError {
     },
     #[error("the request names too many partitions")]
     TooManyPartitions,
+    /// The caller reserves the memory and then decodes the request again.
+    #[error("no memory is reserved for the request's {entries} entries")]
+    NeedsMemory { entries: usize },
+    #[error(transparent)]
+    Memory(#[from] Exhausted),
     #[error("writing the answer to a {key} request")]
     Answer {
         key: ApiKey,
@@ -83,7 +90,8 @@ pub(crate) enum Served {
 impl Request {
     /// Decodes the header. As in Kafka, an API or version that is not served closes the connection, except for
     /// ApiVersions.
-    pub fn parse(bytes: Bytes, hold: Hold) -> Result<(Request, Served), RequestError> {
+    pub fn parse(bytes: Bytes, hold: Hold, entry_budget: &Budget) -> Result<(Request, Served), RequestError> {
+        let entry_memory = EntryMemory::new(entry_budget);
         let mut reader = Reader::new(&bytes);
         if let Some(request) = unknown_api_versions(&bytes)? {
             let (version, correlation_id) = request;
@@ -97,6 +105,7 @@ impl Request {
                 body_at,
                 client_id: None,
                 _hold: hold,
+                entry_memory,
             };
             return Ok((request, Served::UnknownApiVersions));
         }
@@ -125,6 +134,7 @@ impl Request {
                 body_at,
                 client_id,
                 _hold: hold,
+                entry_memory,
             },
             Served::Yes,
         ))
@@ -141,12 +151,20 @@ impl Request {
     }
 
     /// Decodes the body. Surplus bytes after it are ignored, because librdkafka sends three.
+    ///
+    /// A handler must call this before it has any effect: after [`RequestError::NeedsMemory`], the handler runs again.
     pub fn decode<'a, M: Decode<'a>>(&self, body: &'a Bytes) -> Result<M, RequestError> {
-        M::from_bytes(body, self.version).map_err(|source| RequestError::Body {
+        let mut reader = Reader::new(body);
+        let message = M::decode(&mut reader, self.version).map_err(|source| RequestError::Body {
             key: self.key,
             version: self.version,
             source,
-        })
+        })?;
+        let entries = reader.elements_read();
+        match self.entry_memory.try_reserve(entries) {
+            true => Ok(message),
+            false => Err(RequestError::NeedsMemory { entries }),
+        }
     }
 
     /// Encodes the response in the version of the request.
@@ -157,7 +175,11 @@ impl Request {
     /// Encodes the response in another version, for ApiVersions.
     pub fn answer_in<R: Response>(&self, response: &R, version: i16) -> Answer {
         match klamm_wire::encode_response(response, version, self.correlation_id) {
-            Ok(frame) => Ok(Reply::Frame(frame.into_segments(), Errors::of(response))),
+            Ok(frame) => {
+                let mut segments = frame.into_segments();
+                self.entry_memory.attach_to(&mut segments);
+                Ok(Reply::Frame(segments, Errors::of(response)))
+            }
             Err(source) => Err(RequestError::Answer { key: self.key, source }),
         }
     }

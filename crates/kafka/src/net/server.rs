@@ -284,6 +284,7 @@ impl Acceptor {
             local: ends.local,
             peer: ends.peer,
             session,
+            refused_batches: Default::default(),
         })
     }
 

@@ -112,6 +112,32 @@ async fn unknown_topics_and_partitions() {
 }
 
 #[tokio::test]
+async fn no_batch_overtakes_one_that_arrived_before_its_topic() {
+    for (version, unknown) in [(9, 3), (13, 100)] {
+        let front = front().await;
+        let mut client = front.client().await;
+        let mut send = async |sequence: i32| {
+            // These bytes hold the producer id, its epoch and the sequence. The fake broker ignores the checksum.
+            let mut records = batch(b"v").to_vec();
+            records[43..53].fill(0);
+            records[53..57].copy_from_slice(&sequence.to_be_bytes());
+            let mut request = produce_of("new", 0, records.into(), -1);
+            if version >= 13 {
+                request.topic_data[0].name = "";
+                request.topic_data[0].topic_id = Uuid::from_u128(9);
+            }
+            codes(&client.call(&request, version).await)[0].1
+        };
+        assert_eq!([send(0).await, send(1).await], [unknown; 2]);
+        front.fake.with(|state| state.world.topic("new", 9, &[Part::of(&[1])]));
+        for (sequence, code) in [(2, 3), (1, 3), (0, 0), (1, 0), (2, 0)] {
+            assert_eq!(send(sequence).await, code, "version {version}, sequence {sequence}");
+        }
+        assert_eq!(front.fake.with(|state| state.handed.len()), 3);
+    }
+}
+
+#[tokio::test]
 async fn the_shape_of_the_request_is_checked_in_order() {
     let front = front().await;
     // Null and empty records, no batch at all, old magic.
