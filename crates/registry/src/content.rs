@@ -12,6 +12,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// In the metadata of a schema, the number of its version. Schemas that differ only in this are the same.
 const VERSION_PROPERTY: &str = "confluent:version";
 
+/// An allowance for the memory of one parsed JSON value, beyond its text.
+const VALUE_BYTES: usize = 128;
+
 /// A schema without its place.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -107,6 +110,21 @@ pub fn or_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(dese
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
+/// An upper bound on the number of values nested in a JSON text, found without parsing the text.
+pub fn count_values(json: &[u8]) -> usize {
+    let (mut count, mut in_string, mut is_escaped) = (0, false, false);
+    for byte in json {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => in_string = !in_string,
+            b'{' | b'[' | b',' if !in_string => count += 1,
+            _ => {}
+        }
+    }
+    count
+}
+
 /// Names a content in all registries: the MD5 hash of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Guid(pub [u8; 16]);
@@ -144,7 +162,7 @@ impl Content {
     /// About as many bytes as it takes in memory.
     pub fn size(&self) -> usize {
         let others = serde_json::to_vec(&(&self.references, &self.metadata, &self.rule_set));
-        self.schema.len() + others.map_or(0, |others| others.len())
+        self.schema.len() + others.map_or(0, |others| others.len() + count_values(&others) * VALUE_BYTES)
     }
 
     pub fn guid(&self) -> Guid {
@@ -251,7 +269,8 @@ impl RuleSet {
     #[must_use]
     pub fn merge(self, later: &RuleSet) -> RuleSet {
         let merge = |mut rules: Vec<Rule>, later: &[Rule]| {
-            rules.retain(|rule| later.iter().all(|other| other.name != rule.name));
+            let replaced: BTreeSet<_> = later.iter().map(|rule| &rule.name).collect();
+            rules.retain(|rule| !replaced.contains(&rule.name));
             rules.extend_from_slice(later);
             rules
         };

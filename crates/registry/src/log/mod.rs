@@ -13,6 +13,7 @@
 //!
 //! As long as no other node writes, the first step is not repeated.
 
+mod cluster;
 mod reader;
 mod writer;
 
@@ -27,9 +28,11 @@ use tokio::time::{sleep, timeout};
 
 use crate::aside::aside;
 use crate::error::RegistryError;
-use crate::state::State;
+use crate::record::Record;
 use crate::state::decide::Decision;
+use crate::state::{State, retire_ids};
 use crate::subject::DEFAULT_CONTEXT;
+use cluster::{ClusterSettings, IdRecorder};
 use reader::Reader;
 use writer::Claim;
 
@@ -49,6 +52,7 @@ pub struct Log {
     reader: tokio::sync::Mutex<Reader>,
     /// Locked while this node writes.
     claim: tokio::sync::Mutex<Option<Claim>>,
+    ids: Arc<IdRecorder>,
 }
 
 /// What was read so far.
@@ -73,6 +77,7 @@ impl Log {
             known: Mutex::default(),
             reader: tokio::sync::Mutex::default(),
             claim: tokio::sync::Mutex::default(),
+            ids: Arc::default(),
         }
     }
 
@@ -101,6 +106,11 @@ impl Log {
         // Another request may have read to the end while this one waited.
         if !reader.has_read_since(asked) {
             reader.read(&self.client()?, &self.known, None).await?;
+            // An older node or a mirroring tool may have written ids without recording them.
+            self.ids.see(self.known().highest_id_of_any_context());
+            if self.ids.is_behind() {
+                tokio::spawn(Arc::clone(&self.ids).record(self.client()?));
+            }
         }
         Ok(self.known())
     }
@@ -108,7 +118,13 @@ impl Log {
     /// Writes what `decide` returns. Returns its reply once that is in the topic.
     pub async fn write<T: Send + 'static>(&self, decide: Decide<T>) -> Result<T, RegistryError> {
         let written = timeout(PATIENCE, self.write_until_done(&decide)).await;
-        written.unwrap_or_else(|_| Err(unavailable("writing took too long")))
+        let reply = written.unwrap_or_else(|_| Err(unavailable("writing took too long")))?;
+        if self.ids.is_behind()
+            && let Ok(client) = self.client()
+        {
+            Arc::clone(&self.ids).record(client).await;
+        }
+        Ok(reply)
     }
 
     async fn write_until_done<T: Send + 'static>(&self, decide: &Decide<T>) -> Result<T, RegistryError> {
@@ -141,6 +157,18 @@ impl Log {
         self.known.lock().fence == Some(claim.fence)
     }
 
+    /// Reads through the claim's last record. Fails if another node has taken over.
+    async fn catch_up(&self, claim: &Claim) -> Result<Arc<State>, RegistryError> {
+        let mut reader = self.reader.lock().await;
+        reader.read(&self.client()?, &self.known, Some(claim.last)).await?;
+        if !self.is_newest(claim) {
+            return Err(unavailable("another node is writing"));
+        }
+        let state = self.known();
+        self.ids.see(state.highest_id_of_any_context());
+        Ok(state)
+    }
+
     /// Decides and writes once. The claim comes back with the outcome if it can be used again. `uncertain`: what an earlier
     /// attempt has sent without learning whether it was written.
     async fn attempt<T: Send + 'static>(
@@ -153,13 +181,19 @@ impl Log {
             Some(claim) => claim,
             None => Claim::new(&self.client()?, self.known().fence(DEFAULT_CONTEXT)).await?,
         };
-        let mut reader = self.reader.lock().await;
-        reader.read(&self.client()?, &self.known, Some(claim.last)).await?;
-        drop(reader);
-        if !self.is_newest(&claim) {
-            return Err(unavailable("another node is writing"));
+        let settings = ClusterSettings::read(&self.client()?).await?;
+        let mut state = self.catch_up(&claim).await?;
+        // A new topic has lost all ids, even if this node remembers some of them.
+        let kept = if claim.fence == Offset(0) {
+            0
+        } else {
+            state.highest_id_of_any_context()
+        };
+        if settings.highest_id > kept {
+            let retired = [retire_ids(settings.highest_id)];
+            claim.append(&retired).await.map_err(|failed| failed.error)?;
+            state = self.catch_up(&claim).await?;
         }
-        let state = self.known();
         // What was sent before the claim can't arrive any more.
         if let Some(decision) = uncertain.take()
             && state.has(&decision.records)
@@ -170,14 +204,28 @@ impl Log {
             Ok(decision) => decision,
             Err(refused) => return Ok((claim, Err(refused))),
         };
+        if let Err(refused) = self.known().check_room(&decision.records, settings.size_max) {
+            return Ok((claim, Err(refused)));
+        }
         match claim.append(&decision.records).await {
-            Ok(()) => Ok((claim, Ok(decision.reply))),
+            Ok(()) => {
+                self.ids.see(highest_id(&decision.records));
+                Ok((claim, Ok(decision.reply)))
+            }
             Err(failed) => {
                 *uncertain = failed.may_have_had_effect.then_some(decision);
                 Err(failed.error)
             }
         }
     }
+}
+
+fn highest_id(records: &[Record]) -> u32 {
+    let ids = records.iter().filter_map(|record| match record {
+        Record::Schema { value, .. } => value.as_ref().map(|registered| registered.id),
+        _ => None,
+    });
+    ids.max().unwrap_or(0)
 }
 
 /// Reading and comparing schemas may take a while, during which other requests go on.

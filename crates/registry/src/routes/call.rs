@@ -16,7 +16,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use crate::content::{Metadata, Reference, RuleSet};
+use crate::content::{Metadata, Reference, RuleSet, count_values};
 use crate::error::RegistryError;
 use crate::permits::Permits;
 use crate::registry::Registry;
@@ -26,6 +26,8 @@ use crate::subject::{self, DEFAULT_CONTEXT};
 
 const CONTENT: HeaderValue = HeaderValue::from_static("application/vnd.schemaregistry.v1+json");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
+/// A value of three bytes can take hundreds once it is parsed. The schema is a single string, so it counts once.
+const BODY_VALUES_MAX: usize = 20_000;
 
 pub type Answer = Result<Response, RegistryError>;
 
@@ -227,6 +229,10 @@ impl<T: DeserializeOwned> FromRequest<Arc<Registry>> for Json<T> {
         let bytes = bytes.map_err(|error: BytesRejection| {
             refusal(error.status(), u32::from(error.status().as_u16()), &error.body_text())
         })?;
+        if count_values(&bytes) > BODY_VALUES_MAX {
+            let text = format!("the body has more than {BODY_VALUES_MAX} JSON values");
+            return Err(refusal(StatusCode::PAYLOAD_TOO_LARGE, 413, &text));
+        }
         let read = serde_json::from_slice(&bytes).map(Json);
         read.map_err(|error| {
             let reason = format!("reading the body: {error}");
@@ -283,9 +289,10 @@ pub fn answer(value: impl Serialize) -> Answer {
     Ok(axum::Json(value).into_response())
 }
 
-/// The text of a schema alone.
-pub fn raw(text: String) -> Answer {
-    Ok(([(CONTENT_TYPE, JSON)], Body::from(text)).into_response())
+/// A body that is already encoded, such as the text of a schema.
+pub fn raw(body: impl Into<Body>) -> Answer {
+    let body: Body = body.into();
+    Ok(([(CONTENT_TYPE, JSON)], body).into_response())
 }
 
 /// Gives JSON the name that the client prefers.

@@ -2,13 +2,22 @@
 
 use std::sync::Arc;
 
+use axum::BoxError;
+use axum::body::Body;
+use futures_util::{StreamExt, stream};
 use serde_json::json;
+use tokio::sync::Semaphore;
 
 use super::call::{Answer, Call, VersionResponse, answer, raw};
 use crate::content::Guid;
 use crate::error::RegistryError;
 use crate::state::{Found, State};
 use crate::subject;
+
+/// A longer list of schemas is streamed, so that no request copies the whole registry.
+const LIST_BYTES_MAX: usize = 1 << 20;
+/// Each streamed list keeps a snapshot of the state until its client has read the list.
+static STREAMS: Semaphore = Semaphore::const_new(16);
 
 pub async fn types(_: Call) -> Answer {
     answer(["JSON", "PROTOBUF", "AVRO"])
@@ -31,11 +40,37 @@ pub async fn list(call: Call) -> Answer {
         };
         state.versions(subject, filter).skip(skipped)
     });
+    let versions = call.page(versions);
+    let mut sizes = versions
+        .iter()
+        .map(|found| found.subject.len() + found.version.content.size());
+    if sizes.try_fold(LIST_BYTES_MAX, usize::checked_sub).is_none() {
+        return stream_list(call, state, versions);
+    }
     let mut all = Vec::new();
-    for found in call.page(versions) {
+    for found in versions {
         all.push(call.describe(&state, &found).await?);
     }
     answer(all)
+}
+
+/// Encodes each version only when the client is ready for it. `versions` must not be empty.
+fn stream_list(call: Call, state: Arc<State>, versions: Vec<Found>) -> Answer {
+    let permit = STREAMS.try_acquire().map_err(|_| RegistryError::Unavailable {
+        reason: "too many long lists are being sent; try again, or use offset and limit".to_owned(),
+    })?;
+    let shared = Arc::new((call, state, permit));
+    let items = stream::iter(versions).enumerate().then(move |(index, found)| {
+        let shared = Arc::clone(&shared);
+        async move {
+            let (call, state, _) = &*shared;
+            let version = call.describe(state, &found).await?;
+            let mut chunk = vec![if index == 0 { b'[' } else { b',' }];
+            serde_json::to_writer(&mut chunk, &version)?;
+            Ok::<_, BoxError>(chunk)
+        }
+    });
+    raw(Body::from_stream(items.chain(stream::iter([Ok(vec![b']'])]))))
 }
 
 /// The versions in this state with the id in the path that the client may read.

@@ -90,6 +90,7 @@ pub async fn mode(call: Call) -> Answer {
     check_read(&call, scope.as_deref())?;
     answer_mode(match (state.own_mode(scope.as_deref()), scope) {
         (_, scope) if call.flag("defaultToGlobal") => state.mode(scope.as_deref()),
+        (_, scope) if state.mode(scope.as_deref()) == Mode::ReadOnlyOverride => Mode::ReadOnlyOverride,
         (Some(own), _) => own,
         (None, None) => Mode::ReadWrite,
         (None, Some(subject)) => return Err(RegistryError::NoMode { subject }),

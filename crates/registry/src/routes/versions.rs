@@ -1,5 +1,6 @@
 //! The versions of a subject.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::call::{Answer, Call, answer, raw};
@@ -63,7 +64,7 @@ pub async fn with_metadata(call: Call) -> Answer {
     let state = call.registry.log.read().await?;
     let subject = call.subject(&state)?;
     call.check_read(&subject)?;
-    let wanted: Vec<_> = call.all("key").zip(call.all("value")).collect();
+    let wanted: BTreeSet<_> = call.all("key").zip(call.all("value")).collect();
     let has_all = |found: &Found| {
         let metadata = found.version.content.metadata.as_ref();
         metadata.is_some_and(|metadata| {

@@ -5,27 +5,58 @@ use serde_json::Value;
 use super::State;
 use crate::content::Content;
 use crate::error::RegistryError;
-use crate::record::Settings;
+use crate::record::{Record, Settings};
 use crate::subject::DEFAULT_CONTEXT;
 
-/// The total size of schemas, settings and modes. Every node keeps them in memory.
-pub const SIZE_MAX: usize = 256 << 20;
 /// Deleted contexts count, since their highest ids are kept.
 pub const CONTEXTS_MAX: usize = 10_000;
 /// An allowance for the bookkeeping of one version, mode or JSON object.
 const ENTRY_BYTES: usize = 512;
 
 impl State {
-    pub(super) fn check_room(&self, added_bytes: usize) -> Result<(), RegistryError> {
-        if added_bytes == 0 || self.size + added_bytes <= SIZE_MAX {
+    /// Refuses records that would grow the total size of schemas, settings and modes beyond `size_max`.
+    pub fn check_room(&self, records: &[Record], size_max: usize) -> Result<(), RegistryError> {
+        let (mut removed, mut added) = (0, 0);
+        for record in records {
+            let (before, after) = self.sizes(record);
+            removed += before.unwrap_or(0);
+            added += after.unwrap_or(0);
+        }
+        if added <= removed || self.size + (added - removed) <= size_max {
             return Ok(());
         }
         Err(RegistryError::NotPermitted {
             reason: format!(
-                "schemas and settings are limited to {} MiB in total: delete unused subjects permanently",
-                SIZE_MAX >> 20
+                "the cluster setting klamm.schemas.max.bytes limits schemas and settings to {size_max} bytes: \
+                 raise the limit, or delete unused subjects permanently"
             ),
         })
+    }
+
+    /// The size of the entry that a record replaces, and the size of the new entry.
+    fn sizes(&self, record: &Record) -> (Option<usize>, Option<usize>) {
+        match record {
+            Record::Schema {
+                subject,
+                version,
+                value,
+            } => (
+                self.version(subject, *version)
+                    .map(|old| version_size(subject, &old.version.content)),
+                value.as_ref().map(|new| version_size(subject, &new.content)),
+            ),
+            Record::Settings { subject, value } => (
+                self.settings
+                    .get(subject)
+                    .map(|old| settings_size(subject.as_deref(), old)),
+                value.as_ref().map(|new| settings_size(subject.as_deref(), new)),
+            ),
+            Record::Mode { subject, value } => {
+                let size = mode_size(subject.as_deref());
+                (self.modes.get(subject).map(|_| size), value.map(|_| size))
+            }
+            Record::DeleteSubject { .. } | Record::Context { .. } | Record::Fence { .. } => (None, None),
+        }
     }
 
     pub(super) fn check_room_for_context(&self, context: &str) -> Result<(), RegistryError> {

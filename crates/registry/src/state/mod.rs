@@ -20,6 +20,19 @@ use limits::{mode_size, settings_size, version_size};
 pub use queries::{Filter, Found};
 pub use schemas::Schemas;
 
+/// A pseudo-context whose highest id applies to every context. Real contexts begin with a dot.
+const ALL_CONTEXTS: &str = "*";
+
+/// The record that retires all ids up to `highest` in every context, after their schemas were lost.
+pub fn retire_ids(highest: u32) -> Record {
+    // Older nodes ignore the pseudo-context, so the default context is named as well.
+    let contexts = [ALL_CONTEXTS, subject::DEFAULT_CONTEXT];
+    Record::Fence {
+        subject: Some(format!(":{ALL_CONTEXTS}:")),
+        highest_ids: contexts.map(|context| (context.to_owned(), highest)).into(),
+    }
+}
+
 /// A version of a subject.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version {
@@ -38,6 +51,8 @@ struct Ids {
     /// The versions that have each id. They have the same content.
     users: BTreeMap<u32, BTreeSet<(Arc<str>, i32)>>,
     by_guid: BTreeMap<Guid, u32>,
+    /// The reverse of `by_guid`, so that removing an id needs no scan.
+    guids: BTreeMap<u32, Vec<Guid>>,
     /// Never given again, also if its schema is gone.
     highest: u32,
 }
@@ -114,7 +129,8 @@ impl State {
                 (*id, content, *deleted) == (registered.id, &registered.content, registered.deleted)
             })
         };
-        records.iter().all(|record| match record {
+        let mut changed = self.clone();
+        let has_versions = records.iter().all(|record| match record {
             // One that contradicts the state would not change it either.
             Record::Schema {
                 subject,
@@ -122,11 +138,11 @@ impl State {
                 value: Some(value),
             } => is_registered(subject, *version, value),
             record => {
-                let mut changed = self.clone();
                 changed.apply(record.clone());
-                changed == *self
+                true
             }
-        })
+        });
+        has_versions && changed == *self
     }
 
     fn set_settings(&mut self, subject: Option<String>, value: Option<Settings>) {
@@ -175,7 +191,9 @@ impl State {
         }
         let ids = self.ids.entry(subject::split(&subject).0.to_owned()).or_default();
         ids.highest = ids.highest.max(id);
-        ids.by_guid.insert(guid, id);
+        if ids.by_guid.insert(guid, id) != Some(id) {
+            ids.guids.entry(id).or_default().push(guid);
+        }
         ids.users.entry(id).or_default().insert((subject.clone(), number));
         self.size += version_size(&subject, &version.content);
         let versions = self.subjects.entry(subject.clone()).or_default();
@@ -203,7 +221,11 @@ impl State {
         users.remove(&(subject.clone(), number));
         if users.is_empty() {
             ids.users.remove(&version.id);
-            ids.by_guid.retain(|_, id| *id != version.id);
+            for guid in ids.guids.remove(&version.id).unwrap_or_default() {
+                if ids.by_guid.get(&guid) == Some(&version.id) {
+                    ids.by_guid.remove(&guid);
+                }
+            }
         }
     }
 }

@@ -1,12 +1,13 @@
 //! What can be asked of the state.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 
 use super::compatibility::Level;
-use super::{State, Version};
+use super::{ALL_CONTEXTS, State, Version};
 use crate::content::Guid;
 use crate::error::RegistryError;
 use crate::record::{Mode, Settings};
@@ -74,10 +75,8 @@ impl State {
             Some(prefix) => (true, prefix.to_owned()),
             None => (false, prefix.strip_prefix(":.:").unwrap_or(prefix).to_owned()),
         };
-        let begins = move |subject: &str| match everywhere {
-            true => subject::split(subject).1.starts_with(&prefix),
-            false => subject.starts_with(&prefix),
-        };
+        let start = if everywhere { String::new() } else { prefix.clone() };
+        let begins = move |subject: &str| !everywhere || subject::split(subject).1.starts_with(&prefix);
         let admits = move |versions: &BTreeMap<i32, Arc<Version>>| {
             let deleted = versions.values().all(|version| version.deleted);
             match filter {
@@ -86,7 +85,10 @@ impl State {
                 Filter::OnlyDeleted => deleted,
             }
         };
-        let subjects = self.subjects.iter();
+        let subjects = self
+            .subjects
+            .range::<str, _>((Bound::Included(start.as_str()), Bound::Unbounded));
+        let subjects = subjects.take_while(move |(subject, _)| subject.starts_with(&start));
         let subjects = subjects.filter(move |(subject, versions)| begins(subject) && admits(versions));
         subjects.map(|(subject, _)| subject)
     }
@@ -137,7 +139,12 @@ impl State {
     }
 
     pub fn highest_id(&self, context: &str) -> u32 {
-        self.ids.get(context).map_or(0, |ids| ids.highest)
+        let highest = |context: &str| self.ids.get(context).map_or(0, |ids| ids.highest);
+        highest(context).max(highest(ALL_CONTEXTS))
+    }
+
+    pub fn highest_id_of_any_context(&self) -> u32 {
+        self.ids.values().map(|ids| ids.highest).max().unwrap_or(0)
     }
 
     /// The highest id of each context that has any.
@@ -196,10 +203,16 @@ impl State {
         settings
     }
 
+    /// The mode of the narrowest scope that has one, unless a wider scope has READONLY_OVERRIDE.
     pub fn mode(&self, subject: Option<&str>) -> Mode {
         let scopes = subject::scopes(subject);
-        let mode = scopes.iter().find_map(|scope| self.modes.get(scope));
-        mode.copied().unwrap_or(Mode::ReadWrite)
+        let mut modes = scopes.iter().filter_map(|scope| self.modes.get(scope)).copied();
+        // As in Confluent's registry, the default context's override reaches the other contexts too.
+        let overriding = modes
+            .clone()
+            .chain(self.own_mode(None))
+            .find(|mode| *mode == Mode::ReadOnlyOverride);
+        overriding.or(modes.next()).unwrap_or(Mode::ReadWrite)
     }
 
     /// The subject that is meant by this name: its alias, if it has one.

@@ -104,6 +104,13 @@ pub fn parse(state: &State, subject: &str, content: &Content) -> Result<Schema, 
     parse_and_measure(state, subject, content).map(|(schema, _)| schema)
 }
 
+/// How much referenced text [`parse`] reads for this schema, whether or not it succeeds.
+pub fn referenced_bytes(state: &State, subject: &str, content: &Content) -> usize {
+    let mut collected = Collected::default();
+    let _ = collected.add(state, subject, &content.references, 0);
+    collected.text_bytes
+}
+
 /// Also returns the length of the text, references included: each parsed schema has its own copy of them.
 fn parse_and_measure(state: &State, subject: &str, content: &Content) -> Result<(Schema, usize), RegistryError> {
     let mut collected = Collected {

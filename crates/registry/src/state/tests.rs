@@ -15,6 +15,8 @@ const ORDER_WITH_NOTE: &str = r#"{"type":"record","name":"Order","fields":[{"nam
 const ORDER_WITH_TIME: &str =
     r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"string"},{"name":"time","type":"long"}]}"#;
 
+const SIZE_MAX: usize = 256 << 20;
+
 #[derive(Default)]
 struct Story {
     state: State,
@@ -24,6 +26,7 @@ struct Story {
 impl Story {
     fn then<T>(&mut self, decided: Result<Decision<T>, RegistryError>) -> Result<T, RegistryError> {
         let Decision { records, reply } = decided?;
+        self.state.check_room(&records, SIZE_MAX)?;
         for record in records {
             // As the topic returns it.
             let (key, value) = record.to_bytes().unwrap();
@@ -232,7 +235,7 @@ fn modes_protect_schemas_and_let_others_in() {
         decided.records.contains(&story.state.fence(".")),
         "the ids of removed versions are not given again"
     );
-    story.state.size = limits::SIZE_MAX;
+    story.state.size = SIZE_MAX;
     assert_eq!(
         code(story.register("new", &avro(ORDER))),
         Err(42205),

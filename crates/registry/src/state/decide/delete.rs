@@ -1,5 +1,6 @@
 //! Deleting versions, subjects and contexts. What is deleted can still be read, until it is deleted for good.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::super::{Filter, Found, State};
@@ -27,9 +28,7 @@ pub fn delete_subject(state: &State, subject: &str, permanent: bool) -> Result<D
         });
     };
     state.check_writable(Some(subject))?;
-    for found in &versions {
-        state.check_unneeded(found, filter, |by| by != subject)?;
-    }
+    state.check_unneeded(&versions, filter, |by| by != subject)?;
     if !permanent {
         let records = vec![Record::DeleteSubject {
             subject: last.subject.clone(),
@@ -75,7 +74,7 @@ pub fn delete_version(
     } else {
         Filter::Present
     };
-    state.check_unneeded(&found, filter, |_| true)?;
+    state.check_unneeded(std::slice::from_ref(&found), filter, |_| true)?;
     if !permanent {
         let value = Registered {
             id: found.version.id,
@@ -127,22 +126,28 @@ fn removal(found: &Found) -> Record {
 }
 
 impl State {
-    /// Refuses to delete a version that others refer to.
+    /// Refuses to delete versions that others refer to. Only references from subjects that `counts` accepts matter.
     pub(super) fn check_unneeded(
         &self,
-        found: &Found,
+        versions: &[Found],
         filter: Filter,
         counts: impl Fn(&str) -> bool,
     ) -> Result<(), RegistryError> {
-        let mut referring = self.referring_to(&found.subject, found.number, filter);
-        match referring.find(|other| counts(&other.subject)) {
-            Some(other) => Err(RegistryError::Referenced {
-                subject: found.subject.to_string(),
-                version: found.number,
-                by: format!("version {} of the subject '{}'", other.number, other.subject),
-            }),
-            None => Ok(()),
+        let deleted: BTreeSet<_> = versions
+            .iter()
+            .map(|found| (subject::normalize(&found.subject), found.number))
+            .collect();
+        let subjects = self.subjects.keys().filter(|subject| counts(subject));
+        for other in subjects.flat_map(|subject| self.versions(subject, filter)) {
+            let references = other.version.content.references.iter();
+            let mut targets =
+                references.map(|target| (subject::beside(&other.subject, &target.subject), target.version));
+            if let Some((subject, version)) = targets.find(|target| deleted.contains(target)) {
+                let by = format!("version {} of the subject '{}'", other.number, other.subject);
+                return Err(RegistryError::Referenced { subject, version, by });
+            }
         }
+        Ok(())
     }
 
     /// What else goes when the last version of a subject is deleted for good.

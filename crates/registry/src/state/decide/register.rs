@@ -7,9 +7,8 @@ use klamm_serdes::{CompatibilityPolicy, Schema, SchemaType};
 use serde::Deserialize;
 
 use super::super::compatibility::policy;
-use super::super::limits::version_size;
 use super::super::queries::{flag, level, part};
-use super::super::schemas::Schemas;
+use super::super::schemas::{Schemas, referenced_bytes};
 use super::super::{Filter, Found, State, Version};
 use super::submitted::Submitted;
 use super::{Decision, Which};
@@ -17,6 +16,11 @@ use crate::content::{Content, Metadata, Reference, RuleSet};
 use crate::error::RegistryError;
 use crate::record::{Record, Registered, Settings};
 use crate::subject::{self, DEFAULT_CONTEXT};
+
+/// A lookup parses its schema once for each context that has the subject. This limits the total text.
+const LOOKUP_BYTES_MAX: usize = 32 << 20;
+/// Older versions are not compared once this many incompatibilities are known.
+const REASONS_MAX: usize = 100;
 
 /// A schema in a request.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -127,7 +131,6 @@ pub fn register(
         .or_else(|| state.id_of(context, sent_guid));
     let owner = known_id.and_then(|id| state.users(context, id).next());
     let content = content_to_store(state, schemas, submitted, owner);
-    state.check_room(version_size(subject, &content))?;
     state.check_room_for_context(context)?;
     let id = choose_id(state, subject, wanted, &content)?;
     Ok(Decision {
@@ -296,8 +299,15 @@ pub fn lookup(
         subjects.extend(others.filter(|other| state.has_subject(other, filter)));
     }
     let mut invalid = None;
+    let mut parsed_bytes = 0;
     for candidate in subjects {
+        if parsed_bytes > LOOKUP_BYTES_MAX {
+            return Err(RegistryError::NotPermitted {
+                reason: format!("too many contexts have the subject '{name}' to search them all: name the context"),
+            });
+        }
         let content = wanted.content(state, &candidate)?;
+        parsed_bytes += content.size() + referenced_bytes(state, &candidate, &content);
         let mut submitted = Submitted::new(state, &candidate, wanted, content);
         if candidate == subject {
             invalid = submitted.schema.clone().err();
@@ -373,6 +383,9 @@ fn incompatibilities(
         .filter(|found| value(&found.version.content) == value(content));
     let mut reasons = Vec::new();
     for found in compared.take(level.compared()) {
+        if reasons.len() >= REASONS_MAX {
+            break;
+        }
         match schemas.of(state, found) {
             Ok(older) => reasons.extend(level.incompatibilities(schema, found.number, &older, policy)),
             Err(error) => reasons.push(format!("Version {} can't be read: {error}", found.number)),

@@ -3,7 +3,6 @@
 use serde_json::Value;
 
 use super::super::compatibility::{Level, policy};
-use super::super::limits::{mode_size, settings_size};
 use super::super::queries::part;
 use super::super::{Filter, State};
 use super::Decision;
@@ -51,8 +50,6 @@ pub fn change_settings(
         settings.insert(name, value);
     }
     check(&settings)?;
-    let size_before = own.map_or(0, |own| settings_size(subject, own));
-    state.check_room(settings_size(subject, &settings).saturating_sub(size_before))?;
     state.check_writable(subject)?;
     let record = Record::Settings {
         subject: subject.map(subject::normalize),
@@ -134,9 +131,6 @@ pub fn set_mode(
     if mode == Mode::Forward {
         return Err(RegistryError::InvalidMode);
     }
-    if state.own_mode(subject).is_none() {
-        state.check_room(mode_size(subject))?;
-    }
     let mut records = Vec::new();
     if mode == Mode::Import && !state.mode(subject).is_import() && !force {
         let concerned: Vec<_> = state
@@ -151,13 +145,12 @@ pub fn set_mode(
                 reason: "Cannot import since found existing subjects; force=true overrides this check".to_owned(),
             });
         }
-        for found in concerned
+        let versions: Vec<_> = concerned
             .iter()
             .flat_map(|subject| state.versions(subject, Filter::WithDeleted).rev())
-        {
-            state.check_unneeded(&found, Filter::WithDeleted, |by| {
-                !concerned.iter().any(|other| &***other == by)
-            })?;
+            .collect();
+        state.check_unneeded(&versions, Filter::WithDeleted, |by| !is_below(by, subject))?;
+        for found in versions {
             records.push(Record::Schema {
                 subject: found.subject,
                 version: found.number,

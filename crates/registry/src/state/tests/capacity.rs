@@ -27,7 +27,7 @@ fn references_are_refused_before_all_are_copied() {
 #[test]
 fn settings_and_modes_count_towards_the_limit() {
     let mut story = Story::default();
-    let before = limits::SIZE_MAX - 100_000;
+    let before = SIZE_MAX - 100_000;
     story.state.size = before;
     let change = Settings::from_iter([("alias".to_owned(), "x".repeat(60_000).into())]);
     let set =
@@ -40,8 +40,16 @@ fn settings_and_modes_count_towards_the_limit() {
     // A registry that is over the limit can still shrink and be made read-only.
     story.state.size *= 2;
     story.set(Some("b"), "alias", "short");
-    assert!(decide::set_mode(&story.state, Some("b"), Mode::ReadOnly, false).is_err());
-    assert!(decide::set_mode(&story.state, None, Mode::ReadOnly, false).is_ok());
+    assert!(
+        story
+            .then(decide::set_mode(&story.state, Some("b"), Mode::ReadOnly, false))
+            .is_err()
+    );
+    assert!(
+        story
+            .then(decide::set_mode(&story.state, None, Mode::ReadOnly, false))
+            .is_ok()
+    );
 }
 
 #[test]
@@ -72,4 +80,23 @@ fn many_contexts_leave_the_registry_writable() {
             .apply(Record::read(&key, value.as_deref()).unwrap().unwrap());
     }
     assert_eq!(restarted.register(":.test:orders", &avro(ORDER)), Ok((1, 3)));
+}
+
+#[test]
+fn a_lookup_across_contexts_parses_a_limited_amount_of_text() {
+    let mut story = Story::default();
+    for index in 0..20 {
+        story.register(&format!(":.c{index}:orders"), &avro(ORDER)).unwrap();
+    }
+    assert_eq!(
+        story.lookup("orders", &avro(ORDER_WITH_NOTE)).unwrap_err().status(),
+        404
+    );
+    let large = avro(&"?".repeat(2 << 20));
+    assert_eq!(story.lookup("orders", &large).unwrap_err().code(), 42205);
+}
+
+#[test]
+fn values_inside_strings_are_not_counted() {
+    assert_eq!(crate::content::count_values(br#"{"a":"[,\",{\\","b":[1,2]}"#), 4);
 }

@@ -118,3 +118,20 @@ fn a_setting_is_obeyed_or_refused() {
         story.set(None, name, value);
     }
 }
+
+#[test]
+fn a_global_override_makes_writable_subjects_read_only() {
+    for subject in ["orders", ":.test:orders"] {
+        let mut story = Story::default();
+        story
+            .then(decide::set_mode(&story.state, Some(subject), Mode::ReadWrite, false))
+            .unwrap();
+        for (mode, expected) in [(Mode::ReadOnlyOverride, Err(42205)), (Mode::ReadOnly, Ok((1, 1)))] {
+            story.then(decide::set_mode(&story.state, None, mode, false)).unwrap();
+            assert_eq!(
+                story.register(subject, &avro(ORDER)).map_err(|error| error.code()),
+                expected
+            );
+        }
+    }
+}
