@@ -6,6 +6,7 @@
 mod body;
 mod clients;
 mod connections;
+mod limits;
 pub mod metrics;
 mod names;
 mod permits;
@@ -31,6 +32,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 
 use connections::Port;
+use limits::{blocking, limited};
 pub use names::is_of_other_site;
 pub use routes::protect;
 pub use security::Security;
@@ -92,15 +94,15 @@ pub fn serve(listener: TcpListener, served: Served, answering: Handle) -> BoxFut
             .route("/readyz", get(readyz))
             .route("/available", get(available))
             .route("/in-sync", get(in_sync))
-            .route("/status", get(status))
-            .route("/metrics", get(scrape))
-            .route("/metadata/backup", get(backup))
-            .route("/cluster/programs", get(programs))
-            .route("/cluster/metrics/{node}", get(scrape_other))
-            .route("/why/topic", get(why::topic))
-            .route("/why/partition", get(why::partition))
-            .route("/why/cluster", get(why::cluster))
-            .route("/why/group", get(why::group))
+            .route("/status", limited(get(status)))
+            .route("/metrics", limited(get(scrape)))
+            .route("/metadata/backup", limited(get(backup)))
+            .route("/cluster/programs", limited(get(programs)))
+            .route("/cluster/metrics/{node}", limited(get(scrape_other)))
+            .route("/why/topic", limited(get(why::topic)))
+            .route("/why/partition", limited(get(why::partition)))
+            .route("/why/cluster", limited(get(why::cluster)))
+            .route("/why/group", limited(get(why::group)))
             .layer(middleware::from_fn_with_state(served.clone(), security::guard))
             .with_state(served);
         // In this order, paths that don't exist are those of the node.
@@ -185,7 +187,7 @@ async fn metrics_text(node: &Node, served: &Served) -> String {
 
 /// All metadata as one file. It is read-only, but it reveals all topics, and what is stored of passwords.
 async fn backup(Started(node): Started) -> Response {
-    let taken = tokio::task::spawn_blocking(move || node.backup()).await;
+    let taken = blocking(move || node.backup()).await;
     match taken {
         Ok(Some(bytes)) => ([(CONTENT_TYPE, "application/octet-stream")], bytes).into_response(),
         Ok(None) => (StatusCode::SERVICE_UNAVAILABLE, "this node has no metadata yet\n").into_response(),

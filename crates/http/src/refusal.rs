@@ -36,6 +36,8 @@ pub(crate) enum Refusal {
     Slow,
     #[error("too many requests or connections from this address")]
     TooMany,
+    #[error("too many large responses are waiting to be read; try again")]
+    Busy,
     #[error("an error in this node; its log has the details")]
     Failed,
     #[error("this needs the name and the password of a user of the cluster")]
@@ -78,7 +80,9 @@ impl Refusal {
             | Refusal::NeedsLogins
             | Refusal::ReadOnly
             | Refusal::NotPermitted { .. } => StatusCode::FORBIDDEN,
-            Refusal::UsersNotKnown | Refusal::NoBroker | Refusal::TooMany => StatusCode::SERVICE_UNAVAILABLE,
+            Refusal::UsersNotKnown | Refusal::NoBroker | Refusal::TooMany | Refusal::Busy => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
             Refusal::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             Refusal::Slow => StatusCode::REQUEST_TIMEOUT,
             Refusal::Failed => StatusCode::INTERNAL_SERVER_ERROR,
@@ -91,7 +95,9 @@ impl Refusal {
             Refusal::OtherSite(_) | Refusal::OtherName(_) | Refusal::ReadOnly | Refusal::TooLarge { .. } => {
                 ErrorCode::InvalidRequest
             }
-            Refusal::UsersNotKnown | Refusal::NoBroker | Refusal::TooMany => ErrorCode::BrokerNotAvailable,
+            Refusal::UsersNotKnown | Refusal::NoBroker | Refusal::TooMany | Refusal::Busy => {
+                ErrorCode::BrokerNotAvailable
+            }
             Refusal::Slow => ErrorCode::RequestTimedOut,
             Refusal::Failed => ErrorCode::UnknownServerError,
             Refusal::NoLogin | Refusal::WrongLogin | Refusal::NeedsLogins => ErrorCode::SaslAuthenticationFailed,

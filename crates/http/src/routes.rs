@@ -24,6 +24,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::clients::Clients;
 use crate::connections::Peer;
+use crate::limits::ResponseBudget;
 use crate::permits::SubjectPermits;
 use crate::refusal::{Form, Refusal};
 use crate::security::{Area, Person};
@@ -54,6 +55,7 @@ struct Shared {
     served: Served,
     clients: Arc<Clients>,
     large_bodies: Arc<ConnectionLimit>,
+    responses: ResponseBudget,
     /// Where requests are answered.
     thread: Handle,
 }
@@ -68,6 +70,7 @@ pub(crate) fn router(served: &Served, thread: &Handle) -> Router {
         served: served.clone(),
         clients: clients.clone(),
         large_bodies: body::limit(),
+        responses: ResponseBudget::default(),
         thread: thread.clone(),
     };
     // Bodies are limited here.
@@ -95,6 +98,10 @@ async fn answer(
     next: Next,
 ) -> Response {
     let path = request.uri().path().to_owned();
+    let only_reads = match shared.area {
+        Area::Registry => only_reads_schemas(request.method(), &path),
+        Area::Console => request.method() == Method::GET,
+    };
     // This comes before the login, so that a change during the login is noticed.
     let is_revoked = shared.served.revocation_check(request.headers());
     let mut response = match shared.admit(request, &peer).await {
@@ -116,6 +123,10 @@ async fn answer(
     };
     if let Some(is_revoked) = is_revoked {
         response = response.map(|body| body::until_revoked(body, is_revoked));
+    }
+    // A change has taken effect by now, so its response is never withheld.
+    if only_reads {
+        response = shared.responses.admit(response, shared.form(&path)).await;
     }
     protect(response.headers_mut());
     response

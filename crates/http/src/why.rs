@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::Served;
+use crate::limits::blocking;
 use crate::refusal::Form;
 use crate::security::Caller;
 
@@ -102,7 +103,7 @@ async fn of_topic(
     };
     let max = max.unwrap_or(ANSWER_ENTRIES_MAX);
     // With ten thousand partitions this takes a while, so it must not block the runtime.
-    let read = tokio::task::spawn_blocking(move || node.why_topic(&topic, partition, max));
+    let read = blocking(move || node.why_topic(&topic, partition, max));
     match read.await {
         Ok(read) => answer(read),
         Err(failed) => error(
