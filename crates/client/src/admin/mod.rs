@@ -31,6 +31,7 @@ macro_rules! states {
 mod access;
 mod cluster;
 mod configs;
+mod eligible_leaders;
 mod features;
 mod group_offsets;
 mod groups;
@@ -53,6 +54,7 @@ pub use cluster::{
     QuorumReplica, Voter,
 };
 pub use configs::{AlterConfig, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym, ConfigValueType};
+pub use eligible_leaders::EligibleLeaders;
 pub use features::{FeatureDescription, FeatureUpdate, LevelChange};
 pub use groups::{GroupDescription, GroupListing, GroupMember, GroupState, GroupType};
 pub use offsets::{EpochEnd, ListedOffset, OffsetSpec};

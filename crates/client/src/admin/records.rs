@@ -68,6 +68,10 @@ impl Admin {
             let deleted = required(deleted, ApiKey::DeleteRecords, &name)?;
             // The response has no text of its own.
             let reason = match ErrorCode::from_code(deleted.error_code) {
+                Some(ErrorCode::PolicyViolation) if topic == "_schemas" => Some(
+                    "the topic holds the schema registry's data; deleting its records needs the cluster setting \
+                     klamm.schemas.protection.enable=false and a cleanup.policy that includes delete",
+                ),
                 Some(ErrorCode::PolicyViolation) => {
                     Some("the topic is compacted, and its cleanup.policy does not include delete")
                 }

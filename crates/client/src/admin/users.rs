@@ -121,28 +121,49 @@ impl Admin {
     /// The cluster can't be reached, or refuses it (`CLUSTER_AUTHORIZATION_FAILED`, `UNACCEPTABLE_CREDENTIAL`). The new
     /// password may then count for one mechanism only, so call this again.
     pub async fn set_password(&self, user: &str, password: &Secret) -> Result<(), AdminError> {
-        let what = format!("setting the password of {user}");
-        let password = password.clone();
-        // Hashing takes milliseconds, as it is meant to.
-        let salted = tokio::task::spawn_blocking(move || HASHES.map(|hash| Salted::new(hash, &password))).await;
-        // It is cancelled only if the program ends.
-        let salted = salted.map_err(|_| refused(&what, ErrorCode::OperationNotAttempted, None))?;
         // A request may change a user only once.
-        for Salted { hash, salt, password } in salted {
-            let upsertion = ScramCredentialUpsertion {
-                name: user,
-                mechanism: code(hash),
-                iterations: ITERATIONS,
-                salt: salt.to_vec().into(),
-                salted_password: password.into(),
-            };
-            let request = AlterUserScramCredentialsRequest {
-                deletions: Vec::new(),
-                upsertions: vec![upsertion],
-            };
-            self.alter_user(&what, &request).await?;
+        for hash in HASHES {
+            self.set_credential(user, hash, password, ITERATIONS).await?;
         }
         Ok(())
+    }
+
+    /// Sets a user's password for one SCRAM mechanism, and creates the user if necessary.
+    ///
+    /// # Errors
+    /// `iterations` is outside 4096 to 16384 (`UNACCEPTABLE_CREDENTIAL`), or the cluster is unreachable or refuses.
+    pub async fn set_credential(
+        &self,
+        user: &str,
+        hash: HashFunction,
+        password: &Secret,
+        iterations: i32,
+    ) -> Result<(), AdminError> {
+        let what = format!("setting the password of {user}");
+        let (min, max) = (scram::ITERATIONS_MIN.cast_signed(), scram::ITERATIONS_MAX.cast_signed());
+        if !(min..=max).contains(&iterations) {
+            let reason = format!("iterations must be between {min} and {max}");
+            return Err(refused(&what, ErrorCode::UnacceptableCredential, Some(&reason)));
+        }
+        let (password, salt) = (password.clone(), rand::random::<[u8; SALT_BYTES]>());
+        // Hashing is slow by design. The task is cancelled only when the runtime shuts down.
+        let salted =
+            tokio::task::spawn_blocking(move || hash.salted_password(&password, &salt, iterations.unsigned_abs()));
+        let salted = salted
+            .await
+            .map_err(|_| refused(&what, ErrorCode::OperationNotAttempted, None))?;
+        let upsertion = ScramCredentialUpsertion {
+            name: user,
+            mechanism: code(hash),
+            iterations,
+            salt: salt.to_vec().into(),
+            salted_password: salted.into(),
+        };
+        let request = AlterUserScramCredentialsRequest {
+            deletions: Vec::new(),
+            upsertions: vec![upsertion],
+        };
+        self.alter_user(&what, &request).await
     }
 
     /// Deletes a user. Connections that are open stay open, and the user's access rules stay, too.
@@ -160,17 +181,25 @@ impl Admin {
         let found = self.find_users(Some(user)).await?;
         let stored = found.iter().flat_map(|user| &user.credentials);
         for hash in stored.filter_map(|credential| credential.hash) {
-            let deletion = ScramCredentialDeletion {
-                name: user,
-                mechanism: code(hash),
-            };
-            let request = AlterUserScramCredentialsRequest {
-                deletions: vec![deletion],
-                upsertions: Vec::new(),
-            };
-            self.alter_user(&format!("deleting {user}"), &request).await?;
+            self.delete_credential(user, hash).await?;
         }
         Ok(())
+    }
+
+    /// Deletes a user's password for one SCRAM mechanism.
+    ///
+    /// # Errors
+    /// The user has no such password (`RESOURCE_NOT_FOUND`), or the cluster is unreachable or refuses.
+    pub async fn delete_credential(&self, user: &str, hash: HashFunction) -> Result<(), AdminError> {
+        let deletion = ScramCredentialDeletion {
+            name: user,
+            mechanism: code(hash),
+        };
+        let request = AlterUserScramCredentialsRequest {
+            deletions: vec![deletion],
+            upsertions: Vec::new(),
+        };
+        self.alter_user(&format!("deleting {user}"), &request).await
     }
 
     async fn alter_user(&self, what: &str, request: &AlterUserScramCredentialsRequest<'_>) -> Result<(), AdminError> {
@@ -178,23 +207,5 @@ impl Admin {
         let response = decode::<AlterUserScramCredentialsRequest<'_>>(&reply)?;
         let mut results = response.results.iter();
         results.try_for_each(|result| accept(what, result.error_code, result.error_message))
-    }
-}
-
-/// A password as it is sent.
-struct Salted {
-    hash: HashFunction,
-    salt: [u8; SALT_BYTES],
-    password: Vec<u8>,
-}
-
-impl Salted {
-    fn new(hash: HashFunction, password: &Secret) -> Salted {
-        let salt: [u8; SALT_BYTES] = rand::random();
-        Salted {
-            hash,
-            salt,
-            password: hash.salted_password(password, &salt, ITERATIONS.unsigned_abs()),
-        }
     }
 }

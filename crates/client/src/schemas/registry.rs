@@ -246,6 +246,32 @@ impl SchemaRegistry {
         self.at_version(subject, &version.to_string()).await
     }
 
+    /// Soft-deletes one version of a subject, or all versions if `version` is `None`, and returns their numbers. The
+    /// schemas remain available by id, so existing records stay readable.
+    ///
+    /// # Errors
+    /// The subject or version does not exist, another schema refers to it, or the registry is unreachable.
+    pub async fn delete(&self, subject: &str, version: Option<u32>) -> Result<Vec<u32>, RegistryError> {
+        self.delete_with(subject, version, "").await
+    }
+
+    /// Erases versions that [`Self::delete`] has soft-deleted. Records that use them can no longer be decoded.
+    ///
+    /// # Errors
+    /// As for [`Self::delete`], or the versions have not been soft-deleted.
+    pub async fn delete_permanently(&self, subject: &str, version: Option<u32>) -> Result<Vec<u32>, RegistryError> {
+        self.delete_with(subject, version, "?permanent=true").await
+    }
+
+    async fn delete_with(&self, subject: &str, version: Option<u32>, query: &str) -> Result<Vec<u32>, RegistryError> {
+        let path = format!("/subjects/{}", encoded(subject));
+        let Some(version) = version else {
+            return self.ask(&Method::DELETE, &format!("{path}{query}"), "").await;
+        };
+        let path = format!("{path}/versions/{version}{query}");
+        Ok(vec![self.ask(&Method::DELETE, &path, "").await?])
+    }
+
     async fn at_version(&self, subject: &str, version: &str) -> Result<SchemaVersion, RegistryError> {
         let path = format!("/subjects/{}/versions/{version}", encoded(subject));
         let found = self.ask(&Method::GET, &path, "").await?;
