@@ -63,7 +63,7 @@ impl CommandConfig {
 }
 
 /// Returns the brokers in the form of `--bootstrap`. Kafka's clients also accept a prefix such as `SASL_SSL://`.
-fn bootstrap(text: &str) -> Option<String> {
+pub fn bootstrap(text: &str) -> Option<String> {
     let properties = properties::parse(text);
     let mut lists = BOOTSTRAP_KEYS.iter().filter_map(|key| properties.get(*key));
     let entries = lists.find(|list| !list.is_empty())?.split(',').map(str::trim);

@@ -38,7 +38,7 @@ const READ_MAX: Duration = Duration::from_secs(30);
 
 #[derive(clap::Args)]
 pub struct Args {
-    /// A text file of your own, one record per line [default: a novel of 13,030 lines].
+    /// The text file to send, one record per line [default: a novel of 13,030 lines].
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     /// The folder for the nodes' data [default: a temporary folder, removed at the end].

@@ -10,6 +10,7 @@ mod failure;
 mod format;
 mod healthcheck;
 mod kafka;
+mod kafka_commands;
 mod output;
 #[cfg(test)]
 mod pages_test;
@@ -24,16 +25,20 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::OnceLock;
 
-use clap::{CommandFactory, Parser};
+use clap::parser::ValueSource;
+use clap::{CommandFactory, FromArgMatches, Parser};
 use klamm_allocator as _;
 
 use command_config::CommandConfig;
 use failure::Failure;
 use output::Format;
 
+/// The version and commit of this build.
+const VERSION: &str = env!("BUILD_VERSION");
+
 /// A replicated, partitioned commit log that speaks the Kafka protocol.
 #[derive(Parser)]
-#[command(name = "klamm", version, propagate_version = true, arg_required_else_help = true)]
+#[command(name = "klamm", version = VERSION, propagate_version = true, arg_required_else_help = true)]
 #[command(after_help = failure::EXIT_CODES)]
 struct Arguments {
     #[command(flatten)]
@@ -45,24 +50,38 @@ struct Arguments {
 /// The flags of every command that talks to a cluster.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Common {
-    /// The brokers to connect to first: HOST:PORT of one or more [default: bootstrap.servers in --command-config, else
-    /// the nodes of the `klamm dev` that runs in this folder, else localhost:9092].
-    #[arg(long, short, global = true, value_name = "HOST:PORT,…")]
+    /// One or more bootstrap brokers [default: bootstrap.servers in --command-config, otherwise the `klamm dev` cluster
+    /// running in this directory, otherwise localhost:9092].
+    #[arg(
+        long,
+        short,
+        visible_alias = "bootstrap-server",
+        global = true,
+        value_name = "HOST:PORT,…"
+    )]
     bootstrap: Option<String>,
     #[arg(skip)]
     default_bootstrap: OnceLock<String>,
-    /// A Kafka client properties file with the settings for TLS and the login, and optionally bootstrap.servers.
+    /// A Kafka client properties file with TLS and SASL settings, and optionally bootstrap.servers.
     #[arg(long, global = true, value_name = "FILE")]
     command_config: Option<CommandConfig>,
-    /// How to print results.
+    /// The output format.
     #[arg(long, short, global = true, value_enum, default_value_t)]
     output: Format,
-    /// Timeout in seconds.
+    /// Timeout in seconds. If this flag is given, the command also waits this long for a cluster that is still starting.
     #[arg(long, global = true, default_value_t = 15, value_name = "SECONDS")]
     timeout: u64,
+    #[arg(skip)]
+    timeout_is_explicit: bool,
 }
 
 impl Common {
+    /// Whether refused connections are retried until the timeout, because the cluster may be starting.
+    pub fn waits_for_brokers(&self) -> bool {
+        let dev = || dev::running(&dev::Folder::new(Path::new(dev::DEFAULT_FOLDER)));
+        self.timeout_is_explicit || dev().is_some_and(|cluster| cluster.bootstrap == self.bootstrap())
+    }
+
     /// The brokers to connect to first.
     pub fn bootstrap(&self) -> &str {
         let default = || match dev::running(&dev::Folder::new(Path::new(dev::DEFAULT_FOLDER))) {
@@ -84,11 +103,11 @@ enum Command {
     Server(server::Args),
     /// Set the cluster id of a data directory before the first start.
     Format(format::Args),
-    /// Ask the node on this machine whether it is ready: the health check for images without a shell.
+    /// Check whether the local node is ready. Works as a health check in images without a shell.
     Healthcheck(healthcheck::Args),
-    /// Run a cluster on this machine and try out failures.
+    /// Run a local development cluster and simulate failures.
     Dev(dev::Args),
-    /// Kill a cluster's leader during writes and check that no acknowledged record is lost.
+    /// Kill a partition leader under load and check that no acknowledged record is lost.
     Demo(demo::Args),
     /// Create, list, describe, change and delete topics.
     #[command(subcommand)]
@@ -97,25 +116,25 @@ enum Command {
     Produce(kafka::produce::Args),
     /// Print records.
     Consume(kafka::consume::Args),
-    /// List records that could not be processed, and send them again.
+    /// Inspect and replay records that consumers failed to process.
     #[command(subcommand)]
     Deadletter(kafka::deadletter::Command),
-    /// List, show, register and check schemas of records.
+    /// List, show, register, check and delete schemas.
     #[command(subcommand)]
     Schema(kafka::schema::Command),
-    /// List and describe groups, show their lag and history, and set their offsets.
+    /// Inspect consumer groups, their lag and their history, and reset their offsets.
     #[command(subcommand)]
     Group(kafka::group::Command),
-    /// List and describe transactions, and abort those that hang.
+    /// List and describe transactions, and abort hanging ones.
     #[command(subcommand)]
     Transaction(kafka::transaction::Command),
-    /// List, create and delete users who log in with a password, and change passwords.
+    /// Manage users and their passwords.
     #[command(subcommand)]
     User(kafka::user::Command),
-    /// List, create and delete access rules (ACLs): who may do what.
+    /// List, create and delete access rules (ACLs).
     #[command(subcommand)]
     Acl(kafka::acl::Command),
-    /// Make certificates for TLS.
+    /// Generate TLS certificates.
     #[command(subcommand)]
     Security(security::Command),
     /// Describe the cluster.
@@ -127,21 +146,28 @@ enum Command {
     /// Describe and change settings.
     #[command(subcommand)]
     Config(kafka::config::Command),
-    /// Watch brokers, topics and groups live: rates, lags and problems.
+    /// Show a live view of brokers, topics and groups, with throughput, lag and problems.
     Top(kafka::top::Args),
     /// Check that every advertised address can be reached from here.
     Doctor(kafka::doctor::Args),
-    /// Measure any Kafka cluster.
+    /// Benchmark any Kafka cluster.
     #[command(subcommand)]
     Bench(kafka::bench::Command),
     /// Put load on any Kafka cluster and check that no acknowledged record is lost, duplicated or reordered.
     Verify(kafka::verify::Args),
-    /// Print the completions for a shell: `source <(klamm completions bash)`.
+    /// Create links that run this program as kafka-topics.sh and Kafka's other commands.
+    InstallKafkaCommands(kafka_commands::install::Args),
+    /// Print shell completions: `source <(klamm completions bash)`.
     Completions { shell: clap_complete::Shell },
 }
 
 fn main() -> ExitCode {
-    let Arguments { common, command } = Arguments::parse();
+    if let Some(code) = kafka_commands::run_if_named(std::env::args_os().collect()) {
+        return code;
+    }
+    let matches = Arguments::command().get_matches();
+    let Arguments { mut common, command } = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    common.timeout_is_explicit = matches.value_source("timeout") == Some(ValueSource::CommandLine);
     match run(&common, command) {
         Ok(code) => code,
         Err(failure) => {
@@ -159,6 +185,7 @@ fn run(common: &Common, command: Command) -> Result<ExitCode, Failure> {
         Command::Healthcheck(args) => runtime::block_on(healthcheck::run(args)),
         Command::Dev(args) => dev::run(common, args),
         Command::Demo(args) => demo::run(common, args),
+        Command::InstallKafkaCommands(args) => kafka_commands::install::run(&args),
         Command::Completions { shell } => {
             clap_complete::generate(shell, &mut Arguments::command(), "klamm", &mut std::io::stdout());
             Ok(ExitCode::SUCCESS)

@@ -13,10 +13,10 @@ use crate::failure::Failure;
 /// How results are printed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
-    /// Aligned columns for people.
+    /// Human-readable text.
     #[default]
     Table,
-    /// One JSON value for programs.
+    /// Machine-readable JSON.
     Json,
 }
 
@@ -77,6 +77,13 @@ pub fn print<T: Serialize>(format: Format, value: &T, table: impl FnOnce(&T) -> 
         Format::Json => serde_json::to_string(value).context("writing the result as JSON")?,
     };
     Ok(print_out(text.trim_end())?)
+}
+
+/// Prints a confirmation or a remark to standard error, which keeps it out of the results that scripts parse.
+pub fn note(line: impl fmt::Display) {
+    use std::io::Write;
+    // A closed standard error must not fail a command that has succeeded.
+    let _ = writeln!(std::io::stderr(), "{line}");
 }
 
 /// A number with its noun, which is given in the singular: `1 record`, `2 records`.

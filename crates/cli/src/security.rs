@@ -32,23 +32,23 @@ const CA_KEY_FILE: &str = "ca-key.pem";
 
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// Make a private CA, and certificates for nodes and clients, valid for ten years. If the folder has a CA, further
-    /// certificates come from it. No file is overwritten.
+    /// Generate a private CA and certificates for nodes and clients, valid for ten years. An existing CA in the
+    /// directory is reused, and no file is overwritten.
     Init(Args),
 }
 
 #[derive(clap::Args)]
 pub struct Args {
-    /// The folder for the files.
+    /// The output directory.
     dir: PathBuf,
-    /// A node: all names and IP addresses at which clients and other nodes reach it. Once for each node. With its id
-    /// (node_id) in front, other nodes know it by this certificate, too.
+    /// All host names and IP addresses of a node; repeat for each node. Prefix the list with the node's id to use the
+    /// certificate for authentication between nodes as well.
     #[arg(long, value_name = "[ID=]HOST,…", required_unless_present = "client")]
     node: Vec<NodeNames>,
-    /// A client that shows a certificate instead of a password. Its principal is User:CN=NAME.
+    /// A client that authenticates with a certificate. Its principal is User:CN=NAME.
     #[arg(long, value_name = "NAME")]
     client: Vec<String>,
-    /// Keep the certificates that exist, and make only those that are missing.
+    /// Keep existing certificates and generate only the missing ones.
     #[arg(long)]
     missing: bool,
 }

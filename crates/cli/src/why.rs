@@ -32,7 +32,7 @@ const NUMBERS_MAX: usize = 8;
 /// Which nodes to ask, and for how many entries.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
-    /// Show only the last entries, this many.
+    /// Show at most this many of the latest entries.
     #[arg(long, short)]
     pub max: Option<usize>,
     #[command(flatten)]
@@ -208,9 +208,9 @@ const SECOND_ANSWER_MAX: Duration = Duration::from_millis(300);
 /// The HTTP addresses of nodes.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct Places {
-    /// HTTP addresses of one or more nodes [default: those of the `klamm dev` cluster in DIR if --bootstrap contains
-    /// one of its nodes, else port 7080 of the hosts in --bootstrap]. TLS and the login are those of --command-config;
-    /// without TLS, a password is only sent to http://HOST:PORT and to this machine.
+    /// HTTP addresses of one or more nodes [default: the `klamm dev` cluster in DIR if --bootstrap names one of its
+    /// nodes, otherwise port 7080 on the bootstrap hosts]. TLS settings and credentials come from --command-config.
+    /// Without TLS, a password is sent only to this machine or to an explicit http:// address.
     #[arg(long, value_name = "HOST:PORT,…", conflicts_with = "folder")]
     http: Option<String>,
     /// The folder of a `klamm dev` cluster [default: klamm-data].

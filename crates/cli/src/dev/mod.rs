@@ -28,6 +28,7 @@ pub use node::Echo;
 pub use run::start;
 
 use crate::failure::Failure;
+use crate::output::Table;
 use crate::{Common, output};
 
 /// The folder of a cluster unless another is given.
@@ -36,7 +37,7 @@ pub const DEFAULT_FOLDER: &str = "klamm-data";
 #[derive(clap::Args)]
 pub struct Args {
     #[command(subcommand)]
-    action: Option<Action>,
+    command: Option<Command>,
     /// How many nodes to run.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
@@ -46,13 +47,21 @@ pub struct Args {
     /// The first node's Kafka port; the other nodes use the ports after it. 0 picks free ports.
     #[arg(long, default_value_t = 9092)]
     port: u16,
-    /// The port of the web console, which also kills and starts nodes; 0 picks a free one [default: the first free one from
-    /// 7070].
+    /// The port of the web console, which can also kill and start nodes; 0 picks any free port [default: the first free
+    /// port from 7070].
     #[arg(long, value_name = "PORT")]
     console_port: Option<u16>,
     /// Additional settings for every node, KEY=VALUE.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
+}
+
+#[derive(clap::Subcommand)]
+enum Command {
+    /// Show the state and addresses of each node.
+    Status,
+    #[command(flatten)]
+    Act(Action),
 }
 
 #[derive(clap::Subcommand)]
@@ -67,13 +76,13 @@ enum Action {
     Resume { node: i32 },
     /// Start node N again.
     Start { node: i32 },
-    /// Cut node N off from clients and other nodes: it runs on, and its connections fall silent.
+    /// Isolate node N from clients and other nodes. The process keeps running, but its connections stall.
     Cut { node: i32 },
     /// Reconnect node N after a cut.
     Reconnect { node: i32 },
-    /// Make node N find its disk full. Nothing is written to fill it.
+    /// Simulate a full disk on node N, without using any disk space.
     Fill { node: i32 },
-    /// Let node N find its free space again.
+    /// Stop simulating a full disk on node N.
     Free { node: i32 },
 }
 
@@ -118,7 +127,7 @@ impl Action {
 
 pub fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
     let folder = Folder::new(&args.folder);
-    let Some(action) = args.action else {
+    let Some(command) = args.command else {
         let wanted = run::Wanted {
             nodes: args.nodes,
             port: args.port,
@@ -126,6 +135,9 @@ pub fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
             console_port: args.console_port,
         };
         return run::run(&folder, &wanted);
+    };
+    let Command::Act(action) = command else {
+        return status(common, &folder);
     };
     act(&folder, &action)?;
     let (node, _, state) = action.words();
@@ -144,15 +156,48 @@ pub fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
+fn status(common: &Common, folder: &Folder) -> Result<ExitCode, Failure> {
+    let cluster = running(folder).with_context(|| not_running(folder));
+    let cluster = cluster.map_err(|error| Failure::new(Failure::UNREACHABLE, error))?;
+    let mut nodes = Vec::new();
+    for node in &cluster.nodes {
+        let answer = ask(folder, Kind::Status, node.id)?;
+        let state = serde_json::from_str::<String>(&answer).ok();
+        let state =
+            state.with_context(|| format!("`klamm dev` did not report the state of node {}: {answer}", node.id))?;
+        nodes.push(json!({"node": node.id, "state": state, "kafka": node.kafka, "http": node.http}));
+    }
+    let table = Table::of(
+        &nodes,
+        &["NODE", "STATE", "KAFKA", "HTTP"],
+        &["node", "state", "kafka", "http"],
+    );
+    let value = json!({"bootstrap": cluster.bootstrap, "nodes": nodes});
+    output::print(common.output, &value, |_| {
+        format!("bootstrap {}\n{table}", cluster.bootstrap)
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn not_running(folder: &Folder) -> String {
+    format!(
+        "`klamm dev` is not running in {}: start it with `klamm dev --in {0}`",
+        folder.path().display()
+    )
+}
+
 /// A request to the program that runs the nodes. The answer goes back over the channel.
 pub struct Wish {
     pub node: i32,
     pub kind: Kind,
-    pub answer: oneshot::Sender<Result<(), String>>,
+    /// Only [`Kind::Status`] is answered with a state.
+    pub answer: oneshot::Sender<Result<Option<node::Standing>, String>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
+    /// Report the node's state.
+    Status,
     /// Start the node; answered once it has started.
     Start,
     /// The node was signalled to stop; answered once it has ended.
@@ -166,7 +211,8 @@ impl Kind {
     const RECONNECT: Kind = Kind::Simulate(Fault::Cut, Fault::None);
     const FILL: Kind = Kind::Simulate(Fault::None, Fault::Full);
     const FREE: Kind = Kind::Simulate(Fault::Full, Fault::None);
-    const ALL: [Kind; 6] = [
+    const ALL: [Kind; 7] = [
+        Kind::Status,
         Kind::Start,
         Kind::End,
         Kind::CUT,
@@ -177,6 +223,7 @@ impl Kind {
 
     fn name(self) -> &'static str {
         match self {
+            Kind::Status => "status",
             Kind::Start => "start",
             Kind::End => "end",
             Kind::Simulate(_, Fault::Cut) => "cut",
@@ -253,12 +300,7 @@ fn wait_for_end(folder: &Folder, node: i32) -> anyhow::Result<()> {
 }
 
 fn ask(folder: &Folder, kind: Kind, node: i32) -> anyhow::Result<String> {
-    let stream = UnixStream::connect(folder.control()).with_context(|| {
-        format!(
-            "`klamm dev` is not running in {}: start it with `klamm dev --in {0}`",
-            folder.path().display()
-        )
-    })?;
+    let stream = UnixStream::connect(folder.control()).with_context(|| not_running(folder))?;
     stream.set_read_timeout(Some(ANSWER_MAX))?;
     (&stream)
         .write_all(format!("{} {node}\n", kind.name()).as_bytes())
@@ -315,7 +357,8 @@ fn serve(stream: &UnixStream, wishes: &mpsc::Sender<Wish>) -> anyhow::Result<Str
         .blocking_send(Wish { node, kind, answer })
         .context("the cluster is stopping")?;
     match answered.blocking_recv().context("the cluster is stopping")? {
-        Ok(()) => Ok("ok".to_owned()),
+        Ok(None) => Ok("ok".to_owned()),
+        Ok(Some(state)) => Ok(json!(state).to_string()),
         Err(reason) => Ok(reason),
     }
 }

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::layout::{self, Cluster, Folder};
-use super::node::{self, Echo, Process};
+use super::node::{self, Echo, Process, Standing};
 use super::{Kind, Wish, listen, panel};
 use crate::failure::Failure;
 use crate::runtime::{block_on_this_thread, stop_signals};
@@ -110,16 +110,25 @@ impl DevCluster {
             return;
         };
         match wish.kind {
+            Kind::Status => {
+                let state = self.slots[index]
+                    .process
+                    .as_ref()
+                    .map_or(Standing::Stopped, Process::standing);
+                let _ = wish.answer.send(Ok(Some(state)));
+            }
             Kind::Start => {
                 let started = self.restart(index).await;
-                let _ = wish.answer.send(started.map_err(|error| format!("{error:#}")));
+                let _ = wish
+                    .answer
+                    .send(started.map(|()| None).map_err(|error| format!("{error:#}")));
             }
             Kind::Simulate(before, after) => {
                 let done = match &self.slots[index].process {
                     Some(process) => process.simulate(before, after).await,
                     None => Err(anyhow::anyhow!("it is not running")),
                 };
-                let _ = wish.answer.send(done.map_err(|error| error.to_string()));
+                let _ = wish.answer.send(done.map(|()| None).map_err(|error| error.to_string()));
             }
             Kind::End => {
                 let slot = &mut self.slots[index];
@@ -131,7 +140,7 @@ impl DevCluster {
                     if let Some(end) = end {
                         end.await;
                     }
-                    let _ = wish.answer.send(Ok(()));
+                    let _ = wish.answer.send(Ok(None));
                 });
             }
         }

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use klamm_client::admin::{
-    AccessRule, AccessRuleFilter, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType,
+    AccessRule, AccessRuleFilter, Admin, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType,
 };
 use klamm_security::Principal;
 use serde_json::{Value, json};
@@ -15,20 +15,20 @@ use crate::output::{self, Table};
 
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// List access rules: all, or those about some resources and principals.
+    /// List access rules, optionally filtered by resource and principal.
     List {
         #[command(flatten)]
         resources: Resources,
-        /// How names are meant: match lists the rules that apply to a resource of this name.
+        /// How to match resource names: literal, prefixed, any, or match for every rule that applies to the resource.
         #[arg(long, value_name = "TYPE", default_value = "match", value_parser = pattern_type)]
         resource_pattern_type: PatternType,
-        /// Only rules about this principal, such as User:alice.
+        /// Only rules for this principal, such as User:alice.
         #[arg(long, value_name = "PRINCIPAL")]
         principal: Vec<Principal>,
     },
-    /// Create access rules, one for each combination of what is named.
+    /// Create an access rule for each combination of the given resources, principals, hosts and operations.
     Create(Rights),
-    /// Delete access rules. What is not named fits all: without --operation, for example, rules about any operation.
+    /// Delete matching access rules. An omitted principal, host or operation matches any value.
     Delete(Rights),
 }
 
@@ -51,29 +51,29 @@ pub struct Resources {
 #[derive(Clone, Debug, clap::Args)]
 pub struct Rights {
     #[command(flatten)]
-    resources: Resources,
-    /// How names are meant: literal, or prefixed for all that begin like this.
+    pub resources: Resources,
+    /// How to match resource names: literal for the exact name, or prefixed for every name that starts with it.
     #[arg(long, value_name = "TYPE", default_value = "literal", value_parser = pattern_type)]
-    resource_pattern_type: PatternType,
-    /// Whom to allow it, such as User:alice; User:* for everybody.
+    pub resource_pattern_type: PatternType,
+    /// The principal to allow, such as User:alice, or User:* for everyone.
     #[arg(long, value_name = "PRINCIPAL")]
     allow_principal: Vec<Principal>,
-    /// Whom to forbid it, whatever else allows it.
+    /// The principal to deny. Deny rules override allow rules.
     #[arg(long, value_name = "PRINCIPAL")]
     deny_principal: Vec<Principal>,
-    /// The IP address from which it is allowed [default: all].
+    /// The client IP address to allow [default: all].
     #[arg(long, value_name = "ADDRESS", requires = "allow_principal")]
     allow_host: Vec<String>,
-    /// The IP address from which it is forbidden [default: all].
+    /// The client IP address to deny [default: all].
     #[arg(long, value_name = "ADDRESS", requires = "deny_principal")]
     deny_host: Vec<String>,
-    /// What to allow or forbid: read, write, create, delete, alter, describe, describe-configs, … [default: all].
+    /// The operation: read, write, create, delete, alter, describe, describe-configs, … [default: all].
     #[arg(long, value_name = "OPERATION", value_parser = operation)]
     operation: Vec<Operation>,
-    /// What a producer needs: write, describe and create for topics, write and describe for transactional ids.
+    /// Shorthand for write, describe and create on topics, and write and describe on transactional ids.
     #[arg(long, conflicts_with = "operation")]
     producer: bool,
-    /// What a consumer needs: read and describe for topics, read for groups.
+    /// Shorthand for read and describe on topics, and read on groups.
     #[arg(long, conflicts_with = "operation")]
     consumer: bool,
 }
@@ -103,28 +103,35 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
             resource_pattern_type,
             principal,
         } => {
-            let filters = listed(&resources, resource_pattern_type, &principal);
             let admin = connect(common).await?.admin();
-            let mut rules = Vec::new();
-            for filter in filters {
-                rules.extend(admin.describe_access_rules(&filter).await?);
-            }
-            rules.sort();
-            rules.dedup();
+            let rules = matching(&admin, &listed(&resources, resource_pattern_type, &principal)).await?;
             print(common, &rules)?;
         }
         Command::Create(rights) => {
-            let rules = rights.rules().map_err(Failure::usage)?;
+            let rules = rights.filters().and_then(new_rules).map_err(Failure::usage)?;
             connect(common).await?.admin().create_access_rules(&rules).await?;
+            output::note(format_args!("created {}", output::count(rules.len(), "access rule")));
             print(common, &rules)?;
         }
         Command::Delete(rights) => {
             let filters = rights.filters().map_err(Failure::usage)?;
             let deleted = connect(common).await?.admin().delete_access_rules(&filters).await?;
+            output::note(format_args!("deleted {}", output::count(deleted.len(), "access rule")));
             print(common, &deleted)?;
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the rules that match any of the filters, sorted.
+pub async fn matching(admin: &Admin, filters: &[AccessRuleFilter]) -> Result<Vec<AccessRule>, Failure> {
+    let mut rules = Vec::new();
+    for filter in filters {
+        rules.extend(admin.describe_access_rules(filter).await?);
+    }
+    rules.sort();
+    rules.dedup();
+    Ok(rules)
 }
 
 impl Resources {
@@ -143,7 +150,7 @@ impl Resources {
 }
 
 /// One filter for each resource and principal, or one for all.
-fn listed(resources: &Resources, pattern_type: PatternType, principals: &[Principal]) -> Vec<AccessRuleFilter> {
+pub fn listed(resources: &Resources, pattern_type: PatternType, principals: &[Principal]) -> Vec<AccessRuleFilter> {
     let mut filters = vec![AccessRuleFilter::default()];
     let named = resources.named();
     if !named.is_empty() {
@@ -230,7 +237,7 @@ impl Rights {
         }
     }
 
-    fn filters(&self) -> Result<Vec<AccessRuleFilter>, String> {
+    pub fn filters(&self) -> Result<Vec<AccessRuleFilter>, String> {
         let resources = self.resources.named();
         if resources.is_empty() {
             return Err("name a resource: --topic, --group, --transactional-id or --cluster".to_owned());
@@ -243,7 +250,7 @@ impl Rights {
         for (kind, name) in resources {
             let operations = self.operations(kind);
             if operations.is_empty() {
-                return Err(format!("--producer and --consumer say nothing of {kind} {name}"));
+                return Err(format!("--producer and --consumer do not apply to {kind} {name}"));
             }
             for operation in operations {
                 filters.extend(whose.iter().cloned().map(|whose| AccessRuleFilter {
@@ -258,27 +265,41 @@ impl Rights {
         Ok(filters)
     }
 
-    fn rules(&self) -> Result<Vec<AccessRule>, String> {
-        if !matches!(self.resource_pattern_type, PatternType::Literal | PatternType::Prefixed) {
+    /// Drops the resources to which `--producer` or `--consumer` does not apply.
+    pub fn without_unused_resources(&self) -> Rights {
+        let is_used = |kind| !self.operations(kind).is_empty();
+        let mut rights = self.clone();
+        rights.resources.group.retain(|_| is_used(ResourceType::Group));
+        rights
+            .resources
+            .transactional_id
+            .retain(|_| is_used(ResourceType::TransactionalId));
+        rights.resources.cluster &= is_used(ResourceType::Cluster);
+        rights
+    }
+}
+
+/// Turns filters into rules. A missing host or operation means all.
+pub fn new_rules(filters: Vec<AccessRuleFilter>) -> Result<Vec<AccessRule>, String> {
+    let rule = |filter: AccessRuleFilter| -> Result<AccessRule, String> {
+        if !matches!(filter.pattern_type, PatternType::Literal | PatternType::Prefixed) {
             return Err("--resource-pattern-type of a new rule is literal or prefixed".to_owned());
         }
-        let rule = |filter: AccessRuleFilter| -> Result<AccessRule, String> {
-            let whom = "say whom: --allow-principal User:NAME or --deny-principal User:NAME";
-            let principal = filter.principal.ok_or(whom)?;
-            Ok(AccessRule {
-                pattern_type: filter.pattern_type,
-                host: filter.host.unwrap_or_else(|| "*".to_owned()),
-                permission: filter.permission.unwrap_or(Permission::Allow),
-                ..AccessRule::allow(
-                    principal,
-                    filter.operation.unwrap_or(Operation::All),
-                    filter.resource_type.unwrap_or(ResourceType::Topic),
-                    filter.resource_name.unwrap_or_default(),
-                )
-            })
-        };
-        self.filters()?.into_iter().map(rule).collect()
-    }
+        let whom = "name a principal: --allow-principal User:NAME or --deny-principal User:NAME";
+        let principal = filter.principal.ok_or(whom)?;
+        Ok(AccessRule {
+            pattern_type: filter.pattern_type,
+            host: filter.host.unwrap_or_else(|| "*".to_owned()),
+            permission: filter.permission.unwrap_or(Permission::Allow),
+            ..AccessRule::allow(
+                principal,
+                filter.operation.unwrap_or(Operation::All),
+                filter.resource_type.unwrap_or(ResourceType::Topic),
+                filter.resource_name.unwrap_or_default(),
+            )
+        })
+    };
+    filters.into_iter().map(rule).collect()
 }
 
 fn print(common: &Common, rules: &[AccessRule]) -> Result<(), Failure> {

@@ -13,12 +13,11 @@ use crate::why;
 
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// Show the cluster's id, its brokers and what they lead.
+    /// Show the cluster id, and each broker with its leader and replica counts.
     Describe,
-    /// Explain what happened to the brokers and the controller: which were fenced, registered or elected, and why.
+    /// Explain when and why brokers were fenced or registered and controllers were elected.
     Why(why::Args),
-    /// Show which metadata levels all nodes know, and raise the cluster to the highest of them: the last step of an
-    /// upgrade.
+    /// Finish an upgrade by raising the metadata level to the highest that all nodes support.
     Upgrade(upgrade::Args),
 }
 

@@ -8,21 +8,25 @@ pub mod consume;
 pub mod deadletter;
 pub mod doctor;
 pub mod group;
+pub mod position;
 pub mod produce;
 pub mod quorum;
-mod registry;
+pub mod registry;
 pub mod schema;
 pub mod top;
 pub mod topic;
+mod topic_args;
 pub mod transaction;
 mod upgrade;
 pub mod user;
 pub mod verify;
 
+use std::io;
 use std::time::Duration;
 
-use klamm_client::admin::AdminError;
-use klamm_client::{Client, ClientConfig, ErrorCode, Security};
+use klamm_client::admin::{AdminError, TopicDescription};
+use klamm_client::{Client, ClientConfig, ErrorCode, Security, TopicPartition};
+use tokio::net::{TcpStream, lookup_host};
 
 use crate::Common;
 use crate::failure::Failure;
@@ -65,10 +69,64 @@ pub async fn connect_creating(common: &Common) -> Result<Client, Failure> {
 }
 
 async fn connect_with(common: &Common, config: ClientConfig) -> Result<Client, Failure> {
-    Client::connect_with(config, security(common)?).await.map_err(|error| {
-        let doing = format!("connecting to {}", common.bootstrap());
-        Failure::from(anyhow::Error::new(error).context(doing))
-    })
+    let bootstrap = common.bootstrap();
+    tokio::select! {
+        client = open(config, security(common)?) => client,
+        true = all_refuse(bootstrap), if !common.waits_for_brokers() => Err(connection_refused(bootstrap)),
+    }
+}
+
+/// Connects, retrying until the configured timeout.
+pub async fn open(config: ClientConfig, security: Security) -> Result<Client, Failure> {
+    let doing = format!("connecting to {}", config.bootstrap);
+    let client = Client::connect_with(config, security).await;
+    client.map_err(|error| anyhow::Error::new(error).context(doing).into())
+}
+
+pub fn connection_refused(bootstrap: &str) -> Failure {
+    let hint = "Is a broker running there? `klamm dev` starts a local cluster";
+    Failure::new(
+        Failure::UNREACHABLE,
+        anyhow::anyhow!("connecting to {bootstrap}: connection refused. {hint}"),
+    )
+}
+
+/// The client's head start, which spares a healthy broker the extra connection of [`all_refuse`].
+const PROBE_DELAY: Duration = Duration::from_millis(200);
+
+/// Whether every bootstrap server refuses TCP connections.
+pub async fn all_refuse(bootstrap: &str) -> bool {
+    tokio::time::sleep(PROBE_DELAY).await;
+    for server in bootstrap.split(',').map(str::trim).filter(|server| !server.is_empty()) {
+        let has_port = server.contains(':') && !server.ends_with(']');
+        let server = if has_port {
+            server.to_owned()
+        } else {
+            format!("{server}:9092")
+        };
+        let mut refused = false;
+        // `localhost` may also resolve to an IPv6 address that fails in another way.
+        for address in lookup_host(server).await.into_iter().flatten() {
+            match TcpStream::connect(address).await {
+                Ok(_) => return false,
+                Err(error) => refused |= error.kind() == io::ErrorKind::ConnectionRefused,
+            }
+        }
+        if !refused {
+            return false;
+        }
+    }
+    true
+}
+
+/// The schema registry's topic. Commands treat it as internal; brokers do not, so that clients can mirror it.
+pub const SCHEMAS_TOPIC: &str = "_schemas";
+
+pub fn partitions_of(topic: &TopicDescription) -> impl Iterator<Item = TopicPartition> {
+    topic
+        .partitions
+        .iter()
+        .map(|one| TopicPartition::new(topic.name.as_str(), one.partition))
 }
 
 /// How long after the first answer a broker is asked again whether a topic exists. With Kafka, brokers learn of a new

@@ -9,18 +9,21 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use klamm_client::schemas::RegisteredSchema;
-use klamm_client::{Acks, Compression, Delivery, DeliveryFuture, Guarantee, ProducerConfig, ProducerRecord};
+use klamm_client::{Acks, Compression, Delivery, DeliveryFuture, Guarantee, Producer, ProducerConfig, ProducerRecord};
 use klamm_text::{Line, Lines};
 use serde_json::json;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc;
 
 use super::registry::{RegistryArgs, refused};
+use super::topic_args::TopicArg;
 use super::{connect, ensure_topic, key_value};
 use crate::Common;
 use crate::failure::Failure;
 use crate::output::{self, Format};
+use crate::runtime::StopSignals;
 
 /// A longer line is refused, to limit memory.
 const LINE_BYTES_MAX: usize = 64 << 20;
@@ -31,7 +34,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(clap::Args)]
 pub struct Args {
-    topic: String,
+    #[command(flatten)]
+    topic: TopicArg,
     /// Read lines from this file instead of standard input.
     #[arg(long, short)]
     file: Option<PathBuf>,
@@ -39,15 +43,18 @@ pub struct Args {
     #[arg(long)]
     raw: bool,
     /// The text that separates key and value in a line (\t is a tab); without it, the whole line is the value.
-    #[arg(long, short, value_name = "TEXT", value_parser = separator)]
+    #[arg(long, short, value_name = "TEXT", value_parser = separator, group = "keyed")]
     key_separator: Option<String>,
-    /// One key for all records.
-    #[arg(long, conflicts_with = "key_separator")]
+    /// Use this key for every record.
+    #[arg(long, group = "keyed")]
     key: Option<String>,
-    /// Lines are JSON: write their values with the newest schema of this subject, usually TOPIC-value.
+    /// Send empty values as tombstones (null values), which delete their keys from a compacted topic.
+    #[arg(long, short = 'Z', requires = "keyed")]
+    tombstones: bool,
+    /// Parse values as JSON and encode them with the latest schema of this subject, usually TOPIC-value.
     #[arg(long, value_name = "SUBJECT")]
     value_schema: Option<String>,
-    /// Keys are JSON: write them with the newest schema of this subject, usually TOPIC-key.
+    /// Parse keys as JSON and encode them with the latest schema of this subject, usually TOPIC-key.
     #[arg(long, value_name = "SUBJECT")]
     key_schema: Option<String>,
     #[command(flatten)]
@@ -58,7 +65,7 @@ pub struct Args {
     /// Send all records to this partition.
     #[arg(long, short)]
     partition: Option<i32>,
-    /// Which replicas must have a record before it is acknowledged: all (those in sync), 1 (the leader) or 0 (none).
+    /// The required acknowledgements: all (every in-sync replica), 1 (the leader) or 0 (none).
     #[arg(long, default_value = "all", value_parser = acks)]
     acks: Acks,
     /// Compression: none, gzip, snappy, lz4 or zstd.
@@ -70,10 +77,10 @@ pub struct Args {
     /// Create the topic if the cluster allows automatic creation.
     #[arg(long)]
     create: bool,
-    /// Show the number of acknowledged records meanwhile.
+    /// Show a running count of acknowledged records.
     #[arg(long)]
     progress: bool,
-    /// Print partition and offset of each record once acknowledged, in the order of the lines.
+    /// Print the partition and offset of each acknowledged record, in input order.
     #[arg(long)]
     offsets: bool,
 }
@@ -84,7 +91,7 @@ fn separator(text: &str) -> Result<String, Infallible> {
     Ok(parts.join(r"\t"))
 }
 
-fn acks(text: &str) -> Result<Acks, String> {
+pub fn acks(text: &str) -> Result<Acks, String> {
     match text {
         "all" | "-1" => Ok(Acks::All),
         "1" => Ok(Acks::Leader),
@@ -146,7 +153,7 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
         super::connect_creating(common).await?
     } else {
         let client = connect(common).await?;
-        ensure_topic(&client, &args.topic).await?;
+        ensure_topic(&client, args.topic.as_str()).await?;
         client
     };
     let config = ProducerConfig {
@@ -163,21 +170,23 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
         ..ProducerConfig::default()
     };
     let producer = client.producer(config).context("the producer's settings")?;
-    let (deliveries, waiting) = mpsc::channel(WAITING_MAX);
     let reporting = Reporting {
         progress: args.progress && std::io::stderr().is_terminal(),
         offsets: args.offsets.then_some(common.output),
     };
-    let report = tokio::spawn(report(waiting, reporting));
-    let sent = send_lines(&args, &schemas, &producer, deliveries).await;
-    producer.flush().await;
-    let delivered = report.await.context("reporting deliveries")?;
-    producer.close().await;
-    let tally = delivered?;
-    if let Err(failure) = sent {
-        let message = anyhow::anyhow!("{failure} ({} written)", output::count(tally.records, "record"));
-        return Err(Failure::new(failure.code, message));
-    }
+    let topic: Arc<str> = args.topic.as_str().into();
+    let parse = |line: Line<'_>| {
+        if line.is_blank() && !can_send_blank(&args, line) {
+            return Ok(None);
+        }
+        schemas.encode(record(&args, topic.clone(), line)?).map(Some)
+    };
+    let input = Input {
+        file: args.file.clone(),
+        raw: args.raw,
+        ..Input::default()
+    };
+    let tally = send(producer, input, &parse, reporting).await?;
     let value = json!({"records": tally.records, "bytes": tally.bytes, "seconds": tally.seconds});
     output::print(common.output, &value, |_| {
         format!(
@@ -190,6 +199,48 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Where lines come from, and how they are read.
+#[derive(Default)]
+pub struct Input {
+    /// Standard input if `None`.
+    pub file: Option<PathBuf>,
+    pub raw: bool,
+    /// Printed to standard error before each read.
+    pub prompt: &'static str,
+    /// Wait for each record's delivery before sending the next.
+    pub synchronous: bool,
+    /// Signals that end the input. Records that were already accepted are still delivered.
+    pub stop: Option<StopSignals>,
+}
+
+/// Turns a line into a record, or into `None` to skip the line.
+pub type Parse<'a> = dyn Fn(Line<'_>) -> anyhow::Result<Option<ProducerRecord>> + 'a;
+
+/// Sends every line of the input, waits for the deliveries, and closes the producer.
+pub async fn send(
+    producer: Producer,
+    mut input: Input,
+    parse: &Parse<'_>,
+    reporting: Reporting,
+) -> Result<Tally, Failure> {
+    let (deliveries, waiting) = mpsc::channel(WAITING_MAX);
+    let mut stop = input.stop.take();
+    let report = tokio::spawn(report(waiting, reporting));
+    let sent = tokio::select! {
+        sent = send_lines(&input, parse, &producer, deliveries) => sent,
+        Some(()) = OptionFuture::from(stop.as_mut().map(StopSignals::recv)) => Ok(()),
+    };
+    producer.flush().await;
+    let delivered = report.await.context("reporting deliveries")?;
+    producer.close().await;
+    let tally = delivered?;
+    if let Err(failure) = sent {
+        let message = anyhow::anyhow!("{failure} ({} written)", output::count(tally.records, "record"));
+        return Err(Failure::new(failure.code, message));
+    }
+    Ok(tally)
+}
+
 /// A record that is waiting for its acknowledgement.
 struct Sent {
     line: u64,
@@ -198,12 +249,12 @@ struct Sent {
 }
 
 async fn send_lines(
-    args: &Args,
-    schemas: &Schemas,
-    producer: &klamm_client::Producer,
+    input: &Input,
+    parse: &Parse<'_>,
+    producer: &Producer,
     deliveries: mpsc::Sender<Sent>,
 ) -> Result<(), Failure> {
-    let mut input: Box<dyn AsyncRead + Unpin + Send> = match &args.file {
+    let mut reader: Box<dyn AsyncRead + Unpin + Send> = match &input.file {
         Some(path) => {
             let file = tokio::fs::File::open(path)
                 .await
@@ -212,24 +263,27 @@ async fn send_lines(
         }
         None => Box::new(tokio::io::stdin()),
     };
-    let topic: Arc<str> = args.topic.as_str().into();
-    let mut lines = match args.raw {
+    let mut lines = match input.raw {
         true => Lines::raw(LINE_BYTES_MAX),
         false => Lines::text(LINE_BYTES_MAX),
     };
     let mut chunk = vec![0; CHUNK_BYTES];
     while !lines.is_finished() {
-        match input.read(&mut chunk).await.context("reading the input")? {
+        eprint!("{}", input.prompt);
+        let read = tokio::select! {
+            read = reader.read(&mut chunk) => read,
+            // Report a failed delivery without waiting for more input.
+            () = deliveries.closed() => return Ok(()),
+        };
+        match read.context("reading the input")? {
             0 => lines.finish(),
             read => lines.push(&chunk[..read]),
         }
         while let Some(line) = lines.next_line().context("reading the input")? {
-            if line.is_blank() && !can_send_blank(args, line) {
-                continue;
-            }
             let place = || format!("line {}", line.number);
-            let record = record(args, topic.clone(), line).with_context(place)?;
-            let record = schemas.encode(record).with_context(place)?;
+            let Some(record) = parse(line).with_context(place)? else {
+                continue;
+            };
             let sent = Sent {
                 line: line.number,
                 bytes: line.bytes.len() as u64,
@@ -239,6 +293,9 @@ async fn send_lines(
                 // A delivery has failed; the reporting task returns the error.
                 return Ok(());
             }
+            if input.synchronous {
+                producer.flush().await;
+            }
         }
     }
     Ok(())
@@ -247,7 +304,8 @@ async fn send_lines(
 /// A blank line is a valid record in plain text, but not where a key separator or JSON is required.
 fn can_send_blank(args: &Args, line: Line<'_>) -> bool {
     let has_key = |separator| args.key_schema.is_none() && line.split_once(separator).is_some();
-    args.value_schema.is_none() && args.key_separator.as_deref().is_none_or(has_key)
+    let is_tombstone = args.tombstones && line.bytes.is_empty();
+    (args.value_schema.is_none() || is_tombstone) && args.key_separator.as_deref().is_none_or(has_key)
 }
 
 fn record(args: &Args, topic: Arc<str>, line: Line<'_>) -> anyhow::Result<ProducerRecord> {
@@ -275,6 +333,9 @@ fn record(args: &Args, topic: Arc<str>, line: Line<'_>) -> anyhow::Result<Produc
     if let Some(key) = &args.key {
         record = record.key(key.clone().into_bytes());
     }
+    if args.tombstones && value.is_empty() {
+        return Ok(record);
+    }
     Ok(record.value(Bytes::copy_from_slice(value)))
 }
 
@@ -286,14 +347,15 @@ fn print_offset(format: Format, delivery: &Delivery) -> anyhow::Result<()> {
     }
 }
 
-struct Tally {
+pub struct Tally {
     records: u64,
     bytes: u64,
     seconds: f64,
 }
 
 /// What is printed while records are delivered.
-struct Reporting {
+#[derive(Default)]
+pub struct Reporting {
     progress: bool,
     /// Print each record's partition and offset in this format.
     offsets: Option<Format>,

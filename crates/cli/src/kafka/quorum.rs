@@ -22,26 +22,26 @@ use crate::why::{ASKING, Places, unanswered};
 pub enum Command {
     /// Show the voters and observers, and how far behind each one's metadata log is.
     Describe,
-    /// Make a running controller a voter.
+    /// Add a running controller to the quorum as a voter.
     Add {
         node: i32,
-        /// Its gRPC address, HOST:PORT.
+        /// The controller's gRPC address, HOST:PORT.
         address: String,
-        /// The id of its metadata store, to accept only that store.
+        /// Add the controller only if its metadata store has this id.
         #[arg(long)]
         directory: Option<DirectoryId>,
     },
     /// Remove a voter from the quorum.
     Remove {
         node: i32,
-        /// The id of its metadata store, as shown by `klamm quorum describe` [default: the one that the quorum knows].
+        /// The id of the voter's metadata store, as shown by `klamm quorum describe` [default: the registered id].
         #[arg(long)]
         directory: Option<DirectoryId>,
     },
     /// Save all metadata in one file, from a running cluster or from a stopped node.
     Backup(BackupArgs),
-    /// Build a new quorum from the metadata in a data directory or in a backup, after a majority of voters is lost for
-    /// good. The node must be stopped.
+    /// Rebuild the quorum from a data directory or a backup after a majority of voters is permanently lost. The node
+    /// must be stopped.
     Recover(RecoverArgs),
 }
 
@@ -62,6 +62,7 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
                 port,
             };
             connect(common).await?.admin().add_voter(&voter).await?;
+            output::note(format_args!("added node {node} to the quorum"));
         }
         Command::Remove { node, directory } => remove(common, NodeId(node), directory).await?,
         Command::Backup(args) => back_up(common, &args).await?,
@@ -81,7 +82,9 @@ async fn remove(common: &Common, node: NodeId, directory: Option<DirectoryId>) -
             voter.map_err(|error| Failure::new(Failure::REFUSED, error))?.directory
         }
     };
-    Ok(admin.remove_voter(node, directory).await?)
+    admin.remove_voter(node, directory).await?;
+    output::note(format_args!("removed node {node} from the quorum"));
+    Ok(())
 }
 
 async fn describe(common: &Common) -> Result<(), Failure> {

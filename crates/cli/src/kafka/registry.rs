@@ -20,8 +20,8 @@ const TOLD_MAX: u32 = 5;
 
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct RegistryArgs {
-    /// The schema registry, as https://HOST:PORT or http://HOST:PORT; one or more [default: the HTTP ports of the
-    /// cluster's nodes]. TLS and the login are those of --command-config.
+    /// One or more schema registry URLs, as http[s]://HOST:PORT [default: the HTTP ports of the cluster's nodes]. TLS
+    /// settings and credentials come from --command-config.
     #[arg(long, value_name = "URL,…")]
     registry: Option<String>,
 }
@@ -53,22 +53,22 @@ pub fn refused(error: RegistryError) -> Failure {
 /// How to show a key or a value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum PayloadFormat {
-    /// By its schema if it names one that the registry has, else as text.
+    /// Decode with the record's schema if the registry has it; otherwise print as text.
     #[default]
     Auto,
-    /// The bytes as they are.
+    /// The raw bytes.
     Text,
     /// JSON on one line.
     Json,
-    /// As JSON, by the schema that the record names: Avro, Protobuf or JSON Schema.
+    /// Decode to JSON with the record's Avro, Protobuf or JSON schema.
     #[value(alias = "avro", alias = "protobuf", alias = "json-schema")]
     Schema,
     /// Hexadecimal digits.
     Hex,
     Base64,
-    /// A number of 4 bytes, as Java's IntegerSerializer writes it.
+    /// A 4-byte integer, as written by Java's IntegerSerializer.
     Int,
-    /// A number of 8 bytes, as Java's LongSerializer writes it.
+    /// An 8-byte integer, as written by Java's LongSerializer.
     Long,
 }
 
@@ -83,7 +83,7 @@ pub struct Decoder {
 /// Why a key or a value is shown as it is.
 #[derive(Debug, thiserror::Error)]
 enum Undecoded {
-    #[error("it is no {0}")]
+    #[error("expected {0}")]
     Other(&'static str),
     #[error(transparent)]
     Schema(#[from] DecodeError),
@@ -150,10 +150,10 @@ impl Decoder {
             PayloadFormat::Json => plain(format, bytes).ok_or(Undecoded::Other("JSON")).map(Some),
             PayloadFormat::Hex | PayloadFormat::Base64 => Ok(plain(format, bytes)),
             PayloadFormat::Int => plain(format, bytes)
-                .ok_or(Undecoded::Other("number of 4 bytes"))
+                .ok_or(Undecoded::Other("a 4-byte integer"))
                 .map(Some),
             PayloadFormat::Long => plain(format, bytes)
-                .ok_or(Undecoded::Other("number of 8 bytes"))
+                .ok_or(Undecoded::Other("an 8-byte integer"))
                 .map(Some),
         }
     }
@@ -193,13 +193,13 @@ impl Decoder {
             eprintln!("klamm: the {part} of {topic}-{partition} at {offset} is shown as it is: {error:#}");
         }
         if self.told == TOLD_MAX {
-            eprintln!("klamm: further ones are not told");
+            eprintln!("klamm: further decoding errors are not reported");
         }
     }
 }
 
 /// Formats that need no registry. `None` if the bytes have another one.
-fn plain(format: PayloadFormat, bytes: &[u8]) -> Option<Bytes> {
+pub fn plain(format: PayloadFormat, bytes: &[u8]) -> Option<Bytes> {
     let text = match format {
         PayloadFormat::Json => one_line(bytes)?,
         PayloadFormat::Hex => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),

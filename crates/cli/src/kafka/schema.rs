@@ -1,4 +1,4 @@
-//! `klamm schema`: lists, shows, registers and checks the schemas of a registry.
+//! `klamm schema`: lists, shows, registers, checks and deletes the schemas of a registry.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -25,7 +25,7 @@ pub enum Command {
     Show {
         /// Usually TOPIC-value or TOPIC-key.
         subject: String,
-        /// [default: the newest].
+        /// The version to show [default: the latest].
         #[arg(long)]
         version: Option<u32>,
         #[command(flatten)]
@@ -35,13 +35,30 @@ pub enum Command {
     Register(Args),
     /// Check whether a schema could become the next version of a subject. Changes nothing.
     Check(Args),
+    /// Delete a subject or one of its versions. Existing records stay readable unless --permanent is given.
+    #[command(disable_version_flag = true)]
+    Delete(DeleteArgs),
+}
+
+#[derive(clap::Args)]
+pub struct DeleteArgs {
+    /// Usually TOPIC-value or TOPIC-key.
+    subject: String,
+    /// Delete only this version [default: all versions].
+    #[arg(long)]
+    version: Option<u32>,
+    /// Erase schemas that were already deleted without this flag. Records that use them can no longer be decoded.
+    #[arg(long)]
+    permanent: bool,
+    #[command(flatten)]
+    registry: RegistryArgs,
 }
 
 #[derive(clap::Args)]
 pub struct Args {
     /// Usually TOPIC-value or TOPIC-key.
     subject: String,
-    /// The file with the schema.
+    /// The schema file.
     file: PathBuf,
     /// The kind of schema [default: protobuf if the file ends with .proto, json if it ends with .schema.json or
     /// is recognisable as a JSON Schema, else avro].
@@ -131,6 +148,7 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
                 registered.id.to_string()
             })?;
         }
+        Command::Delete(args) => delete(common, &args).await?,
         Command::Check(args) => {
             let registry = args.registry.client(common)?;
             let found = registry.incompatibilities(&args.subject, &args.schema()?).await;
@@ -142,13 +160,30 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
             })?;
             if !found.is_empty() {
                 return Err(Failure::check(format!(
-                    "it can't become the next version of {}",
+                    "the schema can't become the next version of {}",
                     args.subject
                 )));
             }
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn delete(common: &Common, args: &DeleteArgs) -> Result<(), Failure> {
+    let (registry, subject) = (args.registry.client(common)?, &args.subject);
+    let (versions, verb) = match args.permanent {
+        true => (
+            registry.delete_permanently(subject, args.version).await,
+            "permanently deleted",
+        ),
+        false => (registry.delete(subject, args.version).await, "deleted"),
+    };
+    let versions = versions.map_err(refused)?;
+    let value = json!({"subject": subject, "versions": versions, "permanent": args.permanent});
+    output::print(common.output, &value, |_| match args.version {
+        Some(version) => format!("{verb} version {version} of {subject}"),
+        None => format!("{verb} {subject} ({})", output::count(versions.len(), "version")),
+    })
 }
 
 async fn list(common: &Common, registry: &SchemaRegistry) -> Result<(), Failure> {

@@ -11,7 +11,8 @@ use klamm_client::admin::{
 use klamm_types::{ErrorCode, NodeId, Offset, PartitionId};
 use serde_json::json;
 
-use super::{all_tried, connect, key_value, nodes};
+use super::topic_args::{TopicArg, TopicArgs};
+use super::{SCHEMAS_TOPIC, all_tried, connect, key_value, nodes};
 use crate::Common;
 use crate::failure::Failure;
 use crate::output::{self, Table};
@@ -21,7 +22,8 @@ use crate::why;
 pub enum Command {
     /// Create a topic.
     Create {
-        name: String,
+        #[command(flatten)]
+        name: TopicArg,
         /// The number of partitions [default: the cluster's num.partitions].
         #[arg(long, short)]
         partitions: Option<i32>,
@@ -37,18 +39,19 @@ pub enum Command {
     },
     /// List topics.
     List {
-        /// Include internal topics.
+        /// Include internal topics, such as __consumer_offsets and _schemas.
         #[arg(long)]
         internal: bool,
     },
     /// Show partitions, leaders, in-sync replicas and settings of topics.
     Describe {
-        #[arg(required = true)]
-        names: Vec<String>,
+        #[command(flatten)]
+        names: TopicArgs,
     },
     /// Change settings, or add partitions.
     Alter {
-        name: String,
+        #[command(flatten)]
+        name: TopicArg,
         /// The new number of partitions.
         #[arg(long, short)]
         partitions: Option<i32>,
@@ -61,16 +64,17 @@ pub enum Command {
     },
     /// Delete topics with all their records.
     Delete {
-        #[arg(required = true)]
-        names: Vec<String>,
+        #[command(flatten)]
+        names: TopicArgs,
     },
     /// Delete the oldest records of a topic. They cannot be restored.
     DeleteRecords {
-        name: String,
-        /// Delete the records below this offset, or all that are there now.
+        #[command(flatten)]
+        name: TopicArg,
+        /// Delete the records before this offset; "end" deletes all current records.
         #[arg(long, value_name = "OFFSET|end", value_parser = delete_before)]
         before: DeleteBefore,
-        /// Only in this partition [default: in all].
+        /// Delete only from this partition [default: all partitions].
         #[arg(long)]
         partition: Option<i32>,
     },
@@ -100,32 +104,24 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
             config,
             if_not_exists,
         } => {
-            let mut topic = NewTopic::new(name);
-            if let Some(count) = partitions {
-                topic = topic.partitions(count);
-            }
-            if let Some(count) = replication_factor {
-                topic = topic.replication_factor(count);
-            }
-            for (key, value) in config {
-                topic = topic.config(key, value);
-            }
+            let topic = new_topic(name.as_str(), partitions, replication_factor, config);
             create(common, &admin, topic, if_not_exists).await?;
         }
         Command::List { internal } => list(common, &admin, internal).await?,
-        Command::Describe { names } => describe(common, &admin, &names).await?,
+        Command::Describe { names } => describe(common, &admin, &names.into_names()).await?,
         Command::Alter {
             name,
             partitions,
             config,
             delete_config,
         } => {
-            alter(&admin, &name, partitions, config, delete_config).await?;
+            alter(&admin, name.as_str(), partitions, config, delete_config).await?;
         }
         Command::Delete { names } => {
             let mut outcomes = Vec::new();
-            for name in names {
-                outcomes.push(admin.delete_topic(&name).await);
+            for name in names.into_names() {
+                let deleted = admin.delete_topic(&name).await;
+                outcomes.push(deleted.inspect(|()| output::note(format_args!("deleted topic {name}"))));
             }
             all_tried(outcomes)?;
         }
@@ -134,10 +130,28 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
             before,
             partition,
         } => {
-            delete_records(common, &admin, &name, (before, partition)).await?;
+            delete_records(common, &admin, name.as_str(), (before, partition)).await?;
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+pub fn new_topic(
+    name: &str,
+    partitions: Option<i32>,
+    replicas: Option<i16>,
+    config: Vec<(String, String)>,
+) -> NewTopic {
+    let mut topic = NewTopic::new(name);
+    if let Some(count) = partitions {
+        topic = topic.partitions(count);
+    }
+    if let Some(count) = replicas {
+        topic = topic.replication_factor(count);
+    }
+    config
+        .into_iter()
+        .fold(topic, |topic, (key, value)| topic.config(key, value))
 }
 
 fn delete_before(text: &str) -> Result<DeleteBefore, String> {
@@ -206,6 +220,9 @@ async fn create(common: &Common, admin: &Admin, topic: NewTopic, if_not_exists: 
 
 async fn list(common: &Common, admin: &Admin, internal: bool) -> Result<(), Failure> {
     let mut topics = admin.list_topics().await?;
+    for topic in &mut topics {
+        topic.internal |= topic.name == SCHEMAS_TOPIC;
+    }
     topics.retain(|topic| internal || !topic.internal);
     let values = topics.iter().map(|topic| {
         json!({
@@ -347,9 +364,14 @@ async fn alter(
     if !changes.is_empty() {
         let topic = ConfigResource::Topic(name.to_owned());
         admin.alter_configs(&topic, &changes).await?;
+        output::note(format_args!(
+            "changed {} of topic {name}",
+            output::count(changes.len(), "setting")
+        ));
     }
     if let Some(count) = partitions {
         admin.create_partitions(name, count).await?;
+        output::note(format_args!("topic {name} now has {count} partitions"));
     }
     Ok(())
 }

@@ -18,7 +18,7 @@ pub struct Args {
     /// Only show the nodes and what would be done.
     #[arg(long)]
     dry_run: bool,
-    /// The metadata level to raise the cluster to [default: the highest that all nodes know].
+    /// The new metadata level [default: the highest that all nodes support].
     #[arg(long, value_name = "LEVEL")]
     to: Option<u16>,
     #[command(flatten)]

@@ -15,13 +15,13 @@ use crate::{Common, password};
 
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// List users, and how they may log in.
+    /// List users and their SASL mechanisms.
     List,
     /// Create a user. The password is read from the terminal, or else from standard input.
     Create(NewPassword),
     /// Change a user's password.
     Password(NewPassword),
-    /// Delete users. Their access rules stay: klamm acl delete deletes those.
+    /// Delete users. Their access rules remain until removed with `klamm acl delete`.
     Delete {
         #[arg(required = true)]
         names: Vec<String>,
@@ -30,7 +30,7 @@ pub enum Command {
 
 #[derive(clap::Args)]
 pub struct NewPassword {
-    /// The user, without "User:".
+    /// The user name, without the "User:" prefix.
     name: String,
     /// Read the password from the first line of this file.
     #[arg(long, value_name = "FILE")]
@@ -47,6 +47,7 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
                 return Err(Failure::new(Failure::REFUSED, anyhow!(advice)));
             }
             set_password(&admin, &args).await?;
+            output::note(format_args!("created user {}", args.name));
         }
         Command::Password(args) => {
             if !admin.has_user(&args.name).await? {
@@ -54,11 +55,13 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
                 return Err(Failure::new(Failure::REFUSED, anyhow!(advice)));
             }
             set_password(&admin, &args).await?;
+            output::note(format_args!("changed the password of {}", args.name));
         }
         Command::Delete { names } => {
             let mut outcomes = Vec::new();
             for name in names {
-                outcomes.push(admin.delete_user(&name).await);
+                let deleted = admin.delete_user(&name).await;
+                outcomes.push(deleted.inspect(|()| output::note(format_args!("deleted user {name}"))));
             }
             all_tried(outcomes)?;
         }
@@ -93,6 +96,6 @@ fn to_json(user: &UserDescription) -> Value {
     })
 }
 
-fn mechanism(stored: &CredentialDescription) -> &'static str {
+pub fn mechanism(stored: &CredentialDescription) -> &'static str {
     stored.hash.map_or("unknown", HashFunction::mechanism)
 }

@@ -81,6 +81,8 @@ fn a_node_that_was_stopped_or_killed_is_started_again_at_once() {
     for (action, done) in [("stop", "stopped"), ("kill", "killed")] {
         assert_eq!(act(folder, action, "2").good(), format!("{done} node 2\n"));
         assert!(TcpStream::connect(&http).is_err(), "{action} returns before the end");
+        let nodes = &act(folder, "status", "--output=json").json()["nodes"];
+        assert_eq!([&nodes[0]["state"], &nodes[1]["state"]], ["running", done]);
         assert_eq!(act(folder, action, "2").code, 1, "it does not run");
         assert_eq!(act(folder, "start", "2").good(), "node 2 runs again\n");
         assert!(

@@ -40,6 +40,20 @@ fn a_member_that_cannot_print_leaves_its_group() {
     reader.read_line(&mut line).unwrap();
     assert_eq!(line, "one\n");
     assert!(has_members(&dev, "pipe"));
+    let reset = dev.klamm(&[
+        "group",
+        "reset-offsets",
+        "pipe",
+        "-t",
+        "orders",
+        "--to",
+        "end",
+        "--execute",
+    ]);
+    assert!(
+        reset.code == 4 && reset.stderr.contains("group pipe is active"),
+        "{reset:?}"
+    );
     drop(reader);
     // The command notices the closed pipe when it prints the next record.
     produce(&dev, "three\n");
@@ -59,7 +73,8 @@ fn all_are_tried_and_each_failure_is_told() {
         done.stderr.contains("absent") && done.stderr.contains("zero"),
         "{done:?}"
     );
-    assert!(!done.stderr.contains("known"), "{done:?}");
+    let failures = done.stderr.strip_prefix("deleted group known\n").unwrap();
+    assert!(!failures.contains("known"), "{done:?}");
     assert!(!dev.klamm(&["group", "list"]).good().contains("known"));
 
     let done = dev.klamm(&["topic", "delete", "absent", "orders", "zero"]);
@@ -77,6 +92,7 @@ fn old_records_are_deleted() {
     let dev = Dev::start(folder.path());
     dev.klamm(&["topic", "create", "orders", "--partitions", "1"]).good();
     produce(&dev, "one\ntwo\nthree\n");
+    let run = |line: &str| dev.klamm(&line.split(' ').collect::<Vec<_>>());
     let delete = |before: &str| {
         dev.klamm(&[
             "--output",
@@ -89,6 +105,7 @@ fn old_records_are_deleted() {
         ])
     };
     assert_eq!(delete("1").json(), json!([{"partition": 0, "low_watermark": 1}]));
+    assert_eq!(run("consume orders --from -9 --stop-at-end").good(), "two\nthree\n");
     let beyond = delete("4");
     assert!(
         beyond.code != 0 && beyond.stderr.contains("OFFSET_OUT_OF_RANGE"),
@@ -96,6 +113,29 @@ fn old_records_are_deleted() {
     );
     assert_eq!(delete("end").json(), json!([{"partition": 0, "low_watermark": 3}]));
     assert_eq!(delete("soon").code, 2);
+}
+
+#[test]
+fn lag_names_the_partitions_that_it_excludes() {
+    let folder = tempfile::tempdir().unwrap();
+    let dev = Dev::start(folder.path());
+    let run = |line: &str| {
+        klamm_with(
+            "a\nb\n",
+            &format!("-b {} {line}", dev.bootstrap).split(' ').collect::<Vec<_>>(),
+        )
+    };
+    run("topic create orders --partitions 3").good();
+    run("produce orders -p 0").good();
+    run("group reset-offsets g -t orders -p 0 --to 2001-01-01 --execute").good();
+    for done in [run("group lag g"), run("group describe g")] {
+        assert!(
+            done.stderr.contains("without a committed offset: orders[1,2]"),
+            "{done:?}"
+        );
+        assert!(done.good().ends_with("total lag 2\n"));
+    }
+    assert_eq!(run("-o json group describe g").json()[0]["lag"], 2);
 }
 
 /// The report of a benchmark.

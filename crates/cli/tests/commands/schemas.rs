@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::support::{Dev, klamm_in};
+use crate::support::{Dev, Done, klamm_in};
 
 const ORDER: &str = r#"{"type": "record", "name": "Order", "fields": [
     {"name": "customer", "type": "string"}, {"name": "apples", "type": "long"}
@@ -62,4 +62,23 @@ fn lines_are_written_and_read_with_a_schema() {
     );
     let hex = run(&[&consume[..], &["--value-format", "hex", "--max", "1"]].concat()).good();
     assert!(hex.starts_with("0000") && hex.contains("06416461"), "{hex}");
+    hide_and_delete(&|line| run(&line.split(' ').collect::<Vec<_>>()));
+}
+
+fn hide_and_delete(run: &dyn Fn(&str) -> Done) {
+    assert!(!run("topic list").good().contains("_schemas"));
+    assert!(run("topic list --internal").good().contains("_schemas"));
+    assert_eq!(run("schema delete notes --permanent").code, 4);
+    assert_eq!(run("schema delete notes").good(), "deleted notes (1 version)\n");
+    assert_eq!(
+        run("schema delete notes --permanent -o json").json()["versions"],
+        json!([1])
+    );
+    run("schema delete orders-value --version 1").good();
+    assert_eq!(run("schema list -o json").json(), json!([]));
+    assert!(
+        run("consume orders --from beginning --max 1")
+            .good()
+            .contains("customer")
+    );
 }

@@ -55,6 +55,9 @@ fn a_cluster_that_is_not_there_ends_with_3() {
     ] {
         let done = klamm(&[&["--bootstrap", "127.0.0.1:1", "--timeout", "1"], command].concat());
         ends_with(&done, 3, "127.0.0.1:1");
+        ends_with(&done, 3, "within 1s");
+        let at_once = klamm(&[&["--bootstrap", "127.0.0.1:1"], command].concat());
+        ends_with(&at_once, 3, "`klamm dev` starts a local cluster");
     }
 }
 

@@ -40,7 +40,7 @@ pub struct Args {
     topic: String,
     #[arg(long, default_value_t = 3)]
     replication_factor: i16,
-    /// The command that kills the broker whose id is in the variable NODE; run by sh.
+    /// A shell command that kills the broker with the id $NODE.
     #[arg(long, value_name = "COMMAND")]
     kill: String,
 }

@@ -23,7 +23,7 @@ use measure::{Usage, Watch};
 
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// Measure records per second and the latency of acknowledgements.
+    /// Measure producer throughput and acknowledgement latency.
     Produce(LoadArgs),
     /// Measure bytes per second when reading a topic from its beginning.
     Consume(ConsumeArgs),
@@ -55,7 +55,7 @@ pub struct LoadArgs {
     record_bytes: usize,
     #[arg(long, default_value_t = 100_000)]
     records: u64,
-    /// Records per second over all producers; without it, as fast as possible.
+    /// Total records per second across all producers [default: unlimited].
     #[arg(long)]
     rate: Option<u64>,
     #[arg(long, default_value_t = 4)]
@@ -75,7 +75,7 @@ pub struct LoadArgs {
 pub struct ConsumeArgs {
     #[arg(long, default_value = "klamm-bench")]
     topic: String,
-    /// Stop after this many records; without it, at the end of the topic.
+    /// Stop after this many records [default: at the end of the topic].
     #[arg(long)]
     records: Option<u64>,
     /// Process ids of brokers whose CPU time and memory are measured.

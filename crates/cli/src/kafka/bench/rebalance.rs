@@ -35,7 +35,7 @@ pub enum Protocol {
     Range,
     /// Classic protocol, cooperative: members continue to read the partitions they keep.
     CooperativeSticky,
-    /// KIP-848.
+    /// The consumer protocol (KIP-848).
     Consumer,
 }
 
@@ -61,7 +61,7 @@ pub struct Args {
     /// An assignment is stable when it has not changed for this long. Must be longer than any heartbeat interval.
     #[arg(long, default_value_t = 8)]
     settle_seconds: u64,
-    /// Give up a measurement after this long.
+    /// Abandon a run after this many seconds.
     #[arg(long, default_value_t = 120)]
     patience_seconds: u64,
 }

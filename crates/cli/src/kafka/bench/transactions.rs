@@ -17,10 +17,10 @@ use crate::{Common, output};
 
 #[derive(Clone, clap::Args)]
 pub struct Args {
-    /// The topic to write to. It is created, and must not exist yet.
+    /// The topic to create and write to; it must not exist yet.
     #[arg(long, default_value = "klamm-bench-transactions")]
     topic: String,
-    /// The partitions of the topic. The records go to them in turn.
+    /// The number of partitions. Records are distributed round-robin.
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(i32).range(1..=10_000))]
     partitions: i32,
     #[arg(long, default_value_t = 3)]
@@ -28,16 +28,16 @@ pub struct Args {
     /// A setting for the topic.
     #[arg(long, value_name = "KEY=VALUE", value_parser = crate::kafka::key_value)]
     config: Vec<(String, String)>,
-    /// Records of each transaction.
+    /// Records per transaction.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     records: u32,
     /// Size of a record's value in bytes.
     #[arg(long, default_value_t = 100)]
     record_bytes: usize,
-    /// How long transactions are counted.
+    /// The duration of the measurement.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     seconds: u64,
-    /// How long transactions run before they are counted.
+    /// The warm-up time before the measurement.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(0..=86_400))]
     warm_up_seconds: u64,
 }

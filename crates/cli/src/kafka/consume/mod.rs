@@ -10,14 +10,16 @@ use std::process::ExitCode;
 use anyhow::Context;
 use klamm_client::admin::OffsetSpec;
 use klamm_client::{
-    Client, ConsumerConfig, ConsumerRecord, GroupConfig, GroupProtocol, IsolationLevel, OffsetReset, Start,
-    TopicPartition,
+    Client, ConsumeError, Consumer, ConsumerConfig, ConsumerRecord, GroupConfig, GroupProtocol, IsolationLevel,
+    OffsetReset, Start, TopicPartition,
 };
 use klamm_types::{Offset, PartitionId, Timestamp};
 use serde_json::json;
 
-use self::reading::Reading;
+pub use self::reading::Reading;
+use super::position::{self, Position};
 use super::registry::{Decoder, PayloadFormat, RegistryArgs};
+use super::topic_args::TopicArg;
 use super::{connect, ensure_topic, is_missing, not_found};
 use crate::Common;
 use crate::failure::Failure;
@@ -25,18 +27,23 @@ use crate::output::Format;
 
 #[derive(clap::Args)]
 pub struct Args {
-    topic: String,
-    /// Read as a member of this group, starting at its committed offsets, and commit the offsets of printed records.
-    /// --from then applies only to partitions without a committed offset, as beginning or end.
+    #[command(flatten)]
+    topic: TopicArg,
+    /// Join this consumer group, resume at its committed offsets, and commit the offsets of printed records. --from
+    /// must then be beginning or end, and applies only to partitions without a committed offset.
     #[arg(long, short, conflicts_with = "partition")]
     group: Option<String>,
     /// The group's protocol.
     #[arg(long, requires = "group", value_enum, default_value_t = Protocol::Classic)]
     protocol: Protocol,
-    /// Where to start: beginning, end, an offset, or @MILLISECONDS for the first record at or after a timestamp.
-    #[arg(long, default_value = "end", value_parser = start)]
-    from: Start,
-    /// Read only these partitions; without it, all of them.
+    /// Where to start: beginning, end, an offset, a date such as 2026-01-31 or 2026-01-31T09:30 (UTC by default),
+    /// @MILLISECONDS since the epoch, or -N for the last N offsets of each partition.
+    #[arg(long, default_value = "end", value_parser = origin, allow_negative_numbers = true)]
+    from: Origin,
+    /// The same as --from beginning.
+    #[arg(long, conflicts_with = "from")]
+    from_beginning: bool,
+    /// Read only this partition; may be repeated [default: all partitions].
     #[arg(long, short)]
     partition: Vec<i32>,
     /// How to print a record: %k key, %v value, %t topic, %p partition, %o offset, %T timestamp, %h headers,
@@ -51,14 +58,14 @@ pub struct Args {
     value_format: PayloadFormat,
     #[command(flatten)]
     registry: RegistryArgs,
-    /// Stop at the end of the topic as of when the command starts. A member of a group that gets no partitions stops
-    /// when the group has committed everything up to there, or after a minute.
+    /// Stop at the end offsets that the topic had when the command started. A group member without partitions stops
+    /// when the group has committed up to those offsets, or after a minute.
     #[arg(long)]
     stop_at_end: bool,
     /// Stop after this many records.
-    #[arg(long, short)]
+    #[arg(long, short, visible_alias = "max-messages")]
     max: Option<u64>,
-    /// Which records of transactions to print.
+    /// The isolation level for transactional records.
     #[arg(long, value_enum, default_value_t = Isolation::ReadUncommitted)]
     isolation: Isolation,
     /// The same as --isolation read-committed.
@@ -69,9 +76,9 @@ pub struct Args {
 /// Which records of transactions to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Isolation {
-    /// All, whether their transaction commits or not.
+    /// Include records of open and aborted transactions.
     ReadUncommitted,
-    /// Only those of committed transactions.
+    /// Exclude records of open and aborted transactions.
     ReadCommitted,
 }
 
@@ -83,6 +90,14 @@ enum Protocol {
 }
 
 impl Args {
+    fn origin(&self) -> Origin {
+        if self.from_beginning {
+            Origin::At(Start::Earliest)
+        } else {
+            self.from
+        }
+    }
+
     fn group_config(&self) -> Option<GroupConfig> {
         let group = self.group.as_ref()?;
         Some(GroupConfig {
@@ -102,9 +117,9 @@ impl Args {
 
     /// Where a group starts in partitions without a committed offset.
     fn reset(&self) -> Result<OffsetReset, Failure> {
-        match (&self.group, self.from) {
-            (None, _) | (Some(_), Start::Earliest) => Ok(OffsetReset::Earliest),
-            (Some(_), Start::Latest) => Ok(OffsetReset::Latest),
+        match (&self.group, self.origin()) {
+            (None, _) | (Some(_), Origin::At(Start::Earliest)) => Ok(OffsetReset::Earliest),
+            (Some(_), Origin::At(Start::Latest)) => Ok(OffsetReset::Latest),
             (Some(group), _) => Err(Failure::usage(format!(
                 "a group starts at committed offsets: use --from beginning or end, or klamm group reset-offsets {group}"
             ))),
@@ -112,36 +127,61 @@ impl Args {
     }
 }
 
-fn start(text: &str) -> Result<Start, String> {
-    let expected = || "expected beginning, end, an offset, or @MILLISECONDS".to_owned();
-    match text {
-        "beginning" | "earliest" => Ok(Start::Earliest),
-        "end" | "latest" => Ok(Start::Latest),
-        _ => match text.strip_prefix('@') {
-            Some(time) => time
-                .parse()
-                .map(|ms| Start::Timestamp(Timestamp(ms)))
-                .map_err(|_| expected()),
-            None => {
-                let offset: i64 = text.parse().map_err(|_| expected())?;
-                if offset < 0 {
-                    Err(expected())
-                } else {
-                    Ok(Start::Offset(Offset(offset)))
-                }
-            }
-        },
+/// The value of `--from`.
+#[derive(Clone, Copy)]
+enum Origin {
+    At(Start),
+    /// This many offsets before the end of each partition.
+    Last(i64),
+}
+
+fn origin(text: &str) -> Result<Origin, &'static str> {
+    let expected = "expected beginning, end, an offset, a date such as 2026-01-31T09:30, @MILLISECONDS or -N";
+    Ok(match position::parse(text).ok_or(expected)? {
+        Position::Beginning => Origin::At(Start::Earliest),
+        Position::End => Origin::At(Start::Latest),
+        Position::Time(time) => Origin::At(Start::Timestamp(Timestamp(time))),
+        Position::Shift(count) if text.starts_with('-') => Origin::Last(-count),
+        Position::Offset(offset) | Position::Shift(offset) => Origin::At(Start::Offset(Offset(offset))),
+    })
+}
+
+async fn assign(consumer: &mut Consumer, args: &Args) -> Result<(), ConsumeError> {
+    let topic = args.topic.as_str();
+    let start = match args.origin() {
+        Origin::At(start) => start,
+        Origin::Last(_) => Start::Latest,
+    };
+    if args.partition.is_empty() {
+        consumer.assign_topic(topic, start).await?;
+    } else {
+        consumer.assign(
+            args.partition
+                .iter()
+                .map(|&number| (TopicPartition::new(topic, number), start)),
+        );
     }
+    if let Origin::Last(count) = args.origin() {
+        let beginnings = consumer.beginning_offsets().await?;
+        for (partition, end) in consumer.end_offsets().await? {
+            let first = beginnings.get(&partition).map_or(0, |offset| offset.0);
+            consumer.seek(
+                &partition,
+                Start::Offset(Offset(end.0.saturating_sub(count).max(first))),
+            )?;
+        }
+    }
+    Ok(())
 }
 
 pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
     let decoder = args.decoder(common)?;
     let client = connect(common).await?;
     if args.group.is_none() || args.stop_at_end {
-        ensure_topic(&client, &args.topic).await?;
-    } else if is_missing(&client, &args.topic).await? {
+        ensure_topic(&client, args.topic.as_str()).await?;
+    } else if is_missing(&client, args.topic.as_str()).await? {
         // A group reads a topic as soon as it is there.
-        eprintln!("klamm: {}; waiting for it", not_found(&args.topic));
+        eprintln!("klamm: {}; waiting for it", not_found(args.topic.as_str()));
     }
     let config = ConsumerConfig {
         offset_reset: args.reset()?,
@@ -154,23 +194,17 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
         ..ConsumerConfig::default()
     };
     let mut consumer = client.consumer(config);
-    let doing = || format!("reading {}", args.topic);
+    let doing = || format!("reading {}", args.topic.as_str());
     if args.group.is_some() {
         consumer.subscribe([args.topic.as_str()]).with_context(doing)?;
-    } else if args.partition.is_empty() {
-        consumer
-            .assign_topic(&args.topic, args.from)
-            .await
-            .with_context(doing)?;
     } else {
-        let partition = |&number: &i32| (TopicPartition::new(args.topic.as_str(), number), args.from);
-        consumer.assign(args.partition.iter().map(partition));
+        assign(&mut consumer, &args).await.with_context(doing)?;
     }
     let ends = match (args.stop_at_end, &args.group) {
         (false, _) => None,
         (true, None) => Some(consumer.end_offsets().await.with_context(doing)?),
         // It is not known yet which partitions this member will get.
-        (true, Some(_)) => Some(ends_of_topic(&client, &args.topic).await?),
+        (true, Some(_)) => Some(ends_of_topic(&client, args.topic.as_str()).await?),
     };
     let mut reading = if args.group.is_some() {
         Reading::in_group(consumer)
@@ -214,29 +248,35 @@ pub(super) struct Printer<'a> {
 
 /// Whether standard output is still open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Printed {
+enum Printed {
     All,
     /// The reader has closed the pipe, so some of the records may be lost.
     NobodyReads,
 }
 
-impl Printer<'_> {
-    pub fn print(&self, records: &[&ConsumerRecord]) -> anyhow::Result<Printed> {
-        let mut text = Vec::new();
-        for record in records {
-            match self.format {
-                Format::Table => render(self.template, record, &mut text),
-                Format::Json => {
-                    text.extend_from_slice(to_json(record).to_string().as_bytes());
-                    text.push(b'\n');
-                }
-            }
+/// Turns a record into the bytes to print.
+pub trait Render {
+    fn render(&self, record: &ConsumerRecord, out: &mut Vec<u8>) -> anyhow::Result<()>;
+}
+
+impl Render for Printer<'_> {
+    fn render(&self, record: &ConsumerRecord, out: &mut Vec<u8>) -> anyhow::Result<()> {
+        match self.format {
+            Format::Table => render(self.template, record, out),
+            Format::Json => writeln!(out, "{}", to_json(record))?,
         }
-        let mut out = std::io::stdout().lock();
-        match out.write_all(&text).and_then(|()| out.flush()) {
-            Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(Printed::NobodyReads),
-            other => other.context("printing").map(|()| Printed::All),
-        }
+        Ok(())
+    }
+}
+
+/// Prints the records up to the first one that cannot be rendered.
+fn print(renderer: &dyn Render, records: &[&ConsumerRecord]) -> anyhow::Result<Printed> {
+    let mut text = Vec::new();
+    let rendered = records.iter().try_for_each(|record| renderer.render(record, &mut text));
+    let mut out = std::io::stdout().lock();
+    match out.write_all(&text).and_then(|()| out.flush()) {
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(Printed::NobodyReads),
+        other => other.context("printing").and(rendered).map(|()| Printed::All),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Reads up to the requested end. In a group it commits only what was printed: records that were fetched but not
 //! printed are left to the next owner of the partition.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use klamm_types::Offset;
 use parking_lot::Mutex;
 
 use super::super::registry::Decoder;
-use super::{Printed, Printer};
+use super::{Printed, Render, print};
 use crate::failure::Failure;
 
 /// How often a member of a group commits what it has printed.
@@ -60,12 +60,18 @@ impl RebalanceListener for Progress {
 }
 
 /// A consumer; in a group, with its uncommitted progress.
-pub(super) struct Reading {
+pub struct Reading {
     consumer: Consumer,
     progress: Option<Progress>,
     committed_at: Instant,
     without_partitions: Option<Without>,
     decoder: Option<Decoder>,
+    /// The partitions whose start position needs no further commit. `None` if start positions are not committed.
+    started: Option<BTreeSet<TopicPartition>>,
+    /// Stop when no record has arrived for this long.
+    pub idle_max: Duration,
+    /// The number of records that the last call of `pump` has printed.
+    pub printed: u64,
 }
 
 /// The state of a group member without partitions, which checks how far the other members are.
@@ -82,6 +88,9 @@ impl Reading {
             committed_at: Instant::now(),
             without_partitions: None,
             decoder: None,
+            started: None,
+            idle_max: Duration::MAX,
+            printed: 0,
         }
     }
 
@@ -99,16 +108,40 @@ impl Reading {
         }
     }
 
+    /// Also commits the start position of partitions that yield no records, as Kafka's consumer does. The group's next
+    /// run then resumes there instead of skipping to the new end.
+    pub fn committing_start_positions(self) -> Reading {
+        Reading {
+            started: Some(BTreeSet::new()),
+            ..self
+        }
+    }
+
+    fn note_start_positions(&mut self, polled: &[ConsumerRecord]) {
+        let (Some(started), Some(progress)) = (&mut self.started, &self.progress) else {
+            return;
+        };
+        for (partition, position) in self.consumer.positions() {
+            if started.insert(partition.clone()) {
+                // The position is already past the polled records, which may never be printed.
+                let first = polled.iter().find(|record| partition_of(record) == partition);
+                let start = first.map_or(position, |record| record.offset);
+                progress.0.lock().insert(partition, CommittedOffset::new(start));
+            }
+        }
+    }
+
     /// Prints records until the requested end or number is reached, or until the reader closes the pipe.
     pub async fn pump(
         &mut self,
         ends: Option<&BTreeMap<TopicPartition, Offset>>,
         max: Option<u64>,
-        printer: &Printer<'_>,
+        renderer: &dyn Render,
     ) -> Result<(), Failure> {
-        let mut printed = 0;
+        self.printed = 0;
+        let mut idle_since = Instant::now();
         loop {
-            if max.is_some_and(|max| printed >= max) {
+            if max.is_some_and(|max| self.printed >= max) {
                 return Ok(());
             }
             if let Some(ends) = ends
@@ -116,8 +149,9 @@ impl Reading {
             {
                 return Ok(());
             }
-            let mut records = self.consumer.poll(POLL).await.context("reading")?;
-            let left = max.map_or(u64::MAX, |max| max - printed);
+            let mut records = self.consumer.poll(POLL.min(self.idle_max)).await.context("reading")?;
+            self.note_start_positions(&records);
+            let left = max.map_or(u64::MAX, |max| max - self.printed);
             records.retain(|record| !is_past(record, ends));
             records.truncate(usize::try_from(left).unwrap_or(usize::MAX));
             if let Some(decoder) = &mut self.decoder {
@@ -126,8 +160,13 @@ impl Reading {
                 }
             }
             let wanted: Vec<_> = records.iter().collect();
-            printed += wanted.len() as u64;
-            if printer.print(&wanted)? == Printed::NobodyReads {
+            self.printed += wanted.len() as u64;
+            if print(renderer, &wanted)? == Printed::NobodyReads {
+                return Ok(());
+            }
+            if !wanted.is_empty() {
+                idle_since = Instant::now();
+            } else if idle_since.elapsed() >= self.idle_max {
                 return Ok(());
             }
             if let Some(progress) = &self.progress {
@@ -244,6 +283,7 @@ mod tests {
     use klamm_testkit::Cluster;
 
     use super::*;
+    use crate::kafka::consume::Printer;
     use crate::output::Format;
 
     /// Prints nothing.

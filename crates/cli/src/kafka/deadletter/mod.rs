@@ -20,7 +20,7 @@ const CELL_MAX: usize = 100;
 
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// List dead letters, the newest last: where they come from, and why they failed.
+    /// List dead letters with their origin and error, oldest first.
     List(ListArgs),
     /// Show a dead letter with its headers, key and value.
     Show {
@@ -31,30 +31,30 @@ pub enum Command {
         #[command(flatten)]
         registry: RegistryArgs,
     },
-    /// Send dead letters to their original topic again, without the headers that make them dead letters.
+    /// Resend dead letters to their original topic, without the dead-letter headers.
     ///
-    /// All groups that read the topic get them again. The dead letters stay where they are, but the cluster notes for a
-    /// week that they were sent (as offsets of the group klamm-replays-TOPIC), so repeating the command sends only
-    /// those that are new. If nothing is noted but there are dead letters older than a week, it asks for --again.
+    /// Every group that reads the topic receives the records again. The dead letters are not deleted, but the cluster
+    /// remembers replays for a week (as offsets of the group klamm-replays-TOPIC), so repeating the command sends only
+    /// new ones. Dead letters older than a week with no recorded replay need --old or --again.
     Replay(replay::Args),
 }
 
 #[derive(clap::Args)]
 pub struct ListArgs {
     topic: String,
-    /// Only those whose error or message contains this text, in capitals or not.
+    /// Only records whose error or message contains this text, ignoring case.
     #[arg(long, short, value_name = "TEXT")]
     error: Option<String>,
-    /// Only those that come from this topic.
+    /// Only records that originated in this topic.
     #[arg(long, value_name = "TOPIC")]
     from: Option<String>,
-    /// Only those in this partition of the dead-letter topic.
+    /// Only records in this partition of the dead-letter topic.
     #[arg(long, short)]
     partition: Option<i32>,
-    /// Only those that were not replayed yet.
+    /// Only records that have not been replayed.
     #[arg(long)]
     open: bool,
-    /// Show at most this many, the newest.
+    /// Show at most this many of the latest records.
     #[arg(long, short, default_value_t = 100)]
     max: usize,
 }

@@ -24,31 +24,31 @@ const RECORD_BYTES_MAX: usize = 64 * 1024 * 1024;
 const NOTED_FOR: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 #[derive(clap::Args)]
-#[command(group(clap::ArgGroup::new("which").required(true).args(["offset", "all", "error"])))]
+#[command(group(clap::ArgGroup::new("which").args(["offset", "all", "error"])))]
 pub struct Args {
     topic: String,
     /// Only dead letters in this partition of the dead-letter topic.
     #[arg(long, short)]
     partition: Option<i32>,
-    /// The dead letter at this offset; may be repeated.
+    /// Replay the record at this offset; may be repeated.
     #[arg(long, requires = "partition", value_parser = clap::value_parser!(i64).range(0..))]
     offset: Vec<i64>,
-    /// All that are in the topic now.
-    #[arg(long)]
+    /// Replay all records currently in the topic.
+    #[arg(long, required_unless_present_any = ["offset", "error", "dry_run"])]
     all: bool,
-    /// Those whose error or message contains this text, in capitals or not.
+    /// Replay records whose error or message contains this text, ignoring case.
     #[arg(long, short, value_name = "TEXT")]
     error: Option<String>,
-    /// Send them to this topic instead.
+    /// Send the records to this topic instead of their original one.
     #[arg(long, value_name = "TOPIC")]
     to: Option<String>,
-    /// Send those that were replayed before, or perhaps were, too.
+    /// Include records that may already have been replayed.
     #[arg(long)]
     again: bool,
-    /// Send those older than a week, too, of which no replay is known: the cluster may have forgotten one.
+    /// Include records older than a week, whose replay history may have expired.
     #[arg(long, conflicts_with = "again")]
     old: bool,
-    /// Only show what would be sent.
+    /// Show what would be sent without sending it. Implies --all unless --offset or --error is given.
     #[arg(long)]
     dry_run: bool,
 }
@@ -362,6 +362,7 @@ mod tests {
             "--all",
             "--partition 0 --offset 5 --offset 7",
             "--error full",
+            "--dry-run",
             "--all --partition 1",
         ] {
             assert!(args(good).is_some(), "{good}");

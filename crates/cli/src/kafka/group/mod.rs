@@ -1,6 +1,7 @@
 //! `klamm group`: lists groups and shows their members, their lag and their history.
 
-mod offsets;
+pub mod lag;
+pub mod offsets;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -15,6 +16,7 @@ use klamm_coordinator::record::partition_for;
 use klamm_types::ErrorCode;
 use serde_json::{Value, json};
 
+use self::lag::Lag;
 use super::{all_tried, connect};
 use crate::Common;
 use crate::failure::Failure;
@@ -32,7 +34,7 @@ pub enum Command {
         #[arg(long = "type", value_name = "TYPE")]
         kind: Option<String>,
     },
-    /// Show state, protocol, epochs and members of groups.
+    /// Show the state, protocol, epochs, members and lag of groups.
     Describe {
         #[arg(required = true)]
         groups: Vec<String>,
@@ -41,21 +43,22 @@ pub enum Command {
     Members { group: String },
     /// Show the committed offsets of a group.
     Offsets { group: String },
-    /// Show the lag of a group for each partition, and which member reads it.
+    /// Show a group's lag and the assigned member for each partition. Partitions without a committed offset are
+    /// excluded from the total.
     Lag { group: String },
-    /// Set the offsets of a group without members. Only shows the changes unless --execute is given.
+    /// Reset the offsets of an inactive group. This is a dry run unless --execute is given.
     ResetOffsets(offsets::ResetArgs),
-    /// Delete groups without members, and their offsets.
+    /// Delete inactive groups and their offsets.
     Delete {
         #[arg(required = true)]
         groups: Vec<String>,
     },
-    /// Delete committed offsets of a group for a topic that no member reads.
+    /// Delete a group's committed offsets for a topic that it no longer subscribes to.
     DeleteOffsets {
         group: String,
         #[arg(long, short)]
         topic: String,
-        /// Only these partitions; without it, all that have a committed offset.
+        /// Only this partition; may be repeated [default: all partitions with a committed offset].
         #[arg(long, short)]
         partition: Vec<i32>,
     },
@@ -75,11 +78,15 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
         Command::Describe { groups } => describe(common, &admin, &groups).await?,
         Command::Members { group } => members(common, &admin, &group).await?,
         Command::Offsets { group } => offsets::offsets(common, &admin, &group).await?,
-        Command::Lag { group } => offsets::lag(common, &admin, &group).await?,
+        Command::Lag { group } => lag::run(common, &admin, &group).await?,
         Command::ResetOffsets(args) => offsets::reset(common, &client, args).await?,
         Command::Delete { groups } => {
             let groups: Vec<&str> = groups.iter().map(String::as_str).collect();
-            all_tried(admin.delete_groups(&groups).await.into_values())?;
+            let outcomes = admin.delete_groups(&groups).await;
+            for (group, _) in outcomes.iter().filter(|(_, outcome)| outcome.is_ok()) {
+                output::note(format_args!("deleted group {group}"));
+            }
+            all_tried(outcomes.into_values())?;
         }
         Command::DeleteOffsets {
             group,
@@ -139,12 +146,19 @@ async fn describe(common: &Common, admin: &Admin, names: &[String]) -> Result<()
     for name in names {
         groups.push(admin.describe_group(name).await?);
     }
-    let value: Vec<Value> = groups.iter().map(to_json).collect();
+    let mut described = Vec::with_capacity(groups.len());
+    for group in &groups {
+        described.push((group, lag_if_available(admin, group).await));
+    }
+    let value: Vec<Value> = described
+        .iter()
+        .map(|(group, lag)| to_json(group, lag.as_ref()))
+        .collect();
     output::print(common.output, &value, |_| {
-        let texts = groups.iter().map(|group| {
+        let texts = described.iter().map(|(group, lag)| {
             let number = |epoch: Option<i32>| epoch.map_or_else(|| "-".to_owned(), |epoch| epoch.to_string());
             format!(
-                "group {}\n  type {}, state {}, protocol type {:?}, assignor {:?}\n  group epoch {}, assignment epoch {}\n{}",
+                "group {}\n  type {}, state {}, protocol type {:?}, assignor {:?}\n  group epoch {}, assignment epoch {}\n{}{}",
                 group.group_id,
                 group.group_type,
                 group.state,
@@ -153,10 +167,29 @@ async fn describe(common: &Common, admin: &Admin, names: &[String]) -> Result<()
                 number(group.group_epoch),
                 number(group.assignment_epoch),
                 table(&group.members),
+                lag.as_ref().map(|lag| format!("\n{}", lag.to_text())).unwrap_or_default(),
             )
         });
         texts.collect::<Vec<_>>().join("\n")
     })
+}
+
+/// How long `describe` waits for a group's lag.
+const LAG_WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// Describing a group must also work while one of its partitions is offline or not accessible.
+async fn lag_if_available<'a>(admin: &Admin, group: &'a GroupDescription) -> Option<Lag<'a>> {
+    let name = &group.group_id;
+    let reason = match tokio::time::timeout(LAG_WAIT_MAX, Lag::fetch(admin, name, &group.members)).await {
+        Ok(Ok(lag)) => {
+            lag.note_omissions(name);
+            return Some(lag);
+        }
+        Ok(Err(failure)) => failure.to_string(),
+        Err(_) => format!("no answer within {LAG_WAIT_MAX:?}; `klamm group lag` waits longer"),
+    };
+    output::note(format_args!("the lag of {name} is unavailable: {reason}"));
+    None
 }
 
 async fn members(common: &Common, admin: &Admin, name: &str) -> Result<(), Failure> {
@@ -181,7 +214,7 @@ fn table(members: &[GroupMember]) -> String {
     table.to_string()
 }
 
-fn to_json(group: &GroupDescription) -> Value {
+fn to_json(group: &GroupDescription, lag: Option<&Lag<'_>>) -> Value {
     json!({
         "group": group.group_id,
         "type": group.group_type.to_string(),
@@ -191,6 +224,8 @@ fn to_json(group: &GroupDescription) -> Value {
         "group_epoch": group.group_epoch,
         "assignment_epoch": group.assignment_epoch,
         "members": group.members.iter().map(member_to_json).collect::<Vec<_>>(),
+        "lag": lag.map(Lag::total),
+        "partitions": lag.map(Lag::to_json),
     })
 }
 

@@ -1,6 +1,6 @@
-//! `klamm group offsets`, `lag`, `delete-offsets` and `reset-offsets`.
+//! `klamm group offsets`, `delete-offsets` and `reset-offsets`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::anyhow;
 use klamm_client::admin::{Admin, OffsetSpec};
@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use crate::Common;
 use crate::failure::Failure;
+use crate::kafka::position::{self, Position};
 use crate::output::{self, Table};
 
 pub async fn offsets(common: &Common, admin: &Admin, group: &str) -> Result<(), Failure> {
@@ -31,79 +32,8 @@ pub async fn offsets(common: &Common, admin: &Admin, group: &str) -> Result<(), 
     })
 }
 
-/// A partition that a group reads or has read.
-struct Behind {
-    partition: TopicPartition,
-    committed: Option<i64>,
-    end: Option<i64>,
-    owner: Option<String>,
-}
-
-impl Behind {
-    /// `None` if nothing is committed or the partition no longer exists.
-    fn lag(&self) -> Option<i64> {
-        Some((self.end? - self.committed?).max(0))
-    }
-}
-
-pub async fn lag(common: &Common, admin: &Admin, group: &str) -> Result<(), Failure> {
-    let offsets = admin.list_group_offsets(group).await?;
-    let mut owners: BTreeMap<TopicPartition, String> = BTreeMap::new();
-    match admin.describe_group(group).await {
-        Ok(described) => {
-            for member in described.members {
-                let owner = format!("{} {}", member.client_id, member.client_host);
-                owners.extend(
-                    member
-                        .assignment
-                        .into_iter()
-                        .map(|partition| (partition, owner.clone())),
-                );
-            }
-        }
-        // A group can have offsets without having members.
-        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) && !offsets.is_empty() => {}
-        Err(error) => return Err(error.into()),
-    }
-    let mut rows = Vec::new();
-    let known: std::collections::BTreeSet<&TopicPartition> = offsets.keys().chain(owners.keys()).collect();
-    for partition in known {
-        let end = match admin
-            .list_offset(&partition.topic, partition.partition, OffsetSpec::Latest)
-            .await
-        {
-            Ok(end) => end.map(|end| end.offset.0),
-            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => None,
-            Err(error) => return Err(error.into()),
-        };
-        rows.push(Behind {
-            partition: partition.clone(),
-            committed: offsets.get(partition).map(|committed| committed.offset.0),
-            end,
-            owner: owners.get(partition).cloned(),
-        });
-    }
-    let total: i64 = rows.iter().filter_map(Behind::lag).sum();
-    let headings = ["TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "OWNER"];
-    let fields = ["topic", "partition", "committed", "end", "lag", "owner"];
-    let values = rows.iter().map(|row| {
-        json!({
-            "topic": &*row.partition.topic,
-            "partition": row.partition.partition.0,
-            "committed": row.committed,
-            "end": row.end,
-            "lag": row.lag(),
-            "owner": row.owner,
-        })
-    });
-    let values: Vec<Value> = values.collect();
-    output::print(common.output, &values, |rows| {
-        format!("{}total lag {total}", Table::of(rows, &headings, &fields))
-    })
-}
-
 pub async fn delete(admin: &Admin, group: &str, topic: &str, partitions: &[i32]) -> Result<(), Failure> {
-    let chosen = if partitions.is_empty() {
+    let chosen: BTreeSet<_> = if partitions.is_empty() {
         let offsets = admin.list_group_offsets(group).await?;
         offsets
             .into_keys()
@@ -116,7 +46,12 @@ pub async fn delete(admin: &Admin, group: &str, topic: &str, partitions: &[i32])
             .collect()
     };
     let refused = admin.delete_group_offsets(group, &chosen).await?;
-    all_done("deleting offsets", &refused)
+    all_done("deleting offsets", &refused)?;
+    output::note(format_args!(
+        "deleted {} of group {group}",
+        output::count(chosen.len(), "offset")
+    ));
+    Ok(())
 }
 
 /// Fails with a list of the refused partitions and their errors, if there are any.
@@ -135,41 +70,20 @@ pub struct ResetArgs {
     /// The topic to set offsets for.
     #[arg(long, short)]
     topic: String,
-    /// Only these partitions; without it, all partitions of the topic.
+    /// Only this partition; may be repeated [default: all partitions].
     #[arg(long, short)]
     partition: Vec<i32>,
-    /// The new position: beginning, end, an offset, @MILLISECONDS for the first record at or after a timestamp, or +N
-    /// or -N records from the committed offset.
+    /// The new position: beginning, end, an offset, a date such as 2026-01-31T09:30 (UTC by default), @MILLISECONDS
+    /// since the epoch, or +N or -N relative to the committed offset.
     #[arg(long, value_parser = target, allow_hyphen_values = true)]
-    to: Target,
-    /// Set the offsets. Without it, the changes are only shown.
+    to: Position,
+    /// Apply the new offsets instead of only showing them.
     #[arg(long)]
     execute: bool,
 }
 
-/// The new position.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Target {
-    Beginning,
-    End,
-    Offset(i64),
-    Time(i64),
-    Shift(i64),
-}
-
-fn target(text: &str) -> Result<Target, String> {
-    let number = |text: &str| text.parse::<i64>().ok().filter(|number| *number >= 0);
-    let found = match text {
-        "beginning" | "earliest" => Some(Target::Beginning),
-        "end" | "latest" => Some(Target::End),
-        _ => match text.split_at_checked(1) {
-            Some(("@", time)) => number(time).map(Target::Time),
-            Some(("+", count)) => number(count).map(Target::Shift),
-            Some(("-", count)) => number(count).map(|count| Target::Shift(-count)),
-            _ => number(text).map(Target::Offset),
-        },
-    };
-    found.ok_or_else(|| "expected beginning, end, an offset, @MILLISECONDS, +N or -N".to_owned())
+fn target(text: &str) -> Result<Position, &'static str> {
+    position::parse(text).ok_or("expected beginning, end, an offset, a date, @MILLISECONDS, +N or -N")
 }
 
 /// The first and the end offset of a partition's log.
@@ -180,13 +94,13 @@ struct Log {
 }
 
 /// The new offset, limited to what the log holds. `None` for a relative position without a committed offset.
-fn resolve(target: Target, log: Log, committed: Option<i64>, at_time: Option<i64>) -> Option<i64> {
+fn resolve(target: Position, log: Log, committed: Option<i64>, at_time: Option<i64>) -> Option<i64> {
     let wanted = match target {
-        Target::Beginning => log.start,
-        Target::End => log.end,
-        Target::Offset(offset) => offset,
-        Target::Time(_) => at_time.unwrap_or(log.end),
-        Target::Shift(count) => committed?.saturating_add(count),
+        Position::Beginning => log.start,
+        Position::End => log.end,
+        Position::Offset(offset) => offset,
+        Position::Time(_) => at_time.unwrap_or(log.end),
+        Position::Shift(count) => committed?.saturating_add(count),
     };
     Some(wanted.clamp(log.start, log.end))
 }
@@ -222,18 +136,42 @@ pub async fn reset(common: &Common, client: &Client, args: ResetArgs) -> Result<
         }
     }
     if args.execute {
-        let entry = |change: &Change| (change.partition.clone(), CommittedOffset::new(Offset(change.after)));
-        let set = changes.iter().map(entry).collect();
-        let refused = admin.alter_group_offsets(&args.group, &set).await?;
-        all_done("setting offsets", &refused)?;
+        let offsets = changes.iter().map(|change| (change.partition.clone(), change.after));
+        commit(&admin, &args.group, &offsets.collect()).await?;
+    } else if admin
+        .describe_group(&args.group)
+        .await
+        .is_ok_and(|group| !group.members.is_empty())
+    {
+        output::note(is_active(&args.group));
     }
     print_changes(common, &args, &changes)
 }
 
-async fn look_up(
+fn is_active(group: &str) -> String {
+    format!("group {group} is active: stop its consumers before resetting its offsets")
+}
+
+/// Sets the offsets of a group that has no members.
+pub async fn commit(admin: &Admin, group: &str, offsets: &BTreeMap<TopicPartition, i64>) -> Result<(), Failure> {
+    let offsets = offsets
+        .iter()
+        .map(|(partition, &offset)| (partition.clone(), CommittedOffset::new(Offset(offset))));
+    match admin.alter_group_offsets(group, &offsets.collect()).await {
+        // An active group accepts commits only from its members.
+        Err(error) if error.code() == Some(ErrorCode::UnknownMemberId) => Err(Failure::new(
+            Failure::REFUSED,
+            anyhow!("{} (UNKNOWN_MEMBER_ID)", is_active(group)),
+        )),
+        refused => all_done("setting offsets", &refused?),
+    }
+}
+
+/// Resolves a position to an offset within the log. A shift is relative to `before`.
+pub async fn look_up(
     admin: &Admin,
     partition: &TopicPartition,
-    target: Target,
+    target: Position,
     before: Option<i64>,
 ) -> Result<Option<i64>, Failure> {
     let find = async |spec| {
@@ -245,7 +183,7 @@ async fn look_up(
         end: find(OffsetSpec::Latest).await?.unwrap_or(0),
     };
     let at_time = match target {
-        Target::Time(time) => find(OffsetSpec::AtOrAfter(Timestamp(time))).await?,
+        Position::Time(time) => find(OffsetSpec::AtOrAfter(Timestamp(time))).await?,
         _ => None,
     };
     Ok(resolve(target, log, before, at_time))
@@ -280,13 +218,13 @@ mod tests {
 
     #[test]
     fn targets_are_read() {
-        assert_eq!(target("beginning"), Ok(Target::Beginning));
-        assert_eq!(target("latest"), Ok(Target::End));
-        assert_eq!(target("7"), Ok(Target::Offset(7)));
-        assert_eq!(target("@1700000000000"), Ok(Target::Time(1_700_000_000_000)));
+        assert_eq!(target("beginning"), Ok(Position::Beginning));
+        assert_eq!(target("latest"), Ok(Position::End));
+        assert_eq!(target("7"), Ok(Position::Offset(7)));
+        assert_eq!(target("@1700000000000"), Ok(Position::Time(1_700_000_000_000)));
         assert_eq!(
             (target("+5"), target("-5")),
-            (Ok(Target::Shift(5)), Ok(Target::Shift(-5)))
+            (Ok(Position::Shift(5)), Ok(Position::Shift(-5)))
         );
         for bad in ["", "x", "-", "@", "+x", "1.5"] {
             assert!(target(bad).is_err(), "{bad}");
@@ -296,13 +234,13 @@ mod tests {
     #[test]
     fn offsets_stay_within_the_log() {
         let log = Log { start: 10, end: 20 };
-        assert_eq!(resolve(Target::Beginning, log, None, None), Some(10));
-        assert_eq!(resolve(Target::Offset(3), log, None, None), Some(10));
-        assert_eq!(resolve(Target::Offset(99), log, None, None), Some(20));
-        assert_eq!(resolve(Target::Shift(-3), log, Some(15), None), Some(12));
-        assert_eq!(resolve(Target::Shift(-30), log, Some(15), None), Some(10));
-        assert_eq!(resolve(Target::Shift(5), log, None, None), None);
-        assert_eq!(resolve(Target::Time(5), log, None, Some(14)), Some(14));
-        assert_eq!(resolve(Target::Time(5), log, None, None), Some(20));
+        assert_eq!(resolve(Position::Beginning, log, None, None), Some(10));
+        assert_eq!(resolve(Position::Offset(3), log, None, None), Some(10));
+        assert_eq!(resolve(Position::Offset(99), log, None, None), Some(20));
+        assert_eq!(resolve(Position::Shift(-3), log, Some(15), None), Some(12));
+        assert_eq!(resolve(Position::Shift(-30), log, Some(15), None), Some(10));
+        assert_eq!(resolve(Position::Shift(5), log, None, None), None);
+        assert_eq!(resolve(Position::Time(5), log, None, Some(14)), Some(14));
+        assert_eq!(resolve(Position::Time(5), log, None, None), Some(20));
     }
 }

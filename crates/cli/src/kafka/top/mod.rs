@@ -35,7 +35,7 @@ pub struct Args {
     /// Take two samples, print the result once, and exit. This is also the default without a terminal.
     #[arg(long)]
     once: bool,
-    /// Rows of each table with --once.
+    /// The maximum number of rows per table with --once.
     #[arg(long, short, default_value_t = 20)]
     max: usize,
     #[command(flatten)]

@@ -22,17 +22,17 @@ const KEYS: &str = "q quit  1-5 or Tab views  s sort  p pause  ↑↓ scroll  ? 
 
 const HELP: &[&str] = &[
     "q, Ctrl-C     quit",
-    "1 2 3 4 5     overview, brokers, topics, partitions, groups (also b, t, g); Tab: the next",
+    "1 2 3 4 5     overview, brokers, topics, partitions, groups (also b, t, g); Tab cycles",
     "s             sort by the next column; the current one has a *",
-    "p, space      pause; resume",
+    "p, space      pause or resume",
     "↑ ↓ PgUp PgDn scroll (also k, j)",
     "",
     "HOLDS      replicas on this broker             UNDER  under-replicated partitions",
     "IN rec/s   from the growth of high watermarks  ISR    in sync; -N: N missing; !:",
-    "IN MB/s    what producers sent, compressed;           below min.insync.replicas",
+    "IN MB/s    bytes produced, compressed;                below min.insync.replicas",
     "           with Apache Kafka: log growth       LAG/s  how fast the lag grows",
-    "OUT rec/s  what groups have committed          DISK   used part of the disk",
-    "OUT MB/s   what consumers fetched              ERR/s  errors in responses",
+    "OUT rec/s  records committed by groups         DISK   disk usage",
+    "OUT MB/s   bytes fetched by consumers          ERR/s  errors in responses",
     "",
     "OUT MB/s, ERR/s and FLUSH p99 come from a node's HTTP port (--http, --in).",
 ];

@@ -27,9 +27,9 @@ const STATES: [&str; 6] = [
 
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// List transactional ids and the state of their transactions; with --hanging, transactions that nobody will end.
+    /// List transactional ids and their states, or find hanging transactions with --hanging.
     List(ListArgs),
-    /// Show state, producer, age and partitions of transactions.
+    /// Show the state, producer, age and partitions of transactions.
     Describe {
         #[arg(required = true, value_name = "TRANSACTIONAL_ID")]
         ids: Vec<String>,
@@ -43,14 +43,14 @@ pub struct ListArgs {
     /// Only transactions in this state.
     #[arg(long, conflicts_with = "hanging", value_parser = STATES, ignore_case = true)]
     state: Option<String>,
-    /// Find transactions that are open in a partition but unknown to their coordinator. Readers of committed records
-    /// wait for them for ever.
+    /// Find transactions that are open in a partition but unknown to their coordinator. They block read_committed
+    /// consumers indefinitely.
     #[arg(long)]
     hanging: bool,
     /// Look for hanging transactions only in this topic.
     #[arg(long, short, requires = "hanging")]
     topic: Option<String>,
-    /// Look for hanging transactions without a record for this long; not less than transaction.max.timeout.ms.
+    /// How long a transaction must be idle to count as hanging; use at least transaction.max.timeout.ms.
     #[arg(long, requires = "hanging", default_value_t = 900, value_name = "SECONDS")]
     idle: u64,
 }
@@ -185,5 +185,7 @@ async fn abort(admin: &Admin, args: &AbortArgs) -> Result<(), Failure> {
             ),
         ));
     };
-    Ok(admin.abort_transaction(&args.topic, partition, producer).await?)
+    admin.abort_transaction(&args.topic, partition, producer).await?;
+    output::note(format_args!("aborted the transaction in {}-{partition}", args.topic));
+    Ok(())
 }

@@ -32,7 +32,7 @@ const REPLICATION_FACTOR: i16 = 3;
 
 #[derive(clap::Args)]
 pub struct Args {
-    /// How long to produce: seconds, or 90s, 10m, 2h. Ctrl-C ends it earlier, still with a verdict.
+    /// How long to produce, in seconds or as 90s, 10m or 2h. Ctrl-C stops early and still prints the result.
     #[arg(long, default_value = "60s", value_parser = duration)]
     duration: Duration,
     /// The topic to create; it must not exist [default: a new unique name].
@@ -51,32 +51,32 @@ pub struct Args {
     config: Vec<(String, String)>,
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=1000))]
     producers: u32,
-    /// Records per second over all producers.
+    /// Total records per second across all producers.
     #[arg(long, default_value_t = 2000, value_parser = clap::value_parser!(u32).range(1..))]
     rate: u32,
     /// Size of a record's value in bytes.
     #[arg(long, default_value_t = 1024)]
     record_bytes: usize,
-    /// Members of a consumer group that also reads everything; 0 for no group.
+    /// The size of a consumer group that also reads every record; 0 disables the group.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(0..=1000))]
     group_members: u32,
     /// The group's protocol: classic or consumer (KIP-848).
     #[arg(long, default_value = "classic", value_parser = group_protocol)]
     group_protocol: GroupProtocol,
-    /// How often one member of the group, in turn, leaves without committing what it read last, and rejoins; 0: never.
+    /// The interval at which members take turns to leave without committing and rejoin; 0 disables this.
     #[arg(long, default_value_t = 20, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(..=86_400))]
     rejoin_seconds: u64,
-    /// Also run so many transactions per second (100 if no number is given): transfers between accounts, and workers
-    /// that process each record once.
+    /// Also run this many transactions per second (100 if no number is given): account transfers and exactly-once
+    /// workers.
     #[arg(long, value_name = "PER_SECOND", num_args = 0..=1, require_equals = true, default_missing_value = "100",
           value_parser = clap::value_parser!(u32).range(1..=100_000))]
     transactions: Option<u32>,
-    /// A partition without an acknowledged write for this long counts as unavailable. The bound is longer at a slow
-    /// rate.
+    /// Count a partition as unavailable after this long without an acknowledged write. The threshold is raised at low
+    /// rates.
     #[arg(long, default_value_t = 200, value_name = "MS")]
     gap_bound_ms: u64,
-    /// A file to which others append lines `TIME TEXT` during the run, which the report shows. TIME is RFC 3339 or
-    /// milliseconds since 1970.
+    /// Annotate the report with `TIME TEXT` lines that other programs append to this file during the run. TIME is RFC
+    /// 3339 or milliseconds since the epoch.
     #[arg(long, value_name = "FILE")]
     mark_file: Option<PathBuf>,
     #[command(flatten)]

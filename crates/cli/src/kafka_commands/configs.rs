@@ -1,0 +1,319 @@
+//! `kafka-configs`: the settings of topics, brokers and groups, and the SCRAM credentials of users.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context, anyhow, ensure};
+use klamm_client::admin::{Admin, AlterConfig, ConfigEntry, ConfigResource, ConfigSource};
+use klamm_client::{ErrorCode, HashFunction, NodeId, Secret};
+use klamm_security::sasl::scram;
+
+use super::Outcome;
+use super::connection::Connection;
+use super::properties::{Properties, choose};
+use super::text::{join, outln};
+use crate::failure::Failure;
+use crate::kafka::user::mechanism;
+
+/// The protocol's `DYNAMIC_GROUP_CONFIG`.
+const GROUP_SOURCE: ConfigSource = ConfigSource::Other(8);
+
+/// Describe and change the settings of topics, brokers and groups, and the passwords of users.
+#[derive(clap::Parser)]
+#[command(group = clap::ArgGroup::new("action").required(true), group = clap::ArgGroup::new("kind").required(true))]
+#[command(group = clap::ArgGroup::new("changes").multiple(true).conflicts_with("describe"))]
+pub struct Args {
+    #[command(flatten)]
+    connection: Connection,
+    /// Show settings.
+    #[arg(long, group = "action")]
+    describe: bool,
+    /// Change settings.
+    #[arg(long, group = "action", requires_all = ["changes", "entity"])]
+    alter: bool,
+    /// Include inherited and default values.
+    #[arg(long)]
+    all: bool,
+    /// The kind of entity. Klamm has no quotas, client metrics or broker loggers.
+    #[arg(long, group = "kind", value_enum)]
+    entity_type: Option<Kind>,
+    /// The entity's name or broker id [default with --describe: all entities].
+    #[arg(long, group = "entity")]
+    entity_name: Option<String>,
+    /// Select the cluster-wide defaults of --entity-type brokers.
+    #[arg(long, group = "entity")]
+    entity_default: bool,
+    /// Select a topic.
+    #[arg(long, groups = ["kind", "entity"])]
+    topic: Option<String>,
+    /// Select a broker by id.
+    #[arg(long, groups = ["kind", "entity"])]
+    broker: Option<String>,
+    /// Select the cluster-wide defaults.
+    #[arg(long, groups = ["kind", "entity"])]
+    broker_defaults: bool,
+    /// Select a group.
+    #[arg(long, groups = ["kind", "entity"])]
+    group: Option<String>,
+    /// Select a user.
+    #[arg(long, groups = ["kind", "entity"])]
+    user: Option<String>,
+    /// Settings to set, separated by commas. Put square brackets around a value that contains commas.
+    #[arg(long, group = "changes", value_name = "KEY=VALUE,…")]
+    add_config: Vec<String>,
+    /// A properties file of settings to set.
+    #[arg(long, group = "changes", value_name = "FILE")]
+    add_config_file: Option<PathBuf>,
+    /// Settings to reset to their defaults.
+    #[arg(long, group = "changes", value_name = "KEY,…", value_delimiter = ',')]
+    delete_config: Vec<String>,
+    /// Old scripts use this flag to suppress a prompt that no longer exists.
+    #[arg(long = "force", hide = true)]
+    _force: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Kind {
+    Topics,
+    Brokers,
+    Groups,
+    Users,
+}
+
+impl Kind {
+    fn singular(self) -> &'static str {
+        match self {
+            Kind::Topics => "topic",
+            Kind::Brokers => "broker",
+            Kind::Groups => "group",
+            Kind::Users => "user",
+        }
+    }
+}
+
+/// As in the protocol, the broker with an empty name holds the cluster-wide defaults.
+const DEFAULTS: &str = "";
+
+impl Args {
+    /// Without a name, all entities of the kind are selected.
+    fn entity(&self) -> anyhow::Result<(Kind, Option<&str>)> {
+        let kind = self.entity_type.unwrap_or(Kind::Brokers);
+        if self.entity_default || self.broker_defaults {
+            ensure!(kind == Kind::Brokers, "--entity-default is supported only for brokers");
+            return Ok((kind, Some(DEFAULTS)));
+        }
+        let flags = [
+            (Kind::Topics, &self.topic),
+            (Kind::Brokers, &self.broker),
+            (Kind::Groups, &self.group),
+            (Kind::Users, &self.user),
+        ];
+        let (kind, name) = flags
+            .into_iter()
+            .find(|(_, name)| name.is_some())
+            .unwrap_or((kind, &self.entity_name));
+        ensure!(name.as_deref() != Some(DEFAULTS), "the entity name must not be empty");
+        Ok((kind, name.as_deref()))
+    }
+}
+
+pub async fn run(args: Args) -> Outcome {
+    let (kind, name) = args.entity()?;
+    let added = Properties::load(args.add_config_file.as_deref(), &pairs(&args.add_config.join(","))?)?;
+    let admin = args.connection.admin().await?;
+    match (kind, name) {
+        (_, Some(name)) if args.alter => {
+            let deleted: Vec<&str> = args.delete_config.iter().map(|key| key.trim()).collect();
+            alter(&admin, kind, name, added, &deleted).await?;
+            match name {
+                DEFAULTS => outln!("Completed updating default config for brokers in the cluster.")?,
+                _ => outln!("Completed updating config for {} {name}.", kind.singular())?,
+            }
+        }
+        (_, Some(name)) => describe(&admin, kind, name, &args).await?,
+        (Kind::Users, None) => describe_users(&admin, None).await?,
+        (_, None) => {
+            for name in all_names(&admin, kind).await? {
+                describe(&admin, kind, &name, &args).await?;
+            }
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Parses `a=1,b=[2,3]`. Errors do not quote the text, which may contain a password.
+fn pairs(mut text: &str) -> anyhow::Result<Vec<(String, String)>> {
+    let expected = "--add-config takes KEY=VALUE pairs; a value with commas needs square brackets, as in a=1,b=[2,3]";
+    let mut pairs = Vec::new();
+    while !text.trim().is_empty() {
+        let (key, rest) = text
+            .split_once('=')
+            .filter(|(key, _)| !key.contains(','))
+            .context(expected)?;
+        let rest = rest.trim();
+        let (value, rest) = match rest.strip_prefix('[') {
+            Some(list) => list
+                .split_once("],")
+                .or_else(|| Some((list.strip_suffix(']')?, "")))
+                .context(expected)?,
+            None => rest.split_once(',').unwrap_or((rest, "")),
+        };
+        pairs.push((key.trim().to_owned(), value.trim().to_owned()));
+        text = rest;
+    }
+    Ok(pairs)
+}
+
+async fn all_names(admin: &Admin, kind: Kind) -> Result<Vec<String>, Failure> {
+    Ok(match kind {
+        Kind::Topics => admin.list_topics().await?.into_iter().map(|topic| topic.name).collect(),
+        Kind::Groups => admin
+            .list_groups()
+            .await?
+            .into_iter()
+            .map(|group| group.group_id)
+            .collect(),
+        Kind::Users => admin
+            .describe_users()
+            .await?
+            .into_iter()
+            .map(|user| user.name)
+            .collect(),
+        Kind::Brokers => {
+            let live = admin
+                .describe_cluster()
+                .await?
+                .brokers
+                .into_iter()
+                .filter(|broker| !broker.fenced);
+            live.map(|broker| broker.id.to_string())
+                .chain([DEFAULTS.to_owned()])
+                .collect()
+        }
+    })
+}
+
+/// Returns a topic or broker, and the source of the values that are set on it directly.
+fn resource(kind: Kind, name: &str) -> anyhow::Result<(ConfigResource, ConfigSource)> {
+    Ok(match (kind, name) {
+        (Kind::Topics, _) => (ConfigResource::Topic(name.to_owned()), ConfigSource::Topic),
+        (_, DEFAULTS) => (ConfigResource::ClusterDefaults, ConfigSource::ClusterDefault),
+        _ => {
+            let id = name.parse().with_context(|| format!("{name:?} is not a broker id"))?;
+            (ConfigResource::Broker(NodeId(id)), ConfigSource::Broker)
+        }
+    })
+}
+
+async fn alter(admin: &Admin, kind: Kind, name: &str, added: Properties, deleted: &[&str]) -> Result<(), Failure> {
+    if kind == Kind::Users {
+        return alter_user(admin, name, added, deleted).await;
+    }
+    let set = added
+        .0
+        .into_iter()
+        .map(|(name, value)| AlterConfig::Set { name, value });
+    let changes: Vec<_> = set
+        .chain(deleted.iter().map(|&key| AlterConfig::Delete { name: key.to_owned() }))
+        .collect();
+    match kind {
+        Kind::Groups => Ok(admin.alter_group_configs(name, &changes).await?),
+        _ => Ok(admin.alter_configs(&resource(kind, name)?.0, &changes).await?),
+    }
+}
+
+async fn alter_user(admin: &Admin, user: &str, added: Properties, deleted: &[&str]) -> Result<(), Failure> {
+    let mechanisms = [HashFunction::Sha256, HashFunction::Sha512].map(|hash| (hash.mechanism(), hash));
+    let hash =
+        |key: &str| choose(key, &mechanisms).map_err(|error| anyhow!("{key} is not supported for users: {error}"));
+    // Parse everything before the first change.
+    let deleted = deleted.iter().map(|key| hash(key)).collect::<Result<Vec<_>, _>>()?;
+    let mut credentials = Vec::new();
+    for (key, value) in &added.0 {
+        let hash = hash(key)?;
+        let expected = || format!("expected {key}=[password=…] or {key}=[iterations=N,password=…]");
+        let (iterations, rest) = match value.strip_prefix("iterations=").and_then(|rest| rest.split_once(',')) {
+            Some((number, rest)) => (number.parse().with_context(expected)?, rest),
+            None => (scram::ITERATIONS_MIN.cast_signed(), value.as_str()),
+        };
+        let password = rest.strip_prefix("password=").filter(|password| !password.is_empty());
+        credentials.push((hash, Secret::new(password.with_context(expected)?), iterations));
+    }
+    for (hash, password, iterations) in credentials {
+        admin.set_credential(user, hash, &password, iterations).await?;
+    }
+    for hash in deleted {
+        admin.delete_credential(user, hash).await?;
+    }
+    Ok(())
+}
+
+async fn describe_users(admin: &Admin, name: Option<&str>) -> Result<(), Failure> {
+    let users = admin.describe_users().await?;
+    for user in users.iter().filter(|user| name.is_none_or(|name| name == user.name)) {
+        let credentials = user
+            .credentials
+            .iter()
+            .map(|stored| format!("{}=iterations={}", mechanism(stored), stored.iterations));
+        outln!(
+            "SCRAM credential configs for user-principal '{}' are {}",
+            user.name,
+            join(credentials, ", ")
+        )?;
+    }
+    Ok(())
+}
+
+async fn describe(admin: &Admin, kind: Kind, name: &str, args: &Args) -> Result<(), Failure> {
+    let (entries, own) = match kind {
+        Kind::Users => return describe_users(admin, Some(name)).await,
+        Kind::Groups => (admin.describe_group_configs(name).await, GROUP_SOURCE),
+        Kind::Topics | Kind::Brokers => {
+            let (resource, own) = resource(kind, name)?;
+            (admin.describe_configs(&resource).await, own)
+        }
+    };
+    let mut entries = match entries {
+        Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+            return Ok(outln!(
+                "The topic '{name}' doesn't exist and doesn't have dynamic config."
+            )?);
+        }
+        entries => entries?,
+    };
+    entries.retain(|entry| args.all || entry.source == own);
+    entries.sort_by(|one, other| one.name.cmp(&other.name));
+    let heading = match name {
+        DEFAULTS => "Default configs for brokers in the cluster".to_owned(),
+        _ if args.all => format!("All configs for {} {name}", kind.singular()),
+        _ => format!("Dynamic configs for {} {name}", kind.singular()),
+    };
+    outln!("{heading} are:")?;
+    Ok(entries.iter().try_for_each(print_entry)?)
+}
+
+fn print_entry(entry: &ConfigEntry) -> anyhow::Result<()> {
+    let synonyms = entry.synonyms.iter().map(|synonym| {
+        let source = match synonym.source {
+            ConfigSource::Topic => "DYNAMIC_TOPIC_CONFIG",
+            ConfigSource::Broker => "DYNAMIC_BROKER_CONFIG",
+            ConfigSource::ClusterDefault => "DYNAMIC_DEFAULT_BROKER_CONFIG",
+            ConfigSource::BrokerFile => "STATIC_BROKER_CONFIG",
+            ConfigSource::BuiltIn => "DEFAULT_CONFIG",
+            GROUP_SOURCE => "DYNAMIC_GROUP_CONFIG",
+            ConfigSource::Other(_) => "UNKNOWN",
+        };
+        format!(
+            "{source}:{}={}",
+            synonym.name,
+            synonym.value.as_deref().unwrap_or("null")
+        )
+    });
+    let value = entry.value.as_deref().unwrap_or("null");
+    outln!(
+        "  {}={value} sensitive={} synonyms={{{}}}",
+        entry.name,
+        entry.sensitive,
+        join(synonyms, ", ")
+    )
+}

@@ -1,0 +1,110 @@
+//! Parses command lines as Kafka's tools do: long flags may have a single dash or be abbreviated.
+
+use std::ffi::OsString;
+
+use clap::error::{ContextKind, ErrorKind};
+use clap::{Arg, ArgAction, Command, Parser};
+use regex::Regex;
+
+use crate::output;
+
+/// Flags of Kafka's tools that have no equivalent here, with advice.
+const UNSUPPORTED: [(&str, &str); 9] = [
+    (
+        "--zookeeper --authorizer --authorizer-properties --zk-tls-config-file --zookeeper_connect -z",
+        "Klamm has no ZooKeeper; name a broker instead, as in --bootstrap-server localhost:9092",
+    ),
+    (
+        "--bootstrap-controller -C",
+        "use --bootstrap-server; brokers forward requests to the controller",
+    ),
+    (
+        "--client --client-defaults --user-defaults --ip --ip-defaults --client-metrics",
+        "Klamm has no quotas or client metrics",
+    ),
+    ("--delegation-token --user-principal", "Klamm has no delegation tokens"),
+    ("--broker-logger", "set the node's log_level instead"),
+    ("--delete-config", "use kafka-configs --alter --delete-config"),
+    (
+        "--add-scram -S",
+        "start the node with KLAMM_INITIAL_USERS='name=password' instead",
+    ),
+    (
+        "--initial-controllers -I",
+        "list the controllers in controller.quorum.voters instead",
+    ),
+    ("--feature", "a new cluster starts with all features enabled"),
+];
+
+const STRAY: &str = "stray";
+
+/// Exits after printing help or a usage error.
+pub fn parse<T: Parser>(line: &[OsString]) -> T {
+    T::from_arg_matches(&matches(T::command(), line)).unwrap_or_else(|error| exit(&error))
+}
+
+fn matches(command: Command, line: &[OsString]) -> clap::ArgMatches {
+    let mut command = command.version(crate::VERSION).infer_long_args(true);
+    // Kafka's tools ignore words that belong to no flag, and scripts contain some: `--cluster kafka-cluster`.
+    if !command.has_subcommands()
+        && command.get_positionals().next().is_none()
+        && command.get_arguments().next().is_some()
+    {
+        command = command.arg(Arg::new(STRAY).action(ArgAction::Append).hide(true));
+    }
+    command.build();
+    let is_flag = |name: &str| {
+        name == "zookeeper"
+            || command.get_arguments().any(|flag| {
+                flag.get_long() == Some(name) || flag.get_all_aliases().is_some_and(|aliases| aliases.contains(&name))
+            })
+    };
+    let with_two_dashes = |word: &OsString| match word.to_str().and_then(|word| word.strip_prefix('-')) {
+        Some(rest) if rest.split('=').next().is_some_and(is_flag) => format!("--{rest}").into(),
+        _ => word.clone(),
+    };
+    let line: Vec<OsString> = line.iter().map(with_two_dashes).collect();
+    let matches = command.try_get_matches_from(line).unwrap_or_else(|error| exit(&error));
+    for word in matches
+        .try_get_many::<String>(STRAY)
+        .ok()
+        .flatten()
+        .into_iter()
+        .flatten()
+    {
+        output::note(format_args!("warning: ignoring the argument {word:?}"));
+    }
+    matches
+}
+
+fn exit(error: &clap::Error) -> ! {
+    match (
+        error.kind(),
+        error.get(ContextKind::InvalidArg).map(ToString::to_string),
+    ) {
+        (ErrorKind::UnknownArgument, Some(flag)) => {
+            let known = UNSUPPORTED
+                .iter()
+                .find(|(flags, _)| flags.split(' ').any(|known| known == flag));
+            let advice = known.map_or("--help lists the supported flags", |(_, advice)| advice);
+            output::note(format_args!("error: {flag} is not supported: {advice}"));
+        }
+        // The exit code reports the error even if it cannot be printed.
+        _ => drop(error.print()),
+    }
+    std::process::exit(i32::from(error.use_stderr()))
+}
+
+/// Compiles a topic filter: a regular expression that must match the whole name, in which a comma also means "or".
+pub fn topic_filter(text: &str) -> anyhow::Result<Regex> {
+    let pattern = text.replace(',', "|").replace(' ', "");
+    let pattern = pattern.trim_matches(['"', '\'']);
+    // Compiling the bare pattern first rejects unbalanced parentheses, which would escape the anchors.
+    Regex::new(pattern)?;
+    Ok(Regex::new(&format!("^(?:{pattern})$"))?)
+}
+
+/// Returns a Java class name without its package. Kafka has moved several classes between packages.
+pub fn class_name(class: &str) -> &str {
+    class.rsplit('.').next().unwrap_or(class)
+}

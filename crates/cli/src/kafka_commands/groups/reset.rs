@@ -1,0 +1,229 @@
+//! `kafka-consumer-groups --reset-offsets`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use anyhow::Context;
+use klamm_client::admin::{Admin, GroupState};
+use klamm_client::{ErrorCode, TopicPartition};
+use klamm_text::Encodings;
+use regex::Regex;
+
+use super::{Args, named_partitions};
+use crate::failure::Failure;
+use crate::kafka::group::offsets::{commit, look_up};
+use crate::kafka::position::{self, Position};
+use crate::kafka_commands::text::{Columns, outln};
+use crate::output;
+
+#[derive(clap::Args)]
+#[group(multiple = false)]
+pub struct Target {
+    /// Reset to the earliest offset.
+    #[arg(long)]
+    to_earliest: bool,
+    /// Reset to the end.
+    #[arg(long)]
+    to_latest: bool,
+    /// Reset to the committed offset, or to the end if there is none.
+    #[arg(long)]
+    to_current: bool,
+    /// Reset to this offset.
+    #[arg(long, allow_negative_numbers = true)]
+    to_offset: Option<i64>,
+    /// Move the committed offset by this amount, which may be negative.
+    #[arg(long, allow_negative_numbers = true)]
+    shift_by: Option<i64>,
+    /// Reset to a time such as 2026-01-31T09:30:00.000 (UTC by default).
+    #[arg(long, value_parser = |text: &str| position::date(text).ok_or("expected YYYY-MM-DDThh:mm:ss.sss"))]
+    to_datetime: Option<i64>,
+    /// Reset to this long ago, such as PT30M or P1DT12H.
+    #[arg(long, value_parser = |text: &str| duration(text).ok_or("expected PnDTnHnMnS"))]
+    by_duration: Option<Duration>,
+    /// Reset to the offsets in a CSV file written by --export.
+    #[arg(long, value_name = "FILE")]
+    from_file: Option<PathBuf>,
+}
+
+impl Target {
+    fn position(&self, committed: Option<i64>) -> Position {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let time = self
+            .to_datetime
+            .or(self.by_duration.map(|ago| now.saturating_sub(ago).as_millis() as i64));
+        let offset = self.to_offset.or(committed.filter(|_| self.to_current));
+        let given = time
+            .map(Position::Time)
+            .or(offset.map(Position::Offset))
+            .or(self.shift_by.map(Position::Shift));
+        given.unwrap_or(if self.to_earliest {
+            Position::Beginning
+        } else {
+            Position::End
+        })
+    }
+}
+
+/// Parses an ISO 8601 duration of days, hours, minutes and seconds.
+fn duration(text: &str) -> Option<Duration> {
+    let syntax =
+        Regex::new(r"(?i)^P(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:([\d.]+)S)?)?$").expect("the pattern is valid");
+    let mut seconds = None;
+    for (part, unit) in syntax.captures(text)?.iter().skip(1).zip([86_400.0, 3600.0, 60.0, 1.0]) {
+        if let Some(part) = part {
+            *seconds.get_or_insert(0.0) += part.as_str().parse::<f64>().ok()? * unit;
+        }
+    }
+    Duration::try_from_secs_f64(seconds?).ok()
+}
+
+/// A line of a reset plan.
+#[derive(Debug, PartialEq, Eq)]
+struct Row {
+    /// Plans for a single group omit this column.
+    group: Option<String>,
+    partition: TopicPartition,
+    offset: i64,
+}
+
+fn parse_row(line: &str) -> Option<Row> {
+    let unquote = |cell: &str| match cell.strip_prefix('"').and_then(|cell| cell.strip_suffix('"')) {
+        Some(quoted) => quoted.replace("\"\"", "\""),
+        None => cell.to_owned(),
+    };
+    // Only the group, which comes first, can contain a comma.
+    let mut cells = line.rsplitn(4, ',').map(str::trim).map(unquote);
+    let (offset, number) = (cells.next()?.parse().ok()?, cells.next()?.parse().ok()?);
+    let partition = TopicPartition::new(cells.next()?, number);
+    Some(Row {
+        group: cells.next(),
+        partition,
+        offset,
+    })
+}
+
+fn read_plan(path: &Path) -> anyhow::Result<Vec<Row>> {
+    let name = path.display();
+    let text = klamm_text::read(path, Encodings::Unicode).with_context(|| format!("reading {name}"))?;
+    let lines = text.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty());
+    let expected = "expected [GROUP,]TOPIC,PARTITION,OFFSET";
+    lines
+        .map(|(line, number)| parse_row(line).with_context(|| format!("{name}, line {number}: {expected}")))
+        .collect()
+}
+
+pub async fn run(admin: &Admin, groups: &[&str], args: &Args) -> Result<(), Failure> {
+    let plan = args.target.from_file.as_deref().map(read_plan).transpose()?;
+    if plan.is_none() && args.topic.is_empty() && !args.all_topics {
+        return Err(Failure::usage("--reset-offsets needs --topic or --all-topics"));
+    }
+    if args.group.len() != 1 && plan.iter().flatten().any(|row| row.group.is_none()) {
+        return Err(Failure::usage(
+            "a file without a group column needs exactly one --group",
+        ));
+    }
+    if !args.execute && !args.dry_run {
+        output::note("WARN: No action will be performed as the --execute option is missing.");
+    }
+    let mut rows = Vec::new();
+    for &group in groups {
+        let state = match admin.describe_group(group).await {
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => GroupState::Empty,
+            described => described?.state,
+        };
+        if state != GroupState::Empty {
+            outln!(
+                "\nError: Assignments can only be reset if the group '{group}' is inactive, but the current state is {state}."
+            )?;
+            continue;
+        }
+        let offsets = new_offsets(admin, group, plan.as_deref(), args).await?;
+        if args.execute && !offsets.is_empty() {
+            commit(admin, group, &offsets).await?;
+        }
+        rows.extend(
+            offsets
+                .into_iter()
+                .map(|(partition, offset)| (group, partition, offset)),
+        );
+    }
+    Ok(print(&rows, args)?)
+}
+
+async fn new_offsets(
+    admin: &Admin,
+    group: &str,
+    plan: Option<&[Row]>,
+    args: &Args,
+) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
+    let committed = admin.list_group_offsets(group).await?;
+    let before = |partition: &TopicPartition| committed.get(partition).map(|committed| committed.offset.0);
+    let by_flag = |partition: &TopicPartition| (partition.clone(), args.target.position(before(partition)));
+    let wanted: Vec<_> = match plan {
+        Some(rows) => {
+            let own = rows
+                .iter()
+                .filter(|row| row.group.as_deref().is_none_or(|name| name == group));
+            own.map(|row| (row.partition.clone(), Position::Offset(row.offset)))
+                .collect()
+        }
+        None if args.all_topics => committed.keys().map(by_flag).collect(),
+        None => named_partitions(admin, &args.topic)
+            .await?
+            .iter()
+            .map(by_flag)
+            .collect(),
+    };
+    let mut offsets = BTreeMap::new();
+    for (partition, position) in wanted {
+        let offset = look_up(admin, &partition, position, before(&partition)).await?;
+        let offset = offset.with_context(|| format!("cannot shift {partition}: the group has no committed offset"))?;
+        offsets.insert(partition, offset);
+    }
+    Ok(offsets)
+}
+
+fn print(rows: &[(&str, TopicPartition, i64)], args: &Args) -> anyhow::Result<()> {
+    if args.export {
+        for (group, TopicPartition { topic, partition }, offset) in rows {
+            let group = match args.group.len() {
+                1 => String::new(),
+                _ if group.contains([',', '"', ' ']) => format!("\"{}\",", group.replace('"', "\"\"")),
+                _ => format!("{group},"),
+            };
+            outln!("{group}{topic},{partition},{offset}")?;
+        }
+        return output::print_out("");
+    }
+    let mut table = Columns::new(rows);
+    table.add("GROUP", 15, &|(group, ..)| (*group).to_owned());
+    table.add("TOPIC", 15, &|(_, partition, _)| partition.topic.to_string());
+    table.add("PARTITION", 10, &|(_, partition, _)| partition.partition.to_string());
+    table.add("NEW-OFFSET", 0, &|(.., offset)| offset.to_string());
+    outln!("\n{}", table.to_text())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_need_a_number_with_a_fixed_unit() {
+        assert_eq!(duration("P1DT1H1M1.5S"), Some(Duration::from_millis(90_061_500)));
+        for bad in ["PT", "P1M", "30", "P99999999999999999999D"] {
+            assert_eq!(duration(bad), None, "{bad}");
+        }
+    }
+
+    #[test]
+    fn cells_of_a_plan_may_be_quoted() {
+        let row = Row {
+            group: Some("a,\"b".to_owned()),
+            partition: TopicPartition::new("t", 1),
+            offset: 7,
+        };
+        assert_eq!(parse_row(r#""a,""b","t",1,7"#), Some(row));
+        assert_eq!(parse_row("1,7"), None);
+    }
+}

@@ -1,0 +1,67 @@
+//! Kafka's command-line tools. When this program is started through a link such as `kafka-topics.sh`, it accepts that
+//! tool's flags and reproduces its standard output and exit code, because scripts depend on them.
+//!
+//! These modules translate flags and format results. The work is done by `crate::kafka` and the client library.
+
+mod acls;
+mod cluster;
+mod configs;
+mod connection;
+mod consumer;
+mod flags;
+mod formatter;
+mod groups;
+pub mod install;
+mod offsets;
+mod producer;
+mod properties;
+mod server;
+mod text;
+mod topics;
+
+use std::ffi::{OsStr, OsString};
+use std::path::Path;
+use std::process::ExitCode;
+
+use self::flags::parse;
+use crate::failure::Failure;
+use crate::output;
+use crate::runtime::block_on;
+
+type Outcome = Result<ExitCode, Failure>;
+/// Takes the whole command line, including the program's name.
+type Tool = fn(&[OsString]) -> Outcome;
+
+const TOOLS: [(&str, Tool); 13] = [
+    ("kafka-topics", |line| block_on(topics::run(parse(line)))),
+    ("kafka-console-producer", |line| block_on(producer::run(parse(line)))),
+    ("kafka-console-consumer", |line| block_on(consumer::run(parse(line)))),
+    ("kafka-consumer-groups", |line| block_on(groups::run(parse(line)))),
+    ("kafka-configs", |line| block_on(configs::run(parse(line)))),
+    ("kafka-acls", |line| block_on(acls::run(parse(line)))),
+    ("kafka-get-offsets", |line| block_on(offsets::run(parse(line)))),
+    ("kafka-broker-api-versions", |line| {
+        block_on(cluster::api_versions(parse(line)))
+    }),
+    ("kafka-cluster", |line| block_on(cluster::run(parse(line)))),
+    ("kafka-storage", |line| server::storage(parse(line))),
+    (server::START, |line| server::start(parse(line))),
+    ("kafka-server-stop", |line| server::stop(parse(line))),
+    ("cub", |line| block_on(cluster::cub(parse(line)))),
+];
+
+/// Runs the tool that the program is named after. Returns `None` under any other name.
+pub fn run_if_named(line: Vec<OsString>) -> Option<ExitCode> {
+    let name = tool_name(line.first()?)?;
+    let (_, tool) = TOOLS.iter().find(|(known, _)| *known == name)?;
+    Some(tool(&line).unwrap_or_else(|failure| {
+        output::note(format_args!("{name}: {failure}"));
+        // Kafka's tools have only one exit code for failures.
+        ExitCode::FAILURE
+    }))
+}
+
+fn tool_name(program: &OsStr) -> Option<&str> {
+    let name = Path::new(program).file_name()?.to_str()?;
+    Some(name.strip_suffix(".sh").unwrap_or(name))
+}

@@ -1,0 +1,98 @@
+//! `kafka-get-offsets`.
+
+use std::ops::Range;
+use std::process::ExitCode;
+
+use anyhow::{Context, anyhow};
+use klamm_client::admin::OffsetSpec;
+use klamm_client::{Timestamp, TopicPartition};
+use regex::Regex;
+
+use super::Outcome;
+use super::connection::Connection;
+use super::flags::topic_filter;
+use super::text::outln;
+use super::topics::is_internal;
+use crate::kafka::partitions_of;
+use crate::output;
+
+/// Print an offset of each partition as TOPIC:PARTITION:OFFSET.
+#[derive(clap::Parser)]
+pub struct Args {
+    #[command(flatten)]
+    connection: Connection,
+    /// Only topics that match this regular expression.
+    #[arg(long, value_parser = topic_filter)]
+    topic: Option<Regex>,
+    /// Only these partitions, such as 0,2.
+    #[arg(long, value_delimiter = ',')]
+    partitions: Vec<i32>,
+    /// Topic patterns with a partition or range, such as orders:1,logs.*:0-3. A range excludes its end.
+    #[arg(long, value_delimiter = ',', value_parser = selection, conflicts_with_all = ["topic", "partitions"])]
+    topic_partitions: Vec<(Regex, Range<i32>)>,
+    /// latest (-1), earliest (-2), max-timestamp (-3), or milliseconds since the epoch.
+    #[arg(long, default_value = "latest", value_parser = spec, allow_negative_numbers = true)]
+    time: OffsetSpec,
+    /// Skip internal topics, including _schemas.
+    #[arg(long)]
+    exclude_internal_topics: bool,
+}
+
+fn spec(text: &str) -> Result<OffsetSpec, &'static str> {
+    match (text, text.parse()) {
+        ("latest" | "-1", _) => Ok(OffsetSpec::Latest),
+        ("earliest" | "-2", _) => Ok(OffsetSpec::Earliest),
+        ("max-timestamp" | "-3", _) => Ok(OffsetSpec::MaxTimestamp),
+        (_, Ok(time @ 0..)) => Ok(OffsetSpec::AtOrAfter(Timestamp(time))),
+        _ => Err("expected latest, earliest, max-timestamp or a timestamp; Klamm has no tiered storage"),
+    }
+}
+
+fn selection(text: &str) -> anyhow::Result<(Regex, Range<i32>)> {
+    let (topic, range) = text.split_once(':').unwrap_or((text, ""));
+    let number = |text: &str, default: i32| match text {
+        "" => Ok(default),
+        _ => text
+            .parse()
+            .with_context(|| format!("{text:?} is not a partition number")),
+    };
+    let range = match range.split_once('-') {
+        Some((first, end)) => number(first, 0)?..number(end, i32::MAX)?,
+        None => number(range, 0)?..number(range, i32::MAX)?.saturating_add(1),
+    };
+    Ok((topic_filter(if topic.is_empty() { ".*" } else { topic })?, range))
+}
+
+impl Args {
+    fn selects(&self, TopicPartition { topic, partition }: &TopicPartition) -> bool {
+        let matches = |(filter, range): &(Regex, Range<i32>)| filter.is_match(topic) && range.contains(&partition.0);
+        self.topic.as_ref().is_none_or(|filter| filter.is_match(topic))
+            && (self.partitions.is_empty() || self.partitions.contains(&partition.0))
+            && (self.topic_partitions.is_empty() || self.topic_partitions.iter().any(matches))
+    }
+}
+
+pub async fn run(args: Args) -> Outcome {
+    let admin = args.connection.admin().await?;
+    let mut topics = admin.describe_all_topics().await?;
+    topics.retain(|topic| !(args.exclude_internal_topics && is_internal(topic)));
+    let leaders = topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .map(|partition| partition.leader);
+    let all = topics.iter().flat_map(partitions_of).zip(leaders);
+    let selected: Vec<_> = all.filter(|(partition, _)| args.selects(partition)).collect();
+    if selected.is_empty() {
+        return Err(anyhow!("Could not match any topic-partitions with the specified filters").into());
+    }
+    for (TopicPartition { topic, partition }, leader) in selected {
+        if leader.is_none() {
+            output::note(format_args!(
+                "warning: skipping {topic}-{partition}, which has no leader"
+            ));
+        } else if let Some(found) = admin.list_offset(&topic, partition, args.time).await? {
+            outln!("{topic}:{partition}:{}", found.offset)?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
