@@ -6,6 +6,8 @@ from pathlib import Path
 from cluster import Cluster
 
 DATA = Path(__file__).resolve().parents[1] / "data"
+# A topic whose segments hold only the first of its records on every node. The other records are in the journals.
+JOURNALLED, JOURNALLED_RECORDS = "journalled", 6
 # How often retention looks for old segments, in milliseconds.
 OFTEN, SELDOM = 100, 3_600_000
 # Stored data get older than a cluster normally keeps offsets, group histories and absent members.
@@ -25,10 +27,11 @@ class Nodes(Cluster):
     store."""
 
     retention_check_ms = SELDOM
+    extra_settings = ()
 
     def start(self, number):
         often = f"retention_check_interval_ms={self.retention_check_ms}"
-        super().start(number, f"controllers={self.voters()}", often, *SETTINGS)
+        super().start(number, f"controllers={self.voters()}", often, *SETTINGS, *self.extra_settings)
 
     def http(self):
         return [node.http for node in self.nodes.values() if node.process and node.process.poll() is None]

@@ -155,7 +155,9 @@ def main():
     programs = {"released": released, "today": today}
     with Cluster(today, "Restarting one node after another") as cluster:
         upgrade = Upgrade(cluster, programs)
-        for number, version in ((1, "released"), (2, "released"), (3, "today")):
+        # Of two survivors with equal logs, the lower id campaigns first. So nodes 1 and 2 take turns as the active
+        # controller, and must run different versions.
+        for number, version in ((1, "released"), (2, "today"), (3, "released")):
             upgrade.start(number, version)
         cluster.all_in_sync()
         upgrade.write_what_is_kept()
@@ -163,7 +165,7 @@ def main():
             until("the loads", lambda: cluster.produced() >= 1000)
             upgrade.both_lead()
             upgrade.replace(1, "today")
-            upgrade.replace(2, "today")
+            upgrade.replace(3, "today")
             upgrade.back(1, "released")
             cluster.all_in_sync()
             upgrade.offsets_are_kept()

@@ -20,6 +20,8 @@ def reopen(klamm, name):
     expected = from_text(kept.text_of(name).read_text())
     with kept.Nodes(klamm) as cluster:
         kept.unpack(cluster, name)
+        if f"topic {kept.JOURNALLED}" in expected:
+            needs_the_journals(cluster)
         # The records are older than seven days, and retention may run before the metadata say that they are all kept.
         cluster.retention_check_ms = kept.OFTEN
         # A producer is forgotten after a day, unless its batches are found without a snapshot that says when they
@@ -35,6 +37,17 @@ def reopen(klamm, name):
         for number, node in cluster.nodes.items():
             errors = [line for line in (node.folder / "log").read_text().splitlines() if " ERROR " in line]
             assert not errors, f"node {number} reports errors:\n" + "\n".join(errors[:LINES_SHOWN])
+
+
+def needs_the_journals(cluster):
+    """Checks that some records are in no file but the journals, so that only a replay can restore them."""
+    values = [b"journalled record %d" % number for number in range(1, kept.JOURNALLED_RECORDS)]
+    for node in cluster.nodes.values():
+        files = {path: path.read_bytes() for path in node.data.rglob("*") if path.is_file()}
+        for value in values:
+            holders = [path.name for path, content in files.items() if value in content]
+            assert holders == ["journal.0"], (node.number, value, holders)
+    say(f"{len(values)} acknowledged records exist only in the journals")
 
 
 def goes_on(cluster):

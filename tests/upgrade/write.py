@@ -134,6 +134,8 @@ def compacted(cluster):
         cluster.stop(number)
     # Version 3a7357e deletes old records if retention runs before the metadata say how long a topic keeps its records.
     cluster.retention_check_ms = kept.SELDOM
+    # Recovery points stand still from here on, so a simulated power loss may remove later batches from their segments.
+    cluster.extra_settings += (f"checkpoint_interval_ms={kept.SELDOM}",)
     cluster.start_all()
     say("both internal topics are compacted")
 
@@ -205,24 +207,43 @@ def killed_while_it_writes(cluster, number):
     for partition in range(3):
         tear(data, topic, partition)
     assert (data / "replicated-0/unflushed").exists()
-    # Simulates a power loss: the next start happens in another boot than the last run.
-    (data / "boot-id").write_text("00000000-0000-4000-8000-000000000000")
     say(f"node {number} was killed under load, and its logs are torn")
 
 
-def tear(data, topic, partition):
-    """Cuts a log in the middle of its last batch, as a power loss may do to unflushed data."""
+def small_batches(cluster):
+    """Writes batches that become durable through the journal, except the first, which is synced with its segment."""
+    create(cluster, kept.JOURNALLED)
+    for number in range(kept.JOURNALLED_RECORDS):
+        produce(cluster, kept.JOURNALLED, [at(number, value=b"journalled record %d" % number)])
+
+
+def power_loss(cluster):
+    """Kills all nodes, and removes the journalled batches from the segments of every replica."""
+    (topic,) = cluster.json("topic", "describe", kept.JOURNALLED)
+    for number in cluster.nodes:
+        cluster.kill(number)
+    for node in cluster.nodes.values():
+        tear(node.data, topic, 0, batch=1)
+        # The next start happens in another boot than the last run.
+        (node.data / "boot-id").write_text("00000000-0000-4000-8000-000000000000")
+    say("all nodes were killed, and some records exist only in their journals")
+
+
+def tear(data, topic, partition, batch=-1):
+    """Cuts a log in the middle of a batch, as a power loss may do to unflushed data."""
     newest = max((data / f"{topic['topic']}-{partition}").glob("*.log"))
     held = batches(newest.read_bytes())
     points = [line.split() for line in (data / "recovery-point-offset-checkpoint").read_text().splitlines()]
     flushed = [int(point[2]) for point in points if point[:2] == [topic["topic_id"], str(partition)]]
-    assert len(held) > 1 and max(flushed, default=0) <= held[-1].base_offset, (partition, flushed, len(held))
+    assert len(held) > 1 and max(flushed, default=0) <= held[batch].base_offset, (partition, flushed, len(held))
     with open(newest, "r+b") as file:
-        file.truncate(sum(len(batch.data) for batch in held[:-1]) + HEADER.size + 1)
+        file.truncate(sum(len(whole.data) for whole in held[:batch]) + HEADER.size + 1)
 
 
 def write(cluster, name):
     cluster.retention_check_ms = kept.OFTEN
+    # One small journal for each node keeps the archive small.
+    cluster.extra_settings = ("journal_bytes=2097152", "partition_threads=1")
     cluster.start_all()
     cluster.run("config", "alter", "--cluster", "log.retention.ms=-1", "group.initial.rebalance.delay.ms=0", "num.partitions=2")
     segments_that_go(cluster)
@@ -232,12 +253,12 @@ def write(cluster, name):
     for number, node in cluster.nodes.items():
         until(f"a snapshot of the metadata on node {number}", lambda: list((node.data / "quorum").glob("*snapshot*")))
     leader_epochs(cluster)
+    small_batches(cluster)
     killed_while_it_writes(cluster, 3)
     text = to_text(describe(cluster))
     missing = [codec for codec in CODECS.values() if f", {codec}, checksum" not in text]
     assert not missing, f"no batch has codec {missing}"
-    cluster.stop(1)
-    cluster.stop(2)
+    power_loss(cluster)
     kept.pack(cluster, name)
     version = cluster.run("--version").strip()
     kept.text_of(name).write_text(f"What klamm-{name}.tar.xz holds, written by {version}; tests/upgrade/write-data made both.\n\n{text}")
