@@ -1,19 +1,23 @@
-# The image: one static binary, the certificates of public authorities, a folder for the data. No shell, no libc.
+# The minimal image: one static binary, the certificates of public authorities, a folder for the data. No shell, no libc.
 #   docker build --file deploy/Dockerfile --tag klamm .
-# scripts/build-image makes the last stage from a binary built on this machine, and pulls nothing.
+# The Kafka-compatible image adds a shell, Kafka's commands, and the scripts and folders of Kafka's images.
+#   docker build --file deploy/Dockerfile --target kafka --tag klamm-kafka .
+# scripts/build-image makes either image from a binary built on this machine, and pulls nothing.
 ARG RUST=1.95
 FROM rust:${RUST}-bookworm AS files
 RUN apt-get update && apt-get install -y --no-install-recommends musl-tools ca-certificates \
  && rustup target add "$(uname -m)-unknown-linux-musl"
 WORKDIR /source
 COPY . .
+# The commit that `klamm --version` shows: the build context has no git history.
+ARG KLAMM_COMMIT
 RUN cargo build --release --locked --target "$(uname -m)-unknown-linux-musl" --package klamm \
  && mkdir -p /image/folders/var/lib/klamm /image/folders/tmp \
  && chmod 1777 /image/folders/tmp \
  && strip --output-file /image/klamm "target/$(uname -m)-unknown-linux-musl/release/klamm" \
  && cp /etc/ssl/certs/ca-certificates.crt /image/ca-certificates.crt
 
-FROM scratch
+FROM scratch AS minimal
 COPY --from=files /image/klamm /usr/bin/klamm
 COPY --from=files /image/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 # Folders that exist in the source keep mode and owner. A fresh volume gets its owner from /var/lib/klamm.
@@ -28,3 +32,26 @@ HEALTHCHECK --interval=2s --timeout=6s --start-period=60s --retries=3 CMD ["klam
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["klamm"]
 CMD ["server"]
+
+FROM files AS kafka-files
+RUN apt-get update && apt-get install -y --no-install-recommends busybox netcat-openbsd \
+ && deploy/kafka-image/assemble /image/kafka
+
+# Like Kafka's images, this one has no health check: it also runs helper containers, which have no node.
+FROM scratch AS kafka
+COPY --from=kafka-files /image/kafka/ /
+COPY --from=files /image/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
+COPY --from=files /image/klamm /usr/bin/klamm
+# Apache's and Confluent's images run as user 1000. Bitnami's image and OpenShift use other users in group 0.
+RUN klamm install-kafka-commands /usr/bin && klamm install-kafka-commands /opt/kafka/bin \
+ && set -- /bitnami /etc/confluent /etc/kafka /home/appuser /kafka /mnt/shared /opt/kafka /tmp/* /var/lib/kafka /var/log/kafka \
+ && chown -hR 1000:0 "$@" && chmod -R g+w "$@" && chmod 1777 /tmp
+ENV KLAMM_DEFAULT_DATA_DIR=/var/lib/kafka/data
+USER 1000
+WORKDIR /home/appuser
+VOLUME /var/lib/kafka/data
+EXPOSE 9092
+CMD ["/etc/kafka/docker/run"]
+
+# The last stage is the default target.
+FROM minimal
