@@ -153,7 +153,7 @@ class Upgrade:
 def main():
     today, released = sys.argv[1:]
     programs = {"released": released, "today": today}
-    with Cluster(today, "Restarting one node after another") as cluster:
+    with Cluster(today, "Rolling restart") as cluster:
         upgrade = Upgrade(cluster, programs)
         # Of two survivors with equal logs, the lower id campaigns first. So nodes 1 and 2 take turns as the active
         # controller, and must run different versions.
