@@ -8,7 +8,7 @@ for (const [mode, image] of [["KRaft", process.env.IMAGE], ["ZooKeeper", process
   test(mode, async () => {
     const container = await new KafkaContainer(image).withStartupTimeout(60_000).start();
     const brokers = [`${container.getHost()}:${container.getMappedPort(9093)}`];
-    const kafka = new kafkajs.Kafka({ brokers, logLevel: kafkajs.logLevel.ERROR });
+    const kafka = new kafkajs.Kafka({ brokers, logLevel: kafkajs.logLevel.NOTHING });
     const producer = kafka.producer();
     const consumer = kafka.consumer({ groupId: "readers", maxWaitTimeInMs: 100 });
     try {
