@@ -4,16 +4,17 @@
 //! nodes with the same request can create it twice, and it stays deleted once somebody deletes it.
 
 use klamm_metadata_records::metadata::metadata_record::Record;
-use klamm_metadata_records::metadata::{Cause, ClusterName, InitialItemCreated, NodeDefaults};
+use klamm_metadata_records::metadata::{ClusterName, InitialItemCreated, NodeDefaults};
 use klamm_metadata_records::requests::{CreateTopicsRequest, SetUpReply, SetUpRequest};
 use klamm_types::{ErrorCode, NodeId};
 
 use super::access::{check_credential, create_rule, write};
-use super::overlay::{Overlay, Refusal, Why, error_fields};
+use super::configs::{election_rules, settle_partitions};
+use super::overlay::{Overlay, Refusal, error_fields};
 use super::topics::create_topics;
 use crate::access::ScramMechanism;
 use crate::config::check_node_default;
-use crate::image::{CLUSTER_NAME_BYTES_MAX, Image, InitialItem};
+use crate::image::{CLUSTER_NAME_BYTES_MAX, InitialItem};
 
 /// How many initial items a cluster remembers.
 const ITEMS_MAX: usize = 100_000;
@@ -73,31 +74,9 @@ pub(super) fn forget_defaults(overlay: &mut Overlay, node: NodeId) {
 
 fn replace_defaults(overlay: &mut Overlay, defaults: NodeDefaults) {
     if !overlay.image().has_node_defaults(&defaults) {
-        let before = overlay.image().clone();
+        let before = election_rules(overlay.image());
         overlay.write(Record::NodeDefaults(defaults));
         settle_partitions(overlay, &before);
-    }
-}
-
-/// As after AlterConfigs, a lower `min.insync.replicas` clears ELRs, and newly allowed unclean elections take place.
-fn settle_partitions(overlay: &mut Overlay, before: &Image) {
-    const EVIDENCE: &str = "a node's cluster_defaults changed";
-    let after = overlay.image().clone();
-    let lowered = overlay.partitions_where(|topic, state| {
-        after.effective_min_isr(topic, state) < before.effective_min_isr(topic, state)
-    });
-    for key in lowered {
-        overlay.change(key, Why::new(Cause::MinIsrLowered, EVIDENCE), |draft| {
-            draft.empty_elr = true
-        });
-    }
-    let electable = overlay.partitions_where(|topic, state| {
-        state.leader.is_none()
-            && after.allows_unclean_election(&topic.name)
-            && !before.allows_unclean_election(&topic.name)
-    });
-    for key in electable {
-        overlay.change(key, Why::new(Cause::UncleanElection, EVIDENCE), |_| {});
     }
 }
 
