@@ -108,7 +108,7 @@ async fn handle(client: &Client, request: &Request, served: Served) -> Answer {
         ApiKey::DescribeProducers => api::transaction_admin::describe_producers(client, request).await,
         ApiKey::DescribeTransactions => api::transaction_admin::describe(client, request).await,
         ApiKey::ListTransactions => api::transaction_admin::list(client, request).await,
-        ApiKey::FindCoordinator => api::coordinator::find(client, request),
+        ApiKey::FindCoordinator => api::coordinator::find(client, request).await,
         ApiKey::JoinGroup => api::group_members::join(client, request).await,
         ApiKey::SyncGroup => api::group_members::sync(client, request).await,
         ApiKey::Heartbeat => api::group_members::heartbeat(client, request).await,

@@ -4,7 +4,10 @@
 //! Share groups have no coordinator yet. The answer is COORDINATOR_NOT_AVAILABLE, as in a Kafka cluster without the
 //! internal topic for them.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
+use klamm_broker::coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use klamm_coordinator::{Call, Reply};
 use klamm_metadata::access::Operation;
 use klamm_types::ErrorCode;
@@ -21,6 +24,8 @@ use super::brokers;
 const CALLS_AT_A_TIME: usize = 64;
 const KEYS_FROM: i16 = 4;
 const SHARE_FROM: i16 = 6;
+/// How long a request waits for the creation of its internal topic.
+const CREATION_WAIT: Duration = Duration::from_millis(500);
 
 /// What a coordinator is asked for.
 #[derive(Clone, Copy)]
@@ -48,9 +53,10 @@ struct Found {
     port: i32,
 }
 
-pub(crate) fn find(client: &Client, request: &Request) -> Answer {
+pub(crate) async fn find(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let asked: FindCoordinatorRequest<'_> = request.decode(&body)?;
+    await_internal_topic(client, request.version, &asked).await;
     if request.version >= KEYS_FROM {
         return answer_many(client, request, &asked);
     }
@@ -71,6 +77,33 @@ pub(crate) fn find(client: &Client, request: &Request) -> Answer {
             ..Default::default()
         },
     })
+}
+
+/// The first lookup in a cluster creates the internal topic. That takes less time than a client's back-off after
+/// COORDINATOR_NOT_AVAILABLE, which lasts up to a second.
+async fn await_internal_topic(client: &Client, version: i16, asked: &FindCoordinatorRequest<'_>) {
+    let key = asked.coordinator_keys.first().copied().unwrap_or(asked.key);
+    let (topic, resource) = match KeyType::from_code(asked.key_type) {
+        Some(KeyType::Group) => (OFFSETS_TOPIC, Resource::Group(key)),
+        Some(KeyType::Transaction) => (TRANSACTIONS_TOPIC, Resource::TransactionalId(key)),
+        Some(KeyType::Share) | None => return,
+    };
+    let is_pending = || {
+        let access = client.access();
+        // Checking visibility first keeps a refusal from being logged twice.
+        access.is_visible(resource) && locate(client, &access, version, (asked.key_type, key)).is_err()
+    };
+    let created = async {
+        loop {
+            let image = client.image();
+            if image.topic_by_name(topic).is_some() || !is_pending() {
+                return;
+            }
+            client.metadata().newer_image(image.applied_index()).await;
+        }
+    };
+    // After a timeout the client gets the usual error and retries.
+    let _ = tokio::time::timeout(CREATION_WAIT, created).await;
 }
 
 fn answer_many(client: &Client, request: &Request, asked: &FindCoordinatorRequest<'_>) -> Answer {
