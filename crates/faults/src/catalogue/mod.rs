@@ -93,6 +93,7 @@ pub const CHECKLIST: &[Entry] = &[
     entry(45, "a firewall rejects traffic between a leader and the controllers", "the leader is fenced, and serves again within a second of the rule's removal"),
     entry(46, "large batches cross a slow link", "every batch arrives; the ISR does not shrink; other writes continue"),
     entry(47, "a leader or transaction coordinator is killed, paused, partitioned or out of disk space, or all nodes restart", "transactions continue and stay atomic; workers process each record once"),
+    entry(48, "producers send faster than the disks write", "the producers slow down; no replica leaves the ISR, and other writes continue"),
 ];
 
 #[cfg(test)]
@@ -220,6 +221,6 @@ mod tests {
     #[test]
     fn every_number_is_there_once() {
         let numbers: Vec<u32> = CHECKLIST.iter().map(|line| line.number).collect();
-        assert_eq!(numbers, (0..=47).collect::<Vec<_>>());
+        assert_eq!(numbers, (0..=48).collect::<Vec<_>>());
     }
 }

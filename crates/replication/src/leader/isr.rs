@@ -175,7 +175,12 @@ impl Leader {
             !self.marks.reaches(self.level_of(ctx, node)) && self.paces.keeps_pace(now, node, lag_time_max)
         };
         let next_check = |&node: &NodeId| {
-            let stalled_at = self.paces.waiting_since(node).unwrap_or(now) + lag_time_max;
+            let times = if self.paces.is_congested(node) {
+                PATIENCE_TIMES
+            } else {
+                1
+            };
+            let stalled_at = self.paces.waiting_since(node).unwrap_or(now) + lag_time_max.saturating_mul(times);
             (node, stalled_at.min(now + lag_time_max / SAMPLES))
         };
         self.excused = self.view.isr.iter().filter(is_overloaded).map(next_check).collect();

@@ -7,7 +7,7 @@
 
 mod deletions;
 mod isr;
-mod pace;
+pub(crate) mod pace;
 mod peer;
 mod produce;
 mod subscriptions;

@@ -5,9 +5,10 @@
 
 use std::collections::VecDeque;
 
-use klamm_types::{NodeId, Offset};
+use klamm_types::{Moment, NodeId, Offset};
 
 use super::Leader;
+use crate::Throughputs;
 use crate::replica::Context;
 
 /// Appends are merged into chunks of at least this fraction of the window.
@@ -19,6 +20,8 @@ pub(super) struct Window {
     /// The end offset and size of each chunk: just enough chunks to fill the window.
     chunks: VecDeque<(Offset, u64)>,
     bytes: u64,
+    /// The end offset of the last chunk that was dropped.
+    dropped: Option<Offset>,
     pub is_full: bool,
 }
 
@@ -29,12 +32,20 @@ impl Window {
             _ => self.chunks.push_back((next_offset, bytes)),
         }
         self.bytes += bytes;
-        while let Some(&(_, oldest)) = self.chunks.front()
+        while let Some(&(end, oldest)) = self.chunks.front()
             && self.bytes - oldest >= bytes_max
         {
             self.bytes -= oldest;
+            self.dropped = Some(end);
             self.chunks.pop_front();
         }
+    }
+
+    /// The average size of the recent records.
+    fn record_bytes(&self, epoch_start: Offset) -> i64 {
+        let first = self.dropped.unwrap_or(epoch_start);
+        let records = self.chunks.back().map_or(0, |(end, _)| end.0 - first.0);
+        (self.bytes.cast_signed() / records.max(1)).max(1)
     }
 
     /// The offset that a replica must reach to be less than a full window behind.
@@ -47,6 +58,16 @@ impl Window {
 impl Leader {
     pub fn has_room(&self) -> bool {
         !self.window.is_full
+    }
+
+    pub fn share_progress(&mut self, now: Moment, totals: &mut Throughputs) {
+        let (isr, lag_time_max) = (&self.view.isr, self.view.settings.lag_time_max);
+        let record_bytes = self.window.record_bytes(self.epoch_start);
+        self.paces.share(now, totals, record_bytes, lag_time_max);
+        self.paces.set_congested(|node| {
+            let others = isr.iter().copied().filter(|&other| other != node);
+            totals.is_congested(now, node, others, lag_time_max)
+        });
     }
 
     /// How far a replica is known to hold the log, by the topic's durability.
@@ -74,7 +95,7 @@ impl Leader {
         self.window.is_full = self.view.isr.iter().any(|&node| {
             self.level_of(ctx, node) < start
                 && !self.late.contains(&node)
-                && !self.paces.is_outpaced(now, node, lag_time_max)
+                && self.paces.keeps_pace(now, node, lag_time_max)
         });
     }
 }

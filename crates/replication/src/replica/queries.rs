@@ -19,6 +19,14 @@ pub struct LatestOffset {
 }
 
 impl Replica {
+    /// Adds the progress of the in-sync replicas to `totals`, and learns which of their brokers are congested. Call this
+    /// after every step and before a tick.
+    pub fn share_progress(&mut self, now: klamm_types::Moment, totals: &mut crate::Throughputs) {
+        if let RoleState::Leader(leader) = &mut self.role {
+            leader.share_progress(now, totals);
+        }
+    }
+
     /// False while a leader is too far ahead of its in-sync replicas. The shell then holds producers' batches back.
     pub fn has_room(&self) -> bool {
         match &self.role {

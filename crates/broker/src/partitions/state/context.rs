@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use klamm_hosting::syncs;
 use klamm_log::JournalRing;
 use klamm_partition::Flusher;
-use klamm_replication::{Effect, Now, RequestId};
+use klamm_replication::{Effect, Now, RequestId, Throughputs};
 use klamm_types::{BrokerEpoch, Moment, TopicPartition};
 use tokio::task::JoinSet;
 
@@ -41,6 +41,7 @@ pub(crate) struct Context {
     pub broker_epoch: BrokerEpoch,
     /// The partitions that have a backlog and room for it, in the order of their turns.
     pub turns: VecDeque<TopicPartition>,
+    pub throughputs: Throughputs,
     touched: Vec<TopicPartition>,
     deadlines: BTreeSet<(Moment, TopicPartition)>,
     next_request: u64,
@@ -59,6 +60,7 @@ impl Context {
             fetches: WaitingFetches::default(),
             broker_epoch: BrokerEpoch::NONE,
             turns: VecDeque::new(),
+            throughputs: Throughputs::default(),
             touched: Vec::new(),
             deadlines: BTreeSet::new(),
             next_request: 0,

@@ -25,6 +25,9 @@ use crate::space::Level;
 
 /// Gives an event to the core, and performs all resulting effects.
 pub(super) fn step(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, event: Event) {
+    if matches!(event, Event::Tick) {
+        hosted.replica.share_progress(ctx.now.moment, &mut ctx.throughputs);
+    }
     let mut effects = std::mem::take(&mut ctx.effects);
     klamm_partition::step(&mut Step { ctx, hosted, log }, event, &mut effects);
     ctx.effects = effects;
@@ -36,6 +39,7 @@ pub(super) fn step(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, event:
         "every accepted batch is written by the end of a step"
     );
     klamm_partition::keep_producers(log, &hosted.name, hosted.replica.producers());
+    hosted.replica.share_progress(ctx.now.moment, &mut ctx.throughputs);
     ctx.note_deadline(hosted);
     ctx.offer_turn(hosted);
 }

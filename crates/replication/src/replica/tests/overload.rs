@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use klamm_types::NodeId;
 
 use super::{Stage, plain};
-use crate::{Acks, Effect};
+use crate::{Acks, Effect, Throughputs};
 
 /// The window, in batches of one record.
 const WINDOW: i64 = 100;
@@ -130,4 +130,34 @@ fn a_stall_of_all_disks_evicts_nobody_unless_it_lasts() {
     assert_eq!(flood.evicted, [0; 0]);
     assert_eq!(flood.run(60_000, [STALLED; 3]), 30_000);
     assert!(flood.evicted.contains(&1), "the leader asks to be replaced");
+}
+
+/// Floods 60 partitions, which take turns on each disk. Returns the brokers evicted within 20 s, and the time taken.
+fn flood_many(periods: [u64; 3]) -> (Vec<i32>, u64) {
+    let mut floods: Vec<Flood> = (0..60).map(|_| Flood::new()).collect();
+    let mut totals = Throughputs::default();
+    for ms in (10..=20_000_u64).step_by(10) {
+        for (turn, flood) in (0..).zip(&mut floods) {
+            flood.run(10, [STALLED; 3]);
+            for (index, period) in periods.into_iter().enumerate() {
+                if ms.is_multiple_of(period) && ms / period % 60 == turn && flood.levels[index] < flood.sent {
+                    flood.flush_one(index);
+                }
+            }
+            flood.stage.replica.share_progress(flood.stage.now, &mut totals);
+            if !flood.evicted.is_empty() {
+                return (flood.evicted.clone(), ms);
+            }
+        }
+    }
+    (Vec::new(), 20_000)
+}
+
+#[test]
+fn a_replica_that_waits_for_its_turn_stays_unless_its_broker_is_much_slower() {
+    assert_eq!(flood_many([40, 50, 100]).0, [0; 0]);
+    for slow in [400, STALLED] {
+        let (evicted, took) = flood_many([20, 20, slow]);
+        assert!(evicted == [3] && took <= 2500, "{slow}: {evicted:?} after {took} ms");
+    }
 }
