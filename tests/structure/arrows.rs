@@ -21,6 +21,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("klamm-replication", "types record invariants"),
     ("klamm-hosting", "types metadata-records metadata replication"),
     ("klamm-coordinator", "types record wire metadata-records metadata"),
+    ("klamm-kafka-settings", "text metadata"),
     ("klamm-log", "types record"),
     ("klamm-partition", "types record log replication hosting"),
     (
@@ -37,7 +38,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ),
     (
         "klamm-node",
-        "types metadata-records text security proto metadata replication coordinator trace log controller broker",
+        "types metadata-records text security proto metadata replication coordinator kafka-settings trace log controller broker",
     ),
     ("klamm-serdes", ""),
     ("klamm-client", "types record wire http-client text security serdes"),
@@ -62,7 +63,7 @@ const ALLOWED: &[(&str, &str)] = &[
     (
         "klamm",
         "types record wire metadata-records text security proto trace metadata replication hosting coordinator log \
-         partition controller broker kafka node http serdes client registry console http-client allocator verify faults testkit",
+         kafka-settings partition controller broker kafka node http serdes client registry console http-client allocator verify faults testkit",
     ),
     ("klamm-tests", ""),
     // Takes the place of a dependency of openraft.
@@ -97,6 +98,7 @@ const PURE: &[&str] = &[
     "klamm-replication",
     "klamm-hosting",
     "klamm-coordinator",
+    "klamm-kafka-settings",
     "klamm-invariants",
 ];
 const IMPURE: &[&str] = &["tokio", "tonic", "rustix", "socket2", "tracing-subscriber"];
