@@ -183,8 +183,8 @@ impl Log {
         };
         let settings = ClusterSettings::read(&self.client()?).await?;
         let mut state = self.catch_up(&claim).await?;
-        // A new topic has lost all ids, even if this node remembers some of them.
-        let kept = if claim.fence == Offset(0) {
+        // A topic that holds only this fence has lost all ids, even if this node remembers some of them.
+        let kept = if claim.last == Offset(0) {
             0
         } else {
             state.highest_id_of_any_context()
