@@ -170,7 +170,7 @@ impl Membership {
         };
         let opened = tokio::select! {
             opened = self.client.open_session(open, SESSION_DEADLINE) => opened,
-            Ok(answer) = &mut self.goodbye => return Ok(SessionOver::Goodbye(answer)),
+            Ok(answer) = &mut self.goodbye, if !self.goodbye.is_terminated() => return Ok(SessionOver::Goodbye(answer)),
         };
         match opened {
             Ok(session) => {
@@ -203,7 +203,7 @@ impl Membership {
             tokio::select! {
                 _ = beat.tick() => {}
                 Ok(()) = published.changed() => {}
-                Ok(answer) = &mut self.goodbye => {
+                Ok(answer) = &mut self.goodbye, if !self.goodbye.is_terminated() => {
                     session.goodbye().await;
                     return SessionOver::Goodbye(answer);
                 }
