@@ -16,17 +16,18 @@ use klamm_http_client as http;
 
 #[derive(clap::Args)]
 pub struct Args {
-    /// Check only whether the process works, not whether it serves clients. If it fails, a restart may help.
+    /// Check liveness only, not readiness. If this check fails, a restart may help.
     #[arg(long)]
     live: bool,
-    /// Check also that no replica on the node is known to be behind, so that a rollout may continue. Needs no active
-    /// controller.
+    /// Also check that no replica on the node is known to be lagging, so that a rollout can continue. Works without an
+    /// active controller.
     #[arg(long, conflicts_with = "live")]
     available: bool,
-    /// Check also that an active controller has every replica on the node in sync, so that another node may be stopped.
+    /// Also check with the active controller that every replica on the node is in sync, so that another node can be
+    /// stopped.
     #[arg(long, conflicts_with_all = ["live", "available"])]
     in_sync: bool,
-    /// The node's HTTP address [default: this machine, as http_bind says].
+    /// The node's HTTP address [default: derived from http_bind].
     #[arg(long, value_name = "HOST:PORT")]
     address: Option<String>,
     /// The file with the node's settings, if they are not all in KLAMM_* variables.

@@ -77,6 +77,7 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
             }
             let admin = connect(common).await?.admin();
             alter(&admin, &whose, &changes).await?;
+            output::note(format_args!("changed {}", output::count(changes.len(), "setting")));
         }
         Command::Translate(settings) => output::print_out(&settings.load()?.to_toml())?,
         Command::Example => output::print_out(klamm_node::config::example_file().trim_end())?,

@@ -161,7 +161,11 @@ async fn a_certificate_is_enough_to_make_users_and_rules() {
         5
     );
     assert_eq!(count(admin.run(&["acl", "list", "--topic", "orders"])), 4);
-    refused(&admin.run(&["acl", "create", "--topic", "orders"]), 2, "say whom");
+    refused(
+        &admin.run(&["acl", "create", "--topic", "orders"]),
+        2,
+        "name a principal",
+    );
     assert_eq!(count(admin.run(&[&["acl", "delete"][..], &PREFIXED].concat())), 4);
     assert_eq!(count(admin.run(&["acl", "list"])), 1);
 
