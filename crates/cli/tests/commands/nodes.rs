@@ -91,6 +91,7 @@ async fn three_nodes_set_up_their_cluster_once() {
     let member = |id| {
         Member::new(id, Roles::Both)
             .set("initial_topics", "orders::3;prices:1:1:cleanup.policy=compact")
+            .set("authorization", "report")
             .set("initial_users", "alice=marker")
             .set("initial_acls", "allow User:alice read topic:orders")
     };

@@ -124,7 +124,7 @@ async fn sources_synonyms_types_and_documentation() {
             entry(2, "retention.ms", "604800000", 5, 5, vec![]),
         ];
         assert_eq!(response.results[0].configs, expected, "version {version}");
-        assert_eq!(doc(0).is_some_and(|text| text.contains("largest batch")), version >= 3);
+        assert_eq!(doc(0).is_some_and(|text| text.contains("record batch")), version >= 3);
     }
     let mut plain = asked(2, "t", Some(&["max.message.bytes"]));
     plain.include_synonyms = false;

@@ -14,31 +14,12 @@ use klamm_types::{ErrorCode, NodeId, TopicId, Uuid};
 use klamm_wire::*;
 
 use crate::group_offsets::{front, last_call};
-use crate::world::Part;
 
 fn caller() -> Client {
     Client {
         id: "tests".to_owned(),
         host: "/127.0.0.1".to_owned(),
     }
-}
-
-#[tokio::test]
-async fn the_first_lookup_waits_for_the_internal_topic() {
-    let front = front([]).await;
-    let mut client = front.client().await;
-    let ask = FindCoordinatorRequest {
-        key: "g",
-        ..Default::default()
-    };
-    client.send(&ask, 3).await;
-    front.fake.until(|state| state.image_awaited).await;
-    front.fake.with(|state| {
-        state.coordinators.insert("g".to_owned(), NodeId(2));
-        state.world.topic("__consumer_offsets", 77, &[Part::of(&[2])]);
-    });
-    let found = client.receive(3).await.unwrap();
-    assert_eq!(found.read::<FindCoordinatorRequest<'_>>().node_id, 2);
 }
 
 #[tokio::test]

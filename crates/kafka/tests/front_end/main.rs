@@ -11,6 +11,7 @@ mod before_login;
 mod client;
 mod configs;
 mod connections;
+mod coordinator;
 mod delete_records;
 mod directories;
 mod elections;
