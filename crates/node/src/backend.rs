@@ -32,10 +32,6 @@ use tokio::time::Instant;
 
 use crate::config::{NodeConfig, SETTINGS};
 
-/// How long InitProducerId waits for a loading coordinator. Clients back off for longer than a new shard takes to load.
-const LOAD_WAIT: Duration = Duration::from_millis(200);
-const LOAD_PAUSE: Duration = Duration::from_millis(5);
-
 pub(crate) struct NodeBackend {
     pub identity: NodeIdentity,
     /// The text of the cluster id, if the data directory has one.
@@ -221,17 +217,7 @@ impl Transactions for NodeBackend {
         call: transactions::Call,
     ) -> BoxFuture<'static, Result<transactions::Reply, ErrorCode>> {
         let coordinators = self.coordinators.clone();
-        async move {
-            let until = Instant::now() + LOAD_WAIT;
-            while matches!(call, transactions::Call::Init(_)) && Instant::now() < until {
-                match coordinators.call_transaction(call.clone()).await {
-                    Err(ErrorCode::CoordinatorLoadInProgress) => tokio::time::sleep(LOAD_PAUSE).await,
-                    outcome => return outcome,
-                }
-            }
-            coordinators.call_transaction(call).await
-        }
-        .boxed()
+        async move { coordinators.call_transaction(call).await }.boxed()
     }
 
     fn list_transactions(&self, filter: TransactionFilter) -> BoxFuture<'static, Result<Listed, ErrorCode>> {
