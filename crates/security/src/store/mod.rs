@@ -2,6 +2,7 @@
 //!
 //! These modules only take files apart. Hashes, ciphers and ASN.1 come from libraries.
 
+mod ec;
 mod jks;
 mod pbe;
 mod pem;
@@ -108,7 +109,9 @@ pub(crate) fn identity(
         StoreError::WrongPassword => TlsError::Store(key_path.to_owned(), StoreError::WrongKeyPassword),
         error => TlsError::Store(key_path.to_owned(), error),
     })?;
-    Ok((not_empty(path, store.chain)?, key))
+    let chain = not_empty(path, store.chain)?;
+    let key = ec::with_public_key(&key, &chain[0]).unwrap_or(key);
+    Ok((chain, key))
 }
 
 /// About one wrong password in 256 yields valid padding, but the result is not a key.
