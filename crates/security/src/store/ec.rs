@@ -42,23 +42,3 @@ pub(super) fn with_public_key(key: &PrivateKeyDer<'_>, own: &CertificateDer<'_>)
     });
     Some(PrivateKeyDer::Pkcs8(info.into()))
 }
-
-#[cfg(test)]
-mod tests {
-    use std::path::Path;
-
-    use rustls::sign::CertifiedKey;
-
-    use crate::store::{StoreOptions, identity};
-
-    #[test]
-    fn an_ec_key_that_keytool_generated_can_sign() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stores/keytool-ec.jks");
-        let options = StoreOptions {
-            keystore_password: Some("store-secret".to_owned().into()),
-            ..StoreOptions::default()
-        };
-        let (chain, key) = identity(&path, &options).unwrap();
-        CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider()).unwrap();
-    }
-}

@@ -61,6 +61,19 @@ fn every_format_gives_the_same_identity() {
 }
 
 #[test]
+fn an_ec_key_that_keytool_generated_works() {
+    let mut files = files("keytool-ec.jks", "ca.crt");
+    files.options.key_password = None;
+    let server = ServerFiles {
+        keystore: files.keystore,
+        truststore: None,
+        client_auth: ClientAuth::None,
+        options: files.options,
+    };
+    Certificates::of_server(server).unwrap();
+}
+
+#[test]
 fn the_issuers_of_a_key_are_not_trusted() {
     for name in ["openssl.p12", "keytool.jks"] {
         let error = Certificates::of_node(files(name, name)).err();
