@@ -9,7 +9,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 # A block in any other language counts as shell, so an unfamiliar tag cannot hide commands.
-NOT_SHELL = {"text", "toml", "properties", "yaml", "json", "rust", "python", "java", "go", "js", "ts"}
+NOT_SHELL = {"text", "diff", "toml", "properties", "yaml", "json", "rust", "python", "java", "go", "js", "ts"}
 QUOTED_OR_COMMENT = re.compile(r"""('[^']*'|"[^"]*")|(?:^|\s)#.*""")
 
 
