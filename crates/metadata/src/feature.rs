@@ -24,6 +24,9 @@ pub const SECURITY_LEVEL: u32 = 4;
 /// From this level on, nodes contribute defaults, initial items and the text of the cluster id from their settings.
 pub const SETUP_LEVEL: u32 = 5;
 
+/// From this level on, partitions can move between brokers, and the cluster can have quotas and per-broker settings.
+pub const OPERATIONS_LEVEL: u32 = 6;
+
 /// A metadata level, and what it adds to the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Level {
@@ -61,6 +64,10 @@ pub const LEVELS: &[Level] = &[
     Level {
         number: SETUP_LEVEL,
         adds: "cluster defaults and initial topics, users and access rules from the nodes' settings",
+    },
+    Level {
+        number: OPERATIONS_LEVEL,
+        adds: "partition reassignment, cordons, self-healing, broker settings at run time, and quotas",
     },
 ];
 
@@ -161,6 +168,22 @@ impl Image {
                 "cluster_defaults, initial topics, users and access rules, and free text as the cluster id need \
                  metadata level {SETUP_LEVEL}, and the cluster is at level {now}; once every node runs a version that \
                  knows it, run `klamm cluster upgrade`"
+            )
+        })
+    }
+
+    /// Whether every node of the cluster supports the records of [`OPERATIONS_LEVEL`].
+    pub fn has_operations(&self) -> bool {
+        self.metadata_level() >= OPERATIONS_LEVEL
+    }
+
+    /// Why a feature of [`OPERATIONS_LEVEL`] is not available yet, and what to do. `subject` is a plural: "quotas".
+    pub fn lacks_operations(&self, subject: &str) -> Option<String> {
+        let now = self.metadata_level();
+        (now < OPERATIONS_LEVEL).then(|| {
+            format!(
+                "{subject} need metadata level {OPERATIONS_LEVEL}, and the cluster is at level {now}; once every node \
+                 runs a version that knows it, run `klamm cluster upgrade`"
             )
         })
     }
