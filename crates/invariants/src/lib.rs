@@ -16,7 +16,7 @@ mod transactions;
 pub use groups::{CommittedOffsetsKept, Committer, GroupOwnership, OffsetsNeverSkipped};
 pub use logs::{
     FrontKept, Held, HighWatermarkMonotonic, LeaderCompleteness, LogMatching, OneBatchPerPlace, Seen,
-    SingleLeaderPerEpoch, isr_superset,
+    SingleLeaderPerEpoch, copies_kept, isr_superset,
 };
 pub use records::{NoDuplicate, Order, Stamp, no_acknowledged_loss, read_consistency};
 pub use transactions::{Ending, OffsetsWithTransaction, OpenTransactions, TransactionWhole};
@@ -80,6 +80,7 @@ invariants! {
     20 FencedStayOut "fenced-stay-out" "No write from a fenced producer is committed after it was fenced."
     21 StableOffset "stable-offset" "The last stable offset never advances past an open transaction."
     22 OffsetsWithTransaction "offsets-with-transaction" "Offsets sent in a transaction take effect if and only if the transaction commits."
+    23 CopiesKept "copies-kept" "A replica is removed or deleted only if at least the minimum number of other replicas have every committed record."
 }
 
 impl fmt::Display for Invariant {
@@ -175,7 +176,8 @@ pub fn core_orderings(problem: impl fmt::Display) -> Broken {
 /// I18: after the last fault, the cluster recovers completely within a time limit.
 ///
 /// It has recovered when every replica runs, is in sync and holds the same log, no request is waiting, and readers and
-/// groups have reached the log end. Here something is still missing this long after the last fault.
+/// groups have reached the log end. All moves have finished, and the removed replicas are deleted. Here something is
+/// still missing this long after the last fault.
 pub fn progress(after: Duration, missing: impl fmt::Display) -> Broken {
     Broken {
         invariant: Invariant::Progress,

@@ -200,6 +200,27 @@ pub fn isr_superset(high_watermark: HighWatermark, replicas: &[Held], minimum: u
     broken(Invariant::IsrSuperset, what)
 }
 
+/// I23: a replica is removed or deleted only if enough other replicas have every committed record.
+///
+/// `remaining` has the log end offset of each other replica that has a log. `lost` is the number of copies that
+/// injected faults may have destroyed, for which the cluster is not to blame.
+///
+/// # Errors
+/// Fewer than `minimum` copies remain.
+pub fn copies_kept(
+    committed: Offset,
+    remaining: &[(NodeId, Offset)],
+    lost: usize,
+    minimum: usize,
+) -> Result<(), Broken> {
+    let copies = remaining.iter().filter(|(_, end)| *end >= committed).count();
+    if committed == Offset(0) || copies + lost >= minimum {
+        return Ok(());
+    }
+    let what = format!("{copies} logs instead of {minimum} reach the committed offset {committed}: {remaining:?}");
+    broken(Invariant::CopiesKept, what)
+}
+
 /// I13: within one leader epoch, an offset is assigned to only one batch.
 ///
 /// Logs are compared by epochs (KIP-101). If a leader assigned an offset twice, equal epochs would hide different

@@ -67,6 +67,12 @@ bugs! {
     /// Metadata: a replica stays eligible after a crash of its machine, although its topic acknowledges unflushed
     /// records.
     TrustLostPageCache "trust-lost-page-cache";
+    /// Metadata: a move finishes although the remaining ISR is smaller than the minimum.
+    FinishBelowMinimum "finish-below-minimum";
+    /// Metadata: a replica that a move has removed stays eligible.
+    KeepRemovedEligible "keep-removed-eligible";
+    /// Metadata: the removal of a replica does not raise the leader epoch.
+    KeepEpochOnRemoval "keep-epoch-on-removal";
     /// Log: the journal is overwritten before the segments hold what it holds.
     OverwriteJournal "overwrite-journal";
     /// Log: after a loss of power, the journal is not read.
@@ -87,6 +93,10 @@ bugs! {
     LoseLogStart "lose-log-start";
     /// Hosting: a new replica takes over the directory that a deleted topic of the same name has left.
     AdoptDirectory "adopt-directory";
+    /// Hosting: a replica that moves back to a broker does not wait until its previous directory has been renamed.
+    HostBeforeRename "host-before-rename";
+    /// Hosting: a broker deletes its replica as soon as a move away from the broker begins.
+    DeleteBeforeMoveEnds "delete-before-move-ends";
     /// Hosting: the journal's space is freed when a background sync is due, instead of when it has ended.
     FreeJournalEarly "free-journal-early";
     /// Compaction: a tombstone goes at once, before readers have seen it.
