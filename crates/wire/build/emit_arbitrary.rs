@@ -54,6 +54,7 @@ fn plain(ty: &Type) -> String {
         Type::Uint16 => "source.number() as u16".into(),
         Type::Int32 => "source.number() as i32".into(),
         Type::Int64 => "source.number()".into(),
+        Type::Float64 => "crate::Float64(source.number() as f64 / 4.0)".into(),
         Type::Uuid => "source.uuid()".into(),
         Type::String => "source.string()".into(),
         Type::Bytes => "source.bytes()".into(),

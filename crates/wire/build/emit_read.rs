@@ -70,6 +70,7 @@ fn plain(ty: &Type) -> String {
         Type::Uint16 => "reader.u16()?".into(),
         Type::Int32 => "reader.i32()?".into(),
         Type::Int64 => "reader.i64()?".into(),
+        Type::Float64 => "Float64::read(reader)?".into(),
         Type::Uuid => "reader.uuid()?".into(),
         Type::Struct(name) => format!("{name}::read(reader, version)?"),
         other => format!("reader.{}?", sized(other, "")),

@@ -117,6 +117,7 @@ fn plain_type(message: &Message, ty: &Type) -> String {
         Type::Uint16 => "u16".into(),
         Type::Int32 => "i32".into(),
         Type::Int64 => "i64".into(),
+        Type::Float64 => "Float64".into(),
         Type::Uuid => "Uuid".into(),
         Type::String => "&'a str".into(),
         Type::Bytes => "Bytes".into(),
@@ -142,6 +143,7 @@ pub fn default_value(field: &Field) -> String {
         (Default::Number(value), _) => value.to_string(),
         (Default::True, _) => "true".into(),
         (Default::Natural, Type::Bool) => "false".into(),
+        (Default::Natural, Type::Float64) => "Float64(0.0)".into(),
         (Default::Natural, Type::Uuid) => "Uuid::ZERO".into(),
         (Default::Natural, Type::String) => "\"\"".into(),
         (Default::Natural, Type::Bytes) => "Bytes::new()".into(),
@@ -173,6 +175,20 @@ fn default(message: &Message, found: &Struct) -> String {
         );
     }
     out + "            }\n        }\n    }\n"
+}
+
+/// The methods of `Response` for a message that has a throttle time.
+fn throttle_methods(message: &Message) -> &'static str {
+    if !message.structs[0]
+        .fields
+        .iter()
+        .any(|field| field.name == "ThrottleTimeMs")
+    {
+        return "";
+    }
+    "\n        fn throttle_time_ms(&self) -> i32 { self.throttle_time_ms }\n\n        \
+     fn with_throttle_time(&self, throttle_time_ms: i32) -> Option<Self> {\n            \
+     Some(Self { throttle_time_ms, ..self.clone() })\n        }\n"
 }
 
 fn traits(message: &Message) -> String {
@@ -224,7 +240,7 @@ fn role(message: &Message, lifetime: &str, generics: &str) -> String {
                 "\n    /// The same type for responses that borrow and those that do not.\n    \
                  pub(crate) type {api}ResponseOf<'r> = {of};\n\
                  \n    impl{lifetime} Response for {name}{generics} {{\n        const KEY: ApiKey = ApiKey::{api};\n{}    }}\n",
-                emit_errors::implementation(message),
+                emit_errors::implementation(message) + throttle_methods(message),
             )
         }
         Kind::RecordKey(number) | Kind::RecordValue(number) => {

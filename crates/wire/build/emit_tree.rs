@@ -37,6 +37,7 @@ fn plain(ty: &Type, path: &str, reference: &str) -> String {
         Type::Bool => format!("Tree::Bool({place})"),
         Type::Int64 => format!("Tree::Number({place})"),
         Type::Int8 | Type::Int16 | Type::Uint16 | Type::Int32 => format!("Tree::Number(i64::from({place}))"),
+        Type::Float64 => format!("Tree::Text({path}.0.to_string())"),
         Type::Uuid => format!("Tree::Uuid({place})"),
         Type::String => format!("Tree::Text({path}.to_string())"),
         Type::Bytes => format!("Tree::Bytes({path}.clone())"),

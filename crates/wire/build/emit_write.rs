@@ -92,6 +92,7 @@ fn plain(ty: &Type, path: &str, borrowed: bool) -> String {
         Type::Uint16 => format!("writer.u16({path})"),
         Type::Int32 => format!("writer.i32({path})"),
         Type::Int64 => format!("writer.i64({path})"),
+        Type::Float64 => format!("{path}.write(writer)"),
         Type::Uuid => format!("writer.uuid({path})"),
         Type::String => format!("writer.string({path}, flexible)?"),
         Type::Bytes => format!("writer.bytes({reference}, flexible)?"),

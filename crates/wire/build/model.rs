@@ -37,6 +37,7 @@ pub enum Type {
     Uint16,
     Int32,
     Int64,
+    Float64,
     Uuid,
     String,
     /// `bytes` and `records`, which have the same encoding.

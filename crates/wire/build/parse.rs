@@ -273,6 +273,7 @@ fn parse_type(text: &str) -> Result<Type> {
         "uint16" => Type::Uint16,
         "int32" => Type::Int32,
         "int64" => Type::Int64,
+        "float64" => Type::Float64,
         "uuid" => Type::Uuid,
         "string" => Type::String,
         "bytes" | "records" => Type::Bytes,

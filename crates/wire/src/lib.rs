@@ -27,6 +27,7 @@
 
 mod api_key;
 mod error;
+mod float;
 mod frame;
 mod message;
 #[cfg(test)]
@@ -42,6 +43,7 @@ mod writer;
 
 pub use api_key::{ApiInfo, ApiKey, VersionRange};
 pub use error::{DecodeError, EncodeError};
+pub use float::Float64;
 pub use frame::{
     Frame, RequestHeader, encode_request, encode_response, read_response_header, request_header_version,
     response_header_version, write_response_header,
@@ -62,6 +64,7 @@ mod generated {
 
     pub(crate) use crate::api_key::{ApiKey, VersionRange};
     pub(crate) use crate::error::{DecodeError, EncodeError};
+    pub(crate) use crate::float::Float64;
     pub(crate) use crate::message::{Decode, Encode, RecordKey, RecordValue, Request, Response};
     pub(crate) use crate::reader::{Reader, StructPlace};
     #[cfg(feature = "tree")]

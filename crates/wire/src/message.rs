@@ -51,6 +51,19 @@ pub trait Response: Encode {
 
     /// Calls `visit` for each error code in the response, including those for success, in the order of the fields.
     fn each_error(&self, visit: &mut dyn FnMut(i16));
+
+    /// How long the broker asks the client to pause because of a quota. Zero if the response has no such field.
+    fn throttle_time_ms(&self) -> i32 {
+        0
+    }
+
+    /// A copy of the response with another throttle time. `None` if the response has no such field.
+    fn with_throttle_time(&self, _throttle_time_ms: i32) -> Option<Self>
+    where
+        Self: Sized,
+    {
+        None
+    }
 }
 
 /// The key of a record in an internal topic. It is preceded by its type as an int16.
