@@ -3,8 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::broker_table::BrokerSetting;
 use super::suggest;
 use super::table::{self, Bounds, Kind, Rule};
+
+/// The longest value of a broker setting.
+const BROKER_VALUE_BYTES_MAX: usize = 4096;
 
 /// Why a setting is refused. Clients get INVALID_CONFIG for all of these.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -120,6 +124,18 @@ pub fn check_cluster_default(name: &str, value: &str) -> Result<String, SettingE
     Ok(value)
 }
 
+/// Checks the value of a broker setting and returns the value to store.
+pub fn check_broker_setting(setting: &BrokerSetting, value: &str) -> Result<String, SettingError> {
+    if value.len() > BROKER_VALUE_BYTES_MAX {
+        return Err(SettingError::BadValue {
+            name: setting.name.into(),
+            value: value.chars().take(100).collect(),
+            expected: format!("at most {BROKER_VALUE_BYTES_MAX} bytes long"),
+        });
+    }
+    check_value(setting.name, setting.kind, setting.bounds, value)
+}
+
 /// Checks a cluster default from a node's settings and returns the value to store.
 pub fn check_node_default(name: &str, value: &str) -> Result<String, SettingError> {
     if name == super::HIGHEST_SCHEMA_ID {
@@ -153,6 +169,7 @@ fn check_value(name: &str, kind: Kind, bounds: Bounds, value: &str) -> Result<St
             .map(|n| n.to_string()),
         Kind::Long => integer(value, bounds).map(|number| number.to_string()),
         Kind::Double => fraction(value, bounds).then(|| value.to_string()),
+        Kind::String if bounds == Bounds::LogFilter => value.split(',').all(is_directive).then(|| value.to_string()),
         Kind::String => is_one_of(value, bounds).then(|| value.to_string()),
         Kind::List => list(value, bounds),
     };
@@ -168,7 +185,7 @@ fn integer(value: &str, bounds: Bounds) -> Option<i64> {
     let fits = match bounds {
         Bounds::Range(min, max) => (min..=max).contains(&number),
         Bounds::ValueOrRange(value, min, max) => number == value || (min..=max).contains(&number),
-        Bounds::Any | Bounds::Fraction(..) | Bounds::OneOf(_) | Bounds::Replicas => true,
+        Bounds::Any | Bounds::Fraction(..) | Bounds::OneOf(_) | Bounds::Replicas | Bounds::LogFilter => true,
     };
     fits.then_some(number)
 }
@@ -212,4 +229,18 @@ fn is_replica(item: &str) -> bool {
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     item.split_once(':')
         .is_some_and(|(partition, broker)| is_number(partition) && is_number(broker))
+}
+
+/// Whether the item has the form LEVEL or MODULE=LEVEL. A module without a level is refused, because a misspelled level
+/// would otherwise silence the log.
+fn is_directive(item: &str) -> bool {
+    let is_level = |text: &str| table::LOG_LEVELS.iter().any(|level| level.eq_ignore_ascii_case(text));
+    let is_name = |name: &str| {
+        name.starts_with(|c: char| c.is_ascii_alphabetic())
+            && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+    };
+    match item.split_once('=') {
+        Some((module, level)) => module.split("::").all(is_name) && is_level(level),
+        None => is_level(item),
+    }
 }

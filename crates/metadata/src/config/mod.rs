@@ -1,8 +1,10 @@
-//! The settings of topics, groups and the cluster. They are declared in tables, which the other files use to check,
-//! resolve and describe them.
+//! The settings of topics, groups, brokers and the cluster. They are declared in tables, which the other files use to
+//! check, resolve and describe them.
 //!
 //! Settings in a broker's own file are not handled here. Nothing here changes an image.
 
+mod broker_table;
+mod brokers;
 mod check;
 mod cluster_table;
 mod describe;
@@ -12,11 +14,14 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub use check::{SettingError, check_cluster_default, check_group_setting, check_group_settings};
+pub use broker_table::{BROKER_SETTINGS, BrokerSetting, CORDONED_LOG_DIRS, broker_setting};
+pub use broker_table::{FOLLOWER_THROTTLED_RATE, LEADER_THROTTLED_RATE, LOG_LEVEL};
+pub use brokers::{BrokerOverrides, ReplicaSet, ReplicationRates, ThrottledReplicas};
+pub use check::{SettingError, check_broker_setting, check_cluster_default, check_group_setting, check_group_settings};
 pub use check::{check_node_default, check_topic_setting, check_topic_settings, is_internal_topic};
 pub use cluster_table::{CLUSTER_SETTINGS, HIGHEST_SCHEMA_ID, SCHEMAS_TOPIC};
 pub use describe::{ConfigEntry, ConfigSource, ConfigSynonym};
 pub(crate) use resolve::min_isr_for;
 pub use resolve::{ClusterConfig, Compression, Durability, GroupConfig, TimestampType, TopicConfig};
-pub use table::{Bounds, ClusterSetting, Kind, Rule, TOPIC_SETTINGS, TopicSetting};
+pub use table::{Bounds, ClusterSetting, Kind, LOG_LEVELS, Rule, TOPIC_SETTINGS, TopicSetting};
 pub use table::{GROUP_SETTINGS, GroupSetting, cluster_names, cluster_setting, group_setting, topic_setting};

@@ -44,6 +44,8 @@ pub enum Bounds {
     OneOf(&'static [&'static str]),
     /// `*`, or a list of replicas as PARTITION:BROKER.
     Replicas,
+    /// A list of LEVEL and MODULE=LEVEL.
+    LogFilter,
 }
 
 impl Bounds {
@@ -54,6 +56,8 @@ impl Bounds {
             (_, Bounds::Range(i64::MIN, i64::MAX)) => "a number".into(),
             (_, Bounds::Range(min, i64::MAX)) => format!("a number of at least {min}"),
             (_, Bounds::Range(min, max)) => format!("a number from {min} to {max}"),
+            (_, Bounds::LogFilter) => format!("a list of LEVEL and MODULE=LEVEL ({})", LOG_LEVELS.join(", ")),
+            (_, Bounds::ValueOrRange(value, min, i64::MAX)) => format!("{value} or a number of at least {min}"),
             (_, Bounds::ValueOrRange(value, min, max)) => format!("{value} or a number from {min} to {max}"),
             (_, Bounds::Fraction(min, max)) => format!("a number from {min} to {max}"),
             (Kind::List, Bounds::OneOf(allowed)) => format!("a list of {}", allowed.join(", ")),
@@ -95,6 +99,9 @@ pub struct ClusterSetting {
     pub bounds: Bounds,
     pub doc: &'static str,
 }
+
+/// The levels in a log filter.
+pub const LOG_LEVELS: &[&str] = &["off", "error", "warn", "info", "debug", "trace"];
 
 const LONG_MAX: &str = "9223372036854775807";
 pub(super) const INT: i64 = i32::MAX as i64;
@@ -189,10 +196,7 @@ pub const TOPIC_SETTINGS: &[TopicSetting] = &[
         "",
         Bounds::Replicas,
     )
-    .doc(
-        "The replicas to throttle on the follower side. Accepted without effect, because brokers have no such \
-         throttle.",
-    ),
+    .doc("The replicas to which follower.replication.throttled.rate applies."),
     setting("index.interval.bytes", Kind::Int, "4096", Bounds::Range(0, INT))
         .cluster("log.index.interval.bytes")
         .doc("The approximate number of log bytes between two entries of the offset index."),
@@ -214,10 +218,7 @@ pub const TOPIC_SETTINGS: &[TopicSetting] = &[
         "",
         Bounds::Replicas,
     )
-    .doc(
-        "The replicas to throttle on the leader side. Accepted without effect, because brokers have no such \
-         throttle.",
-    ),
+    .doc("The replicas to which leader.replication.throttled.rate applies."),
     setting("local.retention.bytes", Kind::Long, "-2", Bounds::Range(-2, i64::MAX))
         .cluster("log.local.retention.bytes")
         .doc(

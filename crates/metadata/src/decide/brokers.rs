@@ -11,6 +11,7 @@ use klamm_metadata_records::requests::{
 use klamm_metadata_records::{id_bytes, uuid};
 use klamm_types::{BrokerEpoch, DirectoryId, ErrorCode, NodeId, Timestamp, TopicPartition};
 
+use super::broker_configs::forget_settings;
 use super::leadership::read_partition;
 use super::overlay::{Overlay, Refusal, Why, error_fields};
 use super::setup::forget_defaults;
@@ -167,6 +168,7 @@ fn unregister(overlay: &mut Overlay, id: NodeId) -> Result<(), Refusal> {
         decision: Some(overlay.decision(why)),
     }));
     forget_defaults(overlay, id);
+    forget_settings(overlay, id);
     Ok(())
 }
 

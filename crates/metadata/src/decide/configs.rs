@@ -1,4 +1,4 @@
-//! AlterConfigs and IncrementalAlterConfigs for topics, groups and cluster defaults. The same entry holds the
+//! AlterConfigs and IncrementalAlterConfigs for topics, groups, brokers and the cluster. The same entry holds the
 //! consequences: a lower `min.insync.replicas` clears ELRs, and unclean elections take place once they are allowed.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,14 +10,14 @@ use klamm_metadata_records::requests::{
     AlterConfigsResource, AlterConfigsResourceResult, AlterOperation, AlterableConfig, IncrementalAlterConfigsReply,
     IncrementalAlterConfigsRequest,
 };
-use klamm_types::{ErrorCode, TopicId, validate_topic_name};
+use klamm_types::{ErrorCode, NodeId, TopicId, validate_topic_name};
 
+use super::broker_configs;
 use super::overlay::{Overlay, Refusal, Why, error_fields, repeated};
 use super::topics::check_unprotected;
 use crate::config::{
-    HIGHEST_SCHEMA_ID, Kind, SCHEMAS_TOPIC, SettingError, check_cluster_default, check_group_setting,
-    check_group_settings, check_topic_setting, check_topic_settings, cluster_setting, group_setting, min_isr_for,
-    topic_setting,
+    HIGHEST_SCHEMA_ID, Kind, SCHEMAS_TOPIC, SettingError, broker_setting, check_group_setting, check_group_settings,
+    check_topic_setting, check_topic_settings, cluster_setting, group_setting, min_isr_for, topic_setting,
 };
 use crate::image::{Image, PartitionState, Resource, config_message};
 
@@ -58,13 +58,14 @@ fn alter(overlay: &mut Overlay, asked: &AlterConfigsResource, replace: bool) -> 
     let mut names = BTreeSet::new();
     let mut changes: BTreeMap<String, Option<String>> = BTreeMap::new();
     for config in &asked.configs {
-        if !names.insert(config.name.as_str()) {
+        let name = broker_configs::stored_name(&resource, &config.name);
+        if !names.insert(name) {
             let text = format!("{} is named twice", config.name);
             return Err(Refusal::new(ErrorCode::InvalidRequest, text));
         }
         let new = new_value(overlay.image(), &resource, config)?;
-        if new.as_deref() != overlay.image().config(&resource, &config.name) {
-            changes.insert(config.name.clone(), new);
+        if new.as_deref() != overlay.image().config(&resource, name) {
+            changes.insert(name.to_owned(), new);
         }
     }
     if replace && let Some(set) = overlay.image().configs().get(&resource) {
@@ -103,10 +104,13 @@ fn find_resource(asked: &AlterConfigsResource) -> Result<Resource, Refusal> {
             Ok(Resource::Topic(Arc::from(name)))
         }
         BROKER if name.is_empty() => Ok(Resource::ClusterDefaults),
-        BROKER => Err(Refusal::new(
-            ErrorCode::InvalidRequest,
-            "a single broker's settings are in its own file; cluster-wide ones are set on BROKER with an empty name",
-        )),
+        BROKER => match name.parse() {
+            Ok(id @ 0..) => Ok(Resource::Broker(NodeId(id))),
+            _ => Err(Refusal::new(
+                ErrorCode::InvalidRequest,
+                "a broker's name must be its id",
+            )),
+        },
         GROUP if name.is_empty() => Err(Refusal::new(ErrorCode::InvalidRequest, "the group name is empty")),
         GROUP => Ok(Resource::Group(Arc::from(name))),
         other => Err(Refusal::new(
@@ -145,7 +149,7 @@ fn new_value(image: &Image, resource: &Resource, config: &AlterableConfig) -> Re
             edit_list(current_list(image, resource, &config.name)?, operation, value)
         }
     };
-    let value = check(resource, &config.name, &value)?;
+    let value = check(image, resource, &config.name, &value)?;
     if config.name == HIGHEST_SCHEMA_ID {
         // Reports from different nodes may arrive out of order.
         let highest = image.cluster_config().schemas_highest_id;
@@ -154,19 +158,11 @@ fn new_value(image: &Image, resource: &Resource, config: &AlterableConfig) -> Re
     Ok(Some(value))
 }
 
-fn check(resource: &Resource, name: &str, value: &str) -> Result<String, Refusal> {
+fn check(image: &Image, resource: &Resource, name: &str, value: &str) -> Result<String, Refusal> {
     match resource {
         Resource::Topic(_) => check_topic_setting(name, value).map_err(invalid_config),
         Resource::Group(_) => check_group_setting(name, value).map_err(invalid_config),
-        // For an invalid value Kafka answers INVALID_REQUEST here (measured with 4.3.1; KAFKA-13609 describes it as a
-        // mistake that is kept) but INVALID_CONFIG for topics. Kafka stores unknown settings; Klamm answers
-        // INVALID_CONFIG.
-        Resource::Broker(_) | Resource::ClusterDefaults => {
-            check_cluster_default(name, value).map_err(|error| match error {
-                SettingError::BadValue { .. } => Refusal::new(ErrorCode::InvalidRequest, error.to_string()),
-                _ => invalid_config(error),
-            })
-        }
+        Resource::Broker(_) | Resource::ClusterDefaults => broker_configs::check(image, resource, name, value),
     }
 }
 
@@ -176,17 +172,19 @@ fn invalid_config(error: SettingError) -> Refusal {
 
 /// The list that append and subtract change: the present value, or the default.
 fn current_list<'a>(image: &'a Image, resource: &Resource, name: &str) -> Result<&'a str, Refusal> {
+    let name = broker_configs::stored_name(resource, name);
     let setting = match resource {
         Resource::Topic(_) => topic_setting(name).map(|setting| (setting.kind, setting.default)),
         Resource::Broker(_) | Resource::ClusterDefaults => {
-            cluster_setting(name).map(|setting| (setting.kind, setting.default))
+            let of_cluster = cluster_setting(name).map(|setting| (setting.kind, setting.default));
+            of_cluster.or_else(|| broker_setting(name).map(|setting| (setting.kind, "")))
         }
         Resource::Group(_) => group_setting(name).map(|_| (Kind::Int, "")),
     };
     match setting {
         Some((Kind::List, default)) => Ok(image.config(resource, name).unwrap_or(default)),
         // If the setting does not exist, the check of its value gives a better error.
-        None => check(resource, name, "").map(|_| ""),
+        None => check(image, resource, name, "").map(|_| ""),
         Some(_) => {
             let text = format!("{name} is not a list: it can only be set as a whole");
             Err(Refusal::new(ErrorCode::InvalidConfig, text))

@@ -7,6 +7,7 @@
 
 mod access;
 mod alter_partition;
+mod broker_configs;
 mod brokers;
 mod cluster;
 mod configs;

@@ -3,6 +3,7 @@
 use klamm_metadata_records::requests as r;
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
+use klamm_types::{NodeId, PartitionId};
 
 use super::script::{World, error_name};
 use crate::image::Resource;
@@ -54,6 +55,8 @@ const APPEND: i32 = 2;
 const SUBTRACT: i32 = 3;
 const TOPIC: (i32, &str) = (2, "t");
 const CLUSTER: (i32, &str) = (4, "");
+const BROKER: (i32, &str) = (4, "1");
+const RATE: &str = crate::config::LEADER_THROTTLED_RATE;
 const GROUP: (i32, &str) = (32, "g");
 
 const CASES: &[((i32, &str), &[Change<'static>], &str)] = &[
@@ -68,6 +71,19 @@ const CASES: &[((i32, &str), &[Change<'static>], &str)] = &[
         "INVALID_TOPIC_EXCEPTION",
     ),
     ((2, ""), &[("retention.ms", SET, Some("1"))], "INVALID_REQUEST"),
+    (BROKER, &[("min.insync.replicas", SET, Some("1"))], "INVALID_REQUEST"),
+    (BROKER, &[(RATE, SET, Some("-1"))], "INVALID_REQUEST"),
+    (BROKER, &[("no.such.key", SET, Some("1"))], "INVALID_CONFIG"),
+    (BROKER, &[("log.level", SET, Some("debgu"))], "INVALID_REQUEST"),
+    (
+        BROKER,
+        &[("log_level", SET, Some("WARN,klamm_kafka::net=debug"))],
+        "NONE",
+    ),
+    ((4, "x"), &[(RATE, SET, Some("1"))], "INVALID_REQUEST"),
+    ((4, "7"), &[(RATE, SET, Some("1"))], "BROKER_ID_NOT_REGISTERED"),
+    (CLUSTER, &[("cordoned.log.dirs", SET, Some("*"))], "INVALID_REQUEST"),
+    ((4, "7"), &[(RATE, DELETE, None)], "NONE"),
     ((8, "1"), &[("x", SET, Some("1"))], "INVALID_REQUEST"),
     ((4, "1"), &[("num.partitions", SET, Some("1"))], "INVALID_REQUEST"),
     (
@@ -279,4 +295,44 @@ fn groups_with_settings_are_limited() {
         let change = ("consumer.assignment.interval.ms", 0, Some(value));
         assert_eq!(alter(&mut world, (32, group), &[change]), expected);
     }
+}
+
+#[test]
+fn a_broker_overrides_the_cluster_until_it_is_unregistered() {
+    let mut world = World::with_brokers(2);
+    world.run("fence 1");
+    assert_eq!(alter(&mut world, CLUSTER, &[(RATE, SET, Some("5"))]), "NONE");
+    let own = [
+        (RATE, SET, Some("7")),
+        ("connections_max", SET, Some("9")),
+        ("cordoned.log.dirs", APPEND, Some("*")),
+    ];
+    assert_eq!(alter(&mut world, BROKER, &own), "NONE");
+    let effective = |world: &World, id| {
+        let (image, id) = (&world.image, NodeId(id));
+        (
+            image.replication_rates(id).leader,
+            image.broker_overrides(id).connections_max,
+            image.is_cordoned(id),
+        )
+    };
+    assert_eq!(effective(&world, 1), (Some(7), Some(9), true));
+    assert_eq!(effective(&world, 2), (Some(5), None, false));
+    world.run("unregister 1");
+    assert_eq!(effective(&world, 1), (Some(5), None, false));
+}
+
+#[test]
+fn throttled_replicas_are_listed_or_all() {
+    let mut world = World::with_brokers(1);
+    world.run("create t partitions=1 rf=1");
+    let lists = [
+        ("leader.replication.throttled.replicas", SET, Some("0:1, 2:3")),
+        ("follower.replication.throttled.replicas", SET, Some("*")),
+    ];
+    assert_eq!(alter(&mut world, TOPIC, &lists), "NONE");
+    let throttled = world.image.throttled_replicas("t");
+    assert!(throttled.leader.contains(PartitionId(2), NodeId(3)));
+    assert!(!throttled.leader.contains(PartitionId(3), NodeId(2)));
+    assert!(throttled.follower.contains(PartitionId(3), NodeId(2)));
 }

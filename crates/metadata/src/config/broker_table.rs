@@ -1,0 +1,104 @@
+//! The table of broker settings that can be changed at run time, for one broker or for all.
+
+use super::table::{Bounds, INT, Kind};
+
+pub const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
+pub const FOLLOWER_THROTTLED_RATE: &str = "follower.replication.throttled.rate";
+pub const LEADER_THROTTLED_RATE: &str = "leader.replication.throttled.rate";
+pub const LOG_LEVEL: &str = "log.level";
+
+/// A broker setting that takes effect without a restart.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct BrokerSetting {
+    /// The name in the metadata, which is Kafka's name if Kafka has the setting.
+    pub name: &'static str,
+    /// The node setting that this one overrides, spelled with dots. It provides the default and the description.
+    pub node_name: Option<&'static str>,
+    pub kind: Kind,
+    pub bounds: Bounds,
+    /// Empty if the setting overrides a node setting.
+    pub doc: &'static str,
+}
+
+const fn overriding(name: &'static str, kind: Kind, bounds: Bounds) -> BrokerSetting {
+    BrokerSetting {
+        name,
+        node_name: Some(name),
+        kind,
+        bounds,
+        doc: "",
+    }
+}
+
+const fn dynamic_only(name: &'static str, kind: Kind, bounds: Bounds, doc: &'static str) -> BrokerSetting {
+    BrokerSetting {
+        name,
+        node_name: None,
+        kind,
+        bounds,
+        doc,
+    }
+}
+
+impl BrokerSetting {
+    const fn of_node(mut self, name: &'static str) -> BrokerSetting {
+        self.node_name = Some(name);
+        self
+    }
+}
+
+const POSITIVE_INT: Bounds = Bounds::Range(1, INT);
+const THROTTLE: Bounds = Bounds::Range(0, i64::MAX);
+const OPTIONAL_RATE: Bounds = Bounds::ValueOrRange(0, 1 << 20, i64::MAX);
+
+/// All broker settings that can be changed at run time, sorted by name.
+pub const BROKER_SETTINGS: &[BrokerSetting] = &[
+    overriding("catch.up.bytes.per.second.max", Kind::Long, OPTIONAL_RATE),
+    overriding("catch.up.disk.percent", Kind::Int, Bounds::Range(1, 100)),
+    overriding("compaction.bytes.per.second.max", Kind::Long, OPTIONAL_RATE),
+    overriding("connections.max.idle.ms", Kind::Long, Bounds::Range(1000, INT)).of_node("connections.idle.ms.max"),
+    dynamic_only(
+        CORDONED_LOG_DIRS,
+        Kind::List,
+        Bounds::Any,
+        "The broker's data directory, or *, to keep new replicas off this broker. Only for a single broker.",
+    ),
+    dynamic_only(
+        FOLLOWER_THROTTLED_RATE,
+        Kind::Long,
+        THROTTLE,
+        "The maximum bytes per second that the broker receives for throttled replicas outside the ISR.",
+    ),
+    overriding("group.consumer.max.size", Kind::Int, POSITIVE_INT),
+    overriding("group.max.session.timeout.ms", Kind::Int, POSITIVE_INT),
+    overriding("group.max.size", Kind::Int, POSITIVE_INT),
+    overriding("group.min.session.timeout.ms", Kind::Int, POSITIVE_INT),
+    dynamic_only(
+        LEADER_THROTTLED_RATE,
+        Kind::Long,
+        THROTTLE,
+        "The maximum bytes per second that the broker's throttled replicas send to followers outside the ISR.",
+    ),
+    overriding(LOG_LEVEL, Kind::String, Bounds::LogFilter),
+    overriding("log.retention.check.interval.ms", Kind::Long, Bounds::Range(100, INT))
+        .of_node("retention.check.interval.ms"),
+    overriding("max.connections", Kind::Int, POSITIVE_INT).of_node("connections.max"),
+    overriding("max.connections.per.ip", Kind::Int, POSITIVE_INT),
+    overriding("offset.metadata.max.bytes", Kind::Int, Bounds::Range(0, INT)),
+    overriding("offsets.retention.minutes", Kind::Int, POSITIVE_INT),
+    dynamic_only(
+        "replica.alter.log.dirs.io.max.bytes.per.second",
+        Kind::Long,
+        THROTTLE,
+        "The throttle for moves between data directories. Accepted without effect, because a broker has only one.",
+    ),
+];
+
+/// Finds a setting by Kafka's name or the node's, spelled with dots or underscores.
+pub fn broker_setting(name: &str) -> Option<&'static BrokerSetting> {
+    let dotted = || name.bytes().map(|byte| if byte == b'_' { b'.' } else { byte });
+    let matches = |known: &str| dotted().eq(known.bytes());
+    BROKER_SETTINGS
+        .iter()
+        .find(|setting| matches(setting.name) || setting.node_name.is_some_and(matches))
+}

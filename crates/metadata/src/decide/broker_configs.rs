@@ -1,0 +1,70 @@
+//! The rules for broker settings that are changed at run time. A broker need not be alive for a change, because Kafka's
+//! reassignment tool also throttles dead brokers.
+
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_types::{ErrorCode, NodeId};
+
+use super::overlay::{Overlay, Refusal};
+use crate::config::{
+    BROKER_SETTINGS, CORDONED_LOG_DIRS, SettingError, broker_setting, check_broker_setting, check_cluster_default,
+    cluster_names, cluster_setting, suggest,
+};
+use crate::image::{Image, Resource, config_message};
+
+/// The name under which a setting is stored. Broker settings have several spellings.
+pub(super) fn stored_name<'a>(resource: &Resource, name: &'a str) -> &'a str {
+    match (resource, broker_setting(name)) {
+        (Resource::Broker(_) | Resource::ClusterDefaults, Some(setting)) => setting.name,
+        _ => name,
+    }
+}
+
+/// Checks a value for one broker or for all, and returns the value to store.
+pub(super) fn check(image: &Image, resource: &Resource, name: &str, value: &str) -> Result<String, Refusal> {
+    let invalid = |text: String| Err(Refusal::new(ErrorCode::InvalidRequest, text));
+    let Some(setting) = broker_setting(name) else {
+        if matches!(resource, Resource::Broker(_)) && cluster_setting(name).is_some() {
+            return invalid(format!(
+                "{name} is the same for all brokers: set it for the whole cluster"
+            ));
+        }
+        return check_cluster_default(name, value).map_err(refusal);
+    };
+    if let Some(text) = image.lacks_operations("broker settings") {
+        return invalid(text);
+    }
+    match resource {
+        Resource::Broker(id) if image.broker(*id).is_none() => Err(Refusal::new(
+            ErrorCode::BrokerIdNotRegistered,
+            format!("broker {id} is not registered"),
+        )),
+        Resource::ClusterDefaults if setting.name == CORDONED_LOG_DIRS => {
+            invalid(format!("{name} can only be set for a single broker"))
+        }
+        _ => check_broker_setting(setting, value).map_err(refusal),
+    }
+}
+
+/// For an invalid value Kafka answers INVALID_REQUEST here (measured with 4.3.1; KAFKA-13609 describes it as a mistake
+/// that is kept) but INVALID_CONFIG for topics. Kafka stores unknown settings; Klamm answers INVALID_CONFIG.
+fn refusal(mut error: SettingError) -> Refusal {
+    if let SettingError::Unknown { name, nearest } = &mut error {
+        let known = cluster_names().chain(BROKER_SETTINGS.iter().map(|setting| setting.name));
+        let for_brokers = suggest::nearest(name, known).filter(|name| broker_setting(name).is_some());
+        *nearest = for_brokers.or(*nearest);
+    }
+    let code = match error {
+        SettingError::BadValue { .. } => ErrorCode::InvalidRequest,
+        _ => ErrorCode::InvalidConfig,
+    };
+    Refusal::new(code, error.to_string())
+}
+
+/// Deletes an unregistered broker's settings, so that a new broker with its id is neither cordoned nor throttled.
+pub(super) fn forget_settings(overlay: &mut Overlay, broker: NodeId) {
+    let resource = Resource::Broker(broker);
+    let settings = overlay.image().configs().get(&resource).cloned().unwrap_or_default();
+    for name in settings.keys() {
+        overlay.write(Record::Config(config_message(&resource, name, None)));
+    }
+}
