@@ -27,6 +27,7 @@ pub fn request_name(request: &Request) -> &'static str {
         Request::AlterUserScramCredentials(_) => "AlterUserScramCredentials",
         Request::CreateAccessRules(_) => "CreateAccessRules",
         Request::DeleteAccessRules(_) => "DeleteAccessRules",
+        Request::AlterClientQuotas(_) => "AlterClientQuotas",
         Request::SetUp(_) => "SetUp",
     }
 }

@@ -9,6 +9,7 @@
 //! * [`config`]: the settings of topics and of the cluster;
 //! * [`feature`]: versions of records and features;
 //! * [`access`]: users and access rules;
+//! * [`quota`]: client quotas;
 //! * [`decide`]: turns a request and the image into records and a reply;
 //! * [`core`]: the controller as one `step` function: sessions, probes, and one proposal at a time.
 
@@ -19,6 +20,7 @@ pub mod decide;
 pub mod feature;
 pub mod history;
 pub mod image;
+pub mod quota;
 
 pub use image::Image;
 

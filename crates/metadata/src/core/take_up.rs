@@ -101,6 +101,9 @@ pub(super) fn is_read_back(request: &Request, reply: &Reply) -> bool {
         (_, Reply::AlterUserScramCredentials(reply)) => reply.results.iter().any(|user| user.error_code == 0),
         (_, Reply::CreateAccessRules(reply)) => reply.results.iter().any(|rule| rule.error_code == 0),
         (_, Reply::DeleteAccessRules(reply)) => reply.results.iter().any(|deleted| !deleted.rules.is_empty()),
+        (Request::AlterClientQuotas(asked), Reply::AlterClientQuotas(reply)) => {
+            !asked.validate_only && reply.results.iter().any(|entry| entry.error_code == 0)
+        }
         (_, Reply::SetUp(reply)) => reply.error_code == 0,
         _ => false,
     }

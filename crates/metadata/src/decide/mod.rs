@@ -15,6 +15,7 @@ mod elections;
 mod leadership;
 mod overlay;
 mod placement;
+mod quotas;
 mod recover;
 mod registration;
 mod setup;
@@ -61,6 +62,7 @@ pub fn decide(overlay: &mut Overlay, request: &Request, claim: Claim) -> Reply {
         }
         Request::CreateAccessRules(request) => Reply::CreateAccessRules(access::create_rules(overlay, request)),
         Request::DeleteAccessRules(request) => Reply::DeleteAccessRules(access::delete_rules(overlay, request)),
+        Request::AlterClientQuotas(request) => Reply::AlterClientQuotas(quotas::alter(overlay, request)),
         Request::SetUp(request) => Reply::SetUp(setup::set_up(overlay, request)),
     }
 }

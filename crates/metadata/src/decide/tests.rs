@@ -5,6 +5,7 @@
 mod access;
 mod configs;
 mod create_topics;
+mod quotas;
 mod registration;
 pub(crate) mod script;
 mod setup;

@@ -120,11 +120,20 @@ impl Image {
             | Record::RemoveUserScramCredential(_)
             | Record::AccessRule(_)
             | Record::RemoveAccessRule(_)) => self.apply_security(change),
+            Record::ClientQuota(quota) => self.apply_quota(quota),
             Record::ClusterName(name) => self.setup_mut().map(|setup| setup.set_name(name)),
             Record::NodeDefaults(defaults) => self.setup_mut().map(|setup| setup.set_defaults(defaults)),
             Record::InitialItemCreated(item) => self.setup_mut().map(|setup| setup.set_created(item)),
             history => self.apply_history(history),
         }
+    }
+
+    fn apply_quota(&mut self, quota: &schema::ClientQuota) -> Applied {
+        if !self.has_operations() {
+            return Err(Misfit::Kind("ClientQuota", "is of a higher level than the cluster's"));
+        }
+        let applied = Arc::make_mut(&mut self.quotas).apply(quota);
+        applied.ok_or(Misfit::Kind("ClientQuota", "is malformed"))
     }
 
     fn setup_mut(&mut self) -> Result<&mut Setup, Misfit> {
@@ -162,6 +171,9 @@ impl Image {
         if !self.has_security() {
             self.users = Arc::default();
             self.access = Arc::default();
+        }
+        if !self.has_operations() {
+            self.quotas = Arc::default();
         }
         if self.lacks_setup().is_some() {
             self.setup = Arc::default();

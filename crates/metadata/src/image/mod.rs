@@ -20,6 +20,7 @@ use klamm_types::{BrokerEpoch, ClusterId, NodeId, PartitionId, ProducerId, Topic
 
 use crate::access::{AccessRules, ScramCredential, ScramMechanism, Users};
 use crate::history::{BrokerEntry, ControllerEntry, History, PartitionEntry};
+use crate::quota::Quotas;
 
 pub use apply::ApplyError;
 pub use content::{BrokerState, FeatureRange, LastKnown, Listener, LogEnd, PartitionState, Resource, Topic};
@@ -48,6 +49,7 @@ pub struct Image {
     next_producer_id: ProducerId,
     users: Arc<Users>,
     access: Arc<AccessRules>,
+    quotas: Arc<Quotas>,
     setup: Arc<setup::Setup>,
     history: Arc<History>,
 }
@@ -157,6 +159,11 @@ impl Image {
     /// The access rules, for those who keep them for longer than the image.
     pub fn shared_access(&self) -> &Arc<AccessRules> {
         &self.access
+    }
+
+    /// The client quotas. Images share the pointer until a quota changes.
+    pub fn quotas(&self) -> &Arc<Quotas> {
+        &self.quotas
     }
 
     /// What a user's password is checked against.

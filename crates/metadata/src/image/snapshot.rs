@@ -103,6 +103,7 @@ impl Image {
         for rule in self.access().iter() {
             records.push(record(Record::AccessRule(rule.to_message())));
         }
+        records.extend(self.quotas.to_records().map(Record::ClientQuota).map(record));
         records.extend(self.setup.to_records().map(record));
         // These come last, because they replace the history entries that the records above produce when they are
         // applied.

@@ -364,6 +364,7 @@ impl Shell {
             Record::AccessRule(rule) => format!("rule about {}", rule.resource_name),
             Record::ClusterName(cluster) => format!("cluster name {}", cluster.name),
             Record::NodeDefaults(defaults) => format!("defaults of {}", defaults.node),
+            Record::ClientQuota(quota) => format!("quota {}", quota.key),
             Record::InitialItemCreated(item) => format!("created {}", item.key),
             Record::RemoveAccessRule(rule) => format!("no rule about {}", rule.resource_name),
         }

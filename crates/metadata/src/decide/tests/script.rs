@@ -452,6 +452,7 @@ pub(crate) fn outcome(reply: &Reply) -> Vec<String> {
             return lines;
         }
         Reply::ElectLeaders(reply) => reply.partitions.iter().map(|one| one.error_code).collect(),
+        Reply::AlterClientQuotas(reply) => reply.results.iter().map(|entry| entry.error_code).collect(),
         Reply::SetUp(reply) => vec![reply.error_code],
         Reply::ReportDamage(reply) => vec![reply.error_code],
         Reply::UpdateFeatures(reply) => vec![reply.error_code],
