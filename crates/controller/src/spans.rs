@@ -28,6 +28,9 @@ pub fn request_name(request: &Request) -> &'static str {
         Request::CreateAccessRules(_) => "CreateAccessRules",
         Request::DeleteAccessRules(_) => "DeleteAccessRules",
         Request::AlterClientQuotas(_) => "AlterClientQuotas",
+        Request::ManagePlan(_) => "ManagePlan",
+        Request::ReportUsage(_) => "ReportUsage",
+        Request::UpdatePlan(_) => "UpdatePlan",
         Request::SetUp(_) => "SetUp",
     }
 }

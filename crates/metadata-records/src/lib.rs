@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use klamm_types::{NodeId, Uuid};
+use klamm_types::{NodeId, PartitionId, TopicId, TopicPartition, Uuid};
 pub use prost::Message;
 pub use prost::bytes::Bytes;
 
@@ -56,6 +56,23 @@ impl Request {
             Request::CreatePartitions(request) => request.again = true,
             Request::AlterUserScramCredentials(request) => request.again = true,
             _ => {}
+        }
+    }
+}
+
+impl metadata::Plan {
+    /// Whether the plan is running or paused.
+    pub fn is_active(&self) -> bool {
+        matches!(self.state(), metadata::PlanState::Running | metadata::PlanState::Paused)
+    }
+}
+
+impl metadata::PlanMove {
+    /// The partition that moves. A malformed topic id becomes zero, which matches no topic.
+    pub fn key(&self) -> TopicPartition {
+        TopicPartition {
+            topic: TopicId::from_slice(&self.topic_id).unwrap_or_default(),
+            partition: PartitionId(self.partition),
         }
     }
 }

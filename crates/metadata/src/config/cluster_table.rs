@@ -47,6 +47,36 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         "How long a broker may go without a heartbeat before it is fenced.",
     ),
     cluster(
+        "cluster.move.rate",
+        Kind::Long,
+        "104857600",
+        Bounds::Range(0, i64::MAX),
+        "The default rate of new plans, including self-healing, in bytes per second for each broker and direction. \
+         0 means no limit.",
+    ),
+    cluster(
+        "cluster.self.healing",
+        Kind::Boolean,
+        "false",
+        Bounds::Any,
+        "Whether the controller automatically rebuilds the replicas of lost brokers, gives new brokers their share \
+         and relieves nearly full disks.",
+    ),
+    cluster(
+        "cluster.self.healing.delay.ms",
+        Kind::Long,
+        "900000",
+        Bounds::Range(1000, i64::MAX),
+        "How long a broker must be down before self-healing rebuilds its replicas elsewhere.",
+    ),
+    cluster(
+        "cluster.self.healing.disk.percent",
+        Kind::Int,
+        "85",
+        Bounds::Range(20, 100),
+        "The disk usage above which self-healing moves replicas off a broker.",
+    ),
+    cluster(
         "default.replication.factor",
         Kind::Int,
         "3",

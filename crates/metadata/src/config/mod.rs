@@ -22,6 +22,6 @@ pub use check::{check_node_default, check_topic_setting, check_topic_settings, i
 pub use cluster_table::{CLUSTER_SETTINGS, HIGHEST_SCHEMA_ID, SCHEMAS_TOPIC};
 pub use describe::{ConfigEntry, ConfigSource, ConfigSynonym};
 pub(crate) use resolve::min_isr_for;
-pub use resolve::{ClusterConfig, Compression, Durability, GroupConfig, TimestampType, TopicConfig};
+pub use resolve::{ClusterConfig, Compression, Durability, GroupConfig, PlanConfig, TimestampType, TopicConfig};
 pub use table::{Bounds, ClusterSetting, Kind, LOG_LEVELS, Rule, TOPIC_SETTINGS, TopicSetting};
 pub use table::{GROUP_SETTINGS, GroupSetting, cluster_names, cluster_setting, group_setting, topic_setting};

@@ -83,6 +83,15 @@ pub struct ClusterConfig {
     pub schemas_protection_enable: bool,
 }
 
+/// The effective settings of plans and of self-healing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PlanConfig {
+    pub move_rate: u64,
+    pub self_healing: bool,
+    pub self_healing_delay_ms: u64,
+    pub self_healing_disk_percent: u64,
+}
+
 /// The settings of a group. For those that are `None`, the settings of the coordinator's node apply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupConfig {
@@ -130,6 +139,15 @@ impl Image {
             schemas_highest_id: cluster(self, "klamm.schemas.highest.id"),
             schemas_max_bytes: cluster(self, "klamm.schemas.max.bytes"),
             schemas_protection_enable: cluster(self, "klamm.schemas.protection.enable"),
+        }
+    }
+
+    pub fn plan_config(&self) -> PlanConfig {
+        PlanConfig {
+            move_rate: cluster(self, "cluster.move.rate"),
+            self_healing: cluster(self, "cluster.self.healing"),
+            self_healing_delay_ms: cluster(self, "cluster.self.healing.delay.ms"),
+            self_healing_disk_percent: cluster(self, "cluster.self.healing.disk.percent"),
         }
     }
 

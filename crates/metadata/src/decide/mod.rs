@@ -15,6 +15,7 @@ mod elections;
 mod leadership;
 mod overlay;
 mod placement;
+mod plans;
 mod quotas;
 mod recover;
 mod registration;
@@ -63,6 +64,10 @@ pub fn decide(overlay: &mut Overlay, request: &Request, claim: Claim) -> Reply {
         Request::CreateAccessRules(request) => Reply::CreateAccessRules(access::create_rules(overlay, request)),
         Request::DeleteAccessRules(request) => Reply::DeleteAccessRules(access::delete_rules(overlay, request)),
         Request::AlterClientQuotas(request) => Reply::AlterClientQuotas(quotas::alter(overlay, request)),
+        Request::UpdatePlan(request) => Reply::UpdatePlan(plans::update_plan(overlay, request)),
+        // The shell passes these two requests to the planner instead.
+        Request::ManagePlan(_) => Reply::ManagePlan(Default::default()),
+        Request::ReportUsage(_) => Reply::ReportUsage(Default::default()),
         Request::SetUp(request) => Reply::SetUp(setup::set_up(overlay, request)),
     }
 }

@@ -13,6 +13,7 @@ use klamm_metadata_records::{BadField, uuid};
 use klamm_types::{BrokerEpoch, ClusterId, DirectoryId, Incarnation, NodeId, PartitionId, ProducerId, TopicId};
 
 use super::content::default_or_group;
+use super::plans::Plans;
 use super::setup::Setup;
 use super::{BrokerState, FeatureRange, Image, Listener, PartitionState, Resource, Topic};
 use crate::access::AccessRule;
@@ -124,6 +125,9 @@ impl Image {
             Record::ClusterName(name) => self.setup_mut().map(|setup| setup.set_name(name)),
             Record::NodeDefaults(defaults) => self.setup_mut().map(|setup| setup.set_defaults(defaults)),
             Record::InitialItemCreated(item) => self.setup_mut().map(|setup| setup.set_created(item)),
+            Record::Plan(plan) => self.plans_mut().map(|plans| plans.set_plan(plan)),
+            Record::PlanDecision(decision) => self.plans_mut().map(|plans| plans.add_decision(decision)),
+            Record::RemovedBroker(broker) => self.plans_mut().map(|plans| plans.add_removed(broker)),
             history => self.apply_history(history),
         }
     }
@@ -134,6 +138,13 @@ impl Image {
         }
         let applied = Arc::make_mut(&mut self.quotas).apply(quota);
         applied.ok_or(Misfit::Kind("ClientQuota", "is malformed"))
+    }
+
+    fn plans_mut(&mut self) -> Result<&mut Plans, Misfit> {
+        match self.has_operations() {
+            true => Ok(Arc::make_mut(&mut self.plans)),
+            false => Err(Misfit::Kind("a plan", "is of a higher level than the cluster's")),
+        }
     }
 
     fn setup_mut(&mut self) -> Result<&mut Setup, Misfit> {

@@ -23,6 +23,7 @@ pub struct Delta {
     /// The credentials of users.
     pub users_changed: bool,
     pub access_changed: bool,
+    pub plan_changed: bool,
     pub features_changed: bool,
     pub cluster_id_changed: bool,
 }
@@ -55,6 +56,7 @@ impl Image {
         let mut delta = Delta {
             users_changed: self.users != old.users,
             access_changed: self.access != old.access,
+            plan_changed: self.plan_revision() != old.plan_revision(),
             features_changed: self.features != old.features,
             cluster_id_changed: self.cluster_id != old.cluster_id,
             ..Delta::default()

@@ -7,6 +7,7 @@
 mod apply;
 mod content;
 mod delta;
+mod plans;
 mod setup;
 mod snapshot;
 #[cfg(test)]
@@ -51,6 +52,7 @@ pub struct Image {
     access: Arc<AccessRules>,
     quotas: Arc<Quotas>,
     setup: Arc<setup::Setup>,
+    plans: Arc<plans::Plans>,
     history: Arc<History>,
 }
 
