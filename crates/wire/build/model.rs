@@ -137,7 +137,10 @@ pub fn snake(name: &str) -> String {
 /// The field's name in Rust.
 pub fn field_name(name: &str) -> String {
     let name = snake(name);
-    if name == "type" { "r#type".into() } else { name }
+    match name.as_str() {
+        "type" | "match" => format!("r#{name}"),
+        _ => name,
+    }
 }
 
 pub fn check(schema: &Schema) -> Result<(), String> {
