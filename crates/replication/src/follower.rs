@@ -96,6 +96,11 @@ impl Follower {
         }
     }
 
+    /// Whether the leader has accepted the subscription, and the stream is still open.
+    pub fn is_streaming(&self) -> bool {
+        self.state == State::Streaming
+    }
+
     /// Ends the role and unsubscribes from the former leader, with the newest epoch known.
     pub fn step_down(self, ctx: &mut Context<'_>, newest_epoch: LeaderEpoch) {
         ctx.log.forget_cut();

@@ -227,6 +227,16 @@ impl Leader {
         }
     }
 
+    /// Whether a follower is connected and in sync, and its log includes `offset` or ends there.
+    pub fn can_serve(&self, follower: NodeId, offset: Offset) -> bool {
+        let peer = self.peers.get(&follower).filter(|peer| peer.subscription.is_some());
+        let Some(acked) = peer.and_then(|peer| peer.acked) else {
+            return false;
+        };
+        let is_in_sync = self.view.isr.contains(&follower) && !self.late.contains(&follower);
+        is_in_sync && offset <= acked.written && acked.log_start.is_some_and(|start| offset >= start.into())
+    }
+
     fn subscription(&mut self, follower: NodeId, number: SubscriptionNumber) -> Option<&mut Subscription> {
         let subscription = self.peers.get_mut(&follower)?.subscription.as_mut()?;
         (subscription.number == number).then_some(subscription)

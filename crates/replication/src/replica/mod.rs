@@ -145,8 +145,13 @@ impl Replica {
     /// Handles one event. The resulting actions are appended to `effects`.
     pub fn step(&mut self, now: Now, event: Event, effects: &mut Vec<Effect>) {
         let before = self.role();
+        let was_serving = self.fetches.len() > 0 && self.is_in_sync_follower();
         self.handle(now, event, effects);
         self.finish_step(now, effects);
+        if was_serving && !self.is_in_sync_follower() {
+            // The waiting consumers must return to the leader.
+            self.fetches.wake_all(effects);
+        }
         let role = self.role();
         if let Role::Leader { leader_epoch } = role {
             self.promises.leads(leader_epoch, self.log.high_watermark);

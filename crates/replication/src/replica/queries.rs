@@ -134,10 +134,40 @@ impl Replica {
         if current > newest {
             return Err(ErrorCode::UnknownLeaderEpoch);
         }
-        if from == ReadFrom::Leader && !matches!(self.role, RoleState::Leader(_)) {
-            return Err(ErrorCode::NotLeaderOrFollower);
+        let is_leader = matches!(self.role, RoleState::Leader(_));
+        let may_serve = match from {
+            ReadFrom::Leader => is_leader,
+            ReadFrom::InSyncReplica => is_leader || self.is_in_sync_follower(),
+            ReadFrom::AnyReplica => true,
+        };
+        may_serve.then_some(()).ok_or(ErrorCode::NotLeaderOrFollower)
+    }
+
+    /// The ISR alone is not enough: a follower that is cut off never learns that it has left the ISR.
+    pub(super) fn is_in_sync_follower(&self) -> bool {
+        matches!(&self.role, RoleState::Follower(follower) if follower.is_streaming())
+            && self.view.as_ref().is_some_and(|view| view.isr.contains(&self.me))
+    }
+
+    /// Whether this follower must send a consumer back to the leader because it lacks `offset`. Only the leader may
+    /// report OFFSET_OUT_OF_RANGE, since consumers respond by resetting their position.
+    pub fn defers_to_leader(&self, offset: Offset, from: ReadFrom) -> bool {
+        from == ReadFrom::InSyncReplica
+            && !matches!(self.role, RoleState::Leader(_))
+            && self.check_fetch_offset(offset).is_err()
+    }
+
+    /// The follower to which this leader redirects a fetch at `offset` (KIP-392). `nearby` lists the brokers in the
+    /// consumer's rack. The replica order breaks ties, which spreads the partitions across those brokers.
+    pub fn preferred_read_replica(&self, nearby: &[NodeId], offset: Offset) -> Option<NodeId> {
+        let RoleState::Leader(leader) = &self.role else {
+            return None;
+        };
+        if nearby.is_empty() || nearby.contains(&self.me) {
+            return None;
         }
-        Ok(())
+        let mut replicas = self.view.as_ref()?.replicas.iter().copied();
+        replicas.find(|node| nearby.contains(node) && leader.can_serve(*node, offset))
     }
 
     /// Checks whether a fetch may begin at `offset`. Between [`Replica::fetch_bound`] and the log end, it finds no
@@ -214,5 +244,7 @@ impl Replica {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadFrom {
     Leader,
+    /// The leader, or a follower that is in the ISR and connected to the leader.
+    InSyncReplica,
     AnyReplica,
 }
