@@ -241,7 +241,31 @@ impl Client {
     /// # Panics
     /// Outside a tokio runtime.
     pub fn consumer(&self, config: ConsumerConfig) -> Consumer {
-        Consumer::start(self.clone(), config)
+        Consumer::start(self.clone(), config, None)
+    }
+
+    /// Like [`Client::consumer`], with Kafka's `client.rack`. If the brokers have a rack-aware `replica.selector.class`,
+    /// the consumer fetches from in-sync replicas in `rack`. When such a replica fails, the consumer continues at the
+    /// same offset on the leader. An empty string means no rack. `rack` overrides the group's `client_rack`.
+    ///
+    /// ```
+    /// # tokio::runtime::Runtime::new()?.block_on(async {
+    /// # let cluster = klamm_testkit::Cluster::start().await?;
+    /// # let client = klamm_client::Client::connect(klamm_client::ClientConfig::new(cluster.bootstrap())).await?;
+    /// use klamm_client::{ConsumerConfig, Start};
+    ///
+    /// let mut consumer = client.consumer_in_rack(ConsumerConfig::default(), "zone-b");
+    /// consumer.assign_topic("orders", Start::Earliest).await?;
+    /// # cluster.stop().await;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # })?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Panics
+    /// Outside a tokio runtime.
+    pub fn consumer_in_rack(&self, config: ConsumerConfig, rack: &str) -> Consumer {
+        Consumer::start(self.clone(), config, Some(rack))
     }
 
     /// Administration of topics, settings, groups and the cluster.

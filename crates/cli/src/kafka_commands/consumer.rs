@@ -100,9 +100,10 @@ pub async fn run(args: Args) -> Outcome {
         .boolean("enable.auto.commit")?
         .unwrap_or(properties.0.contains_key("group.id"));
     let config = consumer_config(&args, &mut properties)?;
+    let rack = properties.text("client.rack", "");
     properties.warn_of_unused();
 
-    let mut consumer = settings.connect().await?.consumer(config);
+    let mut consumer = settings.connect().await?.consumer_in_rack(config, &rack);
     let topic = args.topic.as_deref().unwrap_or_default();
     match (args.partition, &args.include) {
         (Some(number), _) => {
@@ -198,7 +199,6 @@ fn group_config(properties: &mut Properties) -> anyhow::Result<GroupConfig> {
         group_protocol: properties.one_of("group.protocol", &protocols)?.unwrap_or_default(),
         group_instance_id: properties.parse("group.instance.id")?,
         group_remote_assignor: properties.parse("group.remote.assignor")?,
-        client_rack: properties.parse("client.rack")?,
         assignors: assignors.unwrap_or(default.assignors),
         session_timeout: properties
             .millis("session.timeout.ms")?

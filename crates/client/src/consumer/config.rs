@@ -174,7 +174,8 @@ pub struct GroupConfig {
     /// revoked, and on [`close`](crate::Consumer::close). Records returned by `poll` or `recv` are committed only after
     /// the next call has begun. Default 5 s; `None`: only the program commits.
     pub auto_commit_interval: Option<Duration>,
-    /// The rack of this consumer, sent to the group for assignors that consider it. Default none.
+    /// The rack of this consumer, sent to the group for assignors that consider it. The consumer also fetches from
+    /// replicas in this rack, as with [`consumer_in_rack`](crate::Client::consumer_in_rack). Default none.
     pub client_rack: Option<String>,
 }
 

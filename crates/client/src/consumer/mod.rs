@@ -88,7 +88,12 @@ impl Drop for Consumer {
 }
 
 impl Consumer {
-    pub(crate) fn start(client: Client, config: ConsumerConfig) -> Consumer {
+    pub(crate) fn start(client: Client, mut config: ConsumerConfig, rack: Option<&str>) -> Consumer {
+        let rack = rack.or_else(|| config.group.as_ref()?.client_rack.as_deref());
+        let rack: Option<Arc<str>> = rack.filter(|rack| !rack.is_empty()).map(Arc::from);
+        if let Some(group) = &mut config.group {
+            group.client_rack = rack.as_deref().map(str::to_owned);
+        }
         let core_config = CoreConfig {
             isolation: config.isolation,
             offset_reset: config.offset_reset,
@@ -100,6 +105,7 @@ impl Consumer {
             slow_after: config.fetch_wait_max.saturating_add(OVERDUE_AFTER),
         };
         let exchange = ExchangeConfig {
+            rack,
             isolation: config.isolation,
             bytes_min: config.fetch_bytes_min,
             wait_max: config.fetch_wait_max,

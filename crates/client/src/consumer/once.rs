@@ -139,12 +139,14 @@ impl Client {
             bytes_max: config.fetch_bytes_max,
             partition_bytes_max: config.partition_fetch_bytes_max,
             parts,
+            sends_rack: false,
         };
         leaders.into_iter().map(order).collect()
     }
 
     async fn fetch_at(&self, order: &FetchOrder, config: &ConsumerConfig) -> Result<FetchAnswer, RequestError> {
         let exchange = ExchangeConfig {
+            rack: None,
             isolation: config.isolation,
             bytes_min: config.fetch_bytes_min,
             wait_max: config.fetch_wait_max,
@@ -351,6 +353,7 @@ mod tests {
             log_start: Offset(10),
             aborted: Vec::new(),
             records: Bytes::from(records),
+            preferred_replica: None,
         }
     }
 

@@ -31,8 +31,9 @@ const NO_REPLICA: i32 = -1;
 const NO_SESSION: (i32, i32) = (0, -1);
 
 /// Settings shared by all requests.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct ExchangeConfig {
+    pub rack: Option<Arc<str>>,
     pub isolation: IsolationLevel,
     pub bytes_min: usize,
     pub wait_max: Duration,
@@ -65,6 +66,7 @@ pub(super) async fn fetch(
         session_id,
         session_epoch,
         topics: fetch_topics(order, version),
+        rack_id: config.rack.as_deref().filter(|_| order.sends_rack).unwrap_or_default(),
         ..Default::default()
     };
     let reply = connection
@@ -152,6 +154,7 @@ fn read_part(topic: &Arc<str>, data: PartitionData) -> FetchedPart {
         log_start: Offset(data.log_start_offset),
         aborted: aborted.collect(),
         records: data.records.unwrap_or_default(),
+        preferred_replica: node(data.preferred_read_replica),
     }
 }
 

@@ -183,7 +183,7 @@ impl Task {
         idle.retain(|connection| !connection.is_closed() && Some(connection.address()) == address.as_ref());
         let connection = idle.pop();
         self.idle.insert(order.node, idle);
-        let (dialer, exchange) = (self.client.dialer().clone(), self.exchange);
+        let (dialer, exchange) = (self.client.dialer().clone(), self.exchange.clone());
         let (id, node) = (order.id, order.node);
         let fetched = async move {
             let connection = match (connection, address) {
@@ -216,7 +216,7 @@ impl Task {
     }
 
     fn list(&mut self, order: ListOrder) {
-        let (client, exchange) = (self.client.clone(), self.exchange);
+        let (client, exchange) = (self.client.clone(), self.exchange.clone());
         let listed = async move {
             let asked = async {
                 let connection = client.connection(order.node).await?;
@@ -231,7 +231,7 @@ impl Task {
     }
 
     fn validate(&mut self, order: ValidateOrder) {
-        let (client, exchange) = (self.client.clone(), self.exchange);
+        let (client, exchange) = (self.client.clone(), self.exchange.clone());
         let validated = async move {
             let asked = async {
                 let connection = client.connection(order.node).await?;

@@ -71,6 +71,9 @@ pub struct Args {
     /// The same as --isolation read-committed.
     #[arg(long, conflicts_with = "isolation")]
     committed: bool,
+    /// Fetch from replicas in this rack, if the brokers set replica.selector.class.
+    #[arg(long)]
+    rack: Option<String>,
 }
 
 /// Which records of transactions to read.
@@ -193,7 +196,7 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
         },
         ..ConsumerConfig::default()
     };
-    let mut consumer = client.consumer(config);
+    let mut consumer = client.consumer_in_rack(config, args.rack.as_deref().unwrap_or_default());
     let doing = || format!("reading {}", args.topic.as_str());
     if args.group.is_some() {
         consumer.subscribe([args.topic.as_str()]).with_context(doing)?;

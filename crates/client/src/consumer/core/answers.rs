@@ -7,6 +7,7 @@ use klamm_types::{ErrorCode, HighWatermark, LeaderEpoch, LogStartOffset, Moment,
 
 use super::buffer::admit;
 use super::partition::{Phase, Position};
+use super::source::{AFTER_FAILURE, AFTER_REFUSAL};
 use super::{Core, EpochPart, FetchAnswer, FetchedPart, ListedPart};
 use crate::consumer::config::{IsolationLevel, OffsetReset, Start};
 use crate::consumer::error::{ConsumeError, Obstacle};
@@ -80,7 +81,7 @@ impl Core {
         };
         match part.code {
             ErrorCode::None => {}
-            ErrorCode::OffsetOutOfRange => {
+            ErrorCode::OffsetOutOfRange if partition.follower().is_none() => {
                 partition.log_start = told(part.log_start).map(LogStartOffset::from).or(partition.log_start);
                 let failure = ConsumeError::OffsetOutOfRange {
                     partition: key.clone(),
@@ -90,6 +91,9 @@ impl Core {
                 return self.leave(&key, position, failure);
             }
             code => return self.refused(now, &key, code),
+        }
+        if let Some(node) = part.preferred_replica.filter(|_| part.records.is_empty()) {
+            return self.redirect(now, &key, node);
         }
         partition.high_watermark = told(part.high_watermark).map(HighWatermark::from);
         partition.readable_end = match isolation {
@@ -264,6 +268,9 @@ impl Core {
         node.retry_at = now + node.backoff.next();
         self.stale = true;
         for key in waiting {
+            if self.leave_follower(now, key, AFTER_FAILURE) {
+                continue;
+            }
             if !cause.is_retriable() {
                 let failure = ConsumeError::Request {
                     partition: key.clone(),
@@ -278,6 +285,9 @@ impl Core {
 
     /// The broker returned an error code.
     fn refused(&mut self, now: Moment, key: &TopicPartition, code: ErrorCode) {
+        if self.leave_follower(now, key, AFTER_REFUSAL) {
+            return;
+        }
         if !passes(code) {
             return self.stop(
                 key,

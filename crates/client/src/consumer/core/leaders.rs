@@ -6,6 +6,7 @@ use klamm_types::{Moment, TopicId};
 
 use super::Core;
 use super::partition::{Leader, Phase, Position};
+use super::source::Source;
 use crate::consumer::config::{OffsetReset, Start};
 use crate::consumer::error::{ConsumeError, Obstacle};
 use crate::consumer::record::TopicPartition;
@@ -58,6 +59,7 @@ impl Core {
                 Word::Leader(leader, topic_id) => {
                     self.adopt_topic(&key, topic_id);
                     self.adopt_leader(&key, leader);
+                    self.check_follower(now, &key);
                 }
                 Word::Missing(obstacle) => {
                     if let Some(partition) = self.partitions.get_mut(&key) {
@@ -84,6 +86,7 @@ impl Core {
         // Responses of the former leader are ignored, and the new one is asked at once.
         partition.set_asked(None);
         partition.retry_at = Moment::default();
+        partition.source = Source::Leader;
         self.release(key);
         let Some(partition) = self.partitions.get_mut(key) else {
             return;
@@ -111,6 +114,7 @@ impl Core {
             return;
         }
         partition.leader = None;
+        partition.source = Source::Leader;
         partition.set_asked(None);
         (partition.high_watermark, partition.readable_end, partition.log_start) = (None, None, None);
         // The old position must not be committed for the new topic.

@@ -31,6 +31,7 @@ mod group;
 mod leaders;
 mod partition;
 mod schedule;
+mod source;
 #[cfg(test)]
 mod tests;
 
@@ -107,6 +108,8 @@ pub(super) struct FetchedPart {
     pub log_start: Offset,
     pub aborted: Vec<Aborted>,
     pub records: Bytes,
+    /// The follower to which the leader redirects the consumer.
+    pub preferred_replica: Option<NodeId>,
 }
 
 /// One partition of a ListOffsets response.
@@ -147,6 +150,8 @@ pub(super) struct FetchOrder {
     pub bytes_max: usize,
     pub partition_bytes_max: usize,
     pub parts: Vec<FetchPart>,
+    /// Whether the request includes the consumer's rack, which allows redirects.
+    pub sends_rack: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

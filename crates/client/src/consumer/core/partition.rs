@@ -14,6 +14,7 @@ use klamm_record::{Batch, BatchError};
 use klamm_types::{HighWatermark, LeaderEpoch, LogStartOffset, Moment, NodeId, Offset, TopicId};
 
 use super::buffer::Visibility;
+use super::source::Source;
 use crate::consumer::config::Start;
 use crate::consumer::error::{ConsumeError, Obstacle};
 
@@ -84,6 +85,7 @@ pub(super) struct Partition {
     pub leader: Option<Leader>,
     /// Whether it still is the leader, according to the current metadata.
     pub has_leader: bool,
+    pub source: Source,
     pub high_watermark: Option<HighWatermark>,
     /// The end of the records that are readable in our isolation level.
     pub readable_end: Option<Offset>,
@@ -110,6 +112,7 @@ impl Partition {
             topic_id: None,
             leader: None,
             has_leader: false,
+            source: Source::Leader,
             high_watermark: None,
             readable_end: None,
             log_start: None,

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_types::{LeaderEpoch, Moment, NodeId, Timestamp, TopicId};
 
 use super::partition::{Leader, Partition, Phase};
+use super::source::Source;
 use super::{Core, Effect, Fetch, FetchOrder, FetchPart, ListOrder, ListPart, Query, ValidateOrder, ValidatePart};
 use crate::consumer::config::Start;
 use crate::consumer::error::Obstacle;
@@ -94,16 +95,15 @@ impl Core {
                 // The cluster sends no leader epochs, so the answer could come from a deposed leader.
                 partition.phase = Phase::Fetch;
             }
-            let node_ready = self
-                .nodes
-                .get(&leader.node)
-                .map_or(Moment::default(), |node| node.retry_at);
+            partition.source.expire(now);
+            let target = partition.follower().unwrap_or(leader.node);
+            let node_ready = self.nodes.get(&target).map_or(Moment::default(), |node| node.retry_at);
             let ready = partition.retry_at.max(node_ready);
             if ready > now {
                 wake.at(ready);
                 continue;
             }
-            add(all.entry(leader.node).or_default(), key, partition, leader);
+            add(all.entry(target).or_default(), key, partition, leader);
         }
         all
     }
@@ -158,9 +158,11 @@ impl Core {
         parts.sort_by_key(|(served, _)| *served);
         let parts: Vec<FetchPart> = parts.into_iter().map(|(_, part)| part).collect();
         let id = self.next_id();
+        let mut sends_rack = true;
         for part in &parts {
             if let Some(partition) = self.partitions.get_mut(&part.partition) {
                 partition.fetching = Some(id);
+                sends_rack &= !matches!(partition.source, Source::LeaderOnly { .. });
             }
         }
         let keys = parts.iter().map(|part| part.partition.clone()).collect();
@@ -182,6 +184,7 @@ impl Core {
             bytes_max,
             partition_bytes_max,
             parts,
+            sends_rack,
         }));
     }
 
@@ -191,8 +194,7 @@ impl Core {
         let mut nodes: Vec<NodeId> = self
             .partitions
             .values()
-            .filter_map(|p| p.leader)
-            .map(|leader| leader.node)
+            .filter_map(|partition| partition.follower().or(partition.leader.map(|leader| leader.node)))
             .collect();
         nodes.sort_unstable();
         nodes.dedup();
@@ -239,7 +241,7 @@ fn needs_leader(partition: &Partition) -> bool {
     partition.has_leader && !partition.paused && idle
 }
 
-/// Adds the request that the partition needs to its leader's work.
+/// Adds the request that the partition needs to a broker's work.
 fn add(work: &mut Work, key: &TopicPartition, partition: &Partition, leader: Leader) {
     let (key, leader_epoch) = (key.clone(), leader.epoch);
     match &partition.phase {

@@ -5,6 +5,7 @@ mod fetching;
 mod leaders;
 mod records;
 mod simulation;
+mod source;
 
 use klamm_record::{BatchBuilder, BatchOptions, Records};
 use klamm_types::PartitionId;
@@ -110,6 +111,7 @@ fn part(partition: i32, high_watermark: i64, records: Bytes) -> FetchedPart {
         log_start: Offset(0),
         aborted: Vec::new(),
         records,
+        preferred_replica: None,
     }
 }
 
