@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 pub use klamm_record::AbortedTransaction;
 use klamm_record::BadRecord;
+use klamm_replication::ReadFrom;
 pub use klamm_replication::{Acks, EpochEnd, Generation, Isolation, Produced};
 use klamm_types::{
     ErrorCode, HighWatermark, LeaderEpoch, LogStartOffset, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId,
@@ -100,12 +101,26 @@ pub struct FetchRequest {
     pub isolation: Isolation,
     /// Whether a replica that does not lead may answer (Kafka: from version 11 of Fetch on).
     pub followers: FollowerReads,
+    /// The brokers in the consumer's rack, to which a leader may redirect the consumer.
+    pub nearby: Vec<NodeId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FollowerReads {
     Allowed,
+    /// Only followers that are in sync may answer.
+    InSync,
     Refused,
+}
+
+impl From<FollowerReads> for ReadFrom {
+    fn from(followers: FollowerReads) -> ReadFrom {
+        match followers {
+            FollowerReads::Allowed => ReadFrom::AnyReplica,
+            FollowerReads::InSync => ReadFrom::InSyncReplica,
+            FollowerReads::Refused => ReadFrom::Leader,
+        }
+    }
 }
 
 /// What to read from one partition.
@@ -138,6 +153,8 @@ pub struct FetchedData {
     pub aborted: Vec<AbortedTransaction>,
     /// Set instead of records if the client's log has diverged: an epoch, and its end offset here.
     pub diverging: Option<(LeaderEpoch, Offset)>,
+    /// Set instead of records if the consumer should fetch from this follower.
+    pub preferred_replica: Option<NodeId>,
 }
 
 /// What ListOffsets asks for.

@@ -14,6 +14,9 @@ const AUTHORIZERS: [&str; 3] = [
     "kafka.security.auth.SimpleAclAuthorizer",
 ];
 
+/// The only value of `replica.selector.class` that Klamm implements.
+pub const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+
 /// Ten years stand in for a disabled timeout.
 const NEVER_MS: i64 = 10 * 365 * 24 * 3_600_000;
 
@@ -74,6 +77,9 @@ fn apply_table(context: &Context<'_>, out: &mut Translation) -> Result<(), Error
 fn node_setting(key: &str, property: &Property, out: &mut Translation) -> Result<(), Error> {
     match key {
         "request_memory_bytes_max" if property.integer()? <= 0 => out.without_effect.push(property.name.clone()),
+        "replica_selector_class" if property.value != RACK_AWARE_SELECTOR => {
+            out.without_effect.push(property.name.clone())
+        }
         "connections_idle_ms_max" if !(0..NEVER_MS).contains(&property.integer()?) => {
             out.set(key, NEVER_MS.to_string(), &property.name)
         }

@@ -20,6 +20,7 @@ mod translation;
 
 use std::collections::BTreeMap;
 
+pub use direct::RACK_AWARE_SELECTOR;
 pub use properties::broker_variables;
 pub use table::{Class, TABLE, reference};
 pub use translation::{Setting, Translation};

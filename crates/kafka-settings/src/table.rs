@@ -54,7 +54,8 @@ pub const TABLE: &[(Class, &str)] = &[
         "KAFKA_TLS_TYPE KAFKA_TLS_CLIENT_AUTH KAFKA_TLS_TRUSTSTORE_FILE KAFKA_CERTIFICATE_PASSWORD \
          KAFKA_CERTIFICATE_PASSWORD_FILE"),
     (Node,
-        "super.users allow.everyone.if.no.acl.found max.connections.per.ip max.incremental.fetch.session.cache.slots \
+        "replica.selector.class \
+         super.users allow.everyone.if.no.acl.found max.connections.per.ip max.incremental.fetch.session.cache.slots \
          offset.metadata.max.bytes offsets.commit.timeout.ms offsets.retention.check.interval.ms offsets.retention.minutes \
          offsets.topic.num.partitions offsets.topic.replication.factor transaction.max.timeout.ms \
          transaction.state.log.num.partitions transaction.state.log.replication.factor transactional.id.expiration.ms \

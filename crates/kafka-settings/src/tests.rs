@@ -305,3 +305,12 @@ fn security_is_never_weaker_than_the_settings_say() {
     let accepted = gives(&[KRAFT, TLS, peers, voters, "+grpc_tls=off"], "grpc_bind=0.0.0.0:3");
     assert!(accepted.warnings[0].contains("without a login"));
 }
+
+#[test]
+fn only_the_rack_aware_replica_selector_takes_effect() {
+    let class = crate::RACK_AWARE_SELECTOR;
+    gives(
+        &[&format!("KAFKA_REPLICA_SELECTOR_CLASS={class}")],
+        &format!("replica_selector_class={class}"),
+    );
+}

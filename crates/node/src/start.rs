@@ -254,6 +254,7 @@ impl Starting {
             data_dir: self.config.data_dir.clone(),
             flush_threads: self.config.flush_threads,
             journal_bytes: self.config.journal_bytes,
+            redirects_consumers: self.config.replica_selector_class.is_some(),
             catch_up_disk_percent: self.config.catch_up_disk_percent,
             catch_up_bytes_per_second: self.config.catch_up_bytes_per_second_max,
             compaction_bytes_per_second: self.config.compaction_bytes_per_second_max,

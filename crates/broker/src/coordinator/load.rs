@@ -160,6 +160,7 @@ impl Source {
             max_bytes,
             isolation: Isolation::ReadUncommitted,
             followers: FollowerReads::Refused,
+            nearby: Vec::new(),
         };
         let fetched = self.partitions.fetch(request).await.pop();
         let result = fetched.map_or_else(|| Err(ErrorCode::UnknownServerError.into()), |fetched| fetched.result);

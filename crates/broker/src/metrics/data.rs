@@ -14,6 +14,10 @@ crate::metrics! {
     appends: Counter, "calls";
     /// Bytes of batches returned to consumers.
     fetched_bytes: Counter, "bytes";
+    /// Bytes of batches that this broker returned to consumers as a follower.
+    follower_fetched_bytes: Counter, "bytes";
+    /// Redirects of consumers to a follower in their rack, counted once per partition.
+    fetch_redirects: Counter, "redirects";
     /// Fetches that had to wait for records.
     fetches_parked: Counter, "requests";
     /// Bytes of batches sent to followers.

@@ -28,7 +28,7 @@ pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 pub const SILENCE_MAX: Duration = Duration::from_millis(2_000);
 /// The size at which a message of batches or answers is full. On a slow link, everything else waits for it.
 pub const MESSAGE_BYTES: usize = 256 << 10;
-/// How long a high watermark waits for batches. Only those who read from followers or delete records see this.
+/// How long a high watermark waits for batches. A broker that redirects consumers to followers skips this wait.
 const HIGH_WATERMARK_WAIT_MAX: Duration = Duration::from_millis(10);
 /// The most partitions in one message, which keeps it well under the receiver's limits.
 const PARTITIONS_MAX: usize = 4_096;
@@ -189,6 +189,11 @@ impl ToFollower {
 
     pub fn push_high_watermark(&mut self, partition: TopicPartition, update: HighWatermarkUpdate) {
         self.high_watermarks.insert(partition, update);
+    }
+
+    /// Sends the queued high watermarks without waiting for batches.
+    pub fn expedite_high_watermarks(&mut self) {
+        self.high_watermarks_due = Some(self.last_sent);
     }
 
     pub fn push_answer(&mut self, partition: TopicPartition, answer: SubscriptionAnswer) {
@@ -431,6 +436,8 @@ mod tests {
         assert!(matches!(next(&mut queue, due), Ok(Message::Batches(_))));
         queue.push_high_watermark(partition(0), high_watermark(4));
         assert_eq!(next(&mut queue, due), Err(due + HIGH_WATERMARK_WAIT_MAX));
+        queue.expedite_high_watermarks();
+        assert_eq!(next(&mut queue, due), watermarks(vec![high_watermark(4)]));
     }
 
     #[test]

@@ -71,6 +71,26 @@ pub(crate) fn is_reachable(client: &Client, image: &Image, node: NodeId) -> bool
         .is_some_and(|broker| !broker.fenced && has_listener(client, broker))
 }
 
+/// The brokers in `rack` to which a consumer can be redirected. Older versions keep serving consumers after they fall
+/// out of sync, so there are no redirects until the cluster is upgraded.
+pub(crate) fn in_rack(client: &Client, rack: &str) -> Vec<NodeId> {
+    if rack.is_empty() {
+        return Vec::new();
+    }
+    let image = client.image();
+    if !image.has_operations() {
+        return Vec::new();
+    }
+    let nearby = image
+        .brokers()
+        .iter()
+        .filter(|(_, broker)| broker.rack.as_deref() == Some(rack));
+    nearby
+        .map(|(&node, _)| node)
+        .filter(|&node| is_reachable(client, &image, node))
+        .collect()
+}
+
 /// Every broker serves clients that run inside nodes.
 fn has_listener(client: &Client, broker: &BrokerState) -> bool {
     client.listener.is_inside || broker.listener(&client.listener.name).is_some()

@@ -23,6 +23,7 @@ use crate::net::request::{Answer, Request};
 use crate::net::{Exhausted, Hold};
 use crate::topics::{self, TopicKey};
 
+use super::brokers;
 use super::fetch_response::{Part, refuse, refuse_session, write};
 use super::limits::check_partitions;
 
@@ -71,11 +72,8 @@ pub(crate) async fn answer(client: &Client, request: &Request) -> Answer {
             min_bytes: limits.min_bytes,
             max_bytes: limits.max_bytes,
             isolation: limits.isolation,
-            followers: if request.version >= FOLLOWER_READS_FROM {
-                FollowerReads::Allowed
-            } else {
-                FollowerReads::Refused
-            },
+            followers: follower_reads(request.version, fetch.rack_id),
+            nearby: brokers::in_rack(client, fetch.rack_id),
         })
         .await;
     let mut fetched = fetched.into_iter();
@@ -88,6 +86,15 @@ pub(crate) async fn answer(client: &Client, request: &Request) -> Answer {
     }
     refuse_withdrawn(client, &asked, &mut parts);
     write(client, request, context, limits.isolation, &asked, parts)
+}
+
+/// A consumer with a rack stays with a follower until it gets an error, so a stale follower must refuse it.
+fn follower_reads(version: i16, rack: &str) -> FollowerReads {
+    match (version, rack) {
+        (..FOLLOWER_READS_FROM, _) => FollowerReads::Refused,
+        (_, "") => FollowerReads::Allowed,
+        _ => FollowerReads::InSync,
+    }
 }
 
 /// Finds out what the request asks for: what it lists, or all partitions of its session.

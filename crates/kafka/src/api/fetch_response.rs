@@ -110,7 +110,9 @@ fn found(data: &PartitionData, isolation: Isolation) -> Found {
             },
         },
         any_records: data.records.as_ref().is_some_and(|records| !records.is_empty()),
-        urgent: data.error_code != ErrorCode::None.code() || data.diverging_epoch != EpochEndOffset::default(),
+        urgent: data.error_code != ErrorCode::None.code()
+            || data.diverging_epoch != EpochEndOffset::default()
+            || data.preferred_read_replica >= 0,
     }
 }
 
@@ -161,6 +163,7 @@ fn fetched_data(index: i32, mut fetched: FetchedData, isolation: Isolation) -> P
             Isolation::ReadUncommitted => None,
             Isolation::ReadCommitted => Some(fetched.aborted.iter().map(aborted).collect()),
         },
+        preferred_read_replica: fetched.preferred_replica.map_or(-1, |node| node.0),
         records: Some(joined(fetched.records)),
         ..Default::default()
     }

@@ -220,6 +220,9 @@ settings! {
     http_names: Vec<String> = Vec::new(), "", "text", |_| true;
     /// This node's rack. The replicas of a partition are spread across racks.
     rack: Option<String> = None, "", "text", |_| true;
+    /// If set, leaders redirect consumers to an in-sync follower whose rack matches the consumer's client.rack.
+    replica_selector_class: Option<String> = None, "", "org.apache.kafka.common.replica.RackAwareReplicaSelector",
+        |class| class.as_deref().is_none_or(|class| class == klamm_kafka_settings::RACK_AWARE_SELECTOR);
     /// The node warns when free disk space falls below this value. Capped at a fifth of the disk.
     disk_low_bytes: u64 = 5 << 30, "bytes", "0 or more", |_| true;
     /// The node rejects producers while free disk space is below this value. Capped at a tenth of the disk.

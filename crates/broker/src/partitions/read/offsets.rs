@@ -7,7 +7,7 @@ use klamm_partition::chain;
 use klamm_replication::ReadFrom;
 use klamm_types::{LeaderEpoch, Offset, Timestamp, TopicPartition};
 
-use crate::api::{ActiveProducer, EpochEnd, FollowerReads, ListedOffset, OffsetSpec, PartitionError, PartitionStatus};
+use crate::api::{ActiveProducer, EpochEnd, ListedOffset, OffsetSpec, PartitionError, PartitionStatus};
 use crate::partitions::read::records::judge;
 use crate::partitions::state::command::{Command, EpochEndCommand, ListOffsetCommand};
 use crate::partitions::state::context::Context;
@@ -46,10 +46,7 @@ pub(crate) fn list_offset(slots: &mut Slots, ctx: &mut Context, command: ListOff
 /// Answers requests that need no search in the log; returns `None` for the others.
 fn known_offset(hosted: &Hosted, command: &ListOffsetCommand) -> Result<Option<ListedOffset>, PartitionError> {
     let request = &command.request;
-    let from = match request.followers {
-        FollowerReads::Allowed => ReadFrom::AnyReplica,
-        FollowerReads::Refused => ReadFrom::Leader,
-    };
+    let from = request.followers.into();
     let isolation = request.isolation;
     hosted.check_read(request.current_leader_epoch, from, isolation)?;
     let at = |offset, leader_epoch| {

@@ -4,7 +4,7 @@
 
 use klamm_log::{AbortedLookup, BatchBytes, ColdRead, ForClient, Log, Read, ReadError};
 use klamm_partition::chain;
-use klamm_replication::{Event, Isolation};
+use klamm_replication::{Event, Isolation, Role};
 use klamm_types::{ErrorCode, LeaderEpoch, Offset, TopicPartition};
 
 use crate::api::{FetchPartition, FetchedData, PartitionError};
@@ -139,8 +139,12 @@ fn read_part(
 ) -> Result<Option<ColdPart>, Refusal> {
     let bound = hosted.check_read(part.wanted.current_leader_epoch, terms.from, terms.isolation)?;
     let offset = part.wanted.fetch_offset;
+    if hosted.replica.defers_to_leader(offset, terms.from) {
+        return Err(hosted.error(ErrorCode::NotLeaderOrFollower).into());
+    }
     part.seen = bound.max(offset);
-    let data = FetchedData {
+    part.is_follower = matches!(hosted.replica.role(), Role::Follower { .. });
+    let mut data = FetchedData {
         high_watermark: hosted.replica.high_watermark(),
         last_stable_offset: hosted.replica.last_stable_offset(),
         log_start_offset: hosted.replica.log_start(),
@@ -152,8 +156,10 @@ fn read_part(
             .replica
             .check_fetch_offset(offset)
             .map_err(|code| hosted.error(code))?;
+        data.preferred_replica = hosted.replica.preferred_read_replica(&terms.nearby, offset);
     }
-    if data.diverging.is_some() || offset >= bound || (budget.bytes == 0 && !budget.is_untouched) {
+    let omits_records = data.diverging.is_some() || data.preferred_replica.is_some();
+    if omits_records || offset >= bound || (budget.bytes == 0 && !budget.is_untouched) {
         part.result = Some(Ok(data));
         return Ok(None);
     }

@@ -47,7 +47,7 @@ pub(crate) fn refuse_unknown(pair: &FollowerPair, partition: TopicPartition, sub
         .put(|queue| queue.push_answer(partition, convert::to_answer(key, &answer)));
 }
 
-pub(crate) fn push_high_watermark(hosted: &Hosted, news: PushHighWatermark) {
+pub(crate) fn push_high_watermark(ctx: &Context, hosted: &Hosted, news: PushHighWatermark) {
     let Some(pair) = hosted.follower(news.follower, news.subscription) else {
         return;
     };
@@ -57,8 +57,12 @@ pub(crate) fn push_high_watermark(hosted: &Hosted, news: PushHighWatermark) {
         log_start: news.log_start,
     };
     let message = convert::to_high_watermark(key, bounds);
-    pair.outbox(news.lane)
-        .put(|queue| queue.push_high_watermark(hosted.id, message));
+    pair.outbox(news.lane).put(|queue| {
+        queue.push_high_watermark(hosted.id, message);
+        if ctx.shared.config.redirects_consumers {
+            queue.expedite_high_watermarks();
+        }
+    });
 }
 
 /// Subscribes to a leader, over new streams if there are none. Returns `StreamLost` if no stream is available now.

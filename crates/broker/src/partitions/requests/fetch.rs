@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::Poll;
 
 use futures_util::FutureExt as _;
-use klamm_replication::{ReadFrom, RequestId};
+use klamm_replication::RequestId;
 use tokio::sync::oneshot;
 
-use crate::api::{FetchPartition, FetchRequest, FetchedPartition, FollowerReads};
+use crate::api::{FetchPartition, FetchRequest, FetchedPartition};
 use crate::partitions::Partitions;
 use crate::partitions::state::command::Command;
 use crate::partitions::state::fetches::{Fetch, FetchPart, FetchTerms, size_of};
@@ -19,14 +19,18 @@ use crate::partitions::state::workers::Workers;
 static NEXT_FETCH: AtomicU64 = AtomicU64::new(1);
 
 impl Partitions {
-    /// Reads from several partitions. Returns at once if `min_bytes` are available, a partition reports an error or a
-    /// diverging epoch, or no wait is allowed; otherwise when enough data has arrived or `max_wait` is over. Results
-    /// have the order of the request.
+    /// Reads from several partitions. Returns at once if `min_bytes` are available, a partition reports an error, a
+    /// redirect or a diverging epoch, or no wait is allowed; otherwise when enough data has arrived or `max_wait` is
+    /// over. Results have the order of the request.
     pub async fn fetch(&self, request: FetchRequest) -> Vec<FetchedPartition> {
         let terms = FetchTerms {
             id: RequestId(NEXT_FETCH.fetch_add(1, Ordering::Relaxed)),
             isolation: request.isolation,
-            from: read_from(request.followers),
+            from: request.followers.into(),
+            nearby: match self.shared.config.redirects_consumers {
+                true => request.nearby,
+                false => Vec::new(),
+            },
             min_bytes: request.min_bytes,
             max_bytes: request.max_bytes,
             deadline: self.shared.clock.moment() + request.max_wait,
@@ -66,6 +70,7 @@ impl<'a> Pending<'a> {
                 wanted,
                 result: None,
                 seen: wanted.fetch_offset,
+                is_follower: false,
             };
             by_worker.entry(workers.owner(wanted.partition)).or_default().push(part);
         }
@@ -121,13 +126,6 @@ impl<'a> Pending<'a> {
 impl Drop for Pending<'_> {
     fn drop(&mut self) {
         self.end_waits();
-    }
-}
-
-fn read_from(followers: FollowerReads) -> ReadFrom {
-    match followers {
-        FollowerReads::Allowed => ReadFrom::AnyReplica,
-        FollowerReads::Refused => ReadFrom::Leader,
     }
 }
 

@@ -17,6 +17,8 @@ pub struct PartitionsConfig {
     pub node: NodeId,
     /// Where the partitions' directories are.
     pub data_dir: PathBuf,
+    /// Whether leaders redirect consumers to a follower in the consumer's rack.
+    pub redirects_consumers: bool,
     pub flush_threads: usize,
     /// The size of a worker's journal; 0: none.
     pub journal_bytes: u64,

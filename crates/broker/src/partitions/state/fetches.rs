@@ -8,7 +8,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use klamm_replication::{Isolation, ReadFrom, RequestId};
 use klamm_trace::Parent;
-use klamm_types::{Moment, Offset};
+use klamm_types::{Moment, NodeId, Offset};
 use tokio::sync::oneshot;
 
 use crate::api::{FetchPartition, FetchedData, PartitionError};
@@ -19,6 +19,8 @@ pub(crate) struct FetchTerms {
     pub id: RequestId,
     pub isolation: Isolation,
     pub from: ReadFrom,
+    /// The brokers to which the consumer may be redirected.
+    pub nearby: Vec<NodeId>,
     pub min_bytes: usize,
     pub max_bytes: usize,
     pub deadline: Moment,
@@ -50,6 +52,8 @@ pub(crate) struct FetchPart {
     pub result: Option<Result<FetchedData, PartitionError>>,
     /// The result can grow once records beyond this offset are readable.
     pub seen: Offset,
+    /// Whether this broker was a follower when it read the partition.
+    pub is_follower: bool,
 }
 
 /// The next step of a fetch.
@@ -69,7 +73,7 @@ impl Fetch {
                 None => return Next::Read,
                 Some(Err(_)) => is_urgent = true,
                 Some(Ok(data)) => {
-                    is_urgent |= data.diverging.is_some();
+                    is_urgent |= data.diverging.is_some() || data.preferred_replica.is_some();
                     bytes += size_of(data);
                 }
             }

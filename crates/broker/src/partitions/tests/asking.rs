@@ -51,6 +51,7 @@ pub fn fetch_request(at: TopicPartition, offset: i64, max_wait: Duration) -> Fet
         max_bytes: 1 << 20,
         isolation: Isolation::ReadUncommitted,
         followers: FollowerReads::Allowed,
+        nearby: Vec::new(),
     }
 }
 

@@ -185,6 +185,7 @@ impl Node {
             flush_threads: 2,
             journal_bytes: storage.journal_bytes,
             catch_up_disk_percent: 50,
+            redirects_consumers: false,
             catch_up_bytes_per_second: 100 << 20,
             compaction_bytes_per_second: 100 << 20,
             background_threads: 2,

@@ -91,7 +91,7 @@ fn perform(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, effect: Effect
 
         Effect::AnswerSubscribe(answer) => subscriptions::answer(hosted, answer),
         Effect::Push(push) => return push::start(ctx, hosted, log, push),
-        Effect::PushHighWatermark(news) => subscriptions::push_high_watermark(hosted, news),
+        Effect::PushHighWatermark(news) => subscriptions::push_high_watermark(ctx, hosted, news),
         Effect::SubscribeTo(to) => return subscriptions::subscribe(ctx, hosted, to),
         Effect::AcknowledgeToLeader(acknowledge) => subscriptions::acknowledge(hosted, acknowledge),
         Effect::UnsubscribeFrom(from) => subscriptions::unsubscribe(hosted, from),

@@ -15,7 +15,7 @@ use klamm_replication::{Event, event};
 use super::Worker;
 use crate::partitions::read::records::{self, ColdPart};
 use crate::partitions::state::command::Command;
-use crate::partitions::state::fetches::{Fetch, Next};
+use crate::partitions::state::fetches::{Fetch, Next, size_of};
 use crate::partitions::state::hosted::Slot;
 use crate::partitions::state::shared::Shared;
 
@@ -107,6 +107,13 @@ impl Worker {
 
 fn reply(shared: &Shared, fetch: Fetch) {
     shared.metrics.fetched_bytes.add(fetch.counted_bytes as u64);
+    for part in &fetch.parts {
+        match &part.result {
+            Some(Ok(data)) if data.preferred_replica.is_some() => shared.metrics.fetch_redirects.add(1),
+            Some(Ok(data)) if part.is_follower => shared.metrics.follower_fetched_bytes.add(size_of(data) as u64),
+            _ => {}
+        }
+    }
     // The client may have disconnected.
     let _ = fetch.reply.send(fetch.parts);
 }
