@@ -4,22 +4,26 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use klamm_metadata::config::BrokerOverrides;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Counts open connections. Listeners that share this value share the limits.
 #[derive(Debug)]
 pub struct ConnectionLimit {
-    all: Arc<Semaphore>,
+    max: usize,
     per_address_max: usize,
-    /// Addresses with open connections. Empty if their number is not limited.
-    addresses: Mutex<BTreeMap<IpAddr, usize>>,
+    open: Mutex<Open>,
+}
+
+#[derive(Debug, Default)]
+struct Open {
+    all: usize,
+    addresses: BTreeMap<IpAddr, usize>,
 }
 
 /// Admits one connection. Dropping the permit releases it.
 #[derive(Debug)]
 pub struct ConnectionPermit {
-    _permit: OwnedSemaphorePermit,
     limit: Arc<ConnectionLimit>,
     address: IpAddr,
 }
@@ -27,26 +31,30 @@ pub struct ConnectionPermit {
 impl ConnectionLimit {
     pub fn new(max: usize, per_address_max: usize) -> Arc<ConnectionLimit> {
         Arc::new(ConnectionLimit {
-            all: Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS))),
+            max,
             per_address_max,
-            addresses: Mutex::default(),
+            open: Mutex::default(),
         })
     }
 
     /// `None` if there are too many connections already.
     pub fn take(self: &Arc<ConnectionLimit>, address: IpAddr) -> Option<ConnectionPermit> {
-        let permit = self.all.clone().try_acquire_owned().ok()?;
+        self.take_with(address, &BrokerOverrides::default())
+    }
+
+    /// Like [`take`](Self::take), but limits that were set at run time take precedence.
+    pub fn take_with(self: &Arc<Self>, address: IpAddr, overrides: &BrokerOverrides) -> Option<ConnectionPermit> {
         let address = address.to_canonical();
-        if self.per_address_max < usize::MAX {
-            let mut addresses = self.addresses.lock();
-            let open = addresses.get(&address).copied().unwrap_or_default();
-            if open >= self.per_address_max {
-                return None;
-            }
-            addresses.insert(address, open + 1);
+        let mut open = self.open.lock();
+        let from_address = open.addresses.get(&address).copied().unwrap_or_default();
+        if open.all >= overrides.connections_max.unwrap_or(self.max)
+            || from_address >= overrides.connections_per_address_max.unwrap_or(self.per_address_max)
+        {
+            return None;
         }
+        open.all += 1;
+        open.addresses.insert(address, from_address + 1);
         Some(ConnectionPermit {
-            _permit: permit,
             limit: self.clone(),
             address,
         })
@@ -55,10 +63,8 @@ impl ConnectionLimit {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        if self.limit.per_address_max == usize::MAX {
-            return;
-        }
-        let mut addresses = self.limit.addresses.lock();
+        let Open { all, addresses } = &mut *self.limit.open.lock();
+        *all -= 1;
         match addresses.get_mut(&self.address) {
             Some(open) if *open > 1 => *open -= 1,
             _ => drop(addresses.remove(&self.address)),
@@ -79,8 +85,13 @@ mod tests {
         assert!(limit.take(one).is_none(), "two from one address");
         let third = limit.take(other).unwrap();
         assert!(limit.take(other).is_none(), "three in all");
+        let raised = BrokerOverrides {
+            connections_max: Some(4),
+            ..BrokerOverrides::default()
+        };
+        assert!(limit.take_with(other, &raised).is_some());
         drop((first, third));
-        assert_eq!(limit.addresses.lock().len(), 1);
+        assert_eq!(limit.open.lock().addresses.len(), 1);
         assert!(limit.take(one).is_some());
     }
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use klamm_http::metrics;
-use klamm_metadata::config::{CLUSTER_SETTINGS, GROUP_SETTINGS, Kind, TOPIC_SETTINGS};
+use klamm_metadata::config::{BROKER_SETTINGS, CLUSTER_SETTINGS, GROUP_SETTINGS, Kind, TOPIC_SETTINGS};
 use klamm_node::config::SETTINGS;
 
 /// Compares the table that begins with `head` with `rows`. If `KLAMM_WRITE_DOCS` is set, writes the page instead.
@@ -48,10 +48,11 @@ fn cell(text: &str) -> String {
     text.trim().replace('|', "\\|")
 }
 
-/// One test for all four tables, because they are in the same file.
+/// One test for all tables, because they are in the same file.
 #[test]
 fn the_page_lists_every_setting() {
     settings_of_nodes();
+    settings_of_brokers();
     settings_of_topics();
     settings_of_the_cluster();
     settings_of_groups();
@@ -73,6 +74,23 @@ fn settings_of_nodes() {
         };
         let (key, accepted, text) = (setting.key, cell(setting.bounds), cell(setting.text));
         format!("| `{key}` | {default} | {accepted} | {text} |\n")
+    });
+    has_table(PAGE, head, rows.collect());
+}
+
+fn settings_of_brokers() {
+    let head = "| setting of a broker | accepted | what it does |\n| --- | --- | --- |\n";
+    let rows = BROKER_SETTINGS.iter().map(|setting| {
+        let text = setting.node_name.map_or(setting.doc.to_owned(), |name| {
+            let key = name.replace('.', "_");
+            assert!(SETTINGS.iter().any(|own| own.key == key), "nodes have no setting {key}");
+            format!("Overrides `{key}`.")
+        });
+        format!(
+            "| `{}` | {} | {text} |\n",
+            setting.name,
+            setting.bounds.accepted(setting.kind)
+        )
     });
     has_table(PAGE, head, rows.collect());
 }

@@ -58,7 +58,7 @@ pub fn run(args: Args) -> Result<ExitCode, Failure> {
     }
     let loaded = args.settings.load()?;
     let config = &loaded.config;
-    logging::start(&config.log_level, &config.log_format)?;
+    let log = logging::start(&config.log_level, &config.log_format)?;
     announce::remarks(&loaded);
     if args.dev_faults {
         crate::dev::obey()?;
@@ -81,7 +81,7 @@ pub fn run(args: Args) -> Result<ExitCode, Failure> {
         console: console.handle().clone(),
     };
     let addresses = bound_addresses(config);
-    let outcome = control.block_on(serve(loaded, &control, &data_threads(&data)?, http_threads));
+    let outcome = control.block_on(serve(loaded, &control, &data_threads(&data)?, http_threads, log));
     let others = data.into_iter().chain(http).chain([console]);
     others.for_each(Runtime::shutdown_background);
     control.shutdown_background();
@@ -152,8 +152,10 @@ async fn serve(
     control: &Runtime,
     data: &DataThreads,
     http_threads: HttpThreads,
+    log: logging::Log,
 ) -> Result<ExitCode, Failure> {
     let config = loaded.config;
+    let id = klamm_types::NodeId(config.node_id);
     let announced_id = loaded.is_translated.then_some(config.node_id);
     let mut stop = crate::runtime::stop_signals()?;
     let http = bind(&config.http_bind).await?;
@@ -191,6 +193,8 @@ async fn serve(
         front_end = Some(serving);
         node.set_clients(Clients::Served);
     }
+    let loggers = front_end.as_ref().map(klamm_kafka::Server::logger_levels);
+    tokio::spawn(log.follow(node.clone(), id, loggers));
     let end = match early {
         Some(end) => end,
         None => announce_until_end(&node, announced_id, &mut stop).await,

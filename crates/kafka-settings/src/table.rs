@@ -137,7 +137,8 @@ pub const TABLE: &[(Class, &str)] = &[
          max.connections.per.ip.overrides"),
     (Refused("Klamm lacks this feature; remove the setting to run without it", &["false"]),
         "remote.log.storage.system.enable transaction.two.phase.commit.enable group.share.enable \
-         zookeeper.metadata.migration.enable cordoned.log.dirs"),
+         zookeeper.metadata.migration.enable"),
+    (Refused("set it while the broker runs, with klamm config alter --broker ID", &[]), "cordoned.log.dirs"),
     (Refused("compaction is always on; change the topics' cleanup.policy instead", &["true"]), "log.cleaner.enable"),
 ];
 

@@ -7,17 +7,20 @@ use std::time::{Duration, Instant};
 use klamm_broker::backend::{Backend, Groups, LocalNode, Metadata, Producers, Quorum, Records, Transactions};
 use klamm_broker::connection_limit::ConnectionLimit;
 use klamm_metadata::Image;
+use klamm_metadata::config::BrokerOverrides;
 use klamm_security::sasl::token::TOKEN_BYTES_MAX;
 use klamm_security::{Principal, SecurityProtocol};
 use klamm_trace::Tracer;
 use klamm_types::Moment;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use crate::api::metadata::AutoCreate;
 use crate::audit::Audit;
 use crate::failed_logins::FailedLogins;
 use crate::fetch_sessions::{Limits, Sessions};
 use crate::log_limit::LogLimit;
+use crate::loggers::LoggerLevels;
 use crate::metrics::Metrics;
 use crate::net::{Budget, TokenKeys};
 use crate::passwords::Passwords;
@@ -54,6 +57,7 @@ pub(crate) struct Shared {
     pub login_log: LogLimit,
     pub limit_log: LogLimit,
     pub audit: Audit,
+    pub logger_levels: watch::Sender<LoggerLevels>,
     failed_logins: Mutex<FailedLogins>,
     fetch_sessions: Mutex<Sessions>,
     started: Instant,
@@ -85,6 +89,7 @@ impl Shared {
             login_log: LogLimit::default(),
             limit_log: LogLimit::default(),
             audit: Audit::default(),
+            logger_levels: watch::Sender::default(),
             failed_logins: Mutex::default(),
             fetch_sessions: Mutex::new(Sessions::new(limits)),
             started: Instant::now(),
@@ -98,6 +103,11 @@ impl Shared {
         let decided = decide(&mut sessions, now);
         *self.metrics.fetch_sessions.lock() = sessions.counts();
         decided
+    }
+
+    /// The node settings that were changed at run time.
+    pub fn overrides(&self) -> BrokerOverrides {
+        self.backend.image().broker_overrides(self.backend.node_id())
     }
 
     /// Counts a login that failed, and returns how long its answer must wait.
@@ -130,6 +140,8 @@ pub(crate) struct Client {
     pub local: SocketAddr,
     /// The client's address.
     pub peer: SocketAddr,
+    /// The idle timeout that was in effect when the client connected.
+    pub idle_max: Duration,
     pub session: Session,
     pub refused_batches: Mutex<RefusedBatches>,
 }

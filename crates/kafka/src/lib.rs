@@ -19,6 +19,7 @@ mod dispatch;
 mod failed_logins;
 mod fetch_sessions;
 mod log_limit;
+mod loggers;
 mod logins;
 mod metrics;
 mod net;
@@ -30,6 +31,7 @@ mod topics;
 
 pub use access::{Access, Resource};
 pub use log_limit::LogLimit;
+pub use loggers::LoggerLevels;
 pub use logins::Logins;
 pub use metrics::Metrics;
 pub use net::{BindError, Bound, BoundListener, Server, certified};

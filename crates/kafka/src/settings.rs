@@ -1,5 +1,5 @@
-//! Settings of the front end: listeners and limits. They don't change after the start, and nothing here reads a file or
-//! an environment variable.
+//! Settings of the front end: listeners and limits. The metadata can override the connection limits. Nothing here
+//! reads a file or an environment variable.
 
 use std::path::PathBuf;
 use std::time::Duration;

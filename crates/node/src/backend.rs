@@ -46,6 +46,28 @@ pub(crate) struct NodeBackend {
     pub tracer: Tracer,
 }
 
+impl NodeBackend {
+    fn data_directory(&self) -> String {
+        let path = &self.config.data_dir;
+        std::path::absolute(path).as_ref().unwrap_or(path).display().to_string()
+    }
+
+    /// The node settings that tools look up under Kafka's names.
+    fn kafka_aliases(&self) -> [NodeSetting; 2] {
+        let alias = |name: &str, value, own: &str| NodeSetting {
+            name: name.to_owned(),
+            value,
+            default: None,
+            kind: SettingKind::String,
+            documentation: format!("Kafka's name for {own}."),
+        };
+        [
+            alias("broker.rack", self.config.rack.clone(), "rack"),
+            alias("log.dirs", Some(self.data_directory()), "data_dir"),
+        ]
+    }
+}
+
 impl Backend for NodeBackend {}
 
 impl LocalNode for NodeBackend {
@@ -85,13 +107,13 @@ impl LocalNode for NodeBackend {
                 },
                 documentation: setting.text.trim().to_owned(),
             })
+            .chain(self.kafka_aliases())
             .collect()
     }
 
     fn describe_data_directory(&self) -> BoxFuture<'static, DataDirectory> {
         let partitions = self.partitions.clone();
-        let path = &self.config.data_dir;
-        let path = std::path::absolute(path).unwrap_or_else(|_| path.clone());
+        let path = self.data_directory();
         async move {
             let statuses = partitions.statuses().await;
             let replicas = statuses.iter().map(|status| StoredReplica {
@@ -100,7 +122,7 @@ impl LocalNode for NodeBackend {
             });
             let room = partitions.room();
             DataDirectory {
-                path: path.display().to_string(),
+                path,
                 total_bytes: Some(room.capacity),
                 usable_bytes: Some(room.available),
                 replicas: replicas.collect(),

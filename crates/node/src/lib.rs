@@ -143,6 +143,11 @@ impl Node {
         self.published.image()
     }
 
+    /// Changes whenever [`Node::image`] does.
+    pub fn image_changes(&self) -> tokio::sync::watch::Receiver<u64> {
+        self.published.watch()
+    }
+
     /// Records whether the program accepts clients, for readiness. Until the first call, it counts as accepting them.
     pub fn set_clients(&self, clients: Clients) {
         self.clients.send_replace(clients);

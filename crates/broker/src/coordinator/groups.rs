@@ -8,7 +8,7 @@ use klamm_coordinator::serving::Unwritable;
 use klamm_coordinator::{Change, Serving, Settings, Shard, Topics, TopicsAge, history};
 use klamm_metadata::Image;
 use klamm_metadata::access::AccessRules;
-use klamm_metadata::config::GroupConfig;
+use klamm_metadata::config::{BrokerOverrides, GroupConfig};
 use klamm_metadata::image::Topic;
 use klamm_types::{LeaderEpoch, NodeId, TopicId};
 use tokio::sync::watch;
@@ -134,6 +134,8 @@ impl Kind for Groups {
 /// The metadata that the shards have been given.
 #[derive(Default)]
 pub(super) struct Seen {
+    node: NodeId,
+    overrides: BrokerOverrides,
     topics: BTreeMap<TopicId, Arc<Topic>>,
     /// A partition is in the racks of its brokers.
     racks: BTreeMap<NodeId, String>,
@@ -143,6 +145,13 @@ pub(super) struct Seen {
 }
 
 impl Seen {
+    pub fn new(node: NodeId) -> Seen {
+        Seen {
+            node,
+            ..Seen::default()
+        }
+    }
+
     /// Whether a topic, a broker's rack, a setting or an access rule has changed. A topic that did not change between
     /// two images is the same allocation in both.
     pub fn has_news(&self, image: &Image) -> bool {
@@ -152,6 +161,7 @@ impl Seen {
             || *image.shared_access() != self.access
             || !pairs.all(|(one, other)| Arc::ptr_eq(one, other))
             || !racks(image).eq(self.racks.iter().map(|(node, rack)| (*node, rack.as_str())))
+            || self.overrides != image.broker_overrides(self.node)
             || self.cluster_settings != Some(cluster_settings(image))
             || !image
                 .group_configs()
@@ -161,6 +171,7 @@ impl Seen {
     fn see(&mut self, image: &Image) {
         self.topics = image.topics().clone();
         self.racks = racks(image).map(|(node, rack)| (node, rack.to_owned())).collect();
+        self.overrides = image.broker_overrides(self.node);
         self.access = Arc::clone(image.shared_access());
         self.cluster_settings = Some(cluster_settings(image));
         let groups = image.group_configs();
@@ -174,7 +185,7 @@ impl Seen {
         let mut settings = Settings {
             initial_rebalance_delay: Duration::from_millis(u64::try_from(delay).unwrap_or(0)),
             groups_max,
-            ..inner.config.groups.clone()
+            ..overridden(&inner.config.groups, &self.overrides)
         };
         let own = self.groups.iter();
         settings.own = own
@@ -205,6 +216,19 @@ fn cluster_settings(image: &Image) -> (i32, usize, usize) {
         config.max_groups.div_ceil(shards(OFFSETS_TOPIC)),
         config.max_transactional_ids.div_ceil(shards(TRANSACTIONS_TOPIC)),
     )
+}
+
+/// The node's settings after the changes that were made at run time.
+fn overridden(node: &Settings, set: &BrokerOverrides) -> Settings {
+    Settings {
+        members_max: set.group_members_max.unwrap_or(node.members_max),
+        consumer_members_max: set.group_consumer_members_max.unwrap_or(node.consumer_members_max),
+        session_timeout_min: set.group_session_timeout_min.unwrap_or(node.session_timeout_min),
+        session_timeout_max: set.group_session_timeout_max.unwrap_or(node.session_timeout_max),
+        offset_metadata_bytes_max: set.offset_metadata_bytes_max.unwrap_or(node.offset_metadata_bytes_max),
+        offsets_retention: set.offsets_retention.unwrap_or(node.offsets_retention),
+        ..node.clone()
+    }
 }
 
 /// The node's settings, with the group's own in their place. A heartbeat interval that is set for a group also applies

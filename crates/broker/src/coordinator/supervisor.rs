@@ -16,7 +16,7 @@ pub(super) async fn run(inner: Weak<Inner>) {
     let Some(strong) = inner.upgrade() else { return };
     let (mut published, mut roles) = (strong.published.watch(), strong.partitions.roles_changed());
     let mut stopping = strong.stopping.subscribe();
-    let mut seen = Seen::default();
+    let mut seen = Seen::new(strong.node);
     let (surroundings, watched) = watch::channel(seen.look(&strong));
     let (ended, mut endings) = mpsc::unbounded_channel();
     drop(strong);

@@ -57,6 +57,11 @@ impl BackgroundPace {
         }
     }
 
+    /// Changes the highest pace.
+    pub fn set_rate(&mut self, bytes_per_second: u64) {
+        self.bytes_per_second = bytes_per_second;
+    }
+
     /// Whether a write of this length matters here. The caller asks before it locks anything.
     pub fn is_held_up(write: Duration) -> bool {
         write >= HELD_UP_MIN

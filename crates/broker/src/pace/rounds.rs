@@ -34,6 +34,11 @@ impl<J> Rounds<J> {
         }
     }
 
+    /// Changes the share of time, from the next pause on.
+    pub fn set_percent(&mut self, percent: u32) {
+        self.percent = percent.clamp(1, 100);
+    }
+
     /// Adds a job. Returns the jobs to run now.
     #[must_use]
     pub fn add(&mut self, job: J, now: Instant) -> Vec<J> {

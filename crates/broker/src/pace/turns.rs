@@ -37,6 +37,11 @@ impl<T> Turns<T> {
         }
     }
 
+    /// Changes the rate for later turns.
+    pub fn set_rate(&mut self, bytes_per_second: u64) {
+        self.bytes_per_second = bytes_per_second;
+    }
+
     /// Adds `who`, which waits for a turn of `bytes`.
     #[must_use]
     pub fn add(&mut self, who: T, bytes: u64, now: Instant) -> Due<T> {

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use klamm_client::admin::{Admin, AdminError, AlterConfig, ConfigEntry, ConfigResource, ConfigSource};
+use klamm_metadata::config::CORDONED_LOG_DIRS;
 use klamm_types::NodeId;
 use serde_json::json;
 
@@ -14,7 +15,7 @@ use crate::server::SettingsArgs;
 
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// Show every setting with its value and where the value comes from.
+    /// Show every setting with its value and source, and whether changing it on a broker needs a restart.
     Describe {
         #[command(flatten)]
         whose: Whose,
@@ -25,7 +26,7 @@ pub enum Command {
         #[arg(long, hide = true)]
         all: bool,
     },
-    /// Change settings.
+    /// Change settings without a restart.
     Alter {
         #[command(flatten)]
         whose: Whose,
@@ -117,12 +118,12 @@ async fn read_cluster(admin: &Admin) -> Result<Vec<ConfigEntry>, AdminError> {
         }
     }
     let mut entries = outcome?;
-    entries.retain(|entry| !entry.read_only);
+    entries.retain(|entry| !entry.read_only && entry.name != CORDONED_LOG_DIRS);
     for entry in entries.iter_mut().filter(|entry| entry.source == ConfigSource::Broker) {
-        // With Apache Kafka, one broker can differ from the others; show the value for all.
-        if let Some(of_all) = entry.synonyms.iter().find(|one| one.source != ConfigSource::Broker) {
-            (entry.value, entry.source) = (of_all.value.clone(), of_all.source);
-        }
+        // One broker can differ from the others; show the value for all.
+        let of_all = entry.synonyms.iter().find(|one| one.source != ConfigSource::Broker);
+        (entry.value, entry.source) =
+            of_all.map_or((None, ConfigSource::BuiltIn), |one| (one.value.clone(), one.source));
     }
     Ok(entries)
 }
@@ -145,10 +146,13 @@ async fn describe(common: &Common, whose: &Whose, changed: bool) -> Result<(), F
         })
         .collect();
     output::print(common.output, &value, |_| {
-        let mut table = Table::new(&["SETTING", "VALUE", "FROM"]);
+        let columns = if whose.broker.is_some() { 4 } else { 3 };
+        let mut table = Table::new(&["SETTING", "VALUE", "FROM", "NEEDS RESTART"][..columns]);
         for entry in &shown {
             let value = entry.value.clone().unwrap_or_default();
-            table.row(vec![entry.name.clone(), value, source(entry.source).1.to_owned()]);
+            let restart = if entry.read_only { "yes" } else { "no" };
+            let cells = [entry.name.as_str(), &value, source(entry.source).1, restart];
+            table.row(cells.into_iter().take(columns).map(str::to_owned).collect());
         }
         table.to_string()
     })

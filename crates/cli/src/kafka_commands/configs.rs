@@ -17,6 +17,8 @@ use crate::kafka::user::mechanism;
 
 /// The protocol's `DYNAMIC_GROUP_CONFIG`.
 const GROUP_SOURCE: ConfigSource = ConfigSource::Other(8);
+/// The protocol's `DYNAMIC_BROKER_LOGGER_CONFIG`.
+const LOGGER_SOURCE: ConfigSource = ConfigSource::Other(6);
 
 /// Describe and change the settings of topics, brokers and groups, and the passwords of users.
 #[derive(clap::Parser)]
@@ -34,7 +36,7 @@ pub struct Args {
     /// Include inherited and default values.
     #[arg(long)]
     all: bool,
-    /// The kind of entity. Klamm has no quotas, client metrics or broker loggers.
+    /// The kind of entity. Klamm has no quotas or client metrics.
     #[arg(long, group = "kind", value_enum)]
     entity_type: Option<Kind>,
     /// The entity's name or broker id [default with --describe: all entities].
@@ -52,6 +54,9 @@ pub struct Args {
     /// Select the cluster-wide defaults.
     #[arg(long, groups = ["kind", "entity"])]
     broker_defaults: bool,
+    /// Select the loggers of a broker.
+    #[arg(long, groups = ["kind", "entity"])]
+    broker_logger: Option<String>,
     /// Select a group.
     #[arg(long, groups = ["kind", "entity"])]
     group: Option<String>,
@@ -76,6 +81,7 @@ pub struct Args {
 enum Kind {
     Topics,
     Brokers,
+    BrokerLoggers,
     Groups,
     Users,
 }
@@ -85,6 +91,7 @@ impl Kind {
         match self {
             Kind::Topics => "topic",
             Kind::Brokers => "broker",
+            Kind::BrokerLoggers => "broker-logger",
             Kind::Groups => "group",
             Kind::Users => "user",
         }
@@ -105,6 +112,7 @@ impl Args {
         let flags = [
             (Kind::Topics, &self.topic),
             (Kind::Brokers, &self.broker),
+            (Kind::BrokerLoggers, &self.broker_logger),
             (Kind::Groups, &self.group),
             (Kind::Users, &self.user),
         ];
@@ -179,6 +187,7 @@ async fn all_names(admin: &Admin, kind: Kind) -> Result<Vec<String>, Failure> {
             .into_iter()
             .map(|user| user.name)
             .collect(),
+        Kind::BrokerLoggers => return Err(anyhow!("broker-loggers needs a broker id in --entity-name").into()),
         Kind::Brokers => {
             let live = admin
                 .describe_cluster()
@@ -198,11 +207,14 @@ fn resource(kind: Kind, name: &str) -> anyhow::Result<(ConfigResource, ConfigSou
     Ok(match (kind, name) {
         (Kind::Topics, _) => (ConfigResource::Topic(name.to_owned()), ConfigSource::Topic),
         (_, DEFAULTS) => (ConfigResource::ClusterDefaults, ConfigSource::ClusterDefault),
-        _ => {
-            let id = name.parse().with_context(|| format!("{name:?} is not a broker id"))?;
-            (ConfigResource::Broker(NodeId(id)), ConfigSource::Broker)
-        }
+        _ => (ConfigResource::Broker(broker_id(name)?), ConfigSource::Broker),
     })
+}
+
+fn broker_id(name: &str) -> anyhow::Result<NodeId> {
+    name.parse()
+        .map(NodeId)
+        .with_context(|| format!("{name:?} is not a broker id"))
 }
 
 async fn alter(admin: &Admin, kind: Kind, name: &str, added: Properties, deleted: &[&str]) -> Result<(), Failure> {
@@ -217,6 +229,7 @@ async fn alter(admin: &Admin, kind: Kind, name: &str, added: Properties, deleted
         .chain(deleted.iter().map(|&key| AlterConfig::Delete { name: key.to_owned() }))
         .collect();
     match kind {
+        Kind::BrokerLoggers => Ok(admin.alter_loggers(broker_id(name)?, &changes).await?),
         Kind::Groups => Ok(admin.alter_group_configs(name, &changes).await?),
         _ => Ok(admin.alter_configs(&resource(kind, name)?.0, &changes).await?),
     }
@@ -267,6 +280,7 @@ async fn describe_users(admin: &Admin, name: Option<&str>) -> Result<(), Failure
 async fn describe(admin: &Admin, kind: Kind, name: &str, args: &Args) -> Result<(), Failure> {
     let (entries, own) = match kind {
         Kind::Users => return describe_users(admin, Some(name)).await,
+        Kind::BrokerLoggers => (admin.describe_loggers(broker_id(name)?).await, LOGGER_SOURCE),
         Kind::Groups => (admin.describe_group_configs(name).await, GROUP_SOURCE),
         Kind::Topics | Kind::Brokers => {
             let (resource, own) = resource(kind, name)?;

@@ -1,7 +1,15 @@
 //! A node's log: the filter that `log_level` describes, and the output format.
 
+use std::sync::Arc;
+
 use anyhow::Context;
-use tracing_subscriber::EnvFilter;
+use klamm_kafka::LoggerLevels;
+use klamm_metadata::config::LOG_LEVEL;
+use klamm_node::Node;
+use klamm_types::NodeId;
+use tokio::sync::watch;
+use tracing_subscriber::prelude::*;
+use tracing_subscriber::{EnvFilter, Registry, reload};
 
 use crate::output;
 
@@ -13,19 +21,62 @@ const ALIASES: &[(&str, &str)] = &[
     ("klamm_http::people", "klamm_http::routes"),
 ];
 
+/// Changes the filter of the running log.
+pub struct Log {
+    handle: reload::Handle<EnvFilter, Registry>,
+    /// The `log_level` that the node was started with.
+    initial: String,
+}
+
 /// Sets up logging to standard error, as text or JSON. Standard output is for results.
-pub fn start(level: &str, format: &str) -> anyhow::Result<()> {
-    let builder = tracing_subscriber::fmt()
-        .with_env_filter(log_filter(level)?)
-        .with_writer(std::io::stderr);
+pub fn start(level: &str, format: &str) -> anyhow::Result<Log> {
+    let (filter, handle) = reload::Layer::new(log_filter(level)?);
+    let registry = tracing_subscriber::registry().with(filter);
+    let layer = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
     let started = match format {
-        "json" => builder.json().flatten_event(true).try_init(),
-        _ => builder
-            .with_ansi(output::takes_colour(&std::io::stderr()))
-            .with_target(false)
-            .try_init(),
+        "json" => registry.with(layer.json().flatten_event(true)).try_init(),
+        _ => {
+            let coloured = layer.with_ansi(output::takes_colour(&std::io::stderr()));
+            registry.with(coloured.with_target(false)).try_init()
+        }
     };
-    started.map_err(|error| anyhow::anyhow!("starting the log: {error}"))
+    started.context("starting the log")?;
+    Ok(Log {
+        handle,
+        initial: level.to_owned(),
+    })
+}
+
+impl Log {
+    /// Applies `log.level` from the metadata and the levels of the broker's loggers, whenever they change.
+    pub async fn follow(self, node: Arc<Node>, id: NodeId, loggers: Option<watch::Receiver<LoggerLevels>>) {
+        // A client must not be able to switch off the record of its own changes.
+        let is_audited = tracing::enabled!(target: "klamm_audit", tracing::Level::INFO);
+        let audit = if is_audited { ",klamm_audit=info" } else { "" };
+        let mut loggers = loggers.unwrap_or_else(|| watch::Sender::default().subscribe());
+        let mut images = node.image_changes();
+        let mut current = self.initial.clone();
+        loop {
+            let stored: Option<String> = node.image().broker_value(id, LOG_LEVEL);
+            let wanted = loggers.borrow().applied_to(stored.as_ref().unwrap_or(&self.initial));
+            if wanted != current {
+                match self.set(&format!("{wanted}{audit}")) {
+                    Ok(()) => tracing::info!(filter = wanted, "changed the log level"),
+                    Err(error) => tracing::warn!("keeping the log level: {error:#}"),
+                }
+                current = wanted;
+            }
+            tokio::select! {
+                Ok(()) = images.changed() => {}
+                Ok(()) = loggers.changed() => {}
+                else => return,
+            }
+        }
+    }
+
+    fn set(&self, level: &str) -> anyhow::Result<()> {
+        Ok(self.handle.reload(log_filter(level)?)?)
+    }
 }
 
 fn log_filter(level: &str) -> anyhow::Result<EnvFilter> {

@@ -1,7 +1,9 @@
 //! Settings of topics, groups, brokers and the cluster, as people set and read them.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read};
+use std::net::TcpStream;
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
 use klamm_faults::{Member, Roles};
 use serde_json::Value;
@@ -86,6 +88,59 @@ async fn settings_are_shown_with_where_they_come_from() {
         text(&["config", "alter", "--broker", "1", "disk_low_bytes=1"]),
         "disk.low.bytes is read when a node starts",
     );
+}
+
+#[tokio::test]
+async fn broker_settings_take_effect_without_a_restart_and_survive_one() {
+    const PATIENCE: Duration = Duration::from_secs(30);
+    let (mut nodes, _folder) = fleet(vec![Member::new(1, Roles::Both).set("connections_max", 500)]);
+    nodes.start_all().await.unwrap();
+    let bootstrap = nodes.bootstrap();
+    let config = |line: &str| {
+        klamm(
+            &format!("--bootstrap {bootstrap} config {line}")
+                .split(' ')
+                .collect::<Vec<_>>(),
+        )
+    };
+    let described = |name| entry(&config("describe --broker 1 --output json").json(), name);
+    for (change, value, source) in [
+        ("--broker 1 connections_max=300", "300", "broker"),
+        ("--cluster max.connections=400", "300", "broker"),
+        ("--broker 1 --delete max.connections", "400", "cluster"),
+        ("--cluster --delete connections.max", "500", "file"),
+    ] {
+        config(&format!("alter {change}")).good();
+        assert_eq!(described("max.connections"), pair(value, source), "{change}");
+    }
+    let table = config("describe --broker 1").good();
+    let row = |name| table.lines().find(|line| line.starts_with(name)).unwrap().trim_end();
+    assert!(
+        row("log.level").ends_with("no") && row("log.format").ends_with("yes"),
+        "{table}"
+    );
+    let words: Vec<_> = row("leader.replication.throttled.rate").split_whitespace().collect();
+    assert_eq!(words[1..], ["default", "no"], "an unset throttle has no value");
+
+    assert_eq!(config("alter --broker 1 cordoned.log.dirs=/elsewhere").code, 4);
+    config(&format!(
+        "alter --broker 1 cordoned.log.dirs={}/",
+        described("log.dirs").0
+    ))
+    .good();
+
+    config("alter --broker 1 log.level=info,klamm_kafka=debug connections.max.idle.ms=2000").good();
+    let mut idle = TcpStream::connect(&bootstrap).unwrap();
+    idle.set_read_timeout(Some(PATIENCE)).unwrap();
+    assert_eq!(idle.read(&mut [0]).unwrap(), 0, "the broker closes the idle connection");
+    let deadline = Instant::now() + PATIENCE;
+    while !std::fs::read_to_string(nodes.log(1)).unwrap().contains("DEBUG") {
+        assert!(Instant::now() < deadline, "the log has no debug line");
+        config("describe --cluster").good();
+    }
+    nodes.stop(&[1]).await.unwrap();
+    nodes.start_all().await.unwrap();
+    assert_eq!(described("connections.max.idle.ms"), pair("2000", "broker"));
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::net::Reply;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigResource {
     Topic(String),
-    /// One broker's own settings. Requests go to that broker.
+    /// One broker's own settings. Requests go to that broker, or to another one to change a fenced broker's settings.
     Broker(NodeId),
     /// The defaults for all brokers, stored by the cluster.
     ClusterDefaults,
@@ -41,6 +41,14 @@ impl Asked {
             name,
             node,
             shown,
+        }
+    }
+
+    fn loggers(node: NodeId) -> Asked {
+        Asked {
+            kind: 8,
+            shown: format!("the loggers of broker {node}"),
+            ..Asked::of(&ConfigResource::Broker(node))
         }
     }
 
@@ -183,7 +191,30 @@ impl Admin {
     /// # Errors
     /// A setting is unknown, its value is refused (`INVALID_CONFIG`), or the cluster can't be reached.
     pub async fn alter_configs(&self, resource: &ConfigResource, changes: &[AlterConfig]) -> Result<(), AdminError> {
-        self.alter(Asked::of(resource), changes).await
+        let mut asked = Asked::of(resource);
+        if let Some(node) = asked.node
+            && let Ok(cluster) = self.describe_cluster().await
+            && cluster.brokers.iter().any(|broker| broker.id == node && broker.fenced)
+        {
+            asked.node = None;
+        }
+        self.alter(asked, changes).await
+    }
+
+    /// The loggers of a broker, with their levels as values.
+    ///
+    /// # Errors
+    /// The broker can't be reached.
+    pub async fn describe_loggers(&self, broker: NodeId) -> Result<Vec<ConfigEntry>, AdminError> {
+        self.describe(Asked::loggers(broker)).await
+    }
+
+    /// Changes the levels of a broker's loggers until the broker restarts.
+    ///
+    /// # Errors
+    /// A logger or level is unknown (`INVALID_CONFIG`), or the broker can't be reached.
+    pub async fn alter_loggers(&self, broker: NodeId, changes: &[AlterConfig]) -> Result<(), AdminError> {
+        self.alter(Asked::loggers(broker), changes).await
     }
 
     /// All settings of a group, such as `consumer.session.timeout.ms`, whether or not the group exists. Settings of the

@@ -1,17 +1,17 @@
-//! AlterConfigs (33) and IncrementalAlterConfigs (44): change the settings of topics, groups and the cluster (BROKER
-//! with an empty name).
+//! AlterConfigs (33) and IncrementalAlterConfigs (44): change the settings of topics, groups, brokers and the cluster
+//! (BROKER with an empty name).
 //!
-//! The controller decides about them. Changes to a single broker, its loggers or client metrics are not possible, and
-//! this broker explains why.
+//! The controller decides, except about loggers, which belong to this broker alone.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_broker::backend::{NodeSetting, RequestError};
 use klamm_metadata::Image;
 use klamm_metadata::access::Operation;
-use klamm_metadata::config::{cluster_setting, suggest};
+use klamm_metadata::config::{BROKER_SETTINGS, CORDONED_LOG_DIRS, broker_setting, cluster_setting, suggest};
 use klamm_metadata::image::Resource;
 use klamm_metadata_records::requests::{
     self as schema, AlterConfigsResource, AlterConfigsResourceResult, AlterOperation, AlterableConfig,
@@ -31,7 +31,7 @@ use super::describe_configs::{self, ResourceKey};
 
 pub(crate) const TOPIC: i8 = 2;
 pub(crate) const BROKER: i8 = 4;
-pub(super) const BROKER_LOGGER: i8 = 8;
+pub(crate) const BROKER_LOGGER: i8 = 8;
 pub(super) const CLIENT_METRICS: i8 = 16;
 pub(crate) const GROUP: i8 = 32;
 
@@ -39,13 +39,6 @@ pub(crate) const GROUP: i8 = 32;
 const TIMEOUT: Duration = Duration::from_secs(25);
 /// How many resources a request may change, in addition to existing topics.
 const OTHER_RESOURCES_MAX: usize = 10_000;
-
-/// Settings that Kafka's tools change while they move replicas.
-const RATES: &[&str] = &[
-    "follower.replication.throttled.rate",
-    "leader.replication.throttled.rate",
-    "replica.alter.log.dirs.io.max.bytes.per.second",
-];
 
 /// Replaces all settings of a resource. Those that are not in the request go back to their defaults.
 pub(crate) async fn replace(client: &Client, request: &Request) -> Answer {
@@ -102,7 +95,9 @@ fn whole(image: &Image, resource: &alter_configs_request::AlterConfigsResource<'
         (BROKER, "") => image.configs().get(&Resource::ClusterDefaults),
         _ => None,
     };
-    let is_named = |name: &str| resource.configs.iter().any(|config| config.name == name);
+    let is_same =
+        |given: &str, name: &str| given == name || broker_setting(given).is_some_and(|known| known.name == name);
+    let is_named = |name: &str| resource.configs.iter().any(|config| is_same(config.name, name));
     let unnamed = known.iter().flat_map(|set| set.keys()).filter(|name| !is_named(name));
     configs.extend(unnamed.map(|name| change(name, AlterOperation::Delete, None)));
     AlterConfigsResource {
@@ -179,6 +174,9 @@ async fn perform(
                 return Some(outcome(resource, Err(refusal(ErrorCode::PolicyViolation, text))));
             }
         }
+        if kind == BROKER_LOGGER {
+            return Some(outcome(resource, alter_loggers(client, &asked, resource)));
+        }
         answer_here(client, &node, resource).map(|answer| outcome(resource, answer))
     });
     let answered: Vec<Option<AlterConfigsResourceResult>> = answered.collect();
@@ -242,31 +240,66 @@ fn answer_here(
     let name = resource.resource_name.as_str();
     let set = resource.configs.iter();
     let mut set = set.filter(|config| config.operation != i32::from(AlterOperation::Delete));
-    let invalid = |text: &str| Some(Err(refusal(ErrorCode::InvalidRequest, text)));
     match (kind, name) {
-        (BROKER, "") => set.find_map(|config| of_node(node, &config.name)).map(Err),
-        (BROKER | BROKER_LOGGER, _) if name.parse() != Ok(client.local_node().node_id().0) => {
-            let own = client.local_node().node_id();
-            invalid(&format!(
-                "settings of broker {name:?} are not here: this is broker {own}"
-            ))
+        (BROKER, "") => set.find_map(|config| needs_restart(node, &config.name)).map(Err),
+        (BROKER, _) => {
+            let is_local = name.parse() == Ok(client.local_node().node_id().0);
+            let directory = node.iter().find(|setting| is_local && setting.name == "log.dirs");
+            let directory = directory.and_then(|setting| setting.value.as_deref());
+            let refused = |config: &AlterableConfig| {
+                not_for_broker(node, &config.name).or_else(|| wrong_directory(directory, config))
+            };
+            if let Some(error) = set.clone().find_map(refused) {
+                return Some(Err(error));
+            }
+            // Below this level the controller may be too old to know broker settings, and there are none to delete.
+            let text = client.image().lacks_operations("broker settings")?;
+            Some(
+                set.next()
+                    .map_or(Ok(()), |_| Err(refusal(ErrorCode::InvalidRequest, text))),
+            )
         }
-        (BROKER, _) => Some(set.next().map_or(Ok(()), |config| Err(of_broker(node, &config.name)))),
-        (BROKER_LOGGER, _) if set.next().is_some() => {
-            invalid("log levels are read when a node starts: set log_level in the node's own settings")
-        }
-        (CLIENT_METRICS, _) if set.next().is_some() => invalid("brokers do not collect metrics of clients"),
-        (BROKER_LOGGER | CLIENT_METRICS, _) => Some(Ok(())),
+        (CLIENT_METRICS, _) if set.next().is_some() => Some(Err(refusal(
+            ErrorCode::InvalidRequest,
+            "brokers do not collect metrics of clients",
+        ))),
+        (CLIENT_METRICS, _) => Some(Ok(())),
         _ => None,
     }
 }
 
-/// Returns why a setting cannot be changed at run time, if it is one of a node's own settings.
-fn of_node(node: &[NodeSetting], name: &str) -> Option<RequestError> {
-    if RATES.contains(&name) {
-        let text = "replication rates cannot be set at run time: catch_up_bytes_per_second_max in a node's own \
-                    settings limits what it catches up with";
-        return Some(refusal(ErrorCode::InvalidRequest, text));
+fn alter_loggers(
+    client: &Client,
+    asked: &schema::IncrementalAlterConfigsRequest,
+    resource: &AlterConfigsResource,
+) -> Result<(), RequestError> {
+    let own = client.local_node().node_id();
+    if resource.resource_name.parse() != Ok(own.0) {
+        let text = format!("a broker changes only its own loggers, and this is broker {own}");
+        return Err(refusal(ErrorCode::InvalidRequest, text));
+    }
+    if asked.replace {
+        return Err(refusal(
+            ErrorCode::InvalidRequest,
+            "loggers are changed with IncrementalAlterConfigs",
+        ));
+    }
+    let mut outcome = Ok(());
+    client
+        .shared
+        .logger_levels
+        .send_modify(|levels| match levels.changed(&resource.configs) {
+            Ok(_) if asked.validate_only => {}
+            Ok(changed) => *levels = changed,
+            Err(error) => outcome = Err(error),
+        });
+    outcome
+}
+
+/// Refuses a node setting that cannot be changed at run time.
+fn needs_restart(node: &[NodeSetting], name: &str) -> Option<RequestError> {
+    if broker_setting(name).is_some() {
+        return None;
     }
     // Settings files use underscores in names, Kafka uses dots.
     let dotted = name.replace('_', ".");
@@ -278,16 +311,35 @@ fn of_node(node: &[NodeSetting], name: &str) -> Option<RequestError> {
     Some(refusal(ErrorCode::InvalidRequest, text))
 }
 
-/// Returns why a setting cannot be set for a single broker.
-fn of_broker(node: &[NodeSetting], name: &str) -> RequestError {
-    if let Some(refusal) = of_node(node, name) {
-        return refusal;
+/// Refuses a setting that a single broker cannot be given.
+fn not_for_broker(node: &[NodeSetting], name: &str) -> Option<RequestError> {
+    if broker_setting(name).is_some() {
+        return None;
     }
     if cluster_setting(name).is_some() {
-        let text = format!("{name} is the same for all brokers: set it for BROKER with an empty name");
-        return refusal(ErrorCode::InvalidRequest, text);
+        let text = format!("{name} is the same for all brokers: set it for the whole cluster");
+        return Some(refusal(ErrorCode::InvalidRequest, text));
     }
-    let nearest = suggest::nearest(name, node.iter().map(|setting| setting.name.as_str()));
-    let text = format!("a broker has no setting {name}{}", suggest::did_you_mean(nearest));
-    refusal(ErrorCode::InvalidConfig, text)
+    needs_restart(node, name).or_else(|| {
+        let of_node = node.iter().map(|setting| setting.name.as_str());
+        let nearest = suggest::nearest(name, of_node.chain(BROKER_SETTINGS.iter().map(|setting| setting.name)));
+        let text = format!("a broker has no setting {name:.100}{}", suggest::did_you_mean(nearest));
+        Some(refusal(ErrorCode::InvalidConfig, text))
+    })
+}
+
+/// Refuses to cordon anything but `*` and the broker's data directory, which only the broker itself knows. Paths are
+/// compared by their components, so a trailing slash makes no difference.
+fn wrong_directory(own: Option<&str>, config: &AlterableConfig) -> Option<RequestError> {
+    broker_setting(&config.name).filter(|setting| setting.name == CORDONED_LOG_DIRS)?;
+    let is_own = |item: &str| std::path::absolute(item).is_ok_and(|path| own.map(Path::new) == Some(path.as_path()));
+    let mut items = config.value.as_deref()?.split(',').map(str::trim);
+    if items.all(|item| matches!(item, "" | "*") || is_own(item)) {
+        return None;
+    }
+    let text = match own {
+        Some(own) => format!("{CORDONED_LOG_DIRS} must be * or this broker's data directory, {own}"),
+        None => format!("{CORDONED_LOG_DIRS} must be * unless the request is sent to the broker itself"),
+    };
+    Some(refusal(ErrorCode::InvalidRequest, text))
 }

@@ -2,10 +2,10 @@
 
 use std::cell::LazyCell;
 
-use klamm_broker::backend::{NodeSetting, SettingKind};
+use klamm_broker::backend::NodeSetting;
 use klamm_metadata::Image;
 use klamm_metadata::access::Operation;
-use klamm_metadata::config::{ConfigEntry, ConfigSynonym};
+use klamm_metadata::config::{ConfigEntry, ConfigSource, ConfigSynonym, LOG_LEVEL};
 use klamm_types::{ErrorCode, validate_topic_name};
 use klamm_wire::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use klamm_wire::describe_configs_response::{
@@ -19,21 +19,20 @@ use crate::context::Client;
 use crate::net::request::{Answer, Request};
 
 use super::alter_configs::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
+use super::broker_configs::{self, BrokerEntry};
 use super::brokers;
 use super::limits::{merge_repeated, unite};
 
-const SOURCE_STATIC_BROKER: i8 = 4;
-const SOURCE_DEFAULT: i8 = 5;
 /// How many groups a request may describe. Every group name has settings, so the cluster's size is no limit.
 const GROUPS_MAX: usize = 10_000;
 
 /// All settings of one resource.
 #[derive(Default)]
 struct Settings {
-    /// Settings from the metadata, which can be changed.
+    /// Settings that are the same on all brokers.
     shared: Vec<ConfigEntry>,
-    /// Settings that the node was started with, which cannot be changed at run time.
-    node: Vec<NodeSetting>,
+    /// Settings that may differ between brokers.
+    node: Vec<BrokerEntry>,
 }
 
 /// Why a resource cannot be described.
@@ -54,8 +53,8 @@ impl From<ErrorCode> for Refusal {
 /// The effective settings, their sources and their documentation.
 ///
 /// Topics: all effective settings. BROKER with an empty name: the cluster's settings that were changed. BROKER with
-/// this node's id: the settings that the node was started with, and the cluster's settings. BROKER_LOGGER: the node's
-/// log filter, as the root logger. GROUP: all effective settings, whether or not the group exists.
+/// this node's id: the broker's effective settings and the cluster's. BROKER_LOGGER: the level of each
+/// logger. GROUP: all effective settings, whether or not the group exists.
 pub(crate) fn describe(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let mut asked: DescribeConfigsRequest<'_> = request.decode(&body)?;
@@ -147,7 +146,7 @@ fn settings_of(client: &Client, image: &Image, resource: &DescribeConfigsResourc
         (TOPIC, _) => topic(image, name),
         (BROKER, "") => Ok(Settings {
             shared: image.describe_cluster_defaults(),
-            ..Settings::default()
+            node: broker_configs::of_cluster(image),
         }),
         (BROKER | BROKER_LOGGER, _) if name.parse() != Ok(client.local_node().node_id().0) => {
             let own = client.local_node().node_id();
@@ -157,10 +156,14 @@ fn settings_of(client: &Client, image: &Image, resource: &DescribeConfigsResourc
         }
         (BROKER, _) => Ok(Settings {
             shared: image.describe_cluster(),
-            node: client.local_node().node_settings(),
+            node: broker_configs::of_broker(
+                image,
+                client.local_node().node_id(),
+                &client.local_node().node_settings(),
+            ),
         }),
         (BROKER_LOGGER, _) => Ok(Settings {
-            node: root_logger(client.local_node().node_settings()),
+            node: loggers(client, image),
             ..Settings::default()
         }),
         (GROUP | CLIENT_METRICS, "") => Err(invalid("the name is empty".to_owned())),
@@ -170,15 +173,24 @@ fn settings_of(client: &Client, image: &Image, resource: &DescribeConfigsResourc
     }
 }
 
-fn root_logger(node: Vec<NodeSetting>) -> Vec<NodeSetting> {
-    let level = node.into_iter().find(|setting| setting.name == "log.level");
-    let root = level.map(|level| NodeSetting {
-        name: "root".to_owned(),
-        value: level.value.map(|level| level.to_ascii_uppercase()),
-        default: level.default.map(|level| level.to_ascii_uppercase()),
-        ..level
-    });
-    root.into_iter().collect()
+fn loggers(client: &Client, image: &Image) -> Vec<BrokerEntry> {
+    let node = client.local_node();
+    let at_start = || {
+        node.node_settings()
+            .into_iter()
+            .find(|setting| setting.name == LOG_LEVEL)?
+            .value
+    };
+    let filter = image.broker_value(node.node_id(), LOG_LEVEL).or_else(at_start);
+    let levels = client
+        .shared
+        .logger_levels
+        .borrow()
+        .describe(&filter.unwrap_or_default());
+    levels
+        .into_iter()
+        .map(|(name, level)| BrokerEntry::logger(name, level))
+        .collect()
 }
 
 fn group(node: &[NodeSetting], image: &Image, name: &str) -> Settings {
@@ -261,49 +273,23 @@ fn shared_entry<'a>(asked: &DescribeConfigsRequest<'_>, entry: &'a ConfigEntry) 
     }
 }
 
-fn node_entry<'a>(asked: &DescribeConfigsRequest<'_>, entry: &'a NodeSetting) -> DescribeConfigsResourceResult<'a> {
-    let source = if entry.value == entry.default {
-        SOURCE_DEFAULT
-    } else {
-        SOURCE_STATIC_BROKER
-    };
-    let mut synonyms = Vec::new();
-    if asked.include_synonyms {
-        let synonym = |value: &'a Option<String>, source| DescribeConfigsSynonym {
-            name: &entry.name,
-            value: value.as_deref(),
-            source,
-        };
-        if source == SOURCE_STATIC_BROKER {
-            synonyms.push(synonym(&entry.value, SOURCE_STATIC_BROKER));
-        }
-        if entry.default.is_some() {
-            synonyms.push(synonym(&entry.default, SOURCE_DEFAULT));
-        }
-    }
+fn node_entry<'a>(asked: &DescribeConfigsRequest<'_>, entry: &'a BrokerEntry) -> DescribeConfigsResourceResult<'a> {
+    let (value, source) = entry.values.first().unwrap_or(&(None, ConfigSource::Default));
+    let has_synonyms = asked.include_synonyms && *source != ConfigSource::Logger;
+    let synonyms = entry.values.iter().map(|(value, source)| DescribeConfigsSynonym {
+        name: &entry.name,
+        value: value.as_deref(),
+        source: source.number(),
+    });
     DescribeConfigsResourceResult {
         name: &entry.name,
-        value: entry.value.as_deref(),
-        read_only: true,
-        config_source: source,
-        is_sensitive: entry.kind == SettingKind::Password,
-        synonyms,
-        config_type: kind_number(entry.kind),
+        value: value.as_deref(),
+        read_only: entry.read_only,
+        config_source: source.number(),
+        is_sensitive: entry.is_sensitive,
+        synonyms: if has_synonyms { synonyms.collect() } else { Vec::new() },
+        config_type: entry.kind,
         documentation: asked.include_documentation.then_some(entry.documentation.as_str()),
-    }
-}
-
-/// Kafka's number for the type of a setting.
-fn kind_number(kind: SettingKind) -> i8 {
-    match kind {
-        SettingKind::Boolean => 1,
-        SettingKind::String => 2,
-        SettingKind::Int => 3,
-        SettingKind::Short => 4,
-        SettingKind::Long => 5,
-        SettingKind::Double => 6,
-        SettingKind::List => 7,
-        SettingKind::Password => 9,
     }
 }
 

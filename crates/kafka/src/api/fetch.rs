@@ -181,7 +181,7 @@ fn limits(client: &Client, fetch: &FetchRequest<'_>) -> Option<Limits> {
     Some(Limits {
         isolation,
         // A longer wait could look like an idle connection.
-        max_wait: max_wait.min(settings.idle_max / 2),
+        max_wait: max_wait.min(client.idle_max / 2),
         min_bytes: usize::try_from(fetch.min_bytes).unwrap_or(0),
         max_bytes: usize::try_from(fetch.max_bytes)
             .unwrap_or(0)

@@ -3,6 +3,7 @@
 pub(crate) mod acls;
 pub(crate) mod alter_configs;
 pub(crate) mod api_versions;
+mod broker_configs;
 pub(crate) mod brokers;
 pub(crate) mod controller;
 pub(crate) mod coordinator;

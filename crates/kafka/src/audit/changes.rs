@@ -14,7 +14,7 @@ use klamm_wire::{
     WriteTxnMarkersRequest, read_response_header,
 };
 
-use crate::api::alter_configs::{BROKER, GROUP, TOPIC};
+use crate::api::alter_configs::{BROKER, BROKER_LOGGER, GROUP, TOPIC};
 
 /// The characters of a name or value that are logged. A topic's name is not longer.
 const NAME_CHARS: usize = 249;
@@ -241,6 +241,7 @@ fn configured(kind: i8, name: &str) -> String {
         (GROUP, name) => group(name),
         (BROKER, "") => cluster(),
         (BROKER, name) => named("Broker", name),
+        (BROKER_LOGGER, name) => named("BrokerLogger", name),
         (kind, name) => named(kind, name),
     }
 }

@@ -301,7 +301,7 @@ impl Connection {
     }
 
     async fn flush(&mut self) -> Result<(), WriteError> {
-        let idle_max = self.client.shared.settings.idle_max;
+        let idle_max = self.client.idle_max;
         let patience = self.login_until.map_or(idle_max, |_| LOGIN_MAX.min(idle_max));
         self.outgoing.send(&mut self.stream, patience).await
     }
@@ -318,9 +318,9 @@ impl Connection {
     fn patience(&self) -> Duration {
         let settings = &self.client.shared.settings;
         if self.reader.holds_memory() {
-            settings.stalled_max.min(settings.idle_max)
+            settings.stalled_max.min(self.client.idle_max)
         } else {
-            settings.idle_max
+            self.client.idle_max
         }
     }
 

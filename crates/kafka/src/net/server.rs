@@ -22,6 +22,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::context::{Client, Listener, Shared};
 use crate::log_limit::LogLimit;
+use crate::loggers::LoggerLevels;
 use crate::metrics::Metrics;
 use crate::session::Session;
 use crate::settings::{ListenerSettings, Settings};
@@ -196,6 +197,11 @@ impl Server {
         self.inside.clone()
     }
 
+    /// The log levels that clients have set on this broker.
+    pub fn logger_levels(&self) -> tokio::sync::watch::Receiver<LoggerLevels> {
+        self.inside.shared.logger_levels.subscribe()
+    }
+
     /// Stops accepting connections and requests, waits briefly for requests in progress, then closes all connections.
     /// The broker hands over its partition leaderships before it calls this.
     pub async fn stop(&self) {
@@ -239,7 +245,8 @@ impl Acceptor {
     }
 
     fn begin(self: &Arc<Self>, stream: TcpStream, peer: SocketAddr) {
-        let Some(permit) = self.limit.take(peer.ip()) else {
+        // The overrides spare clients inside nodes, so that the console can undo a limit that locks everyone out.
+        let Some(permit) = self.limit.take_with(peer.ip(), &self.shared.overrides()) else {
             self.shared.metrics.refused.add(1);
             if let Some(missed) = self.log.may_log() {
                 tracing::warn!(listener = self.listener.name, %peer, missed, "too many connections, refusing one");
@@ -278,7 +285,9 @@ impl Acceptor {
     }
 
     fn client(&self, ends: &Ends, session: Session) -> Arc<Client> {
+        let idle_max = self.shared.overrides().connections_idle_max;
         Arc::new(Client {
+            idle_max: idle_max.unwrap_or(self.shared.settings.idle_max),
             shared: self.shared.clone(),
             listener: self.listener.clone(),
             local: ends.local,

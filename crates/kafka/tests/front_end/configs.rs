@@ -196,7 +196,7 @@ async fn groups_loggers_and_client_metrics() {
     // The cluster's settings do not include those of groups.
     assert!(values(&front.call(&asked(4, "", None), 4).await).is_empty());
     let reply = front.call(&asked(8, "1", None), 4).await;
-    assert_eq!(values(&reply), [(own("root"), own("WARN"), 4, true)]);
+    assert_eq!(values(&reply)[0], (own("root"), own("WARN"), 6, false));
     let reply = front.call(&asked(16, "m", None), 4).await;
     assert_eq!(reply.read::<DescribeConfigsRequest<'_>>().results[0].error_code, 0);
     assert!(values(&reply).is_empty());
@@ -378,14 +378,7 @@ async fn what_no_controller_needs_to_decide() {
         (4, "", SET, "node.id", 42, "node.id is read when a node starts"),
         (4, "", SET, "node_id", 42, "node.id is read when a node starts"),
         (4, "1", SET, "node.id", 42, "node.id is read when a node starts"),
-        (
-            4,
-            "",
-            SET,
-            "follower.replication.throttled.rate",
-            42,
-            "catch_up_bytes_per_second_max",
-        ),
+        (4, "2", SET, "cordoned.log.dirs", 42, "must be *"),
         (4, "1", SET, "log.retention.ms", 42, "is the same for all brokers"),
         (
             4,
@@ -393,13 +386,13 @@ async fn what_no_controller_needs_to_decide() {
             SET,
             "leader.replication.throttled.rate",
             42,
-            "catch_up_bytes_per_second_max",
+            "klamm cluster upgrade",
         ),
         (4, "1", SET, "background.thread", 40, "did you mean background.threads?"),
         (4, "1", DELETE, "leader.replication.throttled.rate", 0, ""),
-        (4, "2", SET, "log.retention.ms", 42, "this is broker 1"),
-        (4, "x", SET, "log.retention.ms", 42, "this is broker 1"),
-        (8, "1", SET, "root", 42, "log_level"),
+        (8, "1", SET, "root", 40, "a log level is one of"),
+        (8, "1", SET, "kafka.server", 40, "unknown logger"),
+        (8, "1", DELETE, "root", 0, ""),
         (8, "2", SET, "root", 42, "this is broker 1"),
         (16, "m", SET, "interval.ms", 42, "do not collect metrics"),
         (16, "m", DELETE, "interval.ms", 0, ""),

@@ -12,6 +12,7 @@ pub enum ConfigSource {
     /// The settings with which the broker was started.
     Node,
     Default,
+    Logger,
     Group,
 }
 
@@ -23,6 +24,7 @@ impl ConfigSource {
             ConfigSource::ClusterDefault => 3,
             ConfigSource::Node => 4,
             ConfigSource::Default => 5,
+            ConfigSource::Logger => 6,
             ConfigSource::Group => 8,
         }
     }

@@ -3,6 +3,8 @@
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
+use klamm_metadata::config::BrokerOverrides;
+
 use crate::partitions::state::command::{Command, applying_for_thread};
 use crate::partitions::state::shared::Shared;
 use crate::partitions::write::deletions;
@@ -42,10 +44,17 @@ pub(crate) fn keep_house(shared: &Arc<Shared>, stopped: &mpsc::Receiver<()>) {
             gather_marks(shared);
             deletions::write(shared);
         }
+        let overrides = shared.hosting.image.load().broker_overrides(shared.config.node);
+        set_paces(shared, &overrides);
+        let interval = overrides
+            .retention_check_interval
+            .unwrap_or(shared.config.retention_interval);
+        // A shortened interval applies without waiting for the old one to end.
+        due.retention = due.retention.min(Instant::now() + interval);
         let level = shared.space.level();
         let retention = match level >= Level::Full {
-            true => shared.config.retention_interval.min(RETENTION_INTERVAL_FULL),
-            false => shared.config.retention_interval,
+            true => interval.min(RETENTION_INTERVAL_FULL),
+            false => interval,
         };
         if is_due(&mut due.retention, retention) {
             shared.workers.send_all(|| Command::RetainAll);
@@ -55,6 +64,21 @@ pub(crate) fn keep_house(shared: &Arc<Shared>, stopped: &mpsc::Receiver<()>) {
             shared.workers.send_all(|| Command::Compact);
         }
     }
+}
+
+/// Applies the rates that can be changed at run time.
+fn set_paces(shared: &Shared, overrides: &BrokerOverrides) {
+    let config = &shared.config;
+    let rate = overrides
+        .catch_up_bytes_per_second
+        .unwrap_or(config.catch_up_bytes_per_second);
+    shared.credit_turns.lock().set_rate(rate);
+    let percent = overrides.catch_up_disk_percent.unwrap_or(config.catch_up_disk_percent);
+    shared.threads.catch_up_flushes.lock().set_percent(percent);
+    let rate = overrides
+        .compaction_bytes_per_second
+        .unwrap_or(config.compaction_bytes_per_second);
+    shared.threads.background_pace.lock().set_rate(rate);
 }
 
 fn is_due(due: &mut Instant, interval: Duration) -> bool {
