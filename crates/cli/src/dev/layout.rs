@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::addresses::taken;
 
+pub const NODES_MAX: u16 = 9;
+
 /// The addresses of all nodes, as `cluster.json` holds them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
@@ -23,6 +25,46 @@ pub struct Node {
     pub kafka: String,
     pub grpc: String,
     pub http: String,
+    #[serde(default)]
+    pub roles: Roles,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Roles {
+    #[default]
+    #[serde(rename = "broker,controller")]
+    Both,
+    #[serde(rename = "broker")]
+    Broker,
+}
+
+impl Cluster {
+    pub fn next_id(&self) -> i32 {
+        self.nodes.last().map_or(1, |node| node.id + 1)
+    }
+
+    /// This cluster with one more node. The node continues the cluster's sequence of ports if those ports are free.
+    pub fn with_node(&self, roles: Roles) -> anyhow::Result<Cluster> {
+        let count = u16::try_from(self.nodes.len() + 1)?;
+        ensure!(
+            count <= NODES_MAX,
+            "a development cluster has at most {NODES_MAX} nodes"
+        );
+        let first = self.nodes.first().context("the cluster has no nodes")?;
+        let in_sequence = fixed_addresses(count, port_of(&first.kafka)?).ok();
+        let in_sequence = in_sequence.filter(|cluster| cluster.nodes[0] == *first);
+        let node = match in_sequence.and_then(|mut cluster| cluster.nodes.pop()) {
+            Some(node) if node.ensure_free().is_ok() => node,
+            _ => free_addresses(1)?.nodes.remove(0),
+        };
+        let mut nodes = self.nodes.clone();
+        nodes.push(Node {
+            id: self.next_id(),
+            roles,
+            ..node
+        });
+        Ok(cluster(nodes))
+    }
 }
 
 /// The folder of one cluster.
@@ -92,14 +134,19 @@ impl Folder {
         std::fs::create_dir_all(&self.0).with_context(|| format!("creating {}", self.0.display()))?;
         let text = serde_json::to_string_pretty(cluster)?;
         let path = self.0.join("cluster.json");
-        std::fs::write(&path, text + "\n").with_context(|| format!("writing {}", path.display()))
+        // Other commands may read the file while a node is being added.
+        let temporary = path.with_extension("new");
+        std::fs::write(&temporary, text + "\n")
+            .and_then(|()| std::fs::rename(&temporary, &path))
+            .with_context(|| format!("writing {}", path.display()))
     }
 }
 
 /// Chooses the addresses for a cluster in `folder`. With port 0, a cluster that ran before keeps its addresses if they
 /// are free. Otherwise they are counted from the first port.
 pub fn addresses(folder: &Folder, nodes: u16, port: u16) -> anyhow::Result<Cluster> {
-    if let Some(cluster) = folder.read()? {
+    let previous = folder.read()?;
+    if let Some(cluster) = &previous {
         ensure!(
             cluster.nodes.len() == usize::from(nodes),
             "{} holds a cluster of {} nodes, not {nodes}: choose another folder with --in, or remove it",
@@ -109,14 +156,21 @@ pub fn addresses(folder: &Folder, nodes: u16, port: u16) -> anyhow::Result<Clust
         let first = cluster.nodes.first().map(|node| port_of(&node.kafka)).transpose()?;
         let free = || cluster.nodes.iter().all(|node| node.ensure_free().is_ok());
         if first == Some(port) || port == 0 && free() {
-            return Ok(cluster);
+            return Ok(cluster.clone());
         }
     }
-    let cluster = if port == 0 {
+    let mut cluster = if port == 0 {
         free_addresses(nodes)?
     } else {
         fixed_addresses(nodes, port)?
     };
+    for (node, previous) in cluster
+        .nodes
+        .iter_mut()
+        .zip(previous.iter().flat_map(|cluster| &cluster.nodes))
+    {
+        node.roles = previous.roles;
+    }
     Ok(cluster)
 }
 
@@ -129,6 +183,7 @@ fn fixed_addresses(nodes: u16, port: u16) -> anyhow::Result<Cluster> {
         kafka: local(port + index),
         grpc: local(port + 98 + index),
         http: local(port - 2012 + index),
+        roles: Roles::Both,
     };
     Ok(cluster((0..nodes).map(node).collect()))
 }
@@ -159,6 +214,7 @@ fn free_addresses(nodes: u16) -> anyhow::Result<Cluster> {
             kafka: free()?,
             grpc: free()?,
             http: free()?,
+            roles: Roles::Both,
         });
     }
     Ok(cluster(list))
@@ -208,7 +264,7 @@ impl Node {
     }
 }
 
-fn port_of(address: &str) -> anyhow::Result<u16> {
+pub fn port_of(address: &str) -> anyhow::Result<u16> {
     let port = address.rsplit(':').next().and_then(|port| port.parse().ok());
     port.with_context(|| format!("{address} has no port"))
 }
@@ -239,5 +295,15 @@ mod tests {
         let error = addresses(&folder, 2, 0).unwrap_err().to_string();
         assert!(error.contains("a cluster of 3 nodes, not 2"), "{error}");
         assert_eq!(addresses(&folder, 3, 9092).unwrap().nodes[0].kafka, "127.0.0.1:9092");
+
+        folder.write(&first.with_node(Roles::Broker).unwrap()).unwrap();
+        let added = &addresses(&folder, 4, 9092).unwrap().nodes[3];
+        assert_eq!((added.id, added.roles), (4, Roles::Broker));
+        assert!(
+            fixed_addresses(NODES_MAX, 9092)
+                .unwrap()
+                .with_node(Roles::Both)
+                .is_err()
+        );
     }
 }

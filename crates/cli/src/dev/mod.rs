@@ -4,6 +4,7 @@
 //! of a failure stays visible. `klamm dev kill N` and the commands beside it break and mend nodes from another terminal,
 //! by signals and by requests to the program that runs them. So does its page in the browser, see `panel`.
 
+mod add;
 mod fault;
 mod layout;
 mod node;
@@ -24,6 +25,7 @@ use tokio::sync::{mpsc, oneshot};
 use fault::Fault;
 pub use fault::obey;
 pub use layout::{Cluster, Folder};
+use layout::{NODES_MAX, Roles};
 pub use node::Echo;
 pub use run::start;
 
@@ -38,9 +40,9 @@ pub const DEFAULT_FOLDER: &str = "klamm-data";
 pub struct Args {
     #[command(subcommand)]
     command: Option<Command>,
-    /// How many nodes to run.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
-    nodes: u16,
+    /// How many nodes to run [default: as many as the folder already has, otherwise 3].
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
+    nodes: Option<u16>,
     /// The folder of the cluster; node N keeps its files in DIR/node-N.
     #[arg(long = "in", value_name = "DIR", default_value = DEFAULT_FOLDER, global = true)]
     folder: PathBuf,
@@ -60,6 +62,8 @@ pub struct Args {
 enum Command {
     /// Show the state and addresses of each node.
     Status,
+    /// Start one more node. `klamm cluster balance` then moves replicas to it.
+    Add(add::Args),
     #[command(flatten)]
     Act(Action),
 }
@@ -128,16 +132,21 @@ impl Action {
 pub fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
     let folder = Folder::new(&args.folder);
     let Some(command) = args.command else {
+        let existing = folder
+            .read()?
+            .and_then(|cluster| u16::try_from(cluster.nodes.len()).ok());
         let wanted = run::Wanted {
-            nodes: args.nodes,
+            nodes: args.nodes.or(existing).unwrap_or(3),
             port: args.port,
             settings: &args.settings,
             console_port: args.console_port,
         };
         return run::run(&folder, &wanted);
     };
-    let Command::Act(action) = command else {
-        return status(common, &folder);
+    let action = match command {
+        Command::Status => return status(common, &folder),
+        Command::Add(args) => return add::run(common, &folder, &args),
+        Command::Act(action) => action,
     };
     act(&folder, &action)?;
     let (node, _, state) = action.words();
@@ -157,8 +166,7 @@ pub fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
 }
 
 fn status(common: &Common, folder: &Folder) -> Result<ExitCode, Failure> {
-    let cluster = running(folder).with_context(|| not_running(folder));
-    let cluster = cluster.map_err(|error| Failure::new(Failure::UNREACHABLE, error))?;
+    let cluster = must_be_running(folder)?;
     let mut nodes = Vec::new();
     for node in &cluster.nodes {
         let answer = ask(folder, Kind::Status, node.id)?;
@@ -177,6 +185,11 @@ fn status(common: &Common, folder: &Folder) -> Result<ExitCode, Failure> {
         format!("bootstrap {}\n{table}", cluster.bootstrap)
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+fn must_be_running(folder: &Folder) -> Result<Cluster, Failure> {
+    let cluster = running(folder).with_context(|| not_running(folder));
+    cluster.map_err(|error| Failure::new(Failure::UNREACHABLE, error))
 }
 
 fn not_running(folder: &Folder) -> String {
@@ -198,6 +211,8 @@ pub struct Wish {
 pub enum Kind {
     /// Report the node's state.
     Status,
+    /// Create the node; answered once it is ready.
+    Add(Roles),
     /// Start the node; answered once it has started.
     Start,
     /// The node was signalled to stop; answered once it has ended.
@@ -211,7 +226,9 @@ impl Kind {
     const RECONNECT: Kind = Kind::Simulate(Fault::Cut, Fault::None);
     const FILL: Kind = Kind::Simulate(Fault::None, Fault::Full);
     const FREE: Kind = Kind::Simulate(Fault::Full, Fault::None);
-    const ALL: [Kind; 7] = [
+    const ALL: [Kind; 9] = [
+        Kind::Add(Roles::Broker),
+        Kind::Add(Roles::Both),
         Kind::Status,
         Kind::Start,
         Kind::End,
@@ -224,6 +241,8 @@ impl Kind {
     fn name(self) -> &'static str {
         match self {
             Kind::Status => "status",
+            Kind::Add(Roles::Broker) => "join",
+            Kind::Add(Roles::Both) => "join-as-controller",
             Kind::Start => "start",
             Kind::End => "end",
             Kind::Simulate(_, Fault::Cut) => "cut",

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::fault::Fault;
-use super::layout::{self, Cluster, Folder, Node};
+use super::layout::{self, Cluster, Folder, Node, Roles};
 
 /// How long a node may take to confirm a fault.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(5);
@@ -193,20 +193,25 @@ async fn read_confirmations(stream: impl AsyncRead + Unpin, confirm: watch::Send
 }
 
 fn own_settings(data: &Path, cluster: &Cluster, node: &Node) -> anyhow::Result<Vec<String>> {
-    let voters = cluster.nodes.iter().map(|node| format!("{}@{}", node.id, node.grpc));
+    let voters = cluster.nodes.iter().filter(|node| node.roles == Roles::Both);
+    let voters = voters.map(|node| format!("{}@{}", node.id, node.grpc));
     // Clients get the addresses of the listener they connected to, so IPv4 and IPv6 have a listener each.
     let names = ["HOST", "HOST6"];
     let listeners = node.kafka_addresses(layout::has_ipv6())?;
     let listeners = names.iter().zip(&listeners);
     let listeners = listeners.map(|(name, address)| format!("{name}://{address}"));
-    Ok(vec![
+    let mut settings = vec![
         format!("node_id={}", node.id),
         format!("data_dir={}", data.display()),
         format!("controllers={}", voters.collect::<Vec<_>>().join(",")),
         format!("listeners={}", listeners.collect::<Vec<_>>().join(",")),
         format!("grpc_bind={}", node.grpc),
         format!("http_bind={}", node.http),
-    ])
+    ];
+    if node.roles == Roles::Broker {
+        settings.push("roles=broker".to_owned());
+    }
+    Ok(settings)
 }
 
 /// Copies each line to the node's log file and, if shown, to standard error with the node's name before it. Returns the

@@ -1,5 +1,6 @@
 //! Runs a development cluster: starts its nodes, waits until all are ready, handles requests, and stops the nodes.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::layout::{self, Cluster, Folder};
+use super::layout::{self, Cluster, Folder, Node, Roles};
 use super::node::{self, Echo, Process, Standing};
 use super::{Kind, Wish, listen, panel};
 use crate::failure::Failure;
@@ -44,7 +45,7 @@ pub struct DevCluster {
     echo: Echo,
     slots: Vec<Slot>,
     /// The processes in the slots, for those who only look.
-    processes: watch::Sender<Vec<Option<Process>>>,
+    processes: watch::Sender<BTreeMap<i32, (Node, Process)>>,
 }
 
 /// One node's process.
@@ -66,14 +67,14 @@ struct Identity {
 pub fn start(folder: &Folder, nodes: u16, port: u16, settings: &[String], echo: Echo) -> anyhow::Result<DevCluster> {
     let cluster = layout::addresses(folder, nodes, port)?;
     // If one node cannot start, none is started.
-    cluster.nodes.iter().try_for_each(layout::Node::ensure_free)?;
+    cluster.nodes.iter().try_for_each(Node::ensure_free)?;
     folder.write(&cluster)?;
     let mut settings = settings.to_vec();
     if !settings.iter().any(|setting| setting.starts_with("log_level")) {
         settings.push("log_level=info".to_owned());
     }
     let slots = cluster.nodes.iter().map(|_| Slot::default()).collect();
-    let processes = watch::Sender::new(vec![None; cluster.nodes.len()]);
+    let processes = watch::Sender::default();
     let mut dev = DevCluster {
         folder: folder.clone(),
         cluster,
@@ -93,8 +94,9 @@ impl DevCluster {
     fn start_node(&mut self, index: usize) -> anyhow::Result<()> {
         let node = &self.cluster.nodes[index];
         let process = node::spawn(&self.folder, &self.cluster, node, &self.settings, self.echo)?;
-        self.processes
-            .send_modify(|processes| processes[index] = Some(process.clone()));
+        self.processes.send_modify(|processes| {
+            processes.insert(node.id, (node.clone(), process.clone()));
+        });
         self.slots[index] = Slot {
             process: Some(process),
             ending: false,
@@ -106,7 +108,11 @@ impl DevCluster {
     async fn perform(&mut self, wish: Wish) {
         let index = self.cluster.nodes.iter().position(|node| node.id == wish.node);
         let Some(index) = index else {
-            let _ = wish.answer.send(Err(format!("there is no node {}", wish.node)));
+            let done = match wish.kind {
+                Kind::Add(roles) => self.add(roles).await.map_err(|error| format!("{error:#}")),
+                _ => Err(format!("there is no node {}", wish.node)),
+            };
+            let _ = wish.answer.send(done.map(|()| None));
             return;
         };
         match wish.kind {
@@ -116,6 +122,11 @@ impl DevCluster {
                     .as_ref()
                     .map_or(Standing::Stopped, Process::standing);
                 let _ = wish.answer.send(Ok(Some(state)));
+            }
+            Kind::Add(_) => {
+                let _ = wish
+                    .answer
+                    .send(Err("another command has just added that node".to_owned()));
             }
             Kind::Start => {
                 let started = self.restart(index).await;
@@ -146,6 +157,16 @@ impl DevCluster {
         }
     }
 
+    /// Starts one more node, and returns when it is ready.
+    async fn add(&mut self, roles: Roles) -> anyhow::Result<()> {
+        let (cluster, index) = (self.cluster.with_node(roles)?, self.slots.len());
+        self.folder.write(&cluster)?;
+        self.cluster = cluster;
+        self.slots.push(Slot::default());
+        self.start_node(index)?;
+        self.node_ready(index, Instant::now() + READY_TIMEOUT).await
+    }
+
     /// Starts a node that has ended or is about to end. Returns when it has started.
     async fn restart(&mut self, index: usize) -> anyhow::Result<()> {
         let slot = &self.slots[index];
@@ -167,13 +188,18 @@ impl DevCluster {
     pub async fn ready(&mut self) -> anyhow::Result<()> {
         let deadline = Instant::now() + READY_TIMEOUT;
         for index in 0..self.slots.len() {
-            while let Err(reason) = self.ask(index, "/readyz").await {
-                self.ensure_runs(index)?;
-                let late = Instant::now() >= deadline;
-                let node = self.cluster.nodes[index].id;
-                ensure!(!late, "node {node} was not ready after {READY_TIMEOUT:?}: {reason:#}");
-                tokio::time::sleep(READY_INTERVAL).await;
-            }
+            self.node_ready(index, deadline).await?;
+        }
+        Ok(())
+    }
+
+    async fn node_ready(&self, index: usize, deadline: Instant) -> anyhow::Result<()> {
+        while let Err(reason) = self.ask(index, "/readyz").await {
+            self.ensure_runs(index)?;
+            let late = Instant::now() >= deadline;
+            let node = self.cluster.nodes[index].id;
+            ensure!(!late, "node {node} was not ready after {READY_TIMEOUT:?}: {reason:#}");
+            tokio::time::sleep(READY_INTERVAL).await;
         }
         Ok(())
     }

@@ -11,7 +11,7 @@
 mod load;
 mod passing;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -37,7 +37,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::layout::{Cluster, Folder};
+use super::layout::{Cluster, Folder, Node};
 use super::node::{Process, Standing};
 use super::{Action, act};
 use crate::addresses::taken;
@@ -53,12 +53,11 @@ const SESSION_BYTES_MAX: usize = 64 << 10;
 /// A longer list of topics is not sent with the page.
 const DATA_BYTES_MAX: usize = 4 << 20;
 
-/// The processes of the nodes, in the order of the cluster. `None`: not started yet.
-pub type Processes = watch::Receiver<Vec<Option<Process>>>;
+/// The nodes and their latest processes, by node id.
+pub type Processes = watch::Receiver<BTreeMap<i32, (Node, Process)>>;
 
 struct Panel {
     folder: Folder,
-    cluster: Cluster,
     processes: Processes,
     load: Arc<Load>,
     /// What was done in the panel, oldest first.
@@ -75,15 +74,15 @@ struct Done {
 }
 
 #[derive(Serialize)]
-struct NodeView<'a> {
+struct NodeView {
     id: i32,
     state: Standing,
-    address: &'a str,
+    address: String,
 }
 
 #[derive(Serialize)]
-struct PanelState<'a> {
-    nodes: Vec<NodeView<'a>>,
+struct PanelState {
+    nodes: Vec<NodeView>,
     load: Figures,
     actions: Vec<Done>,
 }
@@ -131,7 +130,6 @@ pub fn serve(
     let listener = tokio::net::TcpListener::from_std(listener).context("serving the console")?;
     let panel = Panel {
         folder: folder.clone(),
-        cluster: cluster.clone(),
         processes,
         load: Load::new(&cluster.bootstrap, cluster.nodes.len(), runtime.clone()),
         done: Mutex::default(),
@@ -244,7 +242,7 @@ async fn change_node(State(panel): State<Arc<Panel>>, Path((node, action)): Path
         let known = "a node can be killed, stopped, paused, resumed, started, cut, reconnected, filled and freed";
         return problem(StatusCode::NOT_FOUND, known);
     };
-    if !panel.cluster.nodes.iter().any(|known| known.id == node) {
+    if !panel.processes.borrow().contains_key(&node) {
         return problem(StatusCode::NOT_FOUND, &format!("there is no node {node}"));
     }
     panel.note(action.told());
@@ -280,18 +278,19 @@ async fn change_load(State(panel): State<Arc<Panel>>, Json(wish): Json<LoadWish>
 }
 
 impl Panel {
-    fn standings(&self) -> Vec<Standing> {
+    fn standings(&self) -> Vec<(Node, Standing)> {
         let processes = self.processes.borrow();
-        let standing = |process: &Option<Process>| process.as_ref().map_or(Standing::Stopped, Process::standing);
-        processes.iter().map(standing).collect()
+        processes
+            .values()
+            .map(|(node, process)| (node.clone(), process.standing()))
+            .collect()
     }
 
-    fn state(&self) -> PanelState<'_> {
-        let nodes = self.cluster.nodes.iter().zip(self.standings());
-        let nodes = nodes.map(|(node, state)| NodeView {
+    fn state(&self) -> PanelState {
+        let nodes = self.standings().into_iter().map(|(node, state)| NodeView {
             id: node.id,
             state,
-            address: &node.kafka,
+            address: node.kafka,
         });
         PanelState {
             nodes: nodes.collect(),
@@ -313,14 +312,11 @@ impl Panel {
     /// Asks the nodes that run, one after another, and the same one first as long as it runs.
     async fn pass_on(&self, request: Request) -> Option<Response> {
         let (standings, first) = (self.standings(), self.favourite.load(Ordering::Relaxed));
-        let count = self.cluster.nodes.len();
+        let count = standings.len();
         let in_turn = (0..count).map(|step| (first + step) % count);
-        let running = in_turn.filter(|&index| matches!(standings.get(index), Some(Standing::Running | Standing::Full)));
+        let running = in_turn.filter(|&index| matches!(standings[index].1, Standing::Running | Standing::Full));
         let running: Vec<usize> = running.collect();
-        let addresses: Vec<String> = running
-            .iter()
-            .map(|&index| self.cluster.nodes[index].http.clone())
-            .collect();
+        let addresses: Vec<String> = running.iter().map(|&index| standings[index].0.http.clone()).collect();
         if let Some(&index) = running.first() {
             self.favourite.store(index, Ordering::Relaxed);
         }
