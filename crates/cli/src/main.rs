@@ -137,7 +137,7 @@ enum Command {
     /// Generate TLS certificates.
     #[command(subcommand)]
     Security(security::Command),
-    /// Describe the cluster.
+    /// Describe, balance and upgrade the cluster, and remove brokers.
     #[command(subcommand)]
     Cluster(kafka::cluster::Command),
     /// Describe and change the controller quorum.
@@ -165,7 +165,7 @@ fn main() -> ExitCode {
     if let Some(code) = kafka_commands::run_if_named(std::env::args_os().collect()) {
         return code;
     }
-    let matches = Arguments::command().get_matches();
+    let matches = kafka_commands::with_negative_numbers(Arguments::command()).get_matches();
     let Arguments { mut common, command } = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     common.timeout_is_explicit = matches.value_source("timeout") == Some(ValueSource::CommandLine);
     match run(&common, command) {

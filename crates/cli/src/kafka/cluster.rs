@@ -1,11 +1,15 @@
 //! `klamm cluster`: the brokers and the state of the partitions. The `why` module explains what happened to brokers,
-//! `upgrade` raises the metadata level.
+//! `upgrade` raises the metadata level, and `plan` and `moves` move replicas.
 
 use std::process::ExitCode;
 
+use futures_util::future::join_all;
+use klamm_client::NodeId;
+use klamm_client::admin::{Admin, ClusterBroker, PlanGoal};
 use serde_json::json;
 
-use super::{connect, upgrade};
+use super::moves::{self, Moves};
+use super::{connect, plan, upgrade};
 use crate::Common;
 use crate::failure::Failure;
 use crate::output::{self, Table};
@@ -15,7 +19,27 @@ use crate::why;
 pub enum Command {
     /// Show the cluster id, and each broker with its leader and replica counts.
     Describe,
-    /// Explain when and why brokers were fenced or registered and controllers were elected.
+    /// Even out replicas, leaders and disk usage. Without --execute, only the plan is shown.
+    Balance(plan::Options),
+    /// Move all replicas off a broker, hand over its vote and unregister it. Without --execute, only the plan is shown.
+    Remove {
+        /// The broker's id. The broker may be down.
+        broker: i32,
+        #[command(flatten)]
+        options: plan::Options,
+    },
+    /// Show, watch, pause, resume or cancel the active plan, or change its rate.
+    Plan {
+        #[command(subcommand)]
+        command: Option<plan::Command>,
+    },
+    /// List the partitions that are moving between brokers.
+    Moves,
+    /// Stop placing new replicas on a broker.
+    Cordon { broker: i32 },
+    /// Allow new replicas on a cordoned broker again.
+    Uncordon { broker: i32 },
+    /// Explain when and why brokers were fenced or registered, controllers were elected and replicas were moved.
     Why(why::Args),
     /// Finish an upgrade by raising the metadata level to the highest that all nodes support.
     Upgrade(upgrade::Args),
@@ -26,40 +50,63 @@ struct Row {
     address: String,
     rack: Option<String>,
     fenced: bool,
+    cordoned: Option<bool>,
     leads: usize,
     holds: usize,
+}
+
+impl Row {
+    async fn of(admin: &Admin, broker: &ClusterBroker) -> Row {
+        Row {
+            id: broker.id.0,
+            address: format!("{}:{}", broker.host, broker.port),
+            rack: broker.rack.clone(),
+            fenced: broker.fenced,
+            cordoned: moves::is_cordoned(admin, broker.id).await,
+            leads: 0,
+            holds: 0,
+        }
+    }
+
+    fn state(&self) -> String {
+        let state = if self.fenced { "fenced" } else { "live" };
+        let mark = if self.cordoned == Some(true) { ",cordoned" } else { "" };
+        format!("{state}{mark}")
+    }
 }
 
 pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure> {
     match command {
         Command::Describe => describe(common).await?,
+        Command::Balance(options) => propose(common, &PlanGoal::Balance, &options).await?,
+        Command::Remove { broker, options } => {
+            propose(common, &PlanGoal::RemoveBroker(NodeId(broker)), &options).await?;
+        }
+        Command::Plan { command } => plan::run(common, command.unwrap_or_default()).await?,
+        Command::Moves => moves::list(common).await?,
+        Command::Cordon { broker } => moves::cordon(common, NodeId(broker)).await?,
+        Command::Uncordon { broker } => moves::uncordon(common, NodeId(broker)).await?,
         Command::Why(args) => why::cluster(common, &args).await?,
         Command::Upgrade(args) => upgrade::run(common, &args).await?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
+async fn propose(common: &Common, goal: &PlanGoal, options: &plan::Options) -> Result<(), Failure> {
+    plan::propose(common, &connect(common).await?.admin(), goal, options).await
+}
+
 async fn describe(common: &Common) -> Result<(), Failure> {
     let admin = connect(common).await?.admin();
     let cluster = admin.describe_cluster().await?;
     let controller = admin.describe_quorum().await.ok().and_then(|quorum| quorum.leader);
-    let mut rows: Vec<_> = cluster
-        .brokers
-        .iter()
-        .map(|broker| Row {
-            id: broker.id.0,
-            address: format!("{}:{}", broker.host, broker.port),
-            rack: broker.rack.clone(),
-            fenced: broker.fenced,
-            leads: 0,
-            holds: 0,
-        })
-        .collect();
+    let mut rows = join_all(cluster.brokers.iter().map(|broker| Row::of(&admin, broker))).await;
+    let moves = Moves::fetch(&admin).await?;
     let (mut partitions, mut short) = (0, 0);
     for topic in admin.list_topics().await? {
         for partition in admin.describe_topic(&topic.name).await?.partitions {
             partitions += 1;
-            short += usize::from(partition.isr.len() < partition.replicas.len());
+            short += usize::from(moves.is_under_replicated(&topic.name, &partition));
             for row in &mut rows {
                 row.leads += usize::from(partition.leader.is_some_and(|leader| leader.0 == row.id));
                 row.holds += usize::from(partition.replicas.iter().any(|replica| replica.0 == row.id));
@@ -69,7 +116,7 @@ async fn describe(common: &Common) -> Result<(), Failure> {
     let brokers = rows.iter().map(|row| {
         json!({
             "id": row.id, "address": row.address, "rack": row.rack, "fenced": row.fenced,
-            "leads": row.leads, "replicas": row.holds,
+            "cordoned": row.cordoned, "leads": row.leads, "replicas": row.holds,
         })
     });
     let value = json!({
@@ -78,6 +125,7 @@ async fn describe(common: &Common) -> Result<(), Failure> {
         "brokers": brokers.collect::<Vec<_>>(),
         "partitions": partitions,
         "under_replicated_partitions": short,
+        "moving_partitions": moves.count(),
     });
     output::print(common.output, &value, |_| {
         let mut table = Table::new(&["BROKER", "ADDRESS", "RACK", "STATE", "LEADS", "REPLICAS"]);
@@ -86,14 +134,19 @@ async fn describe(common: &Common) -> Result<(), Failure> {
                 row.id.to_string(),
                 row.address.clone(),
                 row.rack.clone().unwrap_or_default(),
-                if row.fenced { "fenced" } else { "live" }.to_owned(),
+                row.state(),
                 row.leads.to_string(),
                 row.holds.to_string(),
             ]);
         }
         let controller = controller.map_or_else(|| "unknown".to_owned(), |node| node.to_string());
+        let moving = match moves.count() {
+            0 => String::new(),
+            count => format!(", {count} moving"),
+        };
         format!(
-            "cluster {}, active controller {controller}, {partitions} partitions, {short} of them under-replicated\n{table}",
+            "cluster {}, active controller {controller}, {partitions} partitions, {short} of them \
+             under-replicated{moving}\n{table}",
             cluster.cluster_id
         )
     })

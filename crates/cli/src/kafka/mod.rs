@@ -1,4 +1,5 @@
-//! The commands that use the Kafka protocol, through the client library. They work with any Kafka cluster.
+//! The commands that use the Kafka protocol, through the client library. Apart from plans, they work with any
+//! Kafka cluster.
 
 pub mod acl;
 pub mod bench;
@@ -8,6 +9,8 @@ pub mod consume;
 pub mod deadletter;
 pub mod doctor;
 pub mod group;
+pub mod moves;
+mod plan;
 pub mod position;
 pub mod produce;
 pub mod quorum;
@@ -187,4 +190,9 @@ pub fn key_value(text: &str) -> Result<(String, String), String> {
 /// Formats node ids as a comma-separated list.
 pub fn nodes(list: &[klamm_types::NodeId]) -> String {
     list.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+}
+
+/// Node ids as numbers, for JSON output.
+pub fn node_ids(list: &[klamm_types::NodeId]) -> Vec<i32> {
+    list.iter().map(|node| node.0).collect()
 }

@@ -6,17 +6,21 @@ use std::process::ExitCode;
 use futures_util::future::join_all;
 use klamm_client::admin::{
     Admin, AlterConfig, ConfigEntry, ConfigResource, ConfigSource, DeleteBefore, NewTopic, PartitionDescription,
-    TopicDescription,
+    PlanGoal, TopicDescription,
 };
 use klamm_types::{ErrorCode, NodeId, Offset, PartitionId};
 use serde_json::json;
 
+use super::moves::{self, Moves};
 use super::topic_args::{TopicArg, TopicArgs};
-use super::{SCHEMAS_TOPIC, all_tried, connect, key_value, nodes};
+use super::{SCHEMAS_TOPIC, all_tried, connect, key_value, node_ids, nodes, plan};
 use crate::Common;
 use crate::failure::Failure;
 use crate::output::{self, Table};
 use crate::why;
+
+/// The flags of `alter` that take effect without `--execute`, and so cannot be part of a plan.
+const IMMEDIATE_CHANGES: [&str; 3] = ["partitions", "config", "delete_config"];
 
 #[derive(clap::Subcommand)]
 pub enum Command {
@@ -48,7 +52,8 @@ pub enum Command {
         #[command(flatten)]
         names: TopicArgs,
     },
-    /// Change settings, or add partitions.
+    /// Change settings, add partitions, or change the replication factor.
+    #[command(mut_group("Options", |options| options.requires("replication_factor").conflicts_with_all(IMMEDIATE_CHANGES)))]
     Alter {
         #[command(flatten)]
         name: TopicArg,
@@ -61,7 +66,14 @@ pub enum Command {
         /// A setting to reset to its default.
         #[arg(long, value_name = "KEY")]
         delete_config: Vec<String>,
+        /// The new number of replicas of each partition. Without --execute, only the plan is shown.
+        #[arg(long, short, value_parser = clap::value_parser!(i16).range(1..), conflicts_with_all = IMMEDIATE_CHANGES)]
+        replication_factor: Option<i16>,
+        #[command(flatten)]
+        options: plan::Options,
     },
+    /// Move one partition to other brokers. The move starts immediately, and a plan's rate does not apply to it.
+    Move(moves::Args),
     /// Delete topics with all their records.
     Delete {
         #[command(flatten)]
@@ -109,11 +121,26 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
         }
         Command::List { internal } => list(common, &admin, internal).await?,
         Command::Describe { names } => describe(common, &admin, &names.into_names()).await?,
+        Command::Move(args) => moves::move_partition(&admin, &args).await?,
+        Command::Alter {
+            name,
+            replication_factor: Some(replication_factor),
+            options,
+            ..
+        } => {
+            let topic = name.as_str().to_owned();
+            let goal = PlanGoal::ReplicationFactor {
+                topic,
+                replication_factor,
+            };
+            plan::propose(common, &admin, &goal, &options).await?;
+        }
         Command::Alter {
             name,
             partitions,
             config,
             delete_config,
+            ..
         } => {
             alter(&admin, name.as_str(), partitions, config, delete_config).await?;
         }
@@ -220,7 +247,15 @@ async fn create(common: &Common, admin: &Admin, topic: NewTopic, if_not_exists: 
 
 async fn list(common: &Common, admin: &Admin, internal: bool) -> Result<(), Failure> {
     let mut topics = admin.list_topics().await?;
+    let moves = Moves::fetch(admin).await?;
     for topic in &mut topics {
+        if moves.includes(&topic.name) {
+            let partitions = admin.describe_topic(&topic.name).await?.partitions;
+            let factors = partitions
+                .iter()
+                .map(|partition| moves.replication_factor(&topic.name, partition));
+            topic.replication_factor = factors.max().unwrap_or(0);
+        }
         topic.internal |= topic.name == SCHEMAS_TOPIC;
     }
     topics.retain(|topic| internal || !topic.internal);
@@ -248,13 +283,14 @@ async fn describe(common: &Common, admin: &Admin, names: &[String]) -> Result<()
         .into_iter()
         .filter_map(|broker| Some((broker.id, broker.rack?)))
         .collect();
+    let moves = Moves::fetch(admin).await?;
     for name in names {
         let topic = admin.describe_topic(name).await?;
         let entries = admin.describe_configs(&ConfigResource::Topic(name.clone())).await?;
         let own = entries.into_iter().filter(|entry| entry.source == ConfigSource::Topic);
         let settings: Vec<_> = own.map(Setting::of).collect();
-        values.push(to_json(&topic, &settings, &racks));
-        texts.push(to_text(&topic, &settings, &racks));
+        values.push(to_json(&topic, &settings, &racks, &moves));
+        texts.push(to_text(&topic, &settings, &racks, &moves));
     }
     output::print(common.output, &values, |_| texts.join("\n"))
 }
@@ -297,17 +333,19 @@ fn racks_of<'a>(partition: &PartitionDescription, racks: &'a Racks) -> Vec<&'a s
     partition.replicas.iter().map(rack).collect()
 }
 
-fn to_json(topic: &TopicDescription, settings: &[Setting], racks: &Racks) -> serde_json::Value {
-    let ids = |list: &[klamm_types::NodeId]| list.iter().map(|node| node.0).collect::<Vec<_>>();
+fn to_json(topic: &TopicDescription, settings: &[Setting], racks: &Racks, moves: &Moves) -> serde_json::Value {
     let partitions = topic.partitions.iter().map(|partition| {
+        let moving = moves.of(&topic.name, partition);
         json!({
             "partition": partition.partition,
             "leader": partition.leader.map(|node| node.0),
             "leader_epoch": partition.leader_epoch,
-            "replicas": ids(&partition.replicas),
+            "replicas": node_ids(&partition.replicas),
+            "adding": moving.map(|moving| node_ids(&moving.adding)).unwrap_or_default(),
+            "removing": moving.map(|moving| node_ids(&moving.removing)).unwrap_or_default(),
             "racks": racks_of(partition, racks),
-            "isr": ids(&partition.isr),
-            "offline": ids(&partition.offline),
+            "isr": node_ids(&partition.isr),
+            "offline": node_ids(&partition.offline),
         })
     });
     let configs = settings.iter().map(|setting| (&setting.name, &setting.value));
@@ -323,11 +361,16 @@ fn to_json(topic: &TopicDescription, settings: &[Setting], racks: &Racks) -> ser
     })
 }
 
-fn to_text(topic: &TopicDescription, settings: &[Setting], racks: &Racks) -> String {
-    let columns = ["PARTITION", "LEADER", "EPOCH", "REPLICAS", "IN SYNC", "RACKS"];
+fn to_text(topic: &TopicDescription, settings: &[Setting], racks: &Racks, moves: &Moves) -> String {
+    let mut columns = vec!["PARTITION", "LEADER", "EPOCH", "REPLICAS", "IN SYNC"];
     // Most clusters have no racks.
-    let shown = if racks.is_empty() { 5 } else { 6 };
-    let mut table = Table::new(&columns[..shown]);
+    if !racks.is_empty() {
+        columns.push("RACKS");
+    }
+    if moves.includes(&topic.name) {
+        columns.extend(["ADDING", "REMOVING"]);
+    }
+    let mut table = Table::new(&columns);
     for partition in &topic.partitions {
         let mut cells = vec![
             partition.partition.to_string(),
@@ -337,9 +380,14 @@ fn to_text(topic: &TopicDescription, settings: &[Setting], racks: &Racks) -> Str
             partition.leader_epoch.to_string(),
             nodes(&partition.replicas),
             nodes(&partition.isr),
-            racks_of(partition, racks).join(","),
         ];
-        cells.truncate(shown);
+        if !racks.is_empty() {
+            cells.push(racks_of(partition, racks).join(","));
+        }
+        if let Some(moving) = moves.of(&topic.name, partition) {
+            cells.extend([nodes(&moving.adding), nodes(&moving.removing)]);
+        }
+        cells.resize(columns.len(), String::new());
         table.row(cells);
     }
     let settings: String = settings.iter().map(Setting::line).collect();
@@ -358,7 +406,7 @@ async fn alter(
     let changes: Vec<_> = set.chain(delete).collect();
     if changes.is_empty() && partitions.is_none() {
         return Err(Failure::usage(
-            "nothing to change: give --config, --delete-config or --partitions",
+            "nothing to change: give --config, --delete-config, --partitions or --replication-factor",
         ));
     }
     if !changes.is_empty() {

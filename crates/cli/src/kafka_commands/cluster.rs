@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use klamm_client::NodeId;
 use klamm_client::admin::ApiVersions;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -18,7 +19,7 @@ use crate::kafka;
 const KAFKA_APIS: &str = include_str!("apis.txt");
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Show the cluster's id or its brokers.
+/// Show the cluster's id or its brokers, or unregister a broker.
 #[derive(clap::Parser)]
 pub enum Command {
     /// Print the cluster id.
@@ -33,10 +34,26 @@ pub enum Command {
         #[arg(long)]
         include_fenced_brokers: bool,
     },
+    /// Unregister a stopped broker without moving its replicas. `klamm cluster remove` moves them first.
+    #[command(mut_arg("command_config", |flag| flag.alias("config")))]
+    Unregister {
+        #[command(flatten)]
+        connection: Connection,
+        /// The broker's id.
+        #[arg(long, short)]
+        id: i32,
+    },
 }
 
 pub async fn run(command: Command) -> Outcome {
-    let (Command::ClusterId(connection) | Command::ListEndpoints { connection, .. }) = &command;
+    let connection = match &command {
+        Command::ClusterId(connection) | Command::ListEndpoints { connection, .. } => connection,
+        Command::Unregister { connection, id } => {
+            connection.admin().await?.unregister_broker(NodeId(*id)).await?;
+            outln!("Broker {id} is no longer registered.")?;
+            return Ok(ExitCode::SUCCESS);
+        }
+    };
     let mut cluster = connection.admin().await?.describe_cluster().await?;
     let Command::ListEndpoints {
         include_fenced_brokers, ..

@@ -45,10 +45,10 @@ pub struct Args {
     #[arg(long)]
     from_beginning: bool,
     /// Stop after this many records.
-    #[arg(long, allow_negative_numbers = true)]
+    #[arg(long)]
     max_messages: Option<i64>,
     /// Stop when no record arrives for this long.
-    #[arg(long, allow_negative_numbers = true)]
+    #[arg(long)]
     timeout_ms: Option<i64>,
     /// Set isolation.level: read_uncommitted or read_committed.
     #[arg(long)]

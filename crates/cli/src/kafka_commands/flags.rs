@@ -43,8 +43,19 @@ pub fn parse<T: Parser>(line: &[OsString]) -> T {
     T::from_arg_matches(&matches(T::command(), line)).unwrap_or_else(|error| exit(&error))
 }
 
+/// Treats a word such as `-3` as a value everywhere, so that an error describes the value instead of an unknown flag.
+pub fn with_negative_numbers(command: Command) -> Command {
+    let allow = |arg: Arg| {
+        let takes_values = arg.get_action().takes_values();
+        arg.allow_negative_numbers(takes_values)
+    };
+    command.mut_args(allow).mut_subcommands(with_negative_numbers)
+}
+
 fn matches(command: Command, line: &[OsString]) -> clap::ArgMatches {
-    let mut command = command.version(crate::VERSION).infer_long_args(true);
+    let mut command = with_negative_numbers(command)
+        .version(crate::VERSION)
+        .infer_long_args(true);
     // Kafka's tools ignore words that belong to no flag, and scripts contain some: `--cluster kafka-cluster`.
     if !command.has_subcommands()
         && command.get_positionals().next().is_none()

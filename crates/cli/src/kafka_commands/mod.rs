@@ -15,6 +15,7 @@ pub mod install;
 mod offsets;
 mod producer;
 mod properties;
+mod reassign;
 mod server;
 mod text;
 mod topics;
@@ -24,6 +25,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use self::flags::parse;
+pub use self::flags::with_negative_numbers;
 use crate::failure::Failure;
 use crate::output;
 use crate::runtime::block_on;
@@ -32,13 +34,14 @@ type Outcome = Result<ExitCode, Failure>;
 /// Takes the whole command line, including the program's name.
 type Tool = fn(&[OsString]) -> Outcome;
 
-const TOOLS: [(&str, Tool); 13] = [
+const TOOLS: [(&str, Tool); 14] = [
     ("kafka-topics", |line| block_on(topics::run(parse(line)))),
     ("kafka-console-producer", |line| block_on(producer::run(parse(line)))),
     ("kafka-console-consumer", |line| block_on(consumer::run(parse(line)))),
     ("kafka-consumer-groups", |line| block_on(groups::run(parse(line)))),
     ("kafka-configs", |line| block_on(configs::run(parse(line)))),
     ("kafka-acls", |line| block_on(acls::run(parse(line)))),
+    ("kafka-reassign-partitions", |line| block_on(reassign::run(parse(line)))),
     ("kafka-get-offsets", |line| block_on(offsets::run(parse(line)))),
     ("kafka-broker-api-versions", |line| {
         block_on(cluster::api_versions(parse(line)))

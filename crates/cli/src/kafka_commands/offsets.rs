@@ -31,7 +31,7 @@ pub struct Args {
     #[arg(long, value_delimiter = ',', value_parser = selection, conflicts_with_all = ["topic", "partitions"])]
     topic_partitions: Vec<(Regex, Range<i32>)>,
     /// latest (-1), earliest (-2), max-timestamp (-3), or milliseconds since the epoch.
-    #[arg(long, default_value = "latest", value_parser = spec, allow_negative_numbers = true)]
+    #[arg(long, default_value = "latest", value_parser = spec)]
     time: OffsetSpec,
     /// Skip internal topics, including _schemas.
     #[arg(long)]

@@ -49,7 +49,7 @@ pub struct Args {
     #[arg(long, num_args = 0..=1, default_missing_value = "gzip")]
     compression_codec: Option<String>,
     /// Set acks.
-    #[arg(long, allow_negative_numbers = true)]
+    #[arg(long)]
     request_required_acks: Option<String>,
     /// Set batch.size.
     #[arg(long, alias = "max-partition-memory-bytes")]

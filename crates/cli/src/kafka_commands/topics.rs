@@ -11,6 +11,7 @@ use super::connection::Connection;
 use super::flags::topic_filter;
 use super::text::{self, join, outln};
 use crate::failure::Failure;
+use crate::kafka::moves::Moves;
 use crate::kafka::topic::new_topic;
 use crate::kafka::{SCHEMAS_TOPIC, all_tried, key_value, nodes};
 
@@ -46,7 +47,7 @@ pub struct Args {
     #[arg(long, alias = "partition", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
     /// The number of replicas of each partition.
-    #[arg(long, allow_negative_numbers = true)]
+    #[arg(long)]
     replication_factor: Option<i16>,
     /// The brokers of each partition of a new topic, such as 1:2,2:3.
     #[arg(long, value_delimiter = ',', conflicts_with_all = ["partitions", "replication_factor"])]
@@ -88,10 +89,10 @@ struct Health {
 }
 
 impl Health {
-    fn selects(&self, partition: &PartitionDescription, min_isr: usize) -> bool {
+    fn selects(&self, partition: &PartitionDescription, (factor, min_isr): (usize, usize)) -> bool {
         let (isr, offline) = (partition.isr.len(), partition.leader.is_none());
         *self == Health::default()
-            || (self.under_replicated_partitions && isr < partition.replicas.len())
+            || (self.under_replicated_partitions && isr < factor)
             || (self.unavailable_partitions && offline)
             || (self.under_min_isr_partitions && (offline || isr < min_isr))
             || (self.at_min_isr_partitions && isr == min_isr)
@@ -127,12 +128,17 @@ async fn execute(args: &Args) -> Result<(), Failure> {
     {
         return Err(anyhow!("Topic '{wanted}' does not exist as expected").into());
     }
+    let moves = if args.describe {
+        Moves::fetch(&admin).await?
+    } else {
+        Moves::default()
+    };
     let mut outcomes = Vec::new();
     for topic in &topics {
         match args.partitions {
             Some(count) if args.alter => outcomes.push(admin.create_partitions(&topic.name, count).await),
             _ if args.delete => outcomes.push(admin.delete_topic(&topic.name).await),
-            _ => describe(&admin, topic, args).await?,
+            _ => describe(&admin, topic, &moves, args).await?,
         }
     }
     all_tried(outcomes)
@@ -164,10 +170,11 @@ async fn create(admin: &Admin, name: &str, args: &Args) -> Result<(), Failure> {
     }
 }
 
-async fn describe(admin: &Admin, topic: &TopicDescription, args: &Args) -> Result<(), Failure> {
+async fn describe(admin: &Admin, topic: &TopicDescription, moves: &Moves, args: &Args) -> Result<(), Failure> {
     let TopicDescription {
         name, id, partitions, ..
     } = topic;
+    let factor = |partition: &PartitionDescription| moves.replication_factor(name, partition);
     let entries = admin.describe_configs(&ConfigResource::Topic(name.clone())).await?;
     let changed = entries.iter().filter(|entry| entry.source != ConfigSource::BuiltIn);
     let configs = join(
@@ -175,10 +182,7 @@ async fn describe(admin: &Admin, topic: &TopicDescription, args: &Args) -> Resul
         ",",
     );
     if args.health == Health::default() && !(args.topics_with_overrides && configs.is_empty()) {
-        let (count, replicas) = (
-            partitions.len(),
-            partitions.first().map_or(0, |first| first.replicas.len()),
-        );
+        let (count, replicas) = (partitions.len(), partitions.first().map_or(0, factor));
         outln!(
             "Topic: {name}\tTopicId: {id}\tPartitionCount: {count}\tReplicationFactor: {replicas}\tConfigs: {configs}"
         )?;
@@ -194,14 +198,22 @@ async fn describe(admin: &Admin, topic: &TopicDescription, args: &Args) -> Resul
     let eligible = admin.describe_eligible_leaders(name).await.unwrap_or_default();
     for partition in partitions
         .iter()
-        .filter(|partition| args.health.selects(partition, min_isr))
+        .filter(|partition| args.health.selects(partition, (factor(partition), min_isr)))
     {
         let (elr, last_known) = match eligible.get(&partition.partition) {
             Some(found) => (nodes(&found.eligible), nodes(&found.last_known)),
             None => ("N/A".to_owned(), "N/A".to_owned()),
         };
+        let moving = moves.of(name, partition).map_or_else(String::new, |moving| {
+            format!(
+                "\tAdding Replicas: {}\tRemoving Replicas: {}",
+                nodes(&moving.adding),
+                nodes(&moving.removing)
+            )
+        });
         outln!(
-            "\tTopic: {name}\tPartition: {}\tLeader: {}\tReplicas: {}\tIsr: {}\tElr: {elr}\tLastKnownElr: {last_known}",
+            "\tTopic: {name}\tPartition: {}\tLeader: {}\tReplicas: {}\tIsr: {}{moving}\tElr: {elr}\t\
+             LastKnownElr: {last_known}",
             partition.partition,
             partition
                 .leader

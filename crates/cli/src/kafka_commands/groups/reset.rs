@@ -30,10 +30,10 @@ pub struct Target {
     #[arg(long)]
     to_current: bool,
     /// Reset to this offset.
-    #[arg(long, allow_negative_numbers = true)]
+    #[arg(long)]
     to_offset: Option<i64>,
     /// Move the committed offset by this amount, which may be negative.
-    #[arg(long, allow_negative_numbers = true)]
+    #[arg(long)]
     shift_by: Option<i64>,
     /// Reset to a time such as 2026-01-31T09:30:00.000 (UTC by default).
     #[arg(long, value_parser = |text: &str| position::date(text).ok_or("expected YYYY-MM-DDThh:mm:ss.sss"))]

@@ -1,0 +1,231 @@
+//! Moves single partitions, lists moves and cordons brokers. Unlike plans, these commands use only Kafka's APIs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use klamm_client::admin::{Admin, AdminError, AlterConfig, ConfigResource, PartitionDescription, Reassignment};
+use klamm_client::{ErrorCode, NodeId, RequestError, TopicPartition};
+use klamm_metadata::config::CORDONED_LOG_DIRS;
+use serde_json::json;
+
+use super::plan::{size, with_upgrade_hint};
+use super::{connect, node_ids, nodes};
+use crate::Common;
+use crate::failure::Failure;
+use crate::output::{self, Table};
+
+/// An unresponsive broker delays `klamm cluster describe` by at most this long.
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(clap::Args)]
+pub struct Args {
+    /// The partition, such as orders/0.
+    #[arg(value_name = "TOPIC/PARTITION", value_parser = parse_partition)]
+    partition: TopicPartition,
+    /// The brokers that should hold the replicas, beginning with the preferred leader.
+    #[arg(long, value_name = "ID,…", value_delimiter = ',', required_unless_present = "cancel")]
+    to: Vec<i32>,
+    /// Cancel the partition's move, and return to the original replicas.
+    #[arg(long, conflicts_with = "to")]
+    cancel: bool,
+}
+
+/// The reassignments in progress, for commands that describe partitions.
+#[derive(Default)]
+pub struct Moves(BTreeMap<TopicPartition, Reassignment>);
+
+impl Moves {
+    /// A user may be allowed to describe topics but not the cluster. As in Kafka's tools, that user sees no moves.
+    pub async fn fetch(admin: &Admin) -> Result<Moves, AdminError> {
+        match admin.list_partition_reassignments().await {
+            Err(
+                AdminError::Refused {
+                    code: ErrorCode::ClusterAuthorizationFailed,
+                    ..
+                }
+                | AdminError::Request {
+                    cause: RequestError::Unsupported { .. },
+                    ..
+                },
+            ) => Ok(Moves::default()),
+            other => other.map(Moves),
+        }
+    }
+
+    pub fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    pub fn includes(&self, topic: &str) -> bool {
+        let first = self.0.range(TopicPartition::new(topic, 0)..).next();
+        first.is_some_and(|(key, _)| *key.topic == *topic)
+    }
+
+    pub fn of(&self, topic: &str, partition: &PartitionDescription) -> Option<&Reassignment> {
+        self.0.get(&TopicPartition::new(topic, partition.partition))
+    }
+
+    /// The number of replicas, without the replicas that are still being added.
+    pub fn replication_factor(&self, topic: &str, partition: &PartitionDescription) -> usize {
+        let adding = self.of(topic, partition).map_or(&[][..], |moving| &moving.adding);
+        partition.replicas.iter().filter(|node| !adding.contains(node)).count()
+    }
+
+    pub fn is_under_replicated(&self, topic: &str, partition: &PartitionDescription) -> bool {
+        partition.isr.len() < self.replication_factor(topic, partition)
+    }
+}
+
+pub async fn move_partition(admin: &Admin, args: &Args) -> Result<(), Failure> {
+    let Args { partition, to, cancel } = args;
+    if *cancel {
+        admin.cancel_reassignment(partition).await.map_err(with_upgrade_hint)?;
+        output::note(format_args!("cancelled the move of {}", name(partition)));
+    } else {
+        let target: Vec<_> = to.iter().copied().map(NodeId).collect();
+        admin
+            .reassign_partition(partition, &target)
+            .await
+            .map_err(with_upgrade_hint)?;
+        output::note(format_args!(
+            "moving {} to {}; `klamm cluster moves` shows the progress",
+            name(partition),
+            nodes(&target)
+        ));
+    }
+    Ok(())
+}
+
+pub async fn list(common: &Common) -> Result<(), Failure> {
+    let admin = connect(common).await?.admin();
+    let moves = admin.list_partition_reassignments().await?;
+    let sizes = replica_sizes(&admin, &moves).await;
+    let mut table = Table::new(&["PARTITION", "REPLICAS", "ADDING", "REMOVING", "COPIED"]);
+    let mut values = Vec::new();
+    for (key, moving) in &moves {
+        let size_on = |broker: &NodeId| sizes.get(&(*broker, key.clone())).copied();
+        let largest = moving.replicas.iter().filter_map(size_on).max();
+        let bytes = largest.map(|bytes| bytes.saturating_mul(moving.adding.len() as u64));
+        let done = moving.adding.iter().filter_map(size_on).fold(0, u64::saturating_add);
+        values.push(json!({
+            "topic": *key.topic, "partition": key.partition.0, "replicas": node_ids(&moving.replicas),
+            "adding": node_ids(&moving.adding), "removing": node_ids(&moving.removing),
+            "bytes": bytes, "bytes_done": done,
+        }));
+        let copied = bytes.map_or_else(
+            || "unknown".to_owned(),
+            |bytes| format!("{} of {}", size(done), size(bytes)),
+        );
+        table.row(vec![
+            name(key),
+            nodes(&moving.replicas),
+            nodes(&moving.adding),
+            nodes(&moving.removing),
+            copied,
+        ]);
+    }
+    output::print(common.output, &values, |values| match values.is_empty() {
+        true => "no partition is moving".to_owned(),
+        false => table.to_string(),
+    })
+}
+
+/// The sizes of the moving partitions' replicas, except on brokers that do not respond.
+async fn replica_sizes(
+    admin: &Admin,
+    moves: &BTreeMap<TopicPartition, Reassignment>,
+) -> BTreeMap<(NodeId, TopicPartition), u64> {
+    let mut hosted: BTreeMap<NodeId, BTreeSet<TopicPartition>> = BTreeMap::new();
+    for (key, moving) in moves {
+        for &broker in &moving.replicas {
+            hosted.entry(broker).or_default().insert(key.clone());
+        }
+    }
+    let answers = join_all(
+        hosted
+            .iter()
+            .map(|(&broker, keys)| admin.describe_log_dirs_of(broker, keys)),
+    )
+    .await;
+    let mut sizes = BTreeMap::new();
+    for (&broker, directories) in hosted.keys().zip(answers) {
+        for replica in directories
+            .into_iter()
+            .flatten()
+            .flat_map(|directory| directory.replicas)
+        {
+            sizes.insert(
+                (broker, TopicPartition::new(replica.topic, replica.partition.0)),
+                replica.size_bytes,
+            );
+        }
+    }
+    sizes
+}
+
+pub async fn cordon(common: &Common, broker: NodeId) -> Result<(), Failure> {
+    let change = AlterConfig::Set {
+        name: CORDONED_LOG_DIRS.to_owned(),
+        value: "*".to_owned(),
+    };
+    alter_broker(common, broker, change).await?;
+    output::note(format_args!(
+        "cordoned broker {broker}, which keeps its replicas but gets no new ones"
+    ));
+    Ok(())
+}
+
+pub async fn uncordon(common: &Common, broker: NodeId) -> Result<(), Failure> {
+    alter_broker(
+        common,
+        broker,
+        AlterConfig::Delete {
+            name: CORDONED_LOG_DIRS.to_owned(),
+        },
+    )
+    .await?;
+    output::note(format_args!("uncordoned broker {broker}"));
+    Ok(())
+}
+
+async fn alter_broker(common: &Common, broker: NodeId, change: AlterConfig) -> Result<(), Failure> {
+    let admin = connect(common).await?.admin();
+    if !admin
+        .describe_cluster()
+        .await?
+        .brokers
+        .iter()
+        .any(|known| known.id == broker)
+    {
+        let error = anyhow::anyhow!("broker {broker} is not registered; see `klamm cluster describe`");
+        return Err(Failure::new(Failure::REFUSED, error));
+    }
+    Ok(admin.alter_configs(&ConfigResource::Broker(broker), &[change]).await?)
+}
+
+/// Returns `None` if the broker does not respond in time or hides its settings from this user.
+pub async fn is_cordoned(admin: &Admin, broker: NodeId) -> Option<bool> {
+    let resource = ConfigResource::Broker(broker);
+    let entries = tokio::time::timeout(SETTINGS_TIMEOUT, admin.describe_configs(&resource))
+        .await
+        .ok()?
+        .ok()?;
+    let entry = entries.into_iter().find(|entry| entry.name == CORDONED_LOG_DIRS);
+    Some(
+        entry
+            .and_then(|entry| entry.value)
+            .is_some_and(|value| !value.is_empty()),
+    )
+}
+
+fn name(key: &TopicPartition) -> String {
+    format!("{}/{}", key.topic, key.partition)
+}
+
+fn parse_partition(text: &str) -> Result<TopicPartition, String> {
+    match text.split_once('/').map(|(topic, number)| (topic, number.parse())) {
+        Some((topic, Ok(number @ 0..))) => Ok(TopicPartition::new(topic, number)),
+        _ => Err("expected a topic and a partition number, such as orders/0".to_owned()),
+    }
+}

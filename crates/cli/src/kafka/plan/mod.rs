@@ -1,0 +1,119 @@
+//! Previews, starts and controls plans. The controller computes and runs a plan, so no command has to stay alive for it.
+
+mod render;
+mod units;
+mod watch;
+
+use anyhow::anyhow;
+use klamm_client::RequestError;
+use klamm_client::admin::{Admin, AdminError, Plan, PlanGoal, PlanRate, PlanState};
+
+use self::units::parse_rate;
+pub use self::units::size;
+use super::connect;
+use crate::Common;
+use crate::failure::Failure;
+use crate::output::{self, Format};
+
+// The flags of every command that makes a plan.
+#[derive(clap::Args)]
+pub struct Options {
+    /// Carry out the plan and wait for it. Without this flag, the plan is only shown.
+    #[arg(long)]
+    execute: bool,
+    /// The bytes per second that each broker may send and receive, such as 50MiB, or "unlimited" [default: the
+    /// cluster's cluster.move.rate].
+    #[arg(long, value_parser = parse_rate)]
+    rate: Option<PlanRate>,
+    /// Return as soon as the plan has started.
+    #[arg(long, requires = "execute")]
+    detach: bool,
+}
+
+#[derive(Default, clap::Subcommand)]
+pub enum Command {
+    /// Show the active plan, or else the latest plan. This is the default.
+    #[default]
+    Show,
+    /// Show a progress bar until the plan ends. The exit code is 0 only if the plan reaches its goal.
+    Watch,
+    /// Pause the plan, including its moves in progress.
+    Pause,
+    /// Resume the paused plan.
+    Resume,
+    /// Change the plan's rate.
+    Rate {
+        /// The bytes per second that each broker may send and receive, such as 50MiB, or "unlimited".
+        #[arg(value_parser = parse_rate)]
+        rate: PlanRate,
+    },
+    /// Cancel the plan. Moves in progress are rolled back; completed moves are not.
+    Cancel,
+}
+
+/// Shows the plan for a goal, and carries it out if the options say so.
+pub async fn propose(common: &Common, admin: &Admin, goal: &PlanGoal, options: &Options) -> Result<(), Failure> {
+    let rate = options.rate.unwrap_or_default();
+    if !options.execute {
+        let plan = admin.preview_plan(goal, rate).await.map_err(with_upgrade_hint)?;
+        print(common, &plan, render::details)?;
+        if plan.moves_total > 0 || matches!(goal, PlanGoal::RemoveBroker(_)) {
+            output::note("nothing was changed; add --execute to carry out this plan");
+        }
+        return Ok(());
+    }
+    let plan = admin.execute_plan(goal, rate).await.map_err(with_upgrade_hint)?;
+    if options.detach {
+        return print(common, &plan, render::details);
+    }
+    follow(common, admin, plan).await
+}
+
+pub async fn run(common: &Common, command: Command) -> Result<(), Failure> {
+    let admin = connect(common).await?.admin();
+    let changed = match command {
+        Command::Show | Command::Watch => {
+            return match admin.current_plan().await.map_err(with_upgrade_hint)? {
+                Some(plan) if matches!(command, Command::Watch) => follow(common, &admin, plan).await,
+                Some(plan) => print(common, &plan, render::details),
+                None => output::print(common.output, &(), |()| "the cluster has not run a plan yet".to_owned()),
+            };
+        }
+        Command::Pause => admin.pause_plan().await,
+        Command::Resume => admin.resume_plan().await,
+        Command::Rate { rate } => admin.set_plan_rate(rate).await,
+        Command::Cancel => admin.cancel_plan().await,
+    };
+    print(common, &changed.map_err(with_upgrade_hint)?, render::summary)
+}
+
+/// Waits for the plan to end. JSON output consists of the final state alone.
+async fn follow(common: &Common, admin: &Admin, plan: Plan) -> Result<(), Failure> {
+    if common.output == Format::Table && plan.state.is_active() {
+        print(common, &plan, render::details)?;
+    }
+    let plan = watch::until_ended(common, admin, plan).await?;
+    print(common, &plan, render::summary)?;
+    match plan.state {
+        PlanState::Done => Ok(()),
+        _ => Err(anyhow!("plan {} ended before it reached its goal", plan.id).into()),
+    }
+}
+
+fn print(common: &Common, plan: &Plan, to_text: fn(&Plan) -> String) -> Result<(), Failure> {
+    output::print(common.output, &render::to_json(plan), |_| to_text(plan))
+}
+
+/// Adds advice to the error that an older broker causes by not offering an API.
+pub fn with_upgrade_hint(error: AdminError) -> Failure {
+    let AdminError::Request {
+        cause: RequestError::Unsupported { .. },
+        ..
+    } = error
+    else {
+        return error.into();
+    };
+    let hint =
+        "this command needs a Klamm cluster at metadata level 6 (upgrade all nodes, then run `klamm cluster upgrade`)";
+    anyhow::Error::new(error).context(hint).into()
+}
