@@ -31,6 +31,8 @@ pub fn request_name(request: &Request) -> &'static str {
         Request::ManagePlan(_) => "ManagePlan",
         Request::ReportUsage(_) => "ReportUsage",
         Request::UpdatePlan(_) => "UpdatePlan",
+        Request::AlterReassignments(_) => "AlterReassignments",
+        Request::ReportDiskFull(_) => "ReportDiskFull",
         Request::SetUp(_) => "SetUp",
     }
 }

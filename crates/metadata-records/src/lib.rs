@@ -53,6 +53,7 @@ impl Request {
     pub fn tell_again(&mut self) {
         match self {
             Request::DeleteTopics(request) => request.again = true,
+            Request::AlterReassignments(request) => request.again = true,
             Request::CreatePartitions(request) => request.again = true,
             Request::AlterUserScramCredentials(request) => request.again = true,
             _ => {}

@@ -68,6 +68,7 @@ fn topic_records(id: u128, topic: &TestTopic<'_>) -> [Record; 2] {
                 isr: topic.isr.to_vec(),
                 ..Default::default()
             }),
+            assignment: None,
             decision: None,
         }),
     ]

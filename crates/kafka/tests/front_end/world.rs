@@ -132,6 +132,7 @@ impl World {
                     leader_epoch: LEADER_EPOCH,
                     ..Default::default()
                 }),
+                assignment: None,
                 decision: None,
             }));
         }

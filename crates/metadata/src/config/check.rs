@@ -40,12 +40,14 @@ pub enum SettingError {
     },
 }
 
+/// The topic of groups and their committed offsets.
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+/// The topic of group events.
+pub const HISTORY_TOPIC: &str = "__klamm_group_history";
+
 /// Topics that the cluster uses itself.
 pub fn is_internal_topic(name: &str) -> bool {
-    matches!(
-        name,
-        "__consumer_offsets" | "__transaction_state" | "__klamm_group_history"
-    )
+    matches!(name, OFFSETS_TOPIC | "__transaction_state" | HISTORY_TOPIC)
 }
 
 /// Checks a setting of a topic and returns the value to store.

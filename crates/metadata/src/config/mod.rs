@@ -17,6 +17,7 @@ mod tests;
 pub use broker_table::{BROKER_SETTINGS, BrokerSetting, CORDONED_LOG_DIRS, broker_setting};
 pub use broker_table::{FOLLOWER_THROTTLED_RATE, LEADER_THROTTLED_RATE, LOG_LEVEL};
 pub use brokers::{BrokerOverrides, ReplicaSet, ReplicationRates, ThrottledReplicas};
+pub use check::{HISTORY_TOPIC, OFFSETS_TOPIC};
 pub use check::{SettingError, check_broker_setting, check_cluster_default, check_group_setting, check_group_settings};
 pub use check::{check_node_default, check_topic_setting, check_topic_settings, is_internal_topic};
 pub use cluster_table::{CLUSTER_SETTINGS, HIGHEST_SCHEMA_ID, SCHEMAS_TOPIC};

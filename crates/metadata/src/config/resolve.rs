@@ -156,9 +156,9 @@ impl Image {
         topic == SCHEMAS_TOPIC && self.cluster_config().schemas_protection_enable
     }
 
-    /// How many in-sync replicas this partition needs: `min.insync.replicas`, but never more than it has replicas.
+    /// How many in-sync replicas this partition needs: `min.insync.replicas`, capped at the replication factor.
     pub fn effective_min_isr(&self, topic: &Topic, state: &PartitionState) -> usize {
-        min_isr_for(self.min_insync_replicas(&topic.name), &state.replicas)
+        state.min_isr(self.min_insync_replicas(&topic.name))
     }
 
     /// `min.insync.replicas` of a topic, as set.

@@ -5,6 +5,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use klamm_metadata_records::Message;
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{MetadataBatch, NoOp};
 use klamm_metadata_records::requests::ControllerReply;
@@ -16,7 +17,7 @@ use super::sessions::Sessions;
 use super::take_up::{Answer, TakeUp, is_read_back};
 use super::{Effect, Event, Outcome, ProposalId, RequestId, Settings, Step, Stop};
 use crate::decide::{self, Balance, Elected, Overlay};
-use crate::image::{Image, Violation};
+use crate::image::{Image, Violation, split_batch};
 use crate::record;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +58,8 @@ struct Waiting {
 #[derive(Debug)]
 struct InFlight {
     proposal: ProposalId,
+    /// The remaining entries of a split batch.
+    rest: VecDeque<MetadataBatch>,
     replies: Vec<Answer>,
     /// Set once the proposal is known to be committed as this entry.
     index: Option<u64>,
@@ -232,6 +235,9 @@ impl ActiveController {
             |in_flight: &mut InFlight| in_flight.index.is_some_and(|index| index <= step.image.applied_index());
         if let Some(in_flight) = self.in_flight.take_if(applied) {
             self.unsettled = false;
+            if !in_flight.rest.is_empty() {
+                return self.propose_next(step, in_flight.rest, in_flight.replies);
+            }
             let index = in_flight.index.unwrap_or(step.image.applied_index());
             for answer in in_flight.replies {
                 self.take_up.park(step, &self.sessions, answer, index);
@@ -315,9 +321,20 @@ impl ActiveController {
     }
 
     fn propose(&mut self, step: &mut Step<'_>, batch: MetadataBatch, replies: Vec<Answer>) {
+        let bytes_max = step.settings.entry_bytes_max;
+        let entries = match step.image.has_operations() && batch.encoded_len() > bytes_max {
+            true => split_batch(&batch, bytes_max),
+            false => vec![batch],
+        };
+        self.propose_next(step, entries.into(), replies);
+    }
+
+    fn propose_next(&mut self, step: &mut Step<'_>, mut rest: VecDeque<MetadataBatch>, replies: Vec<Answer>) {
+        let batch = rest.pop_front().expect("callers pass at least one entry");
         let proposal = step.numbers.proposal();
         self.in_flight = Some(InFlight {
             proposal,
+            rest,
             replies,
             index: None,
         });

@@ -59,9 +59,10 @@ pub struct Settings {
     pub requests_max: usize,
     /// A request that has waited this long to be decided is answered with REQUEST_TIMED_OUT.
     pub request_wait_max: Duration,
-    /// Limit for the records of one entry, in encoded bytes. A decision is never split, so an entry can exceed the
-    /// limit by the records of its last decision; the limits of transport and store are higher.
+    /// A batch takes no further requests once its records have this many encoded bytes.
     pub batch_bytes_max: usize,
+    /// A larger batch is split over several entries, from metadata level 6 on. The store's limit is higher.
+    pub entry_bytes_max: usize,
     /// How long a reply about topics, settings or users waits until the live brokers have applied the change; never more
     /// than half of the time that the caller waits. A broker whose partitions hang applies an image after five seconds
     /// at the latest.
@@ -87,6 +88,7 @@ impl Default for Settings {
             requests_max: 10_000,
             request_wait_max: Duration::from_secs(10),
             batch_bytes_max: 512 * 1024,
+            entry_bytes_max: 1024 * 1024,
             take_up_wait_max: Duration::from_secs(6),
             balance_interval: Duration::from_secs(300),
             balance_imbalance_percent: 10,

@@ -104,6 +104,8 @@ pub(super) fn is_read_back(request: &Request, reply: &Reply) -> bool {
         (Request::AlterClientQuotas(asked), Reply::AlterClientQuotas(reply)) => {
             !asked.validate_only && reply.results.iter().any(|entry| entry.error_code == 0)
         }
+        (_, Reply::AlterReassignments(reply)) => reply.partitions.iter().any(|result| result.error_code == 0),
+        (_, Reply::UnregisterBroker(reply)) => reply.error_code == 0,
         (_, Reply::SetUp(reply)) => reply.error_code == 0,
         _ => false,
     }

@@ -75,6 +75,7 @@ fn alter(overlay: &mut Overlay, leader: NodeId, key: TopicPartition, asked: &Alt
             "no other member of the new ISR may lead",
         ));
     }
+    let leader_epoch = state.leader_epoch;
     let mut draft = Draft::new(state);
     draft.isr = new_isr;
     // If a leader does not know the outcome of an earlier request, it asks for the committed ISR again. As this raises
@@ -96,10 +97,15 @@ fn alter(overlay: &mut Overlay, leader: NodeId, key: TopicPartition, asked: &Alt
         "a replica's log lacks committed records"
     };
     let why = Why::new(cause, evidence).about(leader);
-    match overlay.write_draft(key, &draft, why) {
-        Some(outcome) if outcome.state.leader != Some(leader) => Err(Refusal::new(
+    overlay.write_draft(key, &draft, why);
+    match overlay.image().partition(key.topic, key.partition) {
+        Some(state) if state.leader != Some(leader) => Err(Refusal::new(
             ErrorCode::NewLeaderElected,
             "the ISR was changed, and another broker leads now",
+        )),
+        Some(state) if state.leader_epoch != leader_epoch => Err(Refusal::new(
+            ErrorCode::NewLeaderElected,
+            "the ISR change finished a move, and a new leader epoch has begun",
         )),
         _ => Ok(()),
     }

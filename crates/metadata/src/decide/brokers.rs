@@ -6,7 +6,7 @@ use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{BrokerChange, Cause, UnregisterBroker};
 use klamm_metadata_records::requests::{
     self, ControlledShutdownReply, ControlledShutdownRequest, ReportDamageReply, ReportDamageRequest,
-    UnregisterBrokerReply, UnregisterBrokerRequest,
+    ReportDiskFullReply, ReportDiskFullRequest, UnregisterBrokerReply, UnregisterBrokerRequest,
 };
 use klamm_metadata_records::{id_bytes, uuid};
 use klamm_types::{BrokerEpoch, DirectoryId, ErrorCode, NodeId, Timestamp, TopicPartition};
@@ -15,7 +15,9 @@ use super::broker_configs::forget_settings;
 use super::leadership::read_partition;
 use super::overlay::{Overlay, Refusal, Why, error_fields};
 use super::setup::forget_defaults;
-use crate::image::{Image, directory_bytes};
+use super::successors::Successors;
+use crate::config::CORDONED_LOG_DIRS;
+use crate::image::{Image, Resource, config_message, directory_bytes};
 
 /// Writes a change of a registered broker's state. `edit` gets the state as it is.
 pub(super) fn change_broker(overlay: &mut Overlay, broker: NodeId, why: Why<'_>, edit: impl FnOnce(&mut BrokerChange)) {
@@ -26,6 +28,7 @@ pub(super) fn change_broker(overlay: &mut Overlay, broker: NodeId, why: Why<'_>,
         broker: broker.0,
         broker_epoch: state.epoch.0,
         fenced: state.fenced,
+        disk_full: state.disk_full,
         in_controlled_shutdown: state.in_controlled_shutdown,
         decision: Some(overlay.decision(why)),
         working_directories: Vec::new(),
@@ -58,9 +61,14 @@ pub fn fence(overlay: &mut Overlay, fence: &Fence) -> bool {
         ..Why::new(fence.cause, &fence.evidence).about(broker)
     };
     change_broker(overlay, broker, why, |change| change.fenced = true);
+    let mut successors = Successors::of(broker);
     // This also deposes it.
     for key in overlay.partitions_where(|_, state| state.isr.contains(&broker)) {
-        overlay.change(key, why, |draft| draft.leave_isr(broker));
+        let successor = successors.choose(overlay.image(), key);
+        overlay.change(key, why, |draft| {
+            draft.leave_isr(broker);
+            draft.prefer = successor;
+        });
     }
     true
 }
@@ -112,9 +120,12 @@ fn relieve(overlay: &mut Overlay, broker: NodeId) {
     if stopping == Some(false) {
         change_broker(overlay, broker, why, |change| change.in_controlled_shutdown = true);
     }
+    let mut successors = Successors::of(broker);
     for key in overlay.partitions_where(|_, state| state.isr.contains(&broker)) {
         let leaves = can_do_without(overlay.image(), key, broker);
+        let successor = successors.choose(overlay.image(), key);
         overlay.change(key, why, |draft| {
+            draft.prefer = successor;
             if leaves {
                 draft.leave_isr(broker);
             }
@@ -136,6 +147,62 @@ fn can_do_without(image: &Image, key: TopicPartition, broker: NodeId) -> bool {
     })
 }
 
+pub(super) fn report_disk_full(overlay: &mut Overlay, request: &ReportDiskFullRequest) -> ReportDiskFullReply {
+    let (error_code, error_message) = error_fields(&mark_disk(overlay, request));
+    ReportDiskFullReply {
+        error_code,
+        error_message,
+    }
+}
+
+/// Sets or clears the broker's mark. Every full leader in the broker's ISRs then hands over to a member with space.
+fn mark_disk(overlay: &mut Overlay, request: &ReportDiskFullRequest) -> Result<(), Refusal> {
+    let broker = NodeId(request.broker);
+    if let Some(text) = overlay.image().lacks_operations("reports of full disks") {
+        return Err(Refusal::new(ErrorCode::UnsupportedVersion, text));
+    }
+    overlay.check_broker_epoch(broker, BrokerEpoch(request.broker_epoch))?;
+    if overlay.image().is_disk_full(broker) == request.full {
+        return Ok(());
+    }
+    let cause = if request.full {
+        Cause::DiskFull
+    } else {
+        Cause::DiskFreed
+    };
+    let why = Why::new(cause, "").about(broker);
+    change_broker(overlay, broker, why, |change| change.disk_full = request.full);
+    let is_full = |leader| overlay.image().is_disk_full(leader);
+    let mut keys =
+        overlay.partitions_where(|_, state| state.leader.is_some_and(is_full) && state.isr.contains(&broker));
+    // A group history that went first would return to its coordinator.
+    keys.sort_by_cached_key(|&key| overlay.image().is_group_history(key));
+    let mut successors = Successors::of(broker);
+    for key in keys {
+        let successor = successors.choose(overlay.image(), key);
+        overlay.change(key, why, |draft| draft.prefer = successor);
+    }
+    Ok(())
+}
+
+/// A cordoned broker keeps its replicas, but gets no new ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cordon {
+    On,
+    Off,
+}
+
+pub(crate) fn set_cordon(overlay: &mut Overlay, broker: NodeId, cordon: Cordon) {
+    let value = (cordon == Cordon::On).then(|| "*".to_owned());
+    if overlay.image().is_cordoned(broker) != value.is_some() {
+        overlay.write(Record::Config(config_message(
+            &Resource::Broker(broker),
+            CORDONED_LOG_DIRS,
+            value,
+        )));
+    }
+}
+
 pub(super) fn unregister_broker(overlay: &mut Overlay, request: &UnregisterBrokerRequest) -> UnregisterBrokerReply {
     let (error_code, error_message) = error_fields(&unregister(overlay, NodeId(request.broker)));
     UnregisterBrokerReply {
@@ -144,7 +211,7 @@ pub(super) fn unregister_broker(overlay: &mut Overlay, request: &UnregisterBroke
     }
 }
 
-fn unregister(overlay: &mut Overlay, id: NodeId) -> Result<(), Refusal> {
+pub(crate) fn unregister(overlay: &mut Overlay, id: NodeId) -> Result<(), Refusal> {
     let broker = overlay.image().broker(id);
     if broker.is_none() && overlay.image().node_defaults(id).is_some() {
         // The defaults are all that is left of a lost controller.

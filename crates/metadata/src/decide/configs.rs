@@ -17,7 +17,7 @@ use super::overlay::{Overlay, Refusal, Why, error_fields, repeated};
 use super::topics::check_unprotected;
 use crate::config::{
     HIGHEST_SCHEMA_ID, Kind, SCHEMAS_TOPIC, SettingError, broker_setting, check_group_setting, check_group_settings,
-    check_topic_setting, check_topic_settings, cluster_setting, group_setting, min_isr_for, topic_setting,
+    check_topic_setting, check_topic_settings, cluster_setting, group_setting, topic_setting,
 };
 use crate::image::{Image, PartitionState, Resource, config_message};
 
@@ -297,7 +297,7 @@ pub(super) fn settle_partitions(overlay: &mut Overlay, before: &ElectionRules) {
     let lowered = |topic: TopicId, state: &PartitionState| {
         let minimum = |rules: &ElectionRules| {
             let rule = rules.get(&topic);
-            rule.map_or(0, |(min_isr, _)| min_isr_for(*min_isr, &state.replicas))
+            rule.map_or(0, |(min_isr, _)| state.min_isr(*min_isr))
         };
         minimum(&after) < minimum(before)
     };
@@ -306,7 +306,8 @@ pub(super) fn settle_partitions(overlay: &mut Overlay, before: &ElectionRules) {
         allows(&after) && !allows(before)
     };
     let concerned = overlay.partitions_where(|topic, state| {
-        lowered(topic.id, state) || (state.leader.is_none() && unclean_now_allowed(topic.id))
+        // A move may be waiting for its target's minimum.
+        state.is_moving() || lowered(topic.id, state) || (state.leader.is_none() && unclean_now_allowed(topic.id))
     });
     for key in concerned {
         let Some(state) = overlay.image().partition(key.topic, key.partition) else {

@@ -12,6 +12,7 @@ use klamm_types::{ErrorCode, NodeId, TopicPartition};
 
 use super::leadership::{furthest_log, read_partition};
 use super::overlay::{Overlay, Refusal, Why, error_fields};
+use crate::config::HISTORY_TOPIC;
 use crate::image::{Image, PartitionState};
 
 pub(super) fn elect_leaders(overlay: &mut Overlay, request: &ElectLeadersRequest) -> ElectLeadersReply {
@@ -36,7 +37,7 @@ pub(super) fn elect_leaders(overlay: &mut Overlay, request: &ElectLeadersRequest
     ElectLeadersReply { partitions }
 }
 
-fn elect_preferred(overlay: &mut Overlay, key: TopicPartition) -> Result<(), Refusal> {
+pub(crate) fn elect_preferred(overlay: &mut Overlay, key: TopicPartition) -> Result<(), Refusal> {
     let state = find(overlay.image(), key)?;
     let preferred = state.replicas.first().copied();
     if state.leader == preferred {
@@ -46,18 +47,27 @@ fn elect_preferred(overlay: &mut Overlay, key: TopicPartition) -> Result<(), Ref
         ));
     }
     let Some(preferred) = preferred.filter(|&broker| can_take_over(overlay.image(), state, broker)) else {
-        return Err(Refusal::new(
-            ErrorCode::PreferredLeaderNotAvailable,
-            "the preferred replica is not alive or not in sync",
-        ));
+        let text = match preferred.is_some_and(|broker| overlay.image().is_disk_full(broker)) {
+            true => "the preferred replica's disk is full",
+            false => "the preferred replica is not alive or not in sync",
+        };
+        return Err(Refusal::new(ErrorCode::PreferredLeaderNotAvailable, text));
     };
     let why = Why::new(Cause::PreferredElection, "asked for");
+    // A group history follows the leader of its offsets, so the offsets must change first.
+    if let Some(offsets) = overlay
+        .image()
+        .companion(key)
+        .filter(|_| overlay.image().is_group_history(key))
+    {
+        overlay.change(offsets, why, |draft| draft.prefer = Some(preferred));
+    }
     overlay.change(key, why, |draft| draft.prefer = Some(preferred));
     Ok(())
 }
 
 fn can_take_over(image: &Image, state: &PartitionState, broker: NodeId) -> bool {
-    state.isr.contains(&broker) && image.may_lead(broker)
+    state.isr.contains(&broker) && image.may_lead(broker) && !image.is_disk_full(broker)
 }
 
 /// When leadership moves back to preferred leaders without a request.
@@ -76,7 +86,7 @@ pub fn balance_leaders(overlay: &mut Overlay, balance: Balance) -> usize {
     }
     let mut wanted: BTreeMap<NodeId, (u64, Vec<TopicPartition>)> = BTreeMap::new();
     for (topic, partition, state) in overlay.image().partitions() {
-        let Some(&preferred) = state.replicas.first() else {
+        let Some(&preferred) = state.replicas.first().filter(|_| &*topic.name != HISTORY_TOPIC) else {
             continue;
         };
         let (total, lacking) = wanted.entry(preferred).or_default();
@@ -144,7 +154,7 @@ fn find(image: &Image, key: TopicPartition) -> Result<&PartitionState, Refusal> 
         .ok_or_else(|| Refusal::new(ErrorCode::UnknownTopicOrPartition, ""))
 }
 
-fn result(topic_id: Bytes, partition: i32, outcome: &Result<(), Refusal>) -> PartitionResult {
+pub(super) fn result(topic_id: Bytes, partition: i32, outcome: &Result<(), Refusal>) -> PartitionResult {
     let (error_code, error_message) = error_fields(outcome);
     PartitionResult {
         topic_id,

@@ -3,11 +3,13 @@
 //! The rules, in the order in which they are applied:
 //! * **ISR**: the one that the caller asks for, without disqualified replicas.
 //! * **Leader**: stays if it may. Otherwise the first replica in the ISR that may lead, then the first in the ELR, then
-//!   (see [`Draft::elect_with_loss`]) one that may have lost records, then none.
+//!   (see [`Draft::elect_with_loss`]) one that may have lost records, then none. A broker with a full disk
+//!   leads only if no other ISR member can.
 //! * **ELR** (KIP-966): empty while the ISR has its minimum size. Below the minimum the high watermark does not move,
 //!   so replicas that leave the ISR still hold every committed record and stay eligible, unless they are disqualified.
 //! * **Epochs**: the leader epoch grows with each change of leader and whenever the leader is deposed, even if the same
-//!   broker is elected again. The partition epoch grows with every change.
+//!   broker is elected again. It also grows when a replica is removed or a move changes the minimum ISR, so that the
+//!   leader forgets what it knew of its followers. The partition epoch grows with every change.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +19,13 @@ use klamm_metadata_records::{BadField, id_bytes, uuid};
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{DirectoryId, LeaderEpoch, NodeId, PartitionId, TopicId, TopicPartition};
 
+use super::moves::finish_if_ready;
 use super::overlay::{Overlay, Why};
-use crate::image::{Image, LastKnown, LogEnd, PartitionState, Topic, directory_bytes};
+use super::recover::awaits_moved_logs;
+use crate::image::{Image, LastKnown, LogEnd, PartitionState, Reassignment, Topic, directory_bytes};
+
+/// How many former replicas a partition remembers from earlier moves. A forgotten broker keeps its log as a stray.
+const FORMER_MAX: usize = 32;
 
 /// The requested changes of one partition. A new draft changes nothing.
 #[derive(Clone, Debug)]
@@ -39,7 +46,14 @@ pub(super) struct Draft {
     pub empty_elr: bool,
     /// The new leader epoch must be higher than this one. Logs may hold epochs that restored metadata do not know.
     pub epoch_floor: LeaderEpoch,
+    /// The new replicas, and the move that remains in progress.
+    pub assignment: Option<(Vec<NodeId>, Option<Reassignment>)>,
+    /// One per replica of the new assignment.
     pub directories: Vec<DirectoryId>,
+    /// The metadata may have missed moves, so they no longer prove that a former replica's log can be deleted.
+    pub forget_former: bool,
+    /// A disqualified replica that joins the last known ELR although the metadata have never seen it in the ISR.
+    pub candidate: Option<NodeId>,
     /// Replicas that may have been in the ISR too, because the metadata are old. They become eligible if the ISR is
     /// below its minimum, whatever was known about their logs.
     pub recalled: Vec<NodeId>,
@@ -74,6 +88,9 @@ impl Draft {
             empty_elr: false,
             epoch_floor: LeaderEpoch::NONE,
             directories: old.directories.clone(),
+            assignment: None,
+            forget_former: false,
+            candidate: None,
             recalled: Vec::new(),
             settle: false,
         }
@@ -91,11 +108,11 @@ impl Draft {
 
     /// The complete change; `None` if nothing changes and `settle` is not set.
     pub fn finish(&self, image: &Image, topic: &Topic, old: &PartitionState) -> Option<Outcome> {
-        let mut new = old.clone();
-        new.directories.clone_from(&self.directories);
+        let mut new = self.reassign(old);
         new.isr = self.isr.clone();
-        new.isr.retain(|member| !self.disqualified.contains_key(member));
-        let min_isr = image.effective_min_isr(topic, old);
+        new.isr
+            .retain(|member| new.replicas.contains(member) && !self.disqualified.contains_key(member));
+        let min_isr = image.effective_min_isr(topic, &new);
         self.settle_elr(old, &mut new, min_isr);
         let (possible_loss, cause) = match self.elect(image, topic, old, &new) {
             Elected::Clean(leader) => {
@@ -115,7 +132,10 @@ impl Draft {
                 (true, Some(cause))
             }
         };
-        if new.leader != old.leader || (self.depose && old.leader.is_some()) {
+        let removes = old.replicas.iter().any(|broker| !new.replicas.contains(broker));
+        let changes_minimum = self.assignment.is_some() && min_isr != image.effective_min_isr(topic, old);
+        let resets_leader = (removes && !is_planted(Bug::KeepEpochOnRemoval)) || changes_minimum;
+        if new.leader != old.leader || resets_leader || (self.depose && old.leader.is_some()) {
             new.leader_epoch = old.leader_epoch.next();
         }
         if self.epoch_floor > old.leader_epoch {
@@ -130,6 +150,22 @@ impl Draft {
             possible_loss,
             cause,
         })
+    }
+
+    /// The old state with the new replica lists.
+    fn reassign(&self, old: &PartitionState) -> PartitionState {
+        let mut new = old.clone();
+        new.directories.clone_from(&self.directories);
+        if let Some((replicas, lists)) = &self.assignment {
+            let known = old.replicas.iter().chain(old.former.iter().take(FORMER_MAX));
+            new.former = known.copied().filter(|broker| !replicas.contains(broker)).collect();
+            new.replicas.clone_from(replicas);
+            new.reassignment = lists.clone().map(Box::new);
+        }
+        if self.forget_former {
+            new.former.clear();
+        }
+        new
     }
 
     fn settle_elr(&self, old: &PartitionState, new: &mut PartitionState, min_isr: usize) {
@@ -156,9 +192,16 @@ impl Draft {
             }
         }
         for (&broker, &log_end) in &self.disqualified {
-            if old.isr.contains(&broker) || old.elr.contains(&broker) {
+            let is_new_candidate =
+                self.candidate == Some(broker) && old.last_known_elr.iter().all(|known| known.broker != broker);
+            if old.isr.contains(&broker) || old.elr.contains(&broker) || is_new_candidate {
                 new.last_known_elr.push(LastKnown { broker, log_end });
             }
+        }
+        // A removed replica deletes its log, so it must not be eligible if it is added again.
+        if !is_planted(Bug::KeepRemovedEligible) {
+            new.elr.retain(|member| new.replicas.contains(member));
+            new.last_known_elr.retain(|known| new.replicas.contains(&known.broker));
         }
     }
 
@@ -177,6 +220,11 @@ impl Draft {
             return Elected::Clean(Some(preferred));
         }
         let stays = old.leader.filter(|leader| in_isr(leader) && !self.depose);
+        let has_space =
+            |broker: &NodeId| in_isr(broker) && self.may_lead(image, *broker) && !image.is_disk_full(*broker);
+        if let Some(leader) = stays.iter().chain(&new.replicas).copied().find(has_space) {
+            return Elected::Clean(Some(leader));
+        }
         if let Some(leader) = stays.filter(|&leader| self.may_lead(image, leader)) {
             return Elected::Clean(Some(leader));
         }
@@ -208,6 +256,9 @@ impl Draft {
     /// last members are back, because each left them by registering or by reporting damage. The one with the longest
     /// log then leads as soon as it is alive. A topic that allows unclean elections does not wait for that.
     fn elect_with_loss(&self, image: &Image, topic: &Topic, new: &PartitionState) -> Elected {
+        if awaits_moved_logs(new) {
+            return Elected::Clean(None);
+        }
         let furthest = furthest_log(new, |_| true).filter(|_| new.isr.is_empty() && new.elr.is_empty());
         if let Some(leader) = furthest.filter(|&leader| image.may_lead(leader)) {
             return Elected::WithLoss(leader, Cause::LastKnownElection);
@@ -231,8 +282,7 @@ impl Draft {
 pub(super) fn furthest_log(state: &PartitionState, eligible: impl Fn(NodeId) -> bool) -> Option<NodeId> {
     let mut best: Option<(LogEnd, NodeId)> = None;
     for replica in &state.replicas {
-        let known = state.last_known_elr.iter().find(|known| known.broker == *replica);
-        let Some(log_end) = known.and_then(|known| known.log_end) else {
+        let Some(log_end) = state.last_known_end(*replica).filter(|end| !end.is_missing()) else {
             continue;
         };
         if eligible(*replica) && best.is_none_or(|(end, _)| log_end > end) {
@@ -240,6 +290,25 @@ pub(super) fn furthest_log(state: &PartitionState, eligible: impl Fn(NodeId) -> 
         }
     }
     best.map(|(_, broker)| broker)
+}
+
+/// The change that gives a group history the leader of its offsets, if one is needed. `key` is either companion.
+fn follow_coordinator(image: &Image, key: TopicPartition) -> Option<(TopicPartition, Draft)> {
+    let companion = image.companion(key)?;
+    let (offsets, history) = if image.is_group_history(key) {
+        (companion, key)
+    } else {
+        (key, companion)
+    };
+    let coordinator = image.partition(offsets.topic, offsets.partition)?.leader?;
+    let state = image.partition(history.topic, history.partition)?;
+    // A leader that has just been fenced is replaced later in the same decision, with the fence as the cause.
+    let is_apart = state
+        .leader
+        .is_some_and(|leader| leader != coordinator && image.is_alive(leader));
+    let mut draft = Draft::new(state);
+    draft.prefer = Some(coordinator);
+    (is_apart && state.isr.contains(&coordinator) && image.may_lead(coordinator)).then_some((history, draft))
 }
 
 /// The partition that a request names.
@@ -251,9 +320,29 @@ pub(super) fn read_partition(topic_id: &[u8], partition: i32) -> Result<TopicPar
 }
 
 impl Overlay {
+    /// Writes a draft's record, and the records of its consequences.
+    pub(super) fn write_draft(&mut self, key: TopicPartition, draft: &Draft, why: Why<'_>) {
+        self.write_change(key, draft, why);
+        self.follow_up(key);
+    }
+
+    /// After any change of a partition, its move may be complete, and its companion may need another leader.
+    pub(super) fn follow_up(&mut self, key: TopicPartition) {
+        if self
+            .image()
+            .partition(key.topic, key.partition)
+            .is_some_and(|state| state.is_moving())
+        {
+            finish_if_ready(self, key);
+        }
+        if let Some((history, draft)) = follow_coordinator(self.image(), key) {
+            self.write_change(history, &draft, Why::new(Cause::CoordinatorMoved, ""));
+        }
+    }
+
     /// Finishes a draft and writes its record. Returns the outcome; `None` if there was nothing to write. The cause of
     /// an election with loss replaces the given one.
-    pub(super) fn write_draft(&mut self, key: TopicPartition, draft: &Draft, why: Why<'_>) -> Option<Outcome> {
+    pub(super) fn write_change(&mut self, key: TopicPartition, draft: &Draft, why: Why<'_>) -> Option<Outcome> {
         let topic = self.image().topic(key.topic)?;
         let old = topic.partition(key.partition)?;
         let outcome = draft.finish(self.image(), topic, old)?;
@@ -267,6 +356,7 @@ impl Overlay {
             partition: key.partition.0,
             leadership: Some(outcome.state.to_leadership()),
             directories,
+            assignment: (!outcome.state.has_assignment_of(old)).then(|| outcome.state.to_assignment()),
             possible_loss: outcome.possible_loss,
             decision: Some(self.decision(Why {
                 cause: outcome.cause.unwrap_or(why.cause),

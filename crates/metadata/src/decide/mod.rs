@@ -13,6 +13,7 @@ mod cluster;
 mod configs;
 mod elections;
 mod leadership;
+mod moves;
 mod overlay;
 mod placement;
 mod plans;
@@ -20,6 +21,7 @@ mod quotas;
 mod recover;
 mod registration;
 mod setup;
+mod successors;
 #[cfg(test)]
 pub(crate) mod tests;
 mod topics;
@@ -27,9 +29,12 @@ mod topics;
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
 
+pub(crate) use brokers::{Cordon, set_cordon, unregister};
 pub use brokers::{Fence, fence, unfence};
 pub use cluster::{Elected, Ended, announce, bootstrap};
+pub(crate) use elections::elect_preferred;
 pub use elections::{Balance, balance_leaders};
+pub(crate) use moves::{cancel_move, start_move};
 pub use overlay::Overlay;
 pub use recover::{Basis, recover_quorum};
 pub use registration::Claim;
@@ -68,6 +73,8 @@ pub fn decide(overlay: &mut Overlay, request: &Request, claim: Claim) -> Reply {
         // The shell passes these two requests to the planner instead.
         Request::ManagePlan(_) => Reply::ManagePlan(Default::default()),
         Request::ReportUsage(_) => Reply::ReportUsage(Default::default()),
+        Request::AlterReassignments(request) => Reply::AlterReassignments(moves::alter_reassignments(overlay, request)),
+        Request::ReportDiskFull(request) => Reply::ReportDiskFull(brokers::report_disk_full(overlay, request)),
         Request::SetUp(request) => Reply::SetUp(setup::set_up(overlay, request)),
     }
 }

@@ -1,7 +1,7 @@
 //! Places new replicas: evenly over the brokers, and each partition over as many racks as possible.
 //!
 //! Live brokers come first, then those with the fewest replicas. A random starting point breaks ties, so that small
-//! topics do not all begin on the same broker.
+//! topics do not all begin on the same broker. Cordoned brokers get no replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,6 +31,7 @@ struct Candidate {
     broker: NodeId,
     rack: Option<String>,
     may_lead: bool,
+    disk_full: bool,
     load: Load,
 }
 
@@ -42,17 +43,23 @@ pub(super) fn place(
     wanted: Wanted,
 ) -> Result<Vec<Vec<NodeId>>, Refusal> {
     let mut candidates = candidates(overlay.image(), existing);
-    let (registered, factor) = (candidates.len(), wanted.replication_factor);
+    let (available, factor) = (candidates.len(), wanted.replication_factor);
     let refuse = |why: String| {
         let text = format!("Unable to replicate the partition {factor} time(s): {why}");
         Err(Refusal::new(ErrorCode::InvalidReplicationFactor, text))
     };
+    let cordoned = overlay.image().brokers().len() - available;
+    if cordoned > 0 && available < factor {
+        return refuse(format!(
+            "Only {available} broker(s) accept new replicas, because {cordoned} broker(s) are cordoned."
+        ));
+    }
     if !candidates.iter().any(|candidate| candidate.may_lead) {
         return refuse("All brokers are currently fenced or in controlled shutdown.".into());
     }
-    if registered < factor {
+    if available < factor {
         return refuse(format!(
-            "The target replication factor of {factor} cannot be reached because only {registered} broker(s) are \
+            "The target replication factor of {factor} cannot be reached because only {available} broker(s) are \
              registered."
         ));
     }
@@ -83,10 +90,12 @@ fn candidates(image: &Image, existing: &[Vec<NodeId>]) -> Vec<Candidate> {
     }
     let brokers = image.brokers().iter();
     brokers
+        .filter(|(broker, _)| !image.is_cordoned(**broker))
         .map(|(&broker, state)| Candidate {
             broker,
             rack: state.rack.clone(),
             may_lead: image.may_lead(broker),
+            disk_full: state.disk_full,
             load: loads.remove(&broker).unwrap_or_default(),
         })
         .collect()
@@ -108,7 +117,7 @@ fn place_one(candidates: &mut [Candidate], replication_factor: usize) -> Vec<Nod
             } else {
                 [load.topic_replicas, load.replicas, load.topic_leaders, load.leaders]
             };
-            (!candidate.may_lead, in_rack, counts)
+            (!candidate.may_lead, in_rack, candidate.disk_full, counts)
         });
         let Some(best) = best else {
             break;
@@ -130,25 +139,11 @@ pub(super) fn check_assignment(
     partition: i32,
     replicas: &[NodeId],
     expected: Option<usize>,
+    exempt: &[NodeId],
 ) -> Result<(), Refusal> {
-    let refuse = |what: String| {
-        let text = format!("The manual partition assignment includes {what}");
-        Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, text))
-    };
-    if replicas.is_empty() {
-        return refuse("an empty replica list.".into());
-    }
-    let mut seen = BTreeSet::new();
-    for &broker in replicas {
-        if image.broker(broker).is_none() {
-            return refuse(format!("broker {broker}, but no such broker is registered."));
-        }
-        if !seen.insert(broker) {
-            return refuse(format!("the broker {broker} more than once."));
-        }
-    }
+    check_replicas(image, replicas, exempt)?;
     if let Some(expected) = expected.filter(|expected| *expected != replicas.len()) {
-        return refuse(format!(
+        return refuse_list(&format!(
             "a partition with {} replica(s), but this is not consistent with previous partitions, which have \
              {expected} replica(s).",
             replicas.len()
@@ -164,7 +159,36 @@ pub(super) fn check_assignment(
     Ok(())
 }
 
-/// A new partition. All live replicas are in sync, because all logs are empty. The first of them leads.
+/// Checks that the brokers are distinct and accept new replicas. Brokers in `exempt` already hold the partition or its
+/// companion, so they may be cordoned or unregistered.
+pub(super) fn check_replicas(image: &Image, replicas: &[NodeId], exempt: &[NodeId]) -> Result<(), Refusal> {
+    if replicas.is_empty() {
+        return refuse_list("an empty replica list.");
+    }
+    let mut seen = BTreeSet::new();
+    for &broker in replicas {
+        if !seen.insert(broker) {
+            return refuse_list(&format!("the broker {broker} more than once."));
+        }
+        if exempt.contains(&broker) {
+            continue;
+        }
+        if image.broker(broker).is_none() {
+            return refuse_list(&format!("broker {broker}, but no such broker is registered."));
+        }
+        if image.is_cordoned(broker) {
+            return refuse_list(&format!("broker {broker}, but that broker is cordoned."));
+        }
+    }
+    Ok(())
+}
+
+fn refuse_list(what: &str) -> Result<(), Refusal> {
+    let text = format!("The manual partition assignment includes {what}");
+    Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, text))
+}
+
+/// A new partition. All live replicas are in sync, because all logs are empty. The first with disk space leads.
 pub(super) fn new_partition(overlay: &mut Overlay, replicas: Vec<NodeId>) -> PartitionState {
     let directories = replicas.iter().map(|&broker| pick_directory(overlay, broker)).collect();
     let isr: Vec<NodeId> = replicas
@@ -174,7 +198,9 @@ pub(super) fn new_partition(overlay: &mut Overlay, replicas: Vec<NodeId>) -> Par
         .collect();
     PartitionState {
         directories,
-        leader: isr.first().copied(),
+        leader: isr.iter().copied().min_by_key(|&id| overlay.image().is_disk_full(id)),
+        reassignment: None,
+        former: Vec::new(),
         isr,
         elr: Vec::new(),
         last_known_elr: Vec::new(),
@@ -185,7 +211,7 @@ pub(super) fn new_partition(overlay: &mut Overlay, replicas: Vec<NodeId>) -> Par
 }
 
 /// Picks one of the broker's directories at random, so that they fill evenly in the long run.
-fn pick_directory(overlay: &mut Overlay, broker: NodeId) -> DirectoryId {
+pub(super) fn pick_directory(overlay: &mut Overlay, broker: NodeId) -> DirectoryId {
     let random = overlay.random();
     let directories = overlay
         .image()

@@ -1,21 +1,19 @@
 //! The records that a quorum rebuilt from a snapshot must write before it decides anything else.
 //!
 //! The snapshot may be older than the last entry that the lost quorum committed. So every leader epoch is raised well
-//! above the one in the snapshot, every leader is deposed, and every broker is fenced until it shows that it is alive.
+//! above the one in the snapshot, every leader is deposed, and every broker must register again and report its logs.
 //!
 //! A backup is even older, and its in-sync replicas mean nothing: one of them may have fallen behind since. If it led,
-//! acknowledged records of the others would be lost. So the logs decide. The registration of every broker is replaced
-//! by one without a process, and each broker has to register again and report its log ends. A partition waits for all
-//! its replicas, and the one with the longest log leads.
+//! acknowledged records of the others would be lost. So the logs decide: a partition waits for all its replicas, and
+//! the one with the longest log leads. `registration/recovered.rs` finds the logs that have moved.
 
 use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{Cause, RegisterBroker};
 use klamm_types::{Incarnation, LeaderEpoch, NodeId};
 
-use super::brokers::change_broker;
 use super::overlay::{Overlay, Why};
-use crate::image::BrokerState;
+use crate::image::{BrokerState, Image, LogEnd, PartitionState};
 
 /// Which replicas may hold all committed records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,10 +26,7 @@ pub enum Basis {
 
 /// Fences all brokers and raises every leader epoch by at least `raise_by`.
 pub fn recover_quorum(overlay: &mut Overlay, raise_by: u16, basis: Basis) {
-    match basis {
-        Basis::Members => fence_all(overlay),
-        Basis::Logs => forget_processes(overlay),
-    }
+    forget_processes(overlay, basis);
     let why = Why::new(Cause::QuorumRecovered, evidence(basis));
     for key in overlay.partitions_where(|_, _| true) {
         let Some(state) = overlay.image().partition(key.topic, key.partition) else {
@@ -45,6 +40,7 @@ pub fn recover_quorum(overlay: &mut Overlay, raise_by: u16, basis: Basis) {
             // All members leave the ISR at once, so that all are equally eligible.
             draft.isr.clear();
             draft.depose = true;
+            draft.forget_former = true;
             draft.epoch_floor = floor;
             if basis == Basis::Logs {
                 draft.recalled = replicas;
@@ -60,23 +56,21 @@ fn evidence(basis: Basis) -> &'static str {
     }
 }
 
-fn fence_all(overlay: &mut Overlay) {
-    let why = Why::new(Cause::QuorumRecovered, evidence(Basis::Members));
-    let alive = overlay.image().brokers().iter().filter(|(_, state)| !state.fenced);
-    for id in alive.map(|(&id, _)| id).collect::<Vec<_>>() {
-        change_broker(overlay, id, why.about(id), |change| change.fenced = true);
-    }
-}
-
-/// Registers every broker again with the same data, but without a process; see [`is_of_no_process`].
-fn forget_processes(overlay: &mut Overlay) {
-    let why = Why::new(Cause::QuorumRecovered, evidence(Basis::Logs));
+/// Registers every broker again with the same data, but without a process.
+fn forget_processes(overlay: &mut Overlay, basis: Basis) {
+    let why = Why::new(Cause::QuorumRecovered, evidence(basis));
     let brokers = overlay.image().brokers().iter();
     let registrations: Vec<RegisterBroker> = brokers.map(|(id, state)| state.to_message(*id)).collect();
     for registration in registrations {
+        // A broker that has not registered since a backup was restored must still be judged by its logs.
+        let earlier = overlay
+            .image()
+            .broker(NodeId(registration.broker))
+            .and_then(Basis::pending_for);
+        let basis = earlier.filter(|&earlier| earlier == Basis::Logs).unwrap_or(basis);
         overlay.write(Record::RegisterBroker(RegisterBroker {
             broker_epoch: overlay.image().highest_broker_epoch().0 + 1,
-            incarnation: id_bytes(Incarnation::ZERO.as_bytes()),
+            incarnation: id_bytes(basis.placeholder().as_bytes()),
             fenced: true,
             in_controlled_shutdown: false,
             decision: Some(overlay.decision(why.about(NodeId(registration.broker)))),
@@ -85,7 +79,35 @@ fn forget_processes(overlay: &mut Overlay) {
     }
 }
 
-/// Whether the metadata came from a backup and the broker has not registered since.
-pub(super) fn is_of_no_process(broker: &BrokerState) -> bool {
-    broker.incarnation == Incarnation::ZERO
+impl Basis {
+    /// The incarnation in a registration that no process holds.
+    fn placeholder(self) -> Incarnation {
+        match self {
+            Basis::Members => Incarnation::from_u128(u128::MAX),
+            Basis::Logs => Incarnation::ZERO,
+        }
+    }
+
+    /// The basis of the last recovery, if the broker has not registered since.
+    pub(super) fn pending_for(broker: &BrokerState) -> Option<Basis> {
+        [Basis::Members, Basis::Logs]
+            .into_iter()
+            .find(|basis| basis.placeholder() == broker.incarnation)
+    }
+}
+
+impl Image {
+    /// Whether no process holds this broker id: the broker is unknown, or has not registered since a quorum recovery.
+    pub fn awaits_registration(&self, id: NodeId) -> bool {
+        self.broker(id)
+            .is_none_or(|broker| Basis::pending_for(broker).is_some())
+    }
+}
+
+/// Whether the partition seems to have moved unknown to the recovered metadata, and too few holders have reported yet.
+pub(super) fn awaits_moved_logs(state: &PartitionState) -> bool {
+    let mut ends = state.last_known_elr.iter().filter_map(|known| known.log_end);
+    let missing = ends.clone().filter(|end| end.is_missing()).count();
+    let has_moved = ends.any(|end| end == LogEnd::DELETED) || (missing > 0 && state.is_moving());
+    has_moved && state.last_known_elr.len() - missing < state.replication_factor().min(state.target().len())
 }

@@ -4,6 +4,8 @@
 //! their leader epochs. It removes the broker from every ISR, and from the ELR where its disks do not prove that the
 //! replica is complete.
 
+mod recovered;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_metadata_records::metadata::metadata_record::Record;
@@ -18,7 +20,8 @@ use klamm_types::{
 
 use super::leadership::{Draft, read_partition};
 use super::overlay::{Overlay, Refusal, Why, error_fields};
-use super::recover::{Basis, is_of_no_process};
+use super::recover::Basis;
+use super::successors::Successors;
 use crate::config::Durability;
 use crate::image::{FeatureRange, Listener, LogEnd, PartitionState, directory_bytes};
 
@@ -73,10 +76,8 @@ fn register(overlay: &mut Overlay, request: &RegisterBrokerRequest, claim: Claim
         }
         last_unfenced_epoch = previous.last_unfenced_epoch;
     }
-    let basis = match previous.is_some_and(is_of_no_process) {
-        true => Basis::Logs,
-        false => Basis::Members,
-    };
+    let basis = previous.and_then(Basis::pending_for);
+    let is_first = overlay.image().awaits_registration(report.broker);
     let stored = report.directories.values().copied().max().unwrap_or(BrokerEpoch::NONE);
     let mut epoch = BrokerEpoch(overlay.image().highest_broker_epoch().max(stored).0 + 1);
     if let Some(previous) = previous.filter(|_| is_planted(Bug::ReuseBrokerEpoch)) {
@@ -94,11 +95,15 @@ fn register(overlay: &mut Overlay, request: &RegisterBrokerRequest, claim: Claim
         directories: directory_bytes(&report.directory_order),
         features: request.features.clone(),
         fenced: true,
+        disk_full: false,
         in_controlled_shutdown: false,
         last_unfenced_epoch: last_unfenced_epoch.0,
         decision: Some(overlay.decision(why)),
     }));
     settle_partitions(overlay, &report, (basis, last_unfenced_epoch));
+    if is_first {
+        recovered::adopt_logs(overlay, &report);
+    }
     Ok(epoch)
 }
 
@@ -244,8 +249,13 @@ impl Report {
     }
 }
 
-fn settle_partitions(overlay: &mut Overlay, report: &Report, (basis, last_unfenced_epoch): (Basis, BrokerEpoch)) {
+fn settle_partitions(
+    overlay: &mut Overlay,
+    report: &Report,
+    (basis, last_unfenced_epoch): (Option<Basis>, BrokerEpoch),
+) {
     let broker = report.broker;
+    let mut successors = Successors::of(broker);
     let mut durability: Option<(TopicId, Durability)> = None;
     for key in overlay.partitions_where(|_, state| state.replicas.contains(&broker)) {
         let Some(topic) = overlay.image().topic(key.topic) else {
@@ -256,13 +266,24 @@ fn settle_partitions(overlay: &mut Overlay, report: &Report, (basis, last_unfenc
             _ => overlay.image().durability(&topic.name),
         };
         durability = Some((key.topic, level));
-        let Some(state) = topic.partition(key.partition) else {
+        // The change of a companion may have finished a move away from this broker.
+        let Some(state) = topic
+            .partition(key.partition)
+            .filter(|state| state.replicas.contains(&broker))
+        else {
             continue;
         };
-        let (draft, why) = match basis {
-            Basis::Members => settle_partition(report, key, state, (level, last_unfenced_epoch)),
-            Basis::Logs => settle_by_log(report, key, state),
+        let by_log =
+            basis.is_some_and(|basis| basis == Basis::Logs || recovered::contradicts_members(report, key, state));
+        let (mut draft, why) = match by_log {
+            true => recovered::settle_by_log(report, key, state),
+            false => settle_partition(report, key, state, (level, last_unfenced_epoch)),
         };
+        let is_outdated = basis == Some(Basis::Logs) || (by_log && !report.logs.contains_key(&key));
+        if is_outdated && state.is_moving() && state.isr.is_empty() {
+            recovered::target_holders(&mut draft, state, state.replicas.clone());
+        }
+        draft.prefer = successors.choose(overlay.image(), key);
         overlay.write_draft(key, &draft, why);
     }
 }
@@ -301,7 +322,9 @@ fn settle_partition(
     let stored = report.directories.get(&directory).copied().unwrap_or(BrokerEpoch::NONE);
     // Both may be -1. A directory without an epoch proves nothing.
     let directory_counts = stored > BrokerEpoch::NONE && stored >= last_unfenced_epoch;
-    let claim = log.map(|log| log.end);
+    // A log that was missing after a quorum recovery has since been created empty.
+    let missing = state.last_known_end(broker).filter(|end| end.is_missing());
+    let claim = missing.or(log.map(|log| log.end));
     if !directory_counts && !is_planted(Bug::TrustEmptyDirectory) {
         draft.disqualified.insert(broker, None);
         why.cause = Cause::Directory;
@@ -323,30 +346,6 @@ fn settle_partition(
         draft.disqualified.insert(broker, claim);
     }
     draft.directories = directories_of(report, state);
-    (draft, why)
-}
-
-/// Used when the metadata come from a backup. Directories may have been replaced since, and members of the ISR may not
-/// have been up to date at the end. So only the log end of the replica counts; a missing replica counts as empty.
-fn settle_by_log(report: &Report, key: TopicPartition, state: &PartitionState) -> (Draft, Why<'static>) {
-    let broker = report.broker;
-    let mut draft = Draft::new(state);
-    draft.leave_isr(broker);
-    let log = report.logs.get(&key);
-    if let Some(log) = log.filter(|log| log.highest_leader_epoch > state.leader_epoch) {
-        draft.epoch_floor = log.highest_leader_epoch;
-    }
-    let empty = LogEnd {
-        last_epoch: LeaderEpoch::NONE,
-        end_offset: LogEndOffset(0),
-    };
-    let claim = match report.damaged.contains(&key) {
-        true => None,
-        false => Some(log.map_or(empty, |log| log.end)),
-    };
-    draft.disqualified.insert(broker, claim);
-    draft.directories = directories_of(report, state);
-    let why = Why::new(Cause::QuorumRecovered, "only the end of the replica's log counts").about(broker);
     (draft, why)
 }
 

@@ -229,6 +229,7 @@ fn read_assignments(image: &Image, asked: &CreatableTopic) -> Result<Vec<Vec<Nod
             assignment.partition,
             &replicas,
             assignments.first().map(Vec::len),
+            &[],
         )?;
         assignments.push(replicas);
     }
@@ -254,7 +255,7 @@ fn describe(image: &Image, id: TopicId, name: &str) -> CreatableTopicResult {
         error_message: String::new(),
         topic_id: id_bytes(id.as_bytes()),
         num_partitions: count(partitions.len()),
-        replication_factor: partitions.first().map_or(-1, |state| count(state.replicas.len())),
+        replication_factor: partitions.first().map_or(-1, |state| count(state.replication_factor())),
         configs: entries
             .map(|entry| TopicSettingInEffect {
                 name: entry.name.to_string(),
@@ -309,7 +310,7 @@ fn add_partitions(
 ) -> Result<(), Refusal> {
     let topic = overlay.image().topic_by_name(&asked.name);
     let topic = topic.ok_or_else(|| no_topic(&asked.name))?;
-    let existing: Vec<Vec<NodeId>> = topic.partitions.iter().map(|state| state.replicas.clone()).collect();
+    let existing: Vec<Vec<NodeId>> = topic.partitions.iter().map(|state| state.target().to_vec()).collect();
     let id = topic.id;
     let first = i32::try_from(existing.len()).unwrap_or(i32::MAX);
     if again && asked.count == first {
@@ -354,7 +355,7 @@ fn add_partitions(
             .map(|assignment| node_ids(&assignment.replicas));
         let lists: Vec<Vec<NodeId>> = lists.collect();
         for (replicas, number) in lists.iter().zip(first..) {
-            check_assignment(overlay.image(), number, replicas, Some(replication_factor))?;
+            check_assignment(overlay.image(), number, replicas, Some(replication_factor), &[])?;
         }
         lists
     };

@@ -110,6 +110,8 @@ impl BrokerEntry {
             (false, true) => Some(BrokerStep::Fenced),
             (true, false) => Some(BrokerStep::Unfenced),
             _ if !old.in_controlled_shutdown && new.in_controlled_shutdown => Some(BrokerStep::Stopping),
+            _ if !old.disk_full && new.disk_full => Some(BrokerStep::DiskFull),
+            _ if old.disk_full && !new.disk_full => Some(BrokerStep::DiskFreed),
             _ if old.directories != new.directories => Some(BrokerStep::DirectoryFailed),
             _ => None,
         }

@@ -14,7 +14,7 @@ use klamm_metadata_records::metadata::{self as schema, PartitionHistoryEntry as 
 use klamm_types::{LeaderEpoch, NodeId, PartitionId, Timestamp, TopicId};
 
 use super::{History, Reason};
-use crate::image::PartitionState;
+use crate::image::{PartitionState, Reassignment};
 
 /// How many changes a partition keeps at most. When old ones are dropped, at least half of this number remain.
 pub(super) const PARTITION_ENTRIES_MAX: usize = 2 * HALF - 1;
@@ -27,6 +27,8 @@ pub struct PartitionEntry {
     pub reason: Reason,
     pub before: Leadership,
     pub after: Leadership,
+    /// The move that this change started or ended.
+    pub reassignment: Option<Reassignment>,
     /// The leader was elected although it may lack committed records.
     pub possible_loss: bool,
     /// If this change gave the partition a leader, how long it had none: since the decision that removed the last one,
@@ -62,6 +64,7 @@ impl Changed<'_> {
             one.len() == other.len() && one.iter().all(|member| other.contains(member))
         };
         self.possible_loss
+            || old.reassignment != new.reassignment
             || (old.leader, old.leader_epoch) != (new.leader, new.leader_epoch)
             || !(same(&old.isr, &new.isr) && same(&old.elr, &new.elr) && same(&old_last, &new_last))
     }
@@ -78,6 +81,15 @@ impl History {
             let lost_for = decision.last_contact_at_ms.map(|lost| decision.decided_at_ms - lost);
             entry.lost_for_ms = lost_for.and_then(|lost_for| u64::try_from(lost_for).ok());
             entry.text = self.texts.hold(&decision.evidence);
+        }
+        if changed.old.reassignment != changed.new.reassignment {
+            let moving = if changed.new.is_moving() {
+                changed.new
+            } else {
+                changed.old
+            };
+            let lists = moving.to_assignment();
+            (entry.original, entry.target) = (lists.original, lists.target);
         }
         entry.possible_loss = changed.possible_loss;
         let rings = Arc::make_mut(self.partitions.entry(topic).or_default());
@@ -120,6 +132,7 @@ impl History {
                 reason,
                 before,
                 after,
+                reassignment: Reassignment::from_lists(&pair[1].original, &pair[1].target),
                 possible_loss: pair[1].possible_loss,
             });
         }

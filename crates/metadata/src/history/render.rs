@@ -11,6 +11,9 @@ use super::{BrokerEntry, ControllerEntry, PartitionEntry, Reason};
 pub fn partition(entry: &PartitionEntry) -> String {
     let (before, after) = (&entry.before, &entry.after);
     let mut what = Vec::new();
+    if let Some(lists) = &entry.reassignment {
+        what.push(format!("move {} → {}", join(&lists.original), join(&lists.target)));
+    }
     if before.leader != after.leader {
         let name = |leader: Option<NodeId>| leader.map_or_else(|| "none".to_owned(), |id| id.to_string());
         what.push(format!("leader {} → {}", name(before.leader), name(after.leader)));
@@ -79,7 +82,8 @@ pub fn broker(id: NodeId, entry: &BrokerEntry) -> String {
             format!("broker {id} fenced: {}{noticed}", cause())
         }
         BrokerStep::Unfenced => format!("broker {id} unfenced: {}", cause()),
-        BrokerStep::Stopping => format!("broker {id} gives up its leaders: {}", cause()),
+        BrokerStep::DiskFreed => format!("broker {id} can lead again: {}", cause()),
+        BrokerStep::Stopping | BrokerStep::DiskFull => format!("broker {id} gives up its leaders: {}", cause()),
         BrokerStep::DirectoryFailed => format!("broker {id} gets no new replicas in a failed directory: {}", cause()),
         BrokerStep::Unregistered => format!("broker {id} unregistered: {}", cause()),
         BrokerStep::Unknown => format!("broker {id} changed: {}", cause()),
@@ -136,6 +140,12 @@ fn sentence(cause: Cause, it: &str, its: &str) -> String {
         Cause::EpochFloor => "a log holds a higher leader epoch than the metadata".to_owned(),
         Cause::Unregistered => format!("{it} was taken out of the cluster"),
         Cause::QuorumRecovered => "a new quorum was built".to_owned(),
+        Cause::MoveStarted => "the move started".to_owned(),
+        Cause::MoveFinished => "the move finished".to_owned(),
+        Cause::MoveCancelled => "the move was cancelled".to_owned(),
+        Cause::DiskFull => format!("{its} disk is full"),
+        Cause::DiskFreed => format!("{its} disk has free space again"),
+        Cause::CoordinatorMoved => "the group history follows its coordinator".to_owned(),
         Cause::ControllerElected => "the quorum has a new leader".to_owned(),
     }
 }
@@ -154,5 +164,9 @@ fn list(nodes: &BTreeSet<NodeId>) -> String {
     if nodes.is_empty() {
         return "none".to_owned();
     }
-    nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+    join(nodes)
+}
+
+fn join<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
+    nodes.into_iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }

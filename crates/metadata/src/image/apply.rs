@@ -1,7 +1,10 @@
-//! Applies records to an image. Only this file changes an image.
+//! Applies records to an image. Only this module changes an image.
 //!
 //! Every record is checked against the image. If one does not fit, two nodes disagree about the same log, and the node
 //! must stop. Nothing is decided here.
+
+mod partitions;
+mod parts;
 
 use std::sync::Arc;
 
@@ -15,10 +18,12 @@ use klamm_types::{BrokerEpoch, ClusterId, DirectoryId, Incarnation, NodeId, Part
 use super::content::default_or_group;
 use super::plans::Plans;
 use super::setup::Setup;
-use super::{BrokerState, FeatureRange, Image, Listener, PartitionState, Resource, Topic};
+use super::{BrokerState, FeatureRange, Image, Listener, Resource, Topic};
 use crate::access::AccessRule;
 use crate::feature::{METADATA_LEVEL, METADATA_LEVEL_MAX, RECORD_VERSION};
-use crate::history::{BrokerEntry, Changed, ControllerEntry, Reason, Unreadable};
+use crate::history::{BrokerEntry, ControllerEntry, Reason, Unreadable};
+
+pub(crate) use parts::split_batch;
 
 /// Why a record could not be applied. The node must stop, because its metadata would differ from the others'.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -103,7 +108,11 @@ impl Image {
         if record.version != RECORD_VERSION {
             return Err(Misfit::Version(record.version));
         }
+        if !parts::is_part(record) {
+            self.parts.clear();
+        }
         match record.record.as_ref().ok_or(Misfit::Unknown)? {
+            Record::BatchPart(part) => self.apply_part(part),
             Record::NoOp(schema::NoOp {}) => Ok(()),
             Record::ClusterIdentity(identity) => self.apply_cluster_identity(identity),
             Record::FeatureLevel(feature) => self.apply_feature_level(feature),
@@ -210,6 +219,7 @@ impl Image {
             epoch,
             incarnation: Incarnation(uuid("incarnation", &message.incarnation)?),
             fenced: message.fenced,
+            disk_full: message.disk_full,
             in_controlled_shutdown: message.in_controlled_shutdown,
             listeners,
             grpc_address: message.grpc_address.clone(),
@@ -253,6 +263,7 @@ impl Image {
         let old = Arc::clone(broker);
         let broker = Arc::make_mut(broker);
         broker.fenced = message.fenced;
+        broker.disk_full = message.disk_full;
         broker.in_controlled_shutdown = message.in_controlled_shutdown;
         broker.cause = cause_of(message.decision.as_ref());
         if !working.is_empty() {
@@ -305,63 +316,11 @@ impl Image {
         Ok(())
     }
 
-    fn apply_partition(&mut self, message: &schema::Partition) -> Applied {
-        let misfit = |what| Misfit::Kind("Partition", what);
-        let topic = TopicId(uuid("topic_id", &message.topic_id)?);
-        let leadership = message.leadership.as_ref().ok_or_else(|| misfit("has no leadership"))?;
-        let mut state = PartitionState {
-            replicas: klamm_metadata_records::node_ids(&message.replicas),
-            directories: directories(&message.directories)?,
-            ..PartitionState::default()
-        };
-        state.set_leadership(leadership);
-        if state.directories.len() != state.replicas.len() {
-            return Err(misfit("does not name one directory per replica"));
+    fn check_operations_level(&self, kind: &'static str) -> Applied {
+        match self.has_operations() {
+            true => Ok(()),
+            false => Err(Misfit::Kind(kind, "is of a higher level than the cluster's")),
         }
-        let topic = Arc::make_mut(&mut self.topics)
-            .get_mut(&topic)
-            .map(Arc::make_mut)
-            .ok_or_else(|| misfit("names no topic"))?;
-        if usize::try_from(message.partition) != Ok(topic.partitions.len()) {
-            return Err(misfit("is not the topic's next partition"));
-        }
-        topic.partitions.push(Arc::new(state));
-        Ok(())
-    }
-
-    fn apply_partition_change(&mut self, message: &schema::PartitionChange) -> Applied {
-        let misfit = |what| Misfit::Kind("PartitionChange", what);
-        let topic = TopicId(uuid("topic_id", &message.topic_id)?);
-        let partition = PartitionId(message.partition);
-        let old = self.partition(topic, partition).cloned();
-        let old = old.ok_or_else(|| misfit("names no partition"))?;
-        let mut new = PartitionState::clone(&old);
-        new.set_leadership(message.leadership.as_ref().ok_or_else(|| misfit("has no leadership"))?);
-        if !message.directories.is_empty() {
-            new.directories = directories(&message.directories)?;
-        }
-        if new.directories.len() != new.replicas.len() {
-            return Err(misfit("does not name one directory per replica"));
-        }
-        if new.partition_epoch != old.partition_epoch.next() {
-            return Err(misfit("does not follow the partition epoch"));
-        }
-        if new.leader_epoch < old.leader_epoch || (new.leader_epoch == old.leader_epoch && new.leader != old.leader) {
-            return Err(misfit("changes the leader without a new leader epoch"));
-        }
-        let changed = Changed {
-            old: &old,
-            new: &new,
-            decision: message.decision.as_ref(),
-            possible_loss: message.possible_loss,
-        };
-        if self.keeps_history() && changed.is_one() {
-            Arc::make_mut(&mut self.history).partition_changed(topic, partition, &changed);
-        }
-        let topic = Arc::make_mut(&mut self.topics).get_mut(&topic).map(Arc::make_mut);
-        let slot = topic.and_then(|topic| topic.partitions.get_mut(usize::try_from(partition.0).ok()?));
-        *slot.ok_or_else(|| misfit("names no partition"))? = Arc::new(new);
-        Ok(())
     }
 
     fn apply_config(&mut self, message: &schema::Config) -> Applied {

@@ -9,6 +9,8 @@ use klamm_types::{
     BrokerEpoch, DirectoryId, Incarnation, LeaderEpoch, LogEndOffset, NodeId, PartitionEpoch, PartitionId, TopicId,
 };
 
+use super::Reassignment;
+
 /// A named address at which clients reach the broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
@@ -35,6 +37,8 @@ pub struct BrokerState {
     /// The broker asked for a controlled shutdown: it does not become a leader and joins no ISR until it registers
     /// again.
     pub in_controlled_shutdown: bool,
+    /// The broker refuses writes for lack of space. It stays in its ISRs, but other members are preferred as leaders.
+    pub disk_full: bool,
     pub listeners: Vec<Listener>,
     /// host:port of its gRPC server.
     pub grpc_address: String,
@@ -66,6 +70,7 @@ impl BrokerState {
             directories: directory_bytes(&self.directories),
             features: self.features.iter().map(FeatureRange::to_message).collect(),
             fenced: self.fenced,
+            disk_full: self.disk_full,
             in_controlled_shutdown: self.in_controlled_shutdown,
             last_unfenced_epoch: self.last_unfenced_epoch.0,
             decision: Some(schema::Decision {
@@ -135,6 +140,9 @@ impl Topic {
 pub struct PartitionState {
     /// In order of preference; the first is the preferred leader.
     pub replicas: Vec<NodeId>,
+    pub reassignment: Option<Box<Reassignment>>,
+    /// The brokers whose replicas were removed by moves, newest first.
+    pub former: Vec<NodeId>,
     /// One per replica, in the same order.
     pub directories: Vec<DirectoryId>,
     /// All members hold every committed record, and the high watermark waits for them.
@@ -164,7 +172,29 @@ pub struct LogEnd {
     pub end_offset: LogEndOffset,
 }
 
+impl LogEnd {
+    /// After a quorum recovery, the replica has no log because its data directory was replaced.
+    pub(crate) const NEW_DISK: LogEnd = LogEnd {
+        last_epoch: LeaderEpoch::NONE,
+        end_offset: LogEndOffset(-1),
+    };
+    /// After a quorum recovery, the replica's data directory is intact but no longer has the log.
+    pub(crate) const DELETED: LogEnd = LogEnd {
+        last_epoch: LeaderEpoch::NONE,
+        end_offset: LogEndOffset(-2),
+    };
+
+    pub fn is_missing(self) -> bool {
+        self == LogEnd::NEW_DISK || self == LogEnd::DELETED
+    }
+}
+
 impl PartitionState {
+    /// The log end of a member of the last known ELR.
+    pub(crate) fn last_known_end(&self, broker: NodeId) -> Option<LogEnd> {
+        self.last_known_elr.iter().find(|known| known.broker == broker)?.log_end
+    }
+
     pub fn directory_of(&self, broker: NodeId) -> Option<DirectoryId> {
         let position = self.replicas.iter().position(|&replica| replica == broker)?;
         self.directories.get(position).copied()

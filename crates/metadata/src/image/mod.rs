@@ -5,6 +5,7 @@
 //! nothing. The causes in records only go to its [history](crate::history).
 
 mod apply;
+mod assignment;
 mod content;
 mod delta;
 mod plans;
@@ -17,6 +18,7 @@ mod validate;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use klamm_metadata_records::metadata::BatchPart;
 use klamm_types::{BrokerEpoch, ClusterId, NodeId, PartitionId, ProducerId, TopicId};
 
 use crate::access::{AccessRules, ScramCredential, ScramMechanism, Users};
@@ -24,6 +26,8 @@ use crate::history::{BrokerEntry, ControllerEntry, History, PartitionEntry};
 use crate::quota::Quotas;
 
 pub use apply::ApplyError;
+pub(crate) use apply::split_batch;
+pub use assignment::Reassignment;
 pub use content::{BrokerState, FeatureRange, LastKnown, Listener, LogEnd, PartitionState, Resource, Topic};
 pub(crate) use content::{config_message, directory_bytes};
 pub use delta::{BrokerDelta, Delta, PartitionDelta};
@@ -54,6 +58,8 @@ pub struct Image {
     setup: Arc<setup::Setup>,
     plans: Arc<plans::Plans>,
     history: Arc<History>,
+    /// The first parts of a batch that spans several entries.
+    parts: Vec<BatchPart>,
 }
 
 impl Image {
@@ -99,6 +105,10 @@ impl Image {
     pub fn may_lead(&self, id: NodeId) -> bool {
         self.broker(id)
             .is_some_and(|broker| !broker.fenced && !broker.in_controlled_shutdown)
+    }
+
+    pub fn is_disk_full(&self, id: NodeId) -> bool {
+        self.broker(id).is_some_and(|broker| broker.disk_full)
     }
 
     /// The highest broker epoch ever granted; 0 before the first.

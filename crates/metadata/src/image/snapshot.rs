@@ -106,11 +106,13 @@ impl Image {
         records.extend(self.quotas.to_records().map(Record::ClientQuota).map(record));
         records.extend(self.setup.to_records().map(record));
         records.extend(self.plans.to_records().map(record));
-        // These come last, because they replace the history entries that the records above produce when they are
+        // These come late, because they replace the history entries that the records above produce when they are
         // applied.
         if self.keeps_history() {
             self.history.to_records(self.brokers().keys().copied(), &mut records);
         }
+        // Any later record would discard the parts.
+        records.extend(self.parts.iter().cloned().map(Record::BatchPart).map(record));
         records
     }
 
@@ -162,5 +164,6 @@ pub(crate) fn partition_message(
         directories: directory_bytes(&state.directories),
         leadership: Some(state.to_leadership()),
         decision,
+        assignment: (state.is_moving() || !state.former.is_empty()).then(|| state.to_assignment()),
     }
 }

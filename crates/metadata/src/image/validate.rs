@@ -89,6 +89,17 @@ impl Image {
         {
             return Err(violation("ISR, ELR and last known ELR have no duplicates"));
         }
+        if !state
+            .original()
+            .iter()
+            .chain(state.target())
+            .all(|broker| replicas.contains(broker))
+        {
+            return Err(violation("the original and target lists contain only replicas"));
+        }
+        if state.former.iter().any(|broker| replicas.contains(broker)) {
+            return Err(violation("a former replica is not a replica"));
+        }
         if state.directories.len() != state.replicas.len() {
             return Err(violation("one directory per replica"));
         }

@@ -117,6 +117,7 @@ impl Meta {
                     isr: replicas.to_vec(),
                     ..Default::default()
                 }),
+                assignment: None,
                 decision: None,
             }),
         ];

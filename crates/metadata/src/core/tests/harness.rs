@@ -365,6 +365,7 @@ impl Shell {
             Record::ClusterName(cluster) => format!("cluster name {}", cluster.name),
             Record::NodeDefaults(defaults) => format!("defaults of {}", defaults.node),
             Record::ClientQuota(quota) => format!("quota {}", quota.key),
+            Record::BatchPart(part) => format!("part {}", part.number),
             Record::InitialItemCreated(item) => format!("created {}", item.key),
             Record::RemoveAccessRule(rule) => format!("no rule about {}", rule.resource_name),
         }

@@ -257,6 +257,7 @@ fn new_partition(topic: TopicId, partition: i32, replicas: [i32; 2]) -> Record {
             leader_epoch: 0,
             partition_epoch: 0,
         }),
+        assignment: None,
         decision: Some(schema::Decision {
             cause: Cause::Created.into(),
             evidence: String::new(),

@@ -1,0 +1,50 @@
+//! Spreads the leaderships of one broker evenly over the other brokers. The order of the replica lists would often give
+//! nearly all leaderships to one neighbour.
+
+use std::collections::BTreeMap;
+
+use klamm_types::{NodeId, TopicPartition};
+
+use crate::image::Image;
+
+/// The choices within one decision.
+pub(super) struct Successors {
+    leaving: NodeId,
+    received: BTreeMap<NodeId, usize>,
+}
+
+impl Successors {
+    pub fn of(leaving: NodeId) -> Successors {
+        let received = BTreeMap::new();
+        Successors { leaving, received }
+    }
+
+    /// The next leader of a partition that the broker leads: the preferred replica, or else the ISR member that has
+    /// received the fewest leaderships. `None` leaves the choice to the usual rules.
+    pub fn choose(&mut self, image: &Image, key: TopicPartition) -> Option<NodeId> {
+        let state = image.partition(key.topic, key.partition)?;
+        // A group history follows the leader of its offsets.
+        if state.leader != Some(self.leaving) || image.is_group_history(key) {
+            return None;
+        }
+        let companion = image
+            .companion(key)
+            .and_then(|key| image.partition(key.topic, key.partition));
+        let candidates = state.replicas.iter().filter(|&&broker| {
+            broker != self.leaving
+                && state.isr.contains(&broker)
+                && image.may_lead(broker)
+                && !image.is_disk_full(broker)
+        });
+        let chosen = *candidates.min_by_key(|&broker| {
+            let lacks_history = companion.is_some_and(|history| !history.isr.contains(broker));
+            (
+                lacks_history,
+                state.replicas.first() != Some(broker),
+                self.received.get(broker),
+            )
+        })?;
+        *self.received.entry(chosen).or_default() += 1;
+        Some(chosen)
+    }
+}
