@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use klamm_broker::api::{PartitionRole, PartitionStatus};
 use klamm_broker::coordinator::{self, Coordinators};
-use klamm_broker::metrics::{self, Definition, Family, Sample, Value};
+use klamm_broker::metrics::{self, Definition, Family, Value};
 use klamm_broker::space::{Level, Room};
 use klamm_coordinator::call::{FetchOffsets, ListGroups, Stability};
 use klamm_coordinator::transactions::TransactionFilter;
@@ -14,6 +14,7 @@ use klamm_metadata::Image;
 use klamm_security::Expiry;
 use klamm_types::Offset;
 
+use super::group_lag::Committed;
 use super::{Broker, Node};
 
 klamm_broker::definitions! {
@@ -76,9 +77,13 @@ klamm_broker::definitions! {
     REPLICA_LAG = "replica_lag": Gauge, "records", ["topic", "partition", "follower"];
     /// Groups that this broker coordinates.
     GROUPS = "groups": Gauge, "groups", ["state"];
-    /// A group's committed offset. Subtract it from `klamm_partition_high_watermark` to get the lag.
+    /// A group's committed offset. Subtract it from `klamm_partition_high_watermark` to get one partition's lag.
     GROUP_OFFSET = "group_committed_offset": Gauge, "offset", ["group", "topic", "partition"];
-    /// Groups whose committed offsets are omitted from the metrics because there are too many.
+    /// A group's lag in a topic, summed over the partitions with a committed offset. Reported by the coordinator.
+    GROUP_LAG = "group_lag": Gauge, "records", ["group", "topic"];
+    /// Series omitted from `klamm_group_lag` because a partition's leader did not respond.
+    GROUP_LAGS_UNKNOWN = "group_lags_unknown": Gauge, "series", [];
+    /// Groups whose lag and committed offsets are omitted from the metrics because there are too many.
     GROUPS_LEFT_OUT = "groups_left_out": Gauge, "groups", [];
     /// Transactional ids that this broker coordinates. Open transactions have the state `Ongoing`.
     TRANSACTIONS = "transactions": Gauge, "transactional ids", ["state"];
@@ -125,7 +130,7 @@ impl Node {
             }
             let oldest = broker.partitions.oldest_flush().unwrap_or_default();
             families.push(Family::single(&OLDEST_FLUSH, Value::Gauge(oldest.as_secs_f64())));
-            families.extend(groups(broker).await);
+            families.extend(groups(self, broker).await);
             families.extend(transactions(broker).await);
             families.extend(broker.partitions.metrics().families());
             families.extend(broker.backend.coordinators.metrics().families());
@@ -277,10 +282,25 @@ fn lag(status: &PartitionStatus, written: Option<Offset>) -> f64 {
     (status.log_end_offset.0 - from).max(0) as f64
 }
 
-async fn groups(broker: &Broker) -> Vec<Family> {
+async fn groups(node: &Node, broker: &Broker) -> Vec<Family> {
     let coordinators = &broker.backend.coordinators;
     let asked = tokio::time::timeout(ANSWER_MAX, survey(coordinators));
-    asked.await.ok().flatten().unwrap_or_default()
+    let Ok(Some((mut families, committed))) = asked.await else {
+        return Vec::new();
+    };
+    let (mut offsets, mut lags, mut unknown) = (Family::new(&GROUP_OFFSET), Family::new(&GROUP_LAG), 0);
+    for ((group, topic), lag) in node.group_lags(&committed).await {
+        match lag {
+            Some(lag) => lags.push(vec![group.to_owned(), topic.to_owned()], Value::Gauge(lag as f64)),
+            None => unknown += 1,
+        }
+    }
+    for one in committed {
+        let labels = vec![one.group, one.topic, one.partition.to_string()];
+        offsets.push(labels, Value::Gauge(one.offset as f64));
+    }
+    families.extend([offsets, lags, gauge(&GROUP_LAGS_UNKNOWN, unknown)]);
+    families
 }
 
 /// Returns `None` while a shard is loading.
@@ -298,34 +318,31 @@ async fn transactions(broker: &Broker) -> Option<Family> {
 }
 
 /// Returns `None` while a shard is loading.
-async fn survey(coordinators: &Coordinators) -> Option<Vec<Family>> {
+async fn survey(coordinators: &Coordinators) -> Option<(Vec<Family>, Vec<Committed>)> {
     let listed = coordinators.list(ListGroups::default()).await.ok()?;
     let mut states: BTreeMap<String, u64> = BTreeMap::new();
     for group in &listed {
         *states.entry(group.state.clone()).or_default() += 1;
     }
-    let (mut offsets, mut told) = (Family::new(&GROUP_OFFSET), 0);
+    let (mut offsets, mut told) = (Vec::new(), 0);
     let begun = Instant::now();
     for listed in &listed {
         if begun.elapsed() >= SURVEY_MAX {
             break;
         }
         let committed = committed(coordinators, &listed.group).await;
-        if offsets.samples.len() + committed.len() <= GROUP_SAMPLES_MAX {
-            offsets.samples.extend(committed);
+        if offsets.len() + committed.len() <= GROUP_SAMPLES_MAX {
+            offsets.extend(committed);
             told += 1;
         }
     }
     let left_out = listed.len() - told;
-    Some(vec![
-        with(&GROUPS, states),
-        offsets,
-        gauge(&GROUPS_LEFT_OUT, left_out as u64),
-    ])
+    let counts = vec![with(&GROUPS, states), gauge(&GROUPS_LEFT_OUT, left_out as u64)];
+    Some((counts, offsets))
 }
 
-/// A group's committed offsets as samples; none if the group has just been deleted or moved.
-async fn committed(coordinators: &Coordinators, group: &str) -> Vec<Sample> {
+/// A group's committed offsets; none if the group has just been deleted or moved.
+async fn committed(coordinators: &Coordinators, group: &str) -> Vec<Committed> {
     let call = Call::FetchOffsets(FetchOffsets {
         group: group.to_owned(),
         member: None,
@@ -338,9 +355,11 @@ async fn committed(coordinators: &Coordinators, group: &str) -> Vec<Sample> {
     };
     let topics = fetched.topics.iter();
     let samples = topics.flat_map(|topic| {
-        topic.partitions.iter().map(|partition| Sample {
-            labels: vec![group.to_owned(), topic.name.clone(), partition.partition.to_string()],
-            value: Value::Gauge(partition.offset as f64),
+        topic.partitions.iter().map(|partition| Committed {
+            group: group.to_owned(),
+            topic: topic.name.clone(),
+            partition: partition.partition,
+            offset: partition.offset,
         })
     });
     samples.collect()
@@ -349,6 +368,7 @@ async fn committed(coordinators: &Coordinators, group: &str) -> Vec<Sample> {
 #[cfg(test)]
 pub(super) mod tests {
     use klamm_broker::api::{LeaderHint, topic_partition};
+    use klamm_broker::metrics::Sample;
     use klamm_types::{HighWatermark, LeaderEpoch, LogStartOffset, NodeId};
 
     use super::*;

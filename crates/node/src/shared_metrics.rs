@@ -1,13 +1,19 @@
 //! A node's metrics for other nodes. They go over the gRPC port: a browser may reach only one node's HTTP port.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use klamm_broker::api::{PartitionRole, topic_partition};
+use klamm_broker::partitions::Partitions;
+use klamm_metadata_records::{id_bytes, uuid};
 use klamm_proto::metrics::v1::metrics_client::MetricsClient;
 use klamm_proto::metrics::v1::metrics_server::{Metrics, MetricsServer};
-use klamm_proto::metrics::v1::{ReadReply, ReadRequest};
-use klamm_types::NodeId;
+use klamm_proto::metrics::v1::{
+    HighWatermarksReply, HighWatermarksRequest, PartitionHighWatermark, ReadReply, ReadRequest,
+};
+use klamm_types::{NodeId, TopicId, TopicPartition};
 use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status};
 
@@ -36,12 +42,14 @@ pub enum NoMetrics {
 pub(super) struct MetricsService {
     node: NodeId,
     text: Arc<OnceLock<MetricsText>>,
+    /// `None` without the broker role.
+    partitions: Option<Partitions>,
 }
 
 impl MetricsService {
-    pub fn new(node: NodeId) -> MetricsService {
+    pub fn new(node: NodeId, partitions: Option<Partitions>) -> MetricsService {
         let text = Arc::default();
-        MetricsService { node, text }
+        MetricsService { node, text, partitions }
     }
 
     pub fn server(&self) -> MetricsServer<MetricsService> {
@@ -60,12 +68,59 @@ impl Metrics for MetricsService {
         let text = text.ok_or_else(not_running)?;
         Ok(Response::new(ReadReply { text }))
     }
+
+    async fn high_watermarks(
+        &self,
+        request: Request<HighWatermarksRequest>,
+    ) -> Result<Response<HighWatermarksReply>, Status> {
+        let Some(partitions) = &self.partitions else {
+            return Err(Status::failed_precondition("this node is not a broker"));
+        };
+        let mut statuses = partitions.statuses().await;
+        let topics: BTreeSet<&[u8]> = request.get_ref().topic_ids.iter().map(|id| &id[..]).collect();
+        statuses.retain(|status| {
+            status.role == PartitionRole::Leader && topics.contains(&status.partition.topic.as_bytes()[..])
+        });
+        let partitions = statuses.iter().map(|status| PartitionHighWatermark {
+            topic_id: id_bytes(status.partition.topic.as_bytes()),
+            partition: status.partition.partition.0,
+            offset: status.high_watermark.0,
+        });
+        Ok(Response::new(HighWatermarksReply {
+            partitions: partitions.collect(),
+        }))
+    }
 }
 
 impl Node {
     /// From now on other nodes get this text. Only the first call counts.
     pub fn share_metrics(&self, text: MetricsText) {
         let _ = self.shared_metrics.text.set(text);
+    }
+
+    /// The high watermarks of the partitions that a broker leads in these topics. `None` if the request fails.
+    pub(super) async fn high_watermarks_of(
+        &self,
+        node: NodeId,
+        topics: BTreeSet<TopicId>,
+    ) -> Option<Vec<(TopicPartition, i64)>> {
+        let topic_ids = topics.iter().map(|topic| id_bytes(topic.as_bytes())).collect();
+        let request = Request::new(HighWatermarksRequest { topic_ids });
+        let reply = if node == self.id {
+            self.shared_metrics.high_watermarks(request).await
+        } else {
+            let channel = self
+                .inside
+                .dialer
+                .lazy(node, &self.image().broker(node)?.grpc_address)
+                .ok()?;
+            MetricsClient::new(channel).high_watermarks(request).await
+        };
+        let read = |end: PartitionHighWatermark| {
+            let topic = TopicId(uuid("topic_id", &end.topic_id).ok()?);
+            Some((topic_partition(topic, end.partition), end.offset))
+        };
+        reply.ok()?.into_inner().partitions.into_iter().map(read).collect()
     }
 
     /// What a broker shares with [`Node::share_metrics`].

@@ -174,7 +174,7 @@ impl Starting {
         };
         let (stop_grpc, stopping) = watch::channel(false);
         let (coordinators, front_end) = (Started::default(), FrontEnd::default());
-        let shared_metrics = MetricsService::new(id);
+        let shared_metrics = MetricsService::new(id, opened.as_ref().map(|(partitions, _)| partitions.clone()));
         let services = grpc::Services {
             open: Routes::new(IdentityService::server(self.identity.clone())),
             control: self.control_services(controller.as_ref(), &shared_metrics),

@@ -70,6 +70,22 @@ fn records_groups_and_errors_are_counted() {
     assert_eq!(buckets, produces);
     let refused = r#"klamm_kafka_errors_total{api="DeleteGroups",error="GROUP_ID_NOT_FOUND"}"#;
     assert_eq!(sum(&samples, refused), 1.0);
+
+    assert_eq!(sum(&samples, "klamm_group_lag{"), 0.0);
+    for partition in ["0", "1", "2"] {
+        let produce = [
+            "--bootstrap",
+            &dev.bootstrap,
+            "produce",
+            "orders",
+            "--partition",
+            partition,
+        ];
+        klamm_with("first\n", &produce).good();
+    }
+    dev.klamm(&read).good();
+    klamm_with("a\nb\n", &["--bootstrap", &dev.bootstrap, "produce", "orders"]).good();
+    assert_eq!(sum(&scrape(folder.path()), "klamm_group_lag{"), 2.0);
 }
 
 const ONCE: &[&str] = &["--output", "json", "top", "--once", "--interval", "0.2"];
