@@ -43,9 +43,9 @@ const ROOMS: &[&str] = &[
     "partitions/state/shared",
     "partitions/state/context",
     "partitions/state/mod",
-    "partitions/metadata",
     "partitions/write",
     "partitions/replicate",
+    "partitions/metadata",
     "partitions/read",
     "partitions/upkeep",
     // The task that owns partitions.

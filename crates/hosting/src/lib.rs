@@ -1,10 +1,17 @@
-//! A broker's decisions that span its replicas: which replicas to host, and when to sync their logs.
+//! A broker's decisions that span its replicas: which replicas to host, how fast to copy them, and when to sync
+//! their logs.
 //!
 //! This crate does no I/O. `klamm-partition` carries the decisions out, for the broker and the simulation alike.
 
+mod convergence;
+mod rates;
 mod roster;
 pub mod syncs;
+mod throttles;
 mod view;
 
+pub use convergence::Convergence;
+pub use rates::Rates;
 pub use roster::{Changes, Disposal, ImageSource, LeaderCounts, NamedPartition, Order, Roster, directory_name};
+pub use throttles::Throttles;
 pub use view::{replication_settings, view_of};

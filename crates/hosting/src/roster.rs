@@ -4,21 +4,23 @@
 //!   assigned ──► waits for its directory name ──► Host ──► Update … ──► Release ──► `released`: the name is free
 //!   found by recovery, readable or not ─────────────────────┘
 //! ```
-//! A topic that is deleted and created again needs the same directory names, so its replicas wait until the old
-//! directories have been renamed.
+//! A recreated topic, or a replica that moves back to this broker, needs the same directory name, so it waits until the
+//! old directory has been renamed.
 
 #[cfg(test)]
 mod roster_test;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use klamm_metadata::Image;
+use klamm_metadata::config::ThrottledReplicas;
 use klamm_metadata::image::{BrokerState, Delta, PartitionState, Resource, Topic};
 use klamm_replication::{PartitionView, Settings};
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{BrokerEpoch, NodeId, PartitionId, TopicId, TopicPartition};
 
+use crate::rates::{Rates, ThrottleRules};
 use crate::view::{replication_settings, view_of};
 
 /// A partition and the name of its directory.
@@ -45,9 +47,9 @@ pub enum ImageSource {
 /// The fate of a released replica's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disposal {
-    /// A metadata record shows that the replica was removed: the directory is deleted after `file.delete.delay.ms`.
+    /// The metadata prove that the replica was deleted or has moved: the directory is deleted.
     Delete,
-    /// No record shows that the replica was removed: the directory is kept under another name.
+    /// The metadata lack that proof: the directory is kept under another name.
     Stray,
 }
 
@@ -83,6 +85,8 @@ pub struct Changes {
     pub deleted: Vec<TopicId>,
     /// Brokers whose registration has changed.
     pub brokers: Vec<NodeId>,
+    /// The broker's replication rates, if they have changed.
+    pub rates: Option<Rates>,
     pub counts: LeaderCounts,
 }
 
@@ -113,14 +117,18 @@ pub struct Roster {
     image: Option<Arc<Image>>,
     topics: BTreeMap<TopicId, Configured>,
     replicas: BTreeMap<TopicPartition, Entry>,
+    /// The hosted partitions that are being reassigned.
+    moving: BTreeSet<TopicPartition>,
+    rates: Rates,
     /// The directory names in use, each with the partitions that wait for it.
     names: BTreeMap<Arc<str>, VecDeque<TopicPartition>>,
     /// Replicas in which recovery found damage, until the first registration has reported them.
     damaged: Vec<TopicPartition>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct Configured {
+    throttled: ThrottledReplicas,
     settings: Settings,
     /// The index of the image in which the topic's settings last changed.
     at: u64,
@@ -138,7 +146,6 @@ struct Entry {
 /// One pass over an image.
 struct Pass<'a> {
     image: &'a Image,
-    disposal: Disposal,
     changes: Changes,
 }
 
@@ -150,6 +157,8 @@ impl Roster {
             image: None,
             topics: BTreeMap::new(),
             replicas: BTreeMap::new(),
+            moving: BTreeSet::new(),
+            rates: Rates::default(),
             names: BTreeMap::new(),
             damaged: Vec::new(),
         }
@@ -183,6 +192,11 @@ impl Roster {
         self.replicas.get(&partition).is_some_and(|entry| entry.is_deferred)
     }
 
+    /// Whether any hosted partition is being reassigned.
+    pub fn has_moves(&self) -> bool {
+        !self.moving.is_empty()
+    }
+
     /// Applies an image. Images are ignored until one contains this broker's registration: an older image may lack
     /// partitions that are on the disk, or show this broker's previous run.
     pub fn apply(&mut self, image: &Arc<Image>, source: ImageSource) -> Changes {
@@ -190,19 +204,23 @@ impl Roster {
         if is_first && !self.is_registered_in(image) {
             return Changes::default();
         }
+        if image.awaits_registration(self.node) {
+            return self.suspend(image);
+        }
         let before = self.image.replace(Arc::clone(image)).unwrap_or_default();
         let delta = image.changes_since(&before);
         let mut pass = Pass {
             image,
-            disposal: match source {
-                ImageSource::Records => Disposal::Delete,
-                ImageSource::Snapshot => Disposal::Stray,
-            },
             changes: Changes::default(),
         };
         let configured = self.configure(image, &delta);
+        let rates = Rates::of(image, self.node);
+        let old_rates = std::mem::replace(&mut self.rates, rates);
         if is_first || !delta.topics_deleted.is_empty() {
-            let disposal = if is_first { Disposal::Stray } else { pass.disposal };
+            let disposal = match source {
+                ImageSource::Records if !is_first => Disposal::Delete,
+                ImageSource::Records | ImageSource::Snapshot => Disposal::Stray,
+            };
             let is_gone = |id: &TopicPartition| image.partition(id.topic, id.partition).is_none();
             for id in self.replicas.keys().copied().filter(is_gone).collect::<Vec<_>>() {
                 pass.changes.orders.extend(self.release(id, disposal));
@@ -217,7 +235,11 @@ impl Roster {
         for topic in &configured {
             self.compare_topic(&mut pass, topic);
         }
-        if changes_views_of_brokers(&delta) {
+        if delta.plan_changed {
+            self.compare_moving(&mut pass);
+        }
+        if changes_views_of_brokers(&delta) || (rates.leader, rates.follower) != (old_rates.leader, old_rates.follower)
+        {
             for topic in image.topics().values() {
                 self.compare_topic(&mut pass, topic);
             }
@@ -226,6 +248,7 @@ impl Roster {
             configured,
             deleted: delta.topics_deleted.iter().map(|topic| topic.id).collect(),
             brokers: delta.brokers.iter().map(|change| change.broker).collect(),
+            rates: (rates != old_rates).then_some(rates),
             ..pass.changes
         }
     }
@@ -240,6 +263,22 @@ impl Roster {
         entry.is_deferred = false;
         let name = Arc::clone(&entry.name);
         Some(Order::Host(NamedPartition { id, name }, Box::new(entry.view.clone()?)))
+    }
+
+    /// Ends all roles, but leaves the logs alone until the broker has registered again. Restored metadata may not list
+    /// replicas that have moved here, and the registration must report their logs.
+    fn suspend(&mut self, image: &Image) -> Changes {
+        self.image = None;
+        self.topics.retain(|&topic, _| image.topic(topic).is_some());
+        let mut changes = Changes::default();
+        for (&id, entry) in &mut self.replicas {
+            let Some(view) = &mut entry.view else { continue };
+            view.brokers.remove(&self.node);
+            if !entry.is_deferred {
+                changes.orders.push(Order::Update(id, Box::new(view.clone())));
+            }
+        }
+        changes
     }
 
     fn is_registered_in(&self, image: &Image) -> bool {
@@ -271,11 +310,22 @@ impl Roster {
         for topic in &topics {
             let configured = Configured {
                 settings: replication_settings(image, &image.effective_config(&topic.name)),
+                throttled: image.throttled_replicas(&topic.name),
                 at: image.applied_index(),
             };
             self.topics.insert(topic.id, configured);
         }
         topics
+    }
+
+    fn compare_moving(&mut self, pass: &mut Pass<'_>) {
+        for id in self.moving.clone() {
+            if let Some(topic) = pass.image.topic(id.topic)
+                && let Some(state) = topic.partition(id.partition)
+            {
+                self.compare(pass, topic, id.partition, state);
+            }
+        }
     }
 
     fn compare_topic(&mut self, pass: &mut Pass<'_>, topic: &Topic) {
@@ -290,13 +340,26 @@ impl Roster {
             topic: topic.id,
             partition: number,
         };
-        if !state.replicas.contains(&self.node) {
-            return pass.changes.orders.extend(self.release(id, pass.disposal));
+        if let Some(disposal) = disposal_of(state, self.node) {
+            return pass.changes.orders.extend(self.release(id, disposal));
         }
-        let Some(&configured) = self.topics.get(&topic.id) else {
+        let Some(configured) = self.topics.get(&topic.id) else {
             return;
         };
-        let view = view_of(pass.image, state, configured.settings);
+        match state.is_moving() {
+            true => self.moving.insert(id),
+            false => self.moving.remove(&id),
+        };
+        let rules = ThrottleRules {
+            node: self.node,
+            image: pass.image,
+            rates: self.rates,
+            listed: &configured.throttled,
+        };
+        let view = PartitionView {
+            throttles: rules.throttles(id, state),
+            ..view_of(pass.image, state, configured.settings)
+        };
         let entry = self.replicas.get_mut(&id);
         if view.leader == Some(self.node) {
             let before = entry.as_ref().and_then(|entry| entry.view.as_ref());
@@ -316,7 +379,8 @@ impl Roster {
                     name: Arc::clone(&name),
                     view: Some(view.clone()),
                     configured_at: configured.at,
-                    is_deferred: self.names.contains_key(&name),
+                    is_deferred: self.names.contains_key(&name)
+                        && !(is_planted(Bug::HostBeforeRename) && state.is_moving()),
                 };
                 let waiting = self.names.entry(Arc::clone(&name)).or_default();
                 if entry.is_deferred {
@@ -334,6 +398,7 @@ impl Roster {
     /// Removes a replica. A deferred replica has no directory yet, so it needs no order.
     fn release(&mut self, id: TopicPartition, disposal: Disposal) -> Option<Order> {
         let Entry { name, is_deferred, .. } = self.replicas.remove(&id)?;
+        self.moving.remove(&id);
         if is_deferred {
             self.names.get_mut(&name)?.retain(|waiting| *waiting != id);
             return None;
@@ -342,11 +407,22 @@ impl Roster {
     }
 }
 
+/// The fate of a broker's log of this partition; `None` while the broker is a replica.
+fn disposal_of(state: &PartitionState, node: NodeId) -> Option<Disposal> {
+    if state.replicas.contains(&node) {
+        (is_planted(Bug::DeleteBeforeMoveEnds) && !state.target().contains(&node)).then_some(Disposal::Delete)
+    } else if state.was_moved_from(node) {
+        Some(Disposal::Delete)
+    } else {
+        Some(Disposal::Stray)
+    }
+}
+
 /// Whether a broker has changed in a way that shows in a [`PartitionView`].
 fn changes_views_of_brokers(delta: &Delta) -> bool {
     let standing = |state: &Option<Arc<BrokerState>>| {
         let state = state.as_ref();
-        state.map(|state| (state.epoch, state.fenced, state.in_controlled_shutdown))
+        state.map(|state| (state.epoch, state.fenced, state.in_controlled_shutdown, state.disk_full))
     };
     let mut brokers = delta.brokers.iter();
     brokers.any(|change| standing(&change.before) != standing(&change.after))

@@ -1,5 +1,6 @@
 //! A partition's metadata in the form that the replication core uses.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_metadata::Image;
@@ -18,7 +19,7 @@ pub fn replication_settings(image: &Image, topic: &TopicConfig) -> Settings {
     }
 }
 
-/// One partition of an image.
+/// One partition of an image, without throttles.
 pub fn view_of(image: &Image, state: &PartitionState, settings: Settings) -> PartitionView {
     let brokers = state.replicas.iter().filter_map(|&node| {
         let broker = image.broker(node)?;
@@ -29,6 +30,8 @@ pub fn view_of(image: &Image, state: &PartitionState, settings: Settings) -> Par
         let epoch = broker.epoch;
         Some((node, BrokerView { epoch, state }))
     });
+    let full = state.replicas.iter().copied().filter(|&node| image.is_disk_full(node));
+    let min_insync_replicas = state.min_isr(i32::try_from(settings.min_insync_replicas).unwrap_or(i32::MAX));
     PartitionView {
         replicas: state.replicas.clone(),
         isr: state.isr.iter().copied().collect(),
@@ -37,6 +40,11 @@ pub fn view_of(image: &Image, state: &PartitionState, settings: Settings) -> Par
         leader_epoch: state.leader_epoch,
         partition_epoch: state.partition_epoch,
         brokers: brokers.collect(),
-        settings,
+        full: full.collect(),
+        throttles: BTreeMap::new(),
+        settings: Settings {
+            min_insync_replicas,
+            ..settings
+        },
     }
 }

@@ -43,6 +43,7 @@ use super::{
     AdvertisedListener, Broker, Clients, ClusterName, Node, Runtimes, StartError, controller_requests, suspects,
 };
 use crate::config::{NodeConfig, Role};
+use crate::disk_reports::DiskReports;
 use crate::lifecycle::directory::{DataDirectory, LastRun, kernel_boot_id};
 use crate::lifecycle::foreign::check_standalone;
 
@@ -392,6 +393,14 @@ impl Starting {
             partitions.clone(),
             parts.controllers.clone(),
         ));
+        let reports = DiskReports {
+            node: id,
+            epoch: epoch.clone(),
+            partitions: partitions.clone(),
+            published: parts.published.clone(),
+            controllers: parts.controllers.clone(),
+        };
+        reports.start();
         let producer_ids = ProducerIds::start(id, epoch.clone(), parts.controllers.clone());
         let coordinators = self.start_coordinators(&partitions, &parts, &producer_ids);
         tokio::spawn(suspects::carry(partitions.clone(), parts.client.clone()));

@@ -79,14 +79,16 @@ impl Checkpoints {
         self.change(partition, |marks| marks.found(end));
     }
 
-    /// Removes a partition's marks, and waits for the disk if the files contain them.
-    pub fn forget(&self, partition: TopicPartition) -> Result<(), DiskError> {
+    /// Removes the marks of these partitions, and waits for the disk if the files contain any of them.
+    pub fn forget(&self, partitions: &[TopicPartition]) -> Result<(), DiskError> {
         let mut durable = self.durable.lock();
         let mut known = self.known.lock();
-        let was_known = known.marks.remove(&partition).is_some();
-        known.changed |= was_known;
+        for partition in partitions {
+            let was_known = known.marks.remove(partition).is_some();
+            known.changed |= was_known;
+        }
         drop(known);
-        if durable.contains_key(&partition) {
+        if partitions.iter().any(|partition| durable.contains_key(partition)) {
             self.write_all(&mut durable)
         } else {
             Ok(())
@@ -207,7 +209,7 @@ mod tests {
         assert_eq!(open().get(at(1)), Some(marks(10, 9, 1)));
         first.lower(at(1), Offset(9)).unwrap();
         assert_eq!(open().get(at(1)), Some(marks(9, 9, 1)));
-        first.forget(at(1)).unwrap();
+        first.forget(&[at(1)]).unwrap();
         assert_eq!((open().get(at(1)), open().get(at(2))), (None, Some(marks(5, 5, 0))));
     }
 

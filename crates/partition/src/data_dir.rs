@@ -51,7 +51,7 @@ impl DataDir {
 
     /// Creates the directory and the log of a new replica.
     pub fn create(&self, partition: &NamedPartition, config: LogConfig, now: Timestamp) -> Opened {
-        self.checkpoints.forget(partition.id)?;
+        self.checkpoints.forget(&[partition.id])?;
         directory::create(self.disk.as_ref(), &self.path, &partition.name, partition.id.topic)?;
         let opening = Opening {
             disk: Arc::clone(&self.disk),
@@ -93,22 +93,43 @@ impl DataDir {
         Ok(recovery_point)
     }
 
-    /// Renames the directory of a released replica, which has no `log` if opening failed. Returns the new path if the
-    /// directory is to be deleted. After a failure, the next start or the next replica of that name renames it.
+    /// Retires one replica; see [`DataDir::retire_all`].
     pub fn retire(&self, partition: &NamedPartition, log: Option<Log>, disposal: Disposal) -> Option<PathBuf> {
-        if let Some(log) = log {
-            log.abandon();
+        self.retire_all([(partition, log, disposal)]).pop()?
+    }
+
+    /// Renames the directories of released replicas, with one sync and one write of the checkpoints. A replica has no
+    /// log if opening failed. Returns each replica's new path if its directory is to be deleted. After a failure, the
+    /// next start or the next replica of that name renames the directory.
+    pub fn retire_all<'a>(
+        &self,
+        replicas: impl IntoIterator<Item = (&'a NamedPartition, Option<Log>, Disposal)>,
+    ) -> Vec<Option<PathBuf>> {
+        let (mut partitions, mut paths) = (Vec::new(), Vec::new());
+        for (partition, log, disposal) in replicas {
+            if let Some(log) = log {
+                log.abandon();
+            }
+            partitions.push(partition.id);
+            paths.push(self.rename(partition, disposal));
         }
+        if let Err(error) = directory::sync(self.disk.as_ref(), &self.path) {
+            tracing::error!(
+                error = chain(&error),
+                "syncing the renames of released partitions failed"
+            );
+            // A crash may undo the renames, so the logs must stay intact until the next start.
+            paths.fill(None);
+        }
+        if let Err(error) = self.checkpoints.forget(&partitions) {
+            tracing::error!(error = chain(&error), "removing partitions from the checkpoints failed");
+        }
+        paths
+    }
+
+    fn rename(&self, partition: &NamedPartition, disposal: Disposal) -> Option<PathBuf> {
         let name = &*partition.name;
         let renamed = directory::retire(self.disk.as_ref(), &self.path, partition, disposal);
-        if let Err(error) = self.checkpoints.forget(partition.id) {
-            let error = chain(&error);
-            tracing::error!(
-                partition = name,
-                error,
-                "removing a partition from the checkpoints failed"
-            );
-        }
         let path = renamed.unwrap_or_else(|error| {
             let error = chain(&error);
             tracing::error!(

@@ -73,15 +73,15 @@ pub fn list(disk: &dyn Disk, data: &Path) -> Result<Vec<Found>, DirectoryError> 
     Ok(found)
 }
 
-/// Creates the directory of a new partition with its `partition.metadata`, durably. Another topic's log under that
+/// Creates the directory of a new partition with its `partition.metadata`, durably. An earlier log under that
 /// name, left by a failed rename, is kept as a stray and never adopted.
 pub fn create(disk: &dyn Disk, data: &Path, name: &str, topic: TopicId) -> Result<(), DirectoryError> {
     let path = data.join(name);
     match disk.create_dir(&path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            if let Some(owner) = other_owner(disk, &path, topic)?.filter(|_| !is_planted(Bug::AdoptDirectory)) {
+            if let Some(owner) = earlier_owner(disk, &path, topic)?.filter(|_| !is_planted(Bug::AdoptDirectory)) {
                 let stray = mark_stray(disk, data, name, owner)?;
-                tracing::warn!(path = %stray.display(), "renamed and kept the directory of an earlier topic");
+                tracing::warn!(path = %stray.display(), "renamed and kept the directory of an earlier replica");
                 disk.create_dir(&path).map_err(failed("making", &path))?;
             }
         }
@@ -93,17 +93,17 @@ pub fn create(disk: &dyn Disk, data: &Path, name: &str, topic: TopicId) -> Resul
     disk.sync_dir(data).map_err(failed("syncing the parent of", &path))
 }
 
-/// The topic that a directory belongs to, unless that is `topic` or the directory has no log. `TopicId::ZERO` stands for
+/// The topic that a directory belongs to, unless a new replica of `topic` may use it. `TopicId::ZERO` stands for
 /// an unknown topic.
-fn other_owner(disk: &dyn Disk, path: &Path, topic: TopicId) -> Result<Option<TopicId>, DirectoryError> {
+fn earlier_owner(disk: &dyn Disk, path: &Path, topic: TopicId) -> Result<Option<TopicId>, DirectoryError> {
     Ok(match read_topic_id(disk, path)? {
-        Some(owner) => (owner != topic).then_some(owner),
-        None => (judge_nameless(disk, path)? == Nameless::Log).then_some(TopicId::ZERO),
+        Some(owner) if owner != topic => Some(owner),
+        owner => (judge_nameless(disk, path)? == Nameless::Log).then_some(owner.unwrap_or(TopicId::ZERO)),
     })
 }
 
 /// Renames the directory of a released partition, and returns its new path. `None` if the partition has no directory
-/// of its own, because its creation failed.
+/// of its own, because its creation failed. The rename is durable after [`sync`].
 pub fn retire(
     disk: &dyn Disk,
     data: &Path,
@@ -116,8 +116,13 @@ pub fn retire(
     }
     match disposal {
         Disposal::Delete => mark_deleted(disk, data, name, topic).map(Some),
-        Disposal::Stray => mark_stray(disk, data, name, topic).map(Some),
+        Disposal::Stray => put_aside(disk, data, name, topic, STRAY_SUFFIX).map(Some),
     }
+}
+
+/// Makes the renames in the data directory durable.
+pub fn sync(disk: &dyn Disk, data: &Path) -> Result<(), DirectoryError> {
+    disk.sync_dir(data).map_err(failed("syncing", data))
 }
 
 /// The content of a directory that has a partition's name but no readable `partition.metadata`.
@@ -152,7 +157,9 @@ fn mark_deleted(disk: &dyn Disk, data: &Path, name: &str, topic: TopicId) -> Res
 
 /// Renames the directory of a partition that is not in the metadata. It is kept.
 pub fn mark_stray(disk: &dyn Disk, data: &Path, name: &str, topic: TopicId) -> Result<PathBuf, DirectoryError> {
-    put_aside(disk, data, name, topic, STRAY_SUFFIX)
+    let path = put_aside(disk, data, name, topic, STRAY_SUFFIX)?;
+    sync(disk, data)?;
+    Ok(path)
 }
 
 /// Removes a directory that was marked deleted, with everything in it; calls `rest` after each piece of a large file.
@@ -171,17 +178,15 @@ fn put_aside(
     topic: TopicId,
     suffix: &str,
 ) -> Result<PathBuf, DirectoryError> {
-    let taken = disk.list(data).map_err(failed("listing", data))?;
     let mut to = with_ending(name, &format!(".{topic}{suffix}"));
     let mut attempt = 1;
-    while taken.iter().any(|entry| entry.name == to) {
+    while disk.list(&data.join(&to)).is_ok() {
         // The directory of the same partition was renamed before: keep both.
         to = with_ending(name, &format!(".{topic}.{attempt}{suffix}"));
         attempt += 1;
     }
     let (from, to) = (data.join(name), data.join(to));
     disk.rename(&from, &to).map_err(failed("renaming", &from))?;
-    disk.sync_dir(data).map_err(failed("syncing the parent of", &from))?;
     Ok(to)
 }
 
@@ -315,6 +320,10 @@ mod tests {
             data.join(format!("{}-9999.{old}-stray/0.log", "x".repeat(221)))
                 .exists()
         );
+        // A replica that moves back does not adopt its previous log either.
+        std::fs::write(data.join(&name).join("0.log"), "moved away").unwrap();
+        create(&disk, data, &name, topic).unwrap();
+        assert!(!data.join(&name).join("0.log").exists());
         retire(&disk, data, &new, Disposal::Delete).unwrap();
         let name = format!("{}-9999.{topic}-delete", "x".repeat(220));
         assert_eq!(list(&disk, data).unwrap(), [Found::Deleted { name }]);

@@ -13,6 +13,7 @@ use crate::event::{
     AlterAttempt, AppendId, FlushId, Generation, RequestId, SubscribeAnswer, SubscriptionNumber, VerificationAttempt,
 };
 use crate::producers::ProducerTable;
+use crate::throttle::{Throttle, ThrottleUse};
 
 /// Which of the two streams between a follower and its leader carries a message, and whether its flush is urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -224,6 +225,8 @@ pub enum Effect {
         subscription: SubscriptionNumber,
         bytes: u64,
     },
+    /// Pass this message to the broker's throttles.
+    Throttle(Throttle, ThrottleUse),
     /// Set the unflushed mark: note durably beside the log that it holds records which count before they are flushed.
     /// Nothing waits for it; until it is answered, the replica counts only flushed records. At most one change to the
     /// mark is pending at a time.

@@ -14,6 +14,7 @@ use klamm_types::{
 
 use crate::effect::Lane;
 use crate::producers::ProducerTable;
+use crate::throttle::ThrottleGrant;
 use crate::view::PartitionView;
 
 /// The time of an event, on both clocks.
@@ -429,6 +430,8 @@ pub enum Event {
         subscription: SubscriptionNumber,
         bytes: u64,
     },
+    /// Answers [`crate::ThrottleUse::Request`].
+    ThrottleGranted(ThrottleGrant),
     /// To a follower: the stream to its leader has ended, or could not be opened.
     StreamLost {
         leader: NodeId,

@@ -24,6 +24,7 @@ use crate::event::{ReplicaBatches, SubscribeAnswer, SubscribeAnswered, Subscript
 use crate::log_state::{Cut, LogState, PendingAppend};
 use crate::producers::{PRODUCERS_TOLD_MAX, ProducerTable};
 use crate::replica::Context;
+use crate::throttle::{Allowance, Throttle, ThrottleGrant};
 use crate::view::{Durability, Limits};
 
 /// Credit is granted at the latest when this part of it is used up.
@@ -50,6 +51,8 @@ pub(crate) struct Follower {
     /// The written and flushed offsets and the stored log start last acknowledged under this subscription.
     acknowledged: Option<(Offset, Offset, LogStartOffset)>,
     catch_up: CatchUp,
+    /// While the follower is throttled, all credit comes from this allowance instead of from written bytes.
+    allowance: Option<Allowance>,
     /// Credit that the next acknowledgement will grant.
     credit_bytes: u64,
     /// The leader's high watermark, which may be above what is written here.
@@ -80,6 +83,7 @@ impl Follower {
             state,
             acknowledged: None,
             catch_up: CatchUp::default(),
+            allowance: None,
             credit_bytes: 0,
             leader_high_watermark: HighWatermark(0),
             appends_before: Offset(0),
@@ -102,8 +106,9 @@ impl Follower {
     }
 
     /// Ends the role and unsubscribes from the former leader, with the newest epoch known.
-    pub fn step_down(self, ctx: &mut Context<'_>, newest_epoch: LeaderEpoch) {
+    pub fn step_down(mut self, ctx: &mut Context<'_>, newest_epoch: LeaderEpoch) {
         ctx.log.forget_cut();
+        Allowance::reset(&mut self.allowance, None, ctx.effects);
         if matches!(self.state, State::Subscribing | State::Streaming) {
             unsubscribe(ctx, self.leader, self.subscription, newest_epoch);
         }
@@ -161,6 +166,9 @@ impl Follower {
             return;
         }
         if !batches.is_empty() {
+            if let Some(allowance) = &mut self.allowance {
+                allowance.spend(batches.iter().map(|batch| batch.size() as u64).sum(), ctx.effects);
+            }
             let now = (ctx.now.moment, ctx.now.wall);
             ctx.log.append(batches, now, ctx.effects);
             self.catch_up
@@ -235,6 +243,31 @@ impl Follower {
         }
     }
 
+    /// Applies the throttle of the newest image. A change starts a new subscription, which voids the leader's credit.
+    pub fn set_throttle(&mut self, ctx: &mut Context<'_>, throttle: Option<Throttle>) {
+        if throttle != self.throttle() {
+            Allowance::reset(&mut self.allowance, throttle, ctx.effects);
+            if matches!(self.state, State::Subscribing | State::Streaming) {
+                self.subscribe(ctx);
+            }
+        }
+    }
+
+    /// Turns a grant into credit. Returns false if the grant is stale.
+    pub fn accept_grant(&mut self, grant: ThrottleGrant) -> bool {
+        let allowance = self
+            .allowance
+            .as_mut()
+            .filter(|_| grant.subscription == self.subscription);
+        let credit = allowance.and_then(|allowance| allowance.accept(grant));
+        self.credit_bytes += credit.unwrap_or(0);
+        credit.is_some()
+    }
+
+    fn throttle(&self) -> Option<Throttle> {
+        self.allowance.as_ref().map(|allowance| allowance.throttle)
+    }
+
     /// Whether the follower must flush before it can grant more credit.
     pub fn needs_flush(&self, limits: &Limits) -> bool {
         self.catch_up.needs_flush(limits.unflushed_bytes_max)
@@ -297,13 +330,15 @@ impl Follower {
         self.catch_up = CatchUp::default();
         self.credit_bytes = 0;
         self.appends_before = ctx.log.accepted;
+        let throttle = self.throttle();
+        Allowance::reset(&mut self.allowance, throttle, ctx.effects);
         ctx.effects.push(Effect::SubscribeTo(effect::SubscribeTo {
             leader: self.leader,
             subscription: self.subscription,
             leader_epoch: self.epoch,
             next_offset: self.next_offset(ctx),
             last_epoch: ctx.log.last_epoch(),
-            credit_bytes: ctx.limits.credit_bytes,
+            credit_bytes: if throttle.is_some() { 0 } else { ctx.limits.credit_bytes },
         }));
     }
 
@@ -319,7 +354,11 @@ impl Follower {
     /// Grants credit for written bytes. The shell delays it while this replica catches up.
     fn give_credit(&mut self, ctx: &mut Context<'_>) {
         let bytes = self.catch_up.grant(ctx.limits.unflushed_bytes_max);
-        if bytes > 0 && self.catch_up.is_held_back() {
+        if let Some(allowance) = &mut self.allowance {
+            if !self.catch_up.needs_flush(ctx.limits.unflushed_bytes_max) {
+                allowance.refill(ctx.me, self.subscription, ctx.effects);
+            }
+        } else if bytes > 0 && self.catch_up.is_held_back() {
             ctx.effects.push(Effect::PaceCredit {
                 subscription: self.subscription,
                 bytes,

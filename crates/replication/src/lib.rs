@@ -22,6 +22,7 @@ pub mod producers;
 mod promises;
 mod replica;
 mod stalls;
+mod throttle;
 mod throughputs;
 mod transactions;
 mod view;
@@ -36,6 +37,7 @@ pub use event::{
 pub use producers::{ProducerTable, SnapshotError};
 pub use replica::{LatestOffset, ReadFrom, Replica};
 pub use stalls::{Judge, Looks, isr_without};
+pub use throttle::{Rate, Throttle, ThrottleGrant, ThrottleUse};
 pub use throughputs::Throughputs;
 pub use view::{
     BrokerState, BrokerView, Durability, Limits, OpenedLog, PRODUCER_ID_EXPIRATION, PartitionView, Settings,

@@ -79,7 +79,7 @@ pub(crate) struct LogState {
     pending: VecDeque<PendingAppend>,
     appends_given: u64,
     flushing: Option<FlushId>,
-    flushes_given: u64,
+    pub flushes_given: u64,
     flush_due: bool,
     mark: UnflushedMark,
     cutting: Cutting,

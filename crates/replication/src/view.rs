@@ -12,6 +12,7 @@ use klamm_types::{
 
 use crate::producers::ProducerTable;
 use crate::stalls::isr_without;
+use crate::throttle::Throttle;
 
 /// `producer.id.expiration.ms`, which is fixed.
 pub const PRODUCER_ID_EXPIRATION: Duration = Duration::from_millis(86_400_000);
@@ -19,7 +20,7 @@ pub const PRODUCER_ID_EXPIRATION: Duration = Duration::from_millis(86_400_000);
 /// The topic settings that replication needs. All of them come from the metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// `min.insync.replicas` as configured; the effective minimum is never more than the number of replicas.
+    /// `min.insync.replicas`. A partition's view has the controller's effective value, which allows for reassignments.
     pub min_insync_replicas: usize,
     pub durability: Durability,
     /// `replica.lag.time.max.ms`.
@@ -54,6 +55,10 @@ pub struct PartitionView {
     pub partition_epoch: PartitionEpoch,
     /// The registrations of the replicas' brokers, fenced ones included, this broker's own included.
     pub brokers: BTreeMap<NodeId, BrokerView>,
+    /// The replicas whose brokers have reported a full disk.
+    pub full: BTreeSet<NodeId>,
+    /// The throttles that this broker enforces, by follower. ISR members are never throttled.
+    pub throttles: BTreeMap<NodeId, Throttle>,
     pub settings: Settings,
 }
 

@@ -36,6 +36,24 @@ crate::metrics! {
     catch_up_bytes: Counter, "bytes";
     /// Pauses between the flushes of a replica that is catching up; they leave the disk free for other writes.
     catch_up_pause_seconds: Histogram, "seconds";
+    /// Bytes sent to followers under a replication throttle or a plan's rate.
+    leader_throttled_bytes: Counter, "bytes";
+    /// Bytes received from leaders under a replication throttle or a plan's rate.
+    follower_throttled_bytes: Counter, "bytes";
+    /// Replicas that are waiting for one of this broker's replication throttles.
+    throttled_replicas: Gauge, "replicas";
+    /// Bytes that reassignments have copied to this broker.
+    reassignment_bytes_in: Counter, "bytes";
+    /// New replicas that are copying from this leader and are not in sync yet.
+    reassigning_replicas: Gauge, "replicas";
+    /// Records that new replicas still have to copy from this leader.
+    reassignment_lag_records: Gauge, "records";
+    /// New replicas whose lag behind this leader has grown over 30 seconds, except in a paused plan.
+    reassignments_falling_behind: Gauge, "replicas";
+    /// Moves to this broker that are paused because its disk space is low.
+    reassignments_waiting_for_space: Gauge, "replicas";
+    /// Replicas that this broker stopped hosting because they were moved or deleted.
+    replicas_released: Counter, "replicas";
     /// Logs truncated because they diverged from the leader's.
     truncations: Counter, "truncations";
     /// ISR changes proposed to the controller.

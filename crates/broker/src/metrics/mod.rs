@@ -93,7 +93,25 @@ impl Counter {
     }
 }
 
-/// Declares a struct of counters and histograms without labels: one line each, its help above it.
+/// A number that can rise and fall.
+#[derive(Debug, Default)]
+pub struct Gauge(AtomicU64);
+
+impl Gauge {
+    pub fn set(&self, value: u64) {
+        self.0.store(value, Ordering::Relaxed);
+    }
+
+    pub fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    pub fn value(&self) -> Value {
+        Value::Gauge(self.get() as f64)
+    }
+}
+
+/// Declares a struct of metrics without labels: one line each, its help above it.
 #[macro_export]
 macro_rules! metrics {
     ($prefix:literal; $($(#[doc = $help:literal])* $name:ident: $kind:ident, $unit:literal;)*) => {

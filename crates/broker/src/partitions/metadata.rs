@@ -7,12 +7,13 @@ use std::sync::Arc;
 use klamm_hosting::{Changes, ImageSource, Order};
 use klamm_metadata::Image;
 
+use crate::partitions::replicate::throttle;
 use crate::partitions::state::command::{Applying, Command, Host, Release, ViewChange};
 use crate::partitions::state::shared::Shared;
 use crate::partitions::topic::settings::TopicSettings;
 
 /// Applies an image unless it is older than the current one.
-pub(crate) fn apply(shared: &Shared, image: &Arc<Image>, source: ImageSource, applying: &Applying) {
+pub(crate) fn apply(shared: &Arc<Shared>, image: &Arc<Image>, source: ImageSource, applying: &Applying) {
     let assigned = &mut *shared.hosting.assigned.lock();
     if image.applied_index() < shared.hosting.image.load().applied_index() {
         return;
@@ -20,6 +21,9 @@ pub(crate) fn apply(shared: &Shared, image: &Arc<Image>, source: ImageSource, ap
     shared.hosting.image.store(Arc::clone(image));
     let changes = assigned.roster.apply(image, source);
     refresh_settings(shared, image, &changes);
+    if let Some(rates) = changes.rates {
+        throttle::update(shared, |throttles, now| throttles.set_rates(now, rates));
+    }
     for broker in changes.brokers {
         shared.streams.links.forget_failures(broker);
     }

@@ -46,7 +46,7 @@ use crate::api::{PartitionRole, PartitionStatus};
 use crate::clock::Clock;
 use crate::metrics::Metrics;
 use crate::replica::{Identity, ReplicaService};
-use crate::space::Room;
+use crate::space::{Level, Room};
 use start::join;
 use state::command::{Command, applying, applying_for_thread};
 use state::workers::Pulse;
@@ -189,6 +189,11 @@ impl Partitions {
         self.shared.space.room()
     }
 
+    /// Changes whenever the level of the free disk space does.
+    pub fn disk_level(&self) -> watch::Receiver<Level> {
+        self.shared.space.watch()
+    }
+
     /// This broker's role in a partition; `None` if it is not hosted.
     pub fn role(&self, partition: TopicPartition) -> Option<PartitionRole> {
         self.shared.hosting.roles.role(partition)
@@ -226,18 +231,7 @@ impl Partitions {
 
     /// The status of every hosted partition.
     pub async fn statuses(&self) -> Vec<PartitionStatus> {
-        let mut asked = Vec::new();
-        for worker in self.shared.workers.inboxes() {
-            let (reply, answer) = oneshot::channel();
-            let _ = worker.push(Command::Statuses { reply });
-            asked.push(answer);
-        }
-        let mut statuses = Vec::new();
-        for answer in asked {
-            statuses.extend(answer.await.unwrap_or_default());
-        }
-        statuses.sort_by_key(|status| status.partition);
-        statuses
+        self.shared.workers.statuses().await
     }
 
     /// Whether a worker has been at one command for so long, such as a write that the disk holds up.

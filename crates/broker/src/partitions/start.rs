@@ -22,7 +22,7 @@ use super::state::unverified::UnverifiedQueue;
 use super::state::workers::Workers;
 use super::to_controller::ToController;
 use super::upkeep::housekeeping::keep_house;
-use super::upkeep::{isr_log, stalls};
+use super::upkeep::{isr_log, moves, stalls};
 use super::worker::Worker;
 use super::write::journals;
 use super::{Partitions, Running};
@@ -88,6 +88,7 @@ impl Partitions {
         let threads = vec![keeper];
         let runtime = &shared.config.control_runtime;
         runtime.spawn(stalls::watch(Arc::downgrade(&shared)));
+        runtime.spawn(moves::watch(Arc::downgrade(&shared)));
         runtime.spawn(isr_log::write(Arc::downgrade(&shared)));
         let running = Mutex::new(Some(Running { threads, stop }));
         let partitions = Partitions {
@@ -116,6 +117,8 @@ fn make_shared(config: PartitionsConfig, data: Arc<DataDir>) -> Result<Shared, S
             links: Links::new(config.data_threads.clone(), rand::random(), config.dialer.clone()),
         },
         credit_turns: Mutex::new(Turns::new(config.catch_up_bytes_per_second, Instant::now())),
+        throttling: Mutex::default(),
+        retiring: Mutex::default(),
         to_controller: ToController::default(),
         unverified: UnverifiedQueue::default(),
         config,

@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use klamm_log::Disk;
 use parking_lot::Mutex;
+use tokio::sync::watch::{Receiver, Sender};
 
 pub use marks::{Level, Marks};
 use reserve::Reserve;
@@ -70,7 +71,9 @@ pub struct Space {
     disk: Arc<dyn Disk>,
     data_dir: PathBuf,
     config: SpaceConfig,
+    /// Every append reads the level, so it is kept outside the channel too.
     level: AtomicU8,
+    levels: Sender<Level>,
     capacity: AtomicU64,
     available: AtomicU64,
     reserve: Mutex<Reserve>,
@@ -87,6 +90,7 @@ impl Space {
             data_dir: data_dir.to_owned(),
             config,
             level: AtomicU8::new(0),
+            levels: Sender::default(),
             capacity: AtomicU64::new(capacity),
             available: AtomicU64::new(0),
         };
@@ -96,6 +100,16 @@ impl Space {
 
     pub fn level(&self) -> Level {
         Level::ALL[usize::from(self.level.load(Ordering::Relaxed)).min(Level::ALL.len() - 1)]
+    }
+
+    pub fn watch(&self) -> Receiver<Level> {
+        self.levels.subscribe()
+    }
+
+    fn set_level(&self, level: Level) {
+        if self.level.swap(level as u8, Ordering::Relaxed) != level as u8 {
+            self.levels.send_replace(level);
+        }
     }
 
     pub fn room(&self) -> Room {
@@ -126,7 +140,7 @@ impl Space {
         };
         self.capacity.store(found.capacity, Ordering::Relaxed);
         self.available.store(available, Ordering::Relaxed);
-        self.level.store(level as u8, Ordering::Relaxed);
+        self.set_level(level);
         if level == Level::ReadOnly && found.available < reserve.bytes() / 8 {
             // Checkpoints and the controller's store need little space, but they need it. Sooner, another program that
             // fills the disk would take the reserve, too.
@@ -138,7 +152,7 @@ impl Space {
     /// A write found no free space: stops all appends, and releases the reserve for operations in progress.
     pub fn ran_out(&self) -> io::Result<()> {
         let mut reserve = self.reserve.lock();
-        self.level.store(Level::ReadOnly as u8, Ordering::Relaxed);
+        self.set_level(Level::ReadOnly);
         self.available.store(0, Ordering::Relaxed);
         reserve.release()
     }

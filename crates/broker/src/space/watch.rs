@@ -24,7 +24,7 @@ impl User {
     fn consequence(self, level: Level) -> &'static str {
         match (self, level) {
             (User::Broker, Level::Ample) => "records are accepted",
-            (User::Broker, Level::Low) => "records are accepted; free some space soon",
+            (User::Broker, Level::Low) => "records are accepted, but moves to this broker pause; free some space soon",
             (User::Broker, Level::Full) => "producers are refused until space is free; retention and deletes go on",
             (User::Broker, Level::ReadOnly) => {
                 "nothing is appended until space is free; reads, retention and deletes go on"

@@ -5,6 +5,7 @@
 //! proposal that may still be applied.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{BrokerEpoch, Moment, NodeId, Offset};
@@ -20,6 +21,8 @@ use crate::view::{BrokerState, Durability};
 
 /// After a retry that changed nothing, the leader waits this many more retry intervals.
 const NO_CHANGE_BACKOFF: u32 = 20;
+/// How long a follower with a full disk may stay unsubscribed. If it can still append, it subscribes sooner than this.
+const FULL_SILENCE_MAX: Duration = Duration::from_millis(50);
 
 /// ISR changes requested on top of the committed partition epoch.
 #[derive(Debug, Default)]
@@ -152,7 +155,7 @@ impl Leader {
             let Some(peer) = self.peers.get(&node) else {
                 continue;
             };
-            let silent = peer.subscription.is_none() && peer.silent_since + settings.lag_time_max <= now;
+            let silent = self.silent_at(node, peer).is_some_and(|at| at <= now);
             if silent || self.late_at(node, peer).is_some_and(|at| at <= now) {
                 self.late.insert(node);
             } else {
@@ -166,6 +169,25 @@ impl Leader {
                 reason: ReplaceReason::SlowDisk,
             });
         }
+    }
+
+    /// When an unsubscribed follower falls, or fell, out of sync. A follower unsubscribes when its disk has no space
+    /// left, and is then removed early if enough members have space.
+    fn silent_at(&self, node: NodeId, peer: &Peer) -> Option<Moment> {
+        if peer.subscription.is_some() {
+            return None;
+        }
+        let view = &self.view;
+        let is_dispensable =
+            view.full.contains(&node) && view.isr.difference(&view.full).count() >= view.min_insync_effective();
+        Some(
+            peer.silent_since
+                + if is_dispensable {
+                    FULL_SILENCE_MAX
+                } else {
+                    view.settings.lag_time_max
+                },
+        )
     }
 
     /// Gives more time to the members that lag but advance about as fast as the others.
@@ -224,7 +246,6 @@ impl Leader {
 
     /// When the ISR must be checked next.
     pub(super) fn isr_deadline(&self, log: &LogState) -> Option<Moment> {
-        let settings = self.view.settings;
         let mut deadline = self.own_late_at(log);
         let mut consider = |moment: Option<Moment>| {
             deadline = [deadline, moment].into_iter().flatten().min();
@@ -237,9 +258,7 @@ impl Leader {
             // A member that is known to be late is already being removed by the proposal.
             if self.view.isr.contains(node) && !self.late.contains(node) {
                 consider(self.late_at(*node, peer));
-                if peer.subscription.is_none() {
-                    consider(Some(peer.silent_since + settings.lag_time_max));
-                }
+                consider(self.silent_at(*node, peer));
             }
         }
         deadline

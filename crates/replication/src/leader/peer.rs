@@ -11,6 +11,7 @@ use klamm_types::{BrokerEpoch, HighWatermark, LogStartOffset, Moment, Offset};
 
 use crate::effect::Lane;
 use crate::event::SubscriptionNumber;
+use crate::throttle::Allowance;
 use crate::view::Durability;
 
 /// The offsets that a follower has acknowledged; `flushed <= written`.
@@ -44,6 +45,8 @@ pub(crate) struct Subscription {
     pub arrived: Offset,
     /// Bytes that may still be sent; negative after a batch larger than the remaining credit.
     pub credit: i64,
+    /// Set while the leader throttles this follower.
+    pub allowance: Option<Allowance>,
     /// A push has been issued and not answered.
     pub pushing: bool,
     pub lane: Lane,

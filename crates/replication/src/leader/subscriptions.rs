@@ -10,6 +10,7 @@ use crate::event::{self, Acknowledge, PushFailure, Subscribe, SubscribeAnswer, S
 use crate::log_state::LogState;
 use crate::producers::PRODUCERS_TOLD_MAX;
 use crate::replica::Context;
+use crate::throttle::{Allowance, ThrottleGrant};
 
 /// The outcome of a subscription that names this leader's epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,6 +78,7 @@ impl Leader {
                 sent: subscribe.next_offset,
                 arrived: subscribe.next_offset,
                 credit: i64::try_from(subscribe.credit_bytes).unwrap_or(i64::MAX),
+                allowance: None,
                 pushing: false,
                 lane: if near_end { Lane::InSync } else { Lane::CatchUp },
                 moving_to: None,
@@ -161,6 +163,17 @@ impl Leader {
         }
         subscription.sent = pushed.next;
         subscription.credit = subscription.credit.saturating_sub_unsigned(pushed.bytes);
+        if let Some(allowance) = &mut subscription.allowance {
+            allowance.spend(pushed.bytes, ctx.effects);
+        }
+    }
+
+    /// Adds a grant to a follower's allowance. Returns false if the grant is stale.
+    pub fn accept_grant(&mut self, grant: ThrottleGrant) -> bool {
+        let subscription = self.subscription(grant.follower, grant.subscription);
+        subscription
+            .and_then(|one| one.allowance.as_mut()?.accept(grant))
+            .is_some()
     }
 
     pub fn push_failed(&mut self, ctx: &mut Context<'_>, failed: event::PushFailed) {
@@ -196,7 +209,22 @@ impl Leader {
             change_lane(subscription, in_isr, ctx.log.written);
             let has_more = subscription.sent < ctx.log.written;
             let may_push = !subscription.pushing && subscription.moving_to.is_none() && subscription.credit > 0;
-            if has_more && may_push {
+            // The high watermark already waits for a proposed ISR member.
+            let is_proposed = || {
+                self.proposal
+                    .as_ref()
+                    .is_some_and(|one| one.counted.contains(&follower))
+            };
+            let throttle = self.view.throttles.get(&follower).copied().filter(|_| !is_proposed());
+            if throttle != subscription.allowance.as_ref().map(|allowance| allowance.throttle) {
+                Allowance::reset(&mut subscription.allowance, throttle, ctx.effects);
+            }
+            let mut bytes_max = ctx.limits.push_bytes_max.min(subscription.credit.unsigned_abs());
+            if let Some(allowance) = subscription.allowance.as_mut().filter(|_| has_more && may_push) {
+                allowance.refill(follower, subscription.number, ctx.effects);
+                bytes_max = bytes_max.min(allowance.bytes);
+            }
+            if has_more && may_push && bytes_max > 0 {
                 subscription.pushing = true;
                 subscription.told = news;
                 ctx.effects.push(Effect::Push(effect::Push {
@@ -206,7 +234,7 @@ impl Leader {
                     lane: subscription.lane,
                     from: subscription.sent,
                     up_to: ctx.log.written,
-                    bytes_max: ctx.limits.push_bytes_max.min(subscription.credit.unsigned_abs()),
+                    bytes_max,
                     high_watermark: news.0,
                     log_start: news.1,
                 }));

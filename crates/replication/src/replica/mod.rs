@@ -32,6 +32,7 @@ use crate::follower::Follower;
 use crate::leader::{Leader, RefusedBatches, StepDown, refusal};
 use crate::log_state::{Cut, FlushNeed, LogState};
 use crate::promises::Promises;
+use crate::throttle::{ThrottleGrant, ThrottleUse};
 use crate::view::{Durability, Limits, OpenedLog, PartitionView};
 
 use parked::ParkedFetches;
@@ -142,6 +143,14 @@ impl Replica {
         }
     }
 
+    /// Numbers this replica's flushes and requests from the clock. A partition can leave a broker and return, and a late
+    /// answer to the previous replica must not match a request of the new one.
+    #[must_use]
+    pub fn with_ids_from(mut self, now: Moment) -> Replica {
+        (self.attempts, self.log.flushes_given) = (now.0, now.0);
+        self
+    }
+
     /// Handles one event. The resulting actions are appended to `effects`.
     pub fn step(&mut self, now: Now, event: Event, effects: &mut Vec<Effect>) {
         let before = self.role();
@@ -196,6 +205,7 @@ impl Replica {
             Event::CreditPaced { subscription, bytes } => {
                 self.following(now, effects, |to, _| to.credit_paced(subscription, bytes));
             }
+            Event::ThrottleGranted(grant) => self.throttle_granted(grant, effects),
             Event::StreamLost { leader, subscription } => {
                 self.following(now, effects, |to, ctx| to.on_stream_lost(ctx, leader, subscription));
             }
@@ -247,6 +257,20 @@ impl Replica {
         }
         self.view = Some(view);
         self.end_stale_role(now, effects);
+    }
+
+    fn throttle_granted(&mut self, grant: ThrottleGrant, effects: &mut Vec<Effect>) {
+        let is_accepted = match &mut self.role {
+            RoleState::Leader(leader) => leader.accept_grant(grant),
+            RoleState::Follower(follower) => follower.accept_grant(grant),
+            RoleState::None | RoleState::Stopped => false,
+        };
+        if !is_accepted {
+            effects.push(Effect::Throttle(
+                grant.throttle,
+                ThrottleUse::Refund { bytes: grant.bytes },
+            ));
+        }
     }
 
     fn append_written(&mut self, now: Now, append: AppendId, effects: &mut Vec<Effect>) {
@@ -371,7 +395,12 @@ impl Replica {
                 leader.finish_step(&mut ctx);
                 leader.expire_waiting(&mut ctx);
             }
-            RoleState::Follower(follower) => follower.finish_step(&mut context!(self, now, effects), flush_follows),
+            RoleState::Follower(follower) => {
+                let throttle = self.view.as_ref().and_then(|view| view.throttles.get(&self.me));
+                let mut ctx = context!(self, now, effects);
+                follower.set_throttle(&mut ctx, throttle.copied());
+                follower.finish_step(&mut ctx, flush_follows);
+            }
             RoleState::None | RoleState::Stopped => self.settle_without_role(now, effects),
         }
         for isolation in [Isolation::ReadUncommitted, Isolation::ReadCommitted] {

@@ -3,7 +3,7 @@
 use klamm_invariants::core_orderings;
 use klamm_log::UnflushedMark;
 use klamm_partition::{Cut, Shell, advance_log_start};
-use klamm_replication::{Effect, Event, Now, ProduceError, Produced, RequestId};
+use klamm_replication::{Effect, Event, Now, ProduceError, Produced, RequestId, Throttle, ThrottleGrant, ThrottleUse};
 
 use super::describe;
 use super::hosted::{Asked, Here};
@@ -57,6 +57,21 @@ impl World {
         self.set_tick(here);
     }
 
+    /// Grants a random number of bytes after a random delay, often less than one batch.
+    fn use_throttle(&mut self, here: &Here<'_>, throttle: Throttle, message: ThrottleUse) {
+        if let ThrottleUse::Request { follower, subscription } = message {
+            let at = self.now + self.chance.delay(900, 30 * MS);
+            let bytes = if self.chance.per_mille(300) { 1 } else { 4096 };
+            let grant = Event::ThrottleGranted(ThrottleGrant {
+                follower,
+                subscription,
+                throttle,
+                bytes,
+            });
+            self.tell_replica(here.replica_id(), at, AtReplica::Event(Box::new(grant)));
+        }
+    }
+
     fn perform(&mut self, here: &mut Here<'_>, effect: Effect) -> Option<Event> {
         match effect {
             Effect::Append {
@@ -70,6 +85,7 @@ impl World {
                 let paced = Event::CreditPaced { subscription, bytes };
                 self.tell_replica(here.replica_id(), at, AtReplica::Event(Box::new(paced)));
             }
+            Effect::Throttle(throttle, message) => self.use_throttle(here, throttle, message),
             Effect::SetUnflushedMark => {
                 let set = UnflushedMark::set(&self.brokers[here.broker].disk, here.own.log.dir());
                 return Some(set.map_or(Event::DiskFailed, |()| Event::UnflushedMarkSet));

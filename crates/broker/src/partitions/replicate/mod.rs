@@ -3,3 +3,4 @@
 pub(crate) mod credit;
 pub(crate) mod push;
 pub(crate) mod subscriptions;
+pub(crate) mod throttle;

@@ -4,15 +4,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use klamm_hosting::Throttles;
+use klamm_log::Log;
 use klamm_partition::DataDir;
 use klamm_replication::{Event, SubscriptionNumber};
-use klamm_types::{BrokerEpoch, NodeId, TopicPartition};
+use klamm_types::{BrokerEpoch, Moment, NodeId, TopicPartition};
 use parking_lot::Mutex;
 
 use crate::clock::Clock;
 use crate::metrics::Metrics;
 use crate::pace::turns::Turns;
+use crate::partitions::state::command::Release;
 use crate::partitions::state::config::PartitionsConfig;
+use crate::partitions::state::hosted::MarkGate;
 use crate::partitions::state::hosting::Hosting;
 use crate::partitions::state::log_starts::LogStarts;
 use crate::partitions::state::threads::Threads;
@@ -31,6 +35,22 @@ const CREDIT_BYTES_MIN: usize = 64 << 10;
 /// A subscription that gets credit.
 pub(crate) type Grantee = (TopicPartition, SubscriptionNumber);
 
+/// The replication throttles and their timer.
+#[derive(Default)]
+pub(crate) struct Throttling {
+    pub throttles: Throttles,
+    /// When the earliest pending timer fires.
+    pub timer: Option<Moment>,
+}
+
+/// A released replica whose directory has not been renamed yet.
+pub(crate) struct Retiring {
+    pub release: Box<Release>,
+    /// `None` if the log could not be opened.
+    pub log: Option<(Box<Log>, Arc<MarkGate>)>,
+    pub delete_delay: Duration,
+}
+
 /// Shared by everything on the data path.
 pub struct Shared {
     pub(crate) config: PartitionsConfig,
@@ -46,6 +66,9 @@ pub struct Shared {
     pub(crate) threads: Threads,
     pub(crate) streams: Streams,
     pub(crate) credit_turns: Mutex<Turns<Grantee>>,
+    pub(crate) throttling: Mutex<Throttling>,
+    /// The queue of the job that retires replicas; `None` while no such job runs.
+    pub(crate) retiring: Mutex<Option<Vec<Retiring>>>,
     pub(crate) to_controller: ToController,
     pub(crate) unverified: UnverifiedQueue,
 }

@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use klamm_replication::Event;
 use klamm_types::{Moment, TopicPartition};
+use tokio::sync::oneshot;
 
+use crate::api::PartitionStatus;
 use crate::partitions::state::command::{Command, Events};
 use crate::partitions::state::inbox::{Admission, Closed, Inbox};
 use crate::replica::followers::FollowerPair;
@@ -66,6 +68,22 @@ impl Workers {
         for inbox in &self.inboxes {
             let _ = inbox.push(command());
         }
+    }
+
+    /// The status of every hosted partition.
+    pub async fn statuses(&self) -> Vec<PartitionStatus> {
+        let mut asked = Vec::new();
+        for worker in &self.inboxes {
+            let (reply, answer) = oneshot::channel();
+            let _ = worker.push(Command::Statuses { reply });
+            asked.push(answer);
+        }
+        let mut statuses = Vec::new();
+        for answer in asked {
+            statuses.extend(answer.await.unwrap_or_default());
+        }
+        statuses.sort_by_key(|status| status.partition);
+        statuses
     }
 
     /// Sends events to the workers that own their partitions, in order. `pair`: the streams on which they arrived.

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use klamm_metadata::config::BrokerOverrides;
 
+use crate::partitions::replicate::throttle;
 use crate::partitions::state::command::{Command, applying_for_thread};
 use crate::partitions::state::shared::Shared;
 use crate::partitions::write::deletions;
@@ -40,6 +41,7 @@ pub(crate) fn keep_house(shared: &Arc<Shared>, stopped: &mpsc::Receiver<()>) {
             Ok(()) | Err(mpsc::RecvTimeoutError::Disconnected) => return,
         }
         look_at_the_room(shared, &mut watch, &mut due);
+        throttle::space_measured(shared);
         if is_due(&mut due.checkpoint, shared.config.checkpoint_interval) {
             gather_marks(shared);
             deletions::write(shared);

@@ -3,6 +3,7 @@
 pub(crate) mod compaction;
 pub(crate) mod housekeeping;
 pub(crate) mod isr_log;
+pub(crate) mod moves;
 pub(crate) mod removal;
 pub(crate) mod retention;
 pub(crate) mod stalls;

@@ -13,7 +13,7 @@ use klamm_replication::{
 use klamm_types::{ErrorCode, LeaderEpoch, Timestamp};
 
 use crate::api::{ProduceError, Produced};
-use crate::partitions::replicate::{credit, push, subscriptions};
+use crate::partitions::replicate::{credit, push, subscriptions, throttle};
 use crate::partitions::state::command::AcceptedAt;
 use crate::partitions::state::context::Context;
 use crate::partitions::state::hosted::Hosted;
@@ -98,6 +98,7 @@ fn perform(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, effect: Effect
         Effect::PaceCredit { subscription, bytes } => {
             credit::wait_for_turn(&ctx.shared, (hosted.id, subscription), bytes);
         }
+        Effect::Throttle(throttle, message) => throttle::handle(&ctx.shared, hosted.id, throttle, message),
 
         Effect::AlterPartition(alter) => return alter_partition(ctx, hosted, alter),
         Effect::AskToBeReplaced { leader_epoch, reason } => ask_to_be_replaced(ctx, hosted, leader_epoch, reason),
@@ -160,7 +161,8 @@ fn complete_produce(ctx: &Context, hosted: &mut Hosted, request: RequestId, resu
             ctx.shared.metrics.produce_errors.add(1);
             let mut told = hosted.error(error.code);
             if error.code == ErrorCode::KafkaStorageError && ctx.shared.space.level() >= Level::Full {
-                told.message = Some("the disk is full; records are accepted again when there is free space".to_owned());
+                told.message =
+                    Some("the disk is full; retry until the partition has another leader or space is free".to_owned());
             }
             Err(ProduceError {
                 error: told,

@@ -11,11 +11,11 @@ use klamm_partition::chain;
 use klamm_replication::{Event, OpenedLog, Replica};
 use klamm_types::TopicPartition;
 
-use super::Worker;
+use super::{Worker, retiring};
 use crate::clock::wall;
-use crate::partitions::metadata;
 use crate::partitions::state::command::{Applying, Command, Host, HostedLog, LogReturned, Release};
 use crate::partitions::state::hosted::{Hosted, Slot, Waiting};
+use crate::partitions::state::shared::Retiring;
 use crate::partitions::to_controller::requests::Damage;
 
 impl Worker {
@@ -68,7 +68,7 @@ impl Worker {
         let partition = named.id;
         let ctx = &mut self.ctx;
         let config = &ctx.shared.config;
-        let replica = Replica::open(config.node, ctx.broker_epoch, config.limits, state);
+        let replica = Replica::open(config.node, ctx.broker_epoch, config.limits, state).with_ids_from(ctx.now.moment);
         let mut hosted = Box::new(Hosted::new(named, replica, log.config().clone()));
         hosted.touched = false;
         ctx.touch(&mut hosted);
@@ -163,23 +163,23 @@ impl Worker {
         }
         self.ctx.flusher.forget(id);
         self.ctx.shared.hosting.roles.remove(id);
-        let shared = Arc::clone(&self.ctx.shared);
-        self.ctx.shared.threads.background.submit_owed(move || {
-            let log = match slot {
-                Some(Slot::Ready(hosted, log)) => {
-                    hosted.mark_gate.shut();
-                    Some(*log)
-                }
-                _ => None,
-            };
-            if let Some(path) = shared.data.retire(&release.partition, log, release.disposal) {
-                shared.remove_later(Duration::from_millis(delay_ms), move |shared| {
-                    shared.remove_directory(&path)
-                });
-            }
-            metadata::released(&shared, &release.partition.name);
-            drop(release.applying);
-        });
+        self.ctx.shared.throttling.lock().throttles.forget(id);
+        // The partition may move back, and its next replica must not inherit these states.
+        self.broken.retain(|&broken| broken != id);
+        self.ctx.shared.log_starts.0.lock().retain(|&(stored, _)| stored != id);
+        let log = match slot {
+            Some(Slot::Ready(hosted, log)) => Some((log, hosted.mark_gate)),
+            _ => None,
+        };
+        let delete_delay = Duration::from_millis(delay_ms);
+        retiring::add(
+            &self.ctx.shared,
+            Retiring {
+                release,
+                log,
+                delete_delay,
+            },
+        );
     }
 
     /// Reports partitions that could not be opened, for as long as the image has this broker as their leader or in

@@ -10,6 +10,7 @@ mod effects;
 mod fetch;
 mod flushes;
 mod hosting;
+mod retiring;
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,0 +1,59 @@
+//! Retires released replicas in batches. A batch rewrites the checkpoint files once, and only one batch runs at a time,
+//! so that thousands of releases leave a background thread free for cold reads.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::partitions::metadata;
+use crate::partitions::state::shared::{Retiring, Shared};
+use crate::space::Level;
+
+const BATCH_MAX: usize = 1024;
+
+pub(super) fn add(shared: &Arc<Shared>, replica: Retiring) {
+    let mut queue = shared.retiring.lock();
+    if queue.is_none() {
+        schedule(shared);
+    }
+    queue.get_or_insert_default().push(replica);
+}
+
+fn schedule(shared: &Arc<Shared>) {
+    let here = Arc::clone(shared);
+    shared.threads.background.submit_owed(move || {
+        while let Some(batch) = next_batch(&here) {
+            retire(&here, batch);
+        }
+    });
+}
+
+fn next_batch(shared: &Shared) -> Option<Vec<Retiring>> {
+    let mut queue = shared.retiring.lock();
+    queue.take_if(|waiting| waiting.is_empty());
+    let waiting = queue.as_mut()?;
+    Some(waiting.drain(..waiting.len().min(BATCH_MAX)).collect())
+}
+
+fn retire(shared: &Arc<Shared>, mut batch: Vec<Retiring>) {
+    let paths = shared.data.retire_all(batch.iter_mut().map(|replica| {
+        let log = replica.log.take().map(|(log, mark_gate)| {
+            mark_gate.shut();
+            *log
+        });
+        (&replica.release.partition, log, replica.release.disposal)
+    }));
+    shared.metrics.replicas_released.add(batch.len() as u64);
+    let is_urgent = shared.space.level() >= Level::Low;
+    for (replica, path) in batch.into_iter().zip(paths) {
+        if let Some(path) = path {
+            let delay = if is_urgent {
+                Duration::ZERO
+            } else {
+                replica.delete_delay
+            };
+            shared.remove_later(delay, move |shared| shared.remove_directory(&path));
+        }
+        metadata::released(shared, &replica.release.partition.name);
+        drop(replica.release.applying);
+    }
+}

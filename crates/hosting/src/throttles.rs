@@ -1,0 +1,197 @@
+//! A broker's replication throttles: one token bucket for each rate, which serves its requests in order.
+//!
+//! A paused rate has no deadline, so waiting replicas cost nothing. Incoming moves also need disk space, which the
+//! shell reports after each measurement.
+
+#[cfg(test)]
+mod throttles_test;
+
+use std::collections::BTreeMap;
+
+use klamm_replication::{Rate, SubscriptionNumber, Throttle, ThrottleGrant, ThrottleUse};
+use klamm_types::{Moment, NodeId, TopicPartition};
+
+use crate::rates::Rates;
+
+const MICROS_PER_SECOND: i128 = 1_000_000;
+/// An idle bucket saves tokens for this long, which makes up for late timers.
+const BURST_MICROS: i128 = 50_000;
+const GRANTS_PER_SECOND: u64 = 40;
+const GRANT_BYTES_MIN: u64 = 1 << 10;
+/// Even the smallest grant admits a whole batch, so each grant reserves at least this much disk space.
+const SPACE_BYTES_MIN: u64 = 1 << 20;
+
+/// The requests of one queue have the same rate, and agree on [`Throttle::is_incoming_move`].
+type Queue = (Rate, bool);
+
+/// The throttles of one broker. Call [`Throttles::grant`] after every change, and at [`Throttles::next_deadline`].
+#[derive(Debug, Default)]
+pub struct Throttles {
+    /// A rate without a bucket is unlimited.
+    buckets: BTreeMap<Rate, Bucket>,
+    /// The waiting requests by arrival number.
+    queues: BTreeMap<Queue, BTreeMap<u64, Request>>,
+    places: BTreeMap<(TopicPartition, NodeId), (Queue, u64)>,
+    arrivals: u64,
+    /// The disk space that incoming moves may use until the next measurement.
+    space_bytes: u64,
+}
+
+#[derive(Debug)]
+struct Request {
+    partition: TopicPartition,
+    follower: NodeId,
+    subscription: SubscriptionNumber,
+}
+
+#[derive(Debug, Default)]
+struct Bucket {
+    /// Zero pauses the rate.
+    bytes_per_second: u64,
+    /// In millionths of a byte. A negative value is a debt.
+    tokens: i128,
+    filled_at: Moment,
+}
+
+impl Bucket {
+    fn add(&mut self, now: Moment, bytes: i128) {
+        let rate = i128::from(self.bytes_per_second);
+        let earned = rate.saturating_mul(now.0.saturating_sub(self.filled_at.0).into());
+        let full = rate * BURST_MICROS;
+        self.tokens = (self.tokens.saturating_add(earned).min(full) + bytes * MICROS_PER_SECOND).min(full);
+        self.filled_at = self.filled_at.max(now);
+    }
+
+    /// When the debt is paid; `None` while the rate is paused.
+    fn ready_at(&self) -> Option<Moment> {
+        let debt = self.tokens.min(0).unsigned_abs();
+        let wait = (self.bytes_per_second > 0).then(|| debt.div_ceil(self.bytes_per_second.into()))?;
+        Some(Moment(self.filled_at.0.saturating_add(wait.try_into().ok()?)))
+    }
+}
+
+impl Throttles {
+    /// Changes the rates. Debts are paid off at the new rates.
+    pub fn set_rates(&mut self, now: Moment, rates: Rates) {
+        for (rate, limit) in [
+            (Rate::Leader, rates.leader),
+            (Rate::Follower, rates.follower),
+            (Rate::PlanOut, rates.plan),
+            (Rate::PlanIn, rates.plan),
+        ] {
+            let Some(limit) = limit else {
+                self.buckets.remove(&rate);
+                continue;
+            };
+            let bucket = self.buckets.entry(rate).or_default();
+            bucket.add(now, 0);
+            bucket.bytes_per_second = limit;
+        }
+    }
+
+    /// Sets the disk space that incoming moves may use until the next call.
+    pub fn set_space(&mut self, bytes: u64) {
+        self.space_bytes = bytes;
+    }
+
+    /// Handles a message from one of the partition's subscriptions.
+    pub fn handle(&mut self, now: Moment, partition: TopicPartition, throttle: Throttle, message: ThrottleUse) {
+        match message {
+            ThrottleUse::Request { follower, subscription } => {
+                self.withdraw((partition, follower));
+                self.arrivals += 1;
+                let queue = (throttle.rate, throttle.is_incoming_move);
+                let request = Request {
+                    partition,
+                    follower,
+                    subscription,
+                };
+                self.queues.entry(queue).or_default().insert(self.arrivals, request);
+                self.places.insert((partition, follower), (queue, self.arrivals));
+            }
+            ThrottleUse::Transferred { excess, .. } => self.add_tokens(now, throttle.rate, -i128::from(excess)),
+            ThrottleUse::Refund { bytes } => self.add_tokens(now, throttle.rate, bytes.into()),
+        }
+    }
+
+    /// Drops the requests of a replica that was released.
+    pub fn forget(&mut self, partition: TopicPartition) {
+        let followers = (partition, NodeId(i32::MIN))..=(partition, NodeId(i32::MAX));
+        while let Some((&key, _)) = self.places.range(followers.clone()).next() {
+            self.withdraw(key);
+        }
+    }
+
+    /// Returns the grants that are due, each of at most `bytes_max`.
+    pub fn grant(&mut self, now: Moment, bytes_max: u64) -> Vec<(TopicPartition, ThrottleGrant)> {
+        let mut grants = Vec::new();
+        while let Some(((rate, is_incoming_move), request)) = self.take_due(now) {
+            let limit = self
+                .buckets
+                .get(&rate)
+                .map_or(u64::MAX, |bucket| bucket.bytes_per_second);
+            let mut bytes = (limit / GRANTS_PER_SECOND).max(GRANT_BYTES_MIN).min(bytes_max);
+            if is_incoming_move {
+                bytes = bytes.min(self.space_bytes);
+                self.space_bytes = self.space_bytes.saturating_sub(bytes.max(SPACE_BYTES_MIN));
+            }
+            self.add_tokens(now, rate, -i128::from(bytes));
+            let grant = ThrottleGrant {
+                follower: request.follower,
+                subscription: request.subscription,
+                throttle: Throttle { rate, is_incoming_move },
+                bytes,
+            };
+            grants.push((request.partition, grant));
+        }
+        grants
+    }
+
+    /// When the next grant is due, unless the rates or the disk space change first.
+    pub fn next_deadline(&self) -> Option<Moment> {
+        self.heads().map(|(_, _, ready_at)| ready_at).min()
+    }
+
+    /// The number of waiting requests.
+    pub fn waiting(&self) -> usize {
+        self.places.len()
+    }
+
+    /// The number of incoming moves that wait for disk space.
+    pub fn waiting_for_space(&self) -> usize {
+        let blocked = self.queues.iter().filter(|(queue, _)| self.lacks_space(**queue));
+        blocked.map(|(_, requests)| requests.len()).sum()
+    }
+
+    fn lacks_space(&self, (_, is_incoming_move): Queue) -> bool {
+        is_incoming_move && self.space_bytes == 0
+    }
+
+    /// The first request of each queue that is not paused: its arrival number, its queue, and when it is due.
+    fn heads(&self) -> impl Iterator<Item = (u64, Queue, Moment)> {
+        self.queues.iter().filter_map(|(&queue, requests)| {
+            let &arrival = requests.keys().next().filter(|_| !self.lacks_space(queue))?;
+            let ready_at = self.buckets.get(&queue.0).map_or(Some(Moment(0)), Bucket::ready_at)?;
+            Some((arrival, queue, ready_at))
+        })
+    }
+
+    fn take_due(&mut self, now: Moment) -> Option<(Queue, Request)> {
+        let (arrival, queue, _) = self.heads().filter(|&(_, _, ready_at)| ready_at <= now).min()?;
+        let request = self.queues.get_mut(&queue)?.remove(&arrival)?;
+        self.places.remove(&(request.partition, request.follower));
+        Some((queue, request))
+    }
+
+    fn withdraw(&mut self, key: (TopicPartition, NodeId)) {
+        if let Some((queue, arrival)) = self.places.remove(&key) {
+            self.queues.entry(queue).or_default().remove(&arrival);
+        }
+    }
+
+    fn add_tokens(&mut self, now: Moment, rate: Rate, bytes: i128) {
+        if let Some(bucket) = self.buckets.get_mut(&rate) {
+            bucket.add(now, bytes);
+        }
+    }
+}
