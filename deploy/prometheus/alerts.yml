@@ -86,7 +86,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} is full ({{ $labels.level }})"
-          description: Producers are refused; at read-only the broker's replicas stand still. It resumes by itself when there is room. klamm doctor says what would free space.
+          description: Partitions that no other broker can lead refuse producers; at read-only the broker's replicas stand still. It resumes by itself when there is room. klamm doctor says what would free space.
       - alert: KlammDiskSlow
         expr: histogram_quantile(0.99, sum by (le, instance) (rate(klamm_broker_flush_seconds_bucket[5m]))) > 0.5
         for: 5m
@@ -126,3 +126,45 @@ groups:
         annotations:
           summary: "A certificate in {{ $labels.file }} on {{ $labels.instance }} has expired"
           description: New connections that rely on the certificate fail. Replace the file.
+      - alert: KlammGroupLagGrowing
+        expr: max by (group, topic) (min_over_time(klamm_group_lag[5m])) > max by (group, topic) (min_over_time(klamm_group_lag[5m] offset 10m)) + 1000
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The lag of {{ $labels.group }} on {{ $labels.topic }} keeps growing"
+          description: The group reads more slowly than producers write.
+      - alert: KlammMoveFallingBehind
+        expr: avg_over_time(clamp_max(klamm_broker_reassignments_falling_behind, 1)[5m:30s]) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Reassignments from {{ $labels.instance }} are falling behind"
+          description: Producers write faster than the new replicas copy. Raise the throttle.
+      - alert: KlammMoveWaitingForSpace
+        expr: klamm_broker_reassignments_waiting_for_space > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Reassignments to {{ $labels.instance }} are waiting for disk space"
+          description: Free some space, or cancel the reassignments.
+      - alert: KlammPlanBlocked
+        expr: max(klamm_plan_waiting) > 0 unless max(klamm_plan_paused) > 0
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: "A plan or self-healing is blocked"
+          description: klamm cluster why gives the reason.
+      - alert: KlammPlanPaused
+        expr: max(klamm_plan_paused) > 0
+        for: 30m
+        labels: {severity: info}
+        annotations:
+          summary: "A plan has been paused for 30 minutes"
+          description: Resume or cancel the plan.
+      - alert: KlammClientsThrottled
+        expr: sum by (quota) (rate(klamm_kafka_throttled_total[5m])) > 0
+        for: 15m
+        labels: {severity: info}
+        annotations:
+          summary: "Clients keep exceeding their {{ $labels.quota }}"
+          description: The brokers' logs name the clients.

@@ -53,7 +53,7 @@ tests:
           - exp_labels: {severity: critical, instance: a, level: full}
             exp_annotations:
               summary: The disk of a is full (full)
-              description: Producers are refused; at read-only the broker's replicas stand still. It resumes by itself when there is room. klamm doctor says what would free space.
+              description: Partitions that no other broker can lead refuse producers; at read-only the broker's replicas stand still. It resumes by itself when there is room. klamm doctor says what would free space.
   - name: lag is what the leader has less what the coordinator knows
     interval: 5s
     input_series:
@@ -237,3 +237,85 @@ tests:
               summary: A certificate in node.pem on a has expired
               description: New connections that rely on the certificate fail. Replace the file.
       - {eval_time: 5m, alertname: KlammCertificateExpired}
+  - name: KlammGroupLagGrowing fires only when the condition lasts
+    interval: 1m
+    input_series:
+      - {series: 'klamm_group_lag{group="g", topic="t"}', values: '0+500x60'}
+      - {series: 'klamm_group_lag{group="steady", topic="t"}', values: '90000x60'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: KlammGroupLagGrowing}
+      - eval_time: 40m
+        alertname: KlammGroupLagGrowing
+        exp_alerts:
+          - exp_labels: {severity: warning, group: g, topic: t}
+            exp_annotations:
+              summary: The lag of g on t keeps growing
+              description: The group reads more slowly than producers write.
+  - name: KlammMoveFallingBehind fires only when the condition lasts
+    interval: 1m
+    input_series:
+      - {series: 'klamm_broker_reassignments_falling_behind{instance="a"}', values: '2x60'}
+      - {series: 'klamm_broker_reassignments_falling_behind{instance="b"}', values: '0x37 1 0x20'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: KlammMoveFallingBehind}
+      - eval_time: 40m
+        alertname: KlammMoveFallingBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: Reassignments from a are falling behind
+              description: Producers write faster than the new replicas copy. Raise the throttle.
+  - name: KlammMoveWaitingForSpace fires only when the condition lasts
+    interval: 1m
+    input_series:
+      - {series: 'klamm_broker_reassignments_waiting_for_space{instance="a"}', values: '1x60'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: KlammMoveWaitingForSpace}
+      - eval_time: 40m
+        alertname: KlammMoveWaitingForSpace
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: Reassignments to a are waiting for disk space
+              description: Free some space, or cancel the reassignments.
+  - name: KlammPlanBlocked fires only when the condition lasts
+    interval: 1m
+    input_series:
+      - {series: 'klamm_plan_waiting{instance="a"}', values: '1x30 stale'}
+      - {series: 'klamm_plan_waiting{instance="b"}', values: '_x31 1x30'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: KlammPlanBlocked}
+      - eval_time: 40m
+        alertname: KlammPlanBlocked
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: A plan or self-healing is blocked
+              description: klamm cluster why gives the reason.
+  - name: KlammPlanPaused fires only when the condition lasts
+    interval: 1m
+    input_series:
+      - {series: 'klamm_plan_paused{instance="a"}', values: '1x60'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: KlammPlanPaused}
+      - eval_time: 40m
+        alertname: KlammPlanPaused
+        exp_alerts:
+          - exp_labels: {severity: info}
+            exp_annotations:
+              summary: A plan has been paused for 30 minutes
+              description: Resume or cancel the plan.
+  - name: KlammClientsThrottled fires only when the condition lasts
+    interval: 1m
+    input_series:
+      - {series: 'klamm_kafka_throttled_total{quota="producer_byte_rate"}', values: '0+5x60'}
+      - {series: 'klamm_kafka_throttled_total{quota="consumer_byte_rate"}', values: '7x60'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: KlammClientsThrottled}
+      - eval_time: 40m
+        alertname: KlammClientsThrottled
+        exp_alerts:
+          - exp_labels: {severity: info, quota: producer_byte_rate}
+            exp_annotations:
+              summary: Clients keep exceeding their producer_byte_rate
+              description: The brokers' logs name the clients.
