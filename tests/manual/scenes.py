@@ -101,6 +101,18 @@ class ComingFromKafka(Scene):
         self.write("server.properties", "node.id=1\nlog.dirs=data\n")
 
 
+class Scaling(Scene):
+    expected = {
+        "klamm cluster balance": "to copy",
+        "klamm cluster remove": "can be switched off",
+        "klamm cluster why": "remove broker 1",
+        "klamm cluster plan pause": "is paused",
+        "klamm cluster plan resume": "2.0 KiB/s",
+        "klamm cluster plan cancel": "cancelled",
+        "klamm cluster describe": "live,cordoned",
+    }
+
+
 class Security(Scene):
     def prepare(self) -> None:
         inside, clients, self.grpc, self.http = free_addresses(4)
@@ -160,6 +172,7 @@ SCENES = {
     "docs/coming-from-kafka.md": ComingFromKafka,
     "docs/console.md": Console,
     "docs/operations.md": Operations,
+    "docs/scaling.md": Scaling,
     "docs/security.md": Security,
     "docs/testing.md": Testing,
     "docs/verify.md": Verify,

@@ -15,6 +15,7 @@ from page import Commands
 
 PATIENCE = 60
 HOSTS = {1: "a.example", 2: "b.example", 3: "c.example"}
+ALL_HOSTS = HOSTS | {4: "d.example", 5: "e.example"}
 
 
 def say(text):
@@ -101,6 +102,13 @@ class Cluster:
         self.commands.finish()
         self.commands = Commands(heading)
 
+    def add_node(self, number: int) -> None:
+        """Reserves a folder and addresses for one more node, without starting it."""
+        self.nodes[number] = Node(number, self.scratch)
+
+    def replica_counts(self) -> dict[int, int]:
+        return {broker["id"]: broker["replicas"] for broker in self.json("cluster", "describe")["brokers"]}
+
     def voters(self, numbers=None):
         return ",".join(f"{number}@{self.nodes[number].grpc}" for number in numbers or self.nodes)
 
@@ -154,7 +162,7 @@ class Cluster:
         """Replaces the addresses and folders in a command of the page by local ones."""
         for number, node in self.nodes.items():
             for port, address in (("9092", node.kafka), ("9190", node.grpc), ("7080", node.http)):
-                command = command.replace(f"{HOSTS[number]}:{port}", address)
+                command = command.replace(f"{ALL_HOSTS[number]}:{port}", address)
         command = command.replace("HOST://0.0.0.0:9092", f"HOST://{self.nodes[on].kafka}")
         command = command.replace("/var/lib/klamm", str(self.nodes[on].data))
         return command.replace("/backup", str(self.scratch)).split()[1:]

@@ -19,8 +19,9 @@ def run(klamm):
     with Cluster(klamm, HEADING) as cluster:
         cluster.start(1, f"controllers=1@{cluster.nodes[1].grpc}")
         cluster.until_good(1, "/in-sync")
-        cluster.run("topic", "create", "old", "--partitions", "3", "--replication-factor", "1")
-        cluster.write("old", LINES)
+        cluster.run("topic", "create", "orders", "--partitions", "3", "--replication-factor", "1")
+        cluster.write("orders", LINES)
+        cluster.run("group", "reset-offsets", "readers", "--topic", "orders", "--to", "end", "--execute")
 
         for number, host in ((2, "b.example"), (3, "c.example")):
             cluster.typed(command(NEW, number, host), on=number)
@@ -41,17 +42,20 @@ def replicas(cluster, topic):
 
 
 def grown(cluster):
-    """Existing replicas stay where they were, and new ones are spread over the nodes."""
-    assert replicas(cluster, "old") == [[1], [1], [1]]
-    cluster.typed("klamm topic create orders --partitions 3 --replication-factor 3")
-    assert all(sorted(each) == [1, 2, 3] for each in replicas(cluster, "orders"))
-    cluster.write("orders", LINES)
+    """Records and committed offsets survive the loss of the first node once they have three replicas."""
+    assert replicas(cluster, "orders") == [[1], [1], [1]]
+    offsets = cluster.json("group", "offsets", "readers")
+    cluster.typed("klamm topic list --internal")
+    for topic in ("orders", "__consumer_offsets"):
+        cluster.typed(f"klamm topic alter {topic} --replication-factor 3 --execute")
+        assert all(sorted(each) == [1, 2, 3] for each in replicas(cluster, topic))
+    cluster.typed("klamm cluster balance --execute")
     cluster.kill(1)
     assert sorted(cluster.read("orders")) == sorted(LINES)
+    assert cluster.json("group", "offsets", "readers") == offsets
     cluster.start(1)
     cluster.all_in_sync()
-    assert sorted(cluster.read("old")) == sorted(LINES)
-    say("the new topic outlived the loss of a node; the old one lies on node 1 alone")
+    say("records and offsets survived the loss of the first node")
 
 
 def back(cluster):
