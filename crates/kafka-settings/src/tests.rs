@@ -308,6 +308,11 @@ fn security_is_never_weaker_than_the_settings_say() {
 
 #[test]
 fn only_the_rack_aware_replica_selector_takes_effect() {
+    let custom = gives(
+        &["replica.selector.class=com.example.Selector"],
+        "replica_selector_class=",
+    );
+    assert_eq!(custom.without_effect, ["replica.selector.class"]);
     let class = crate::RACK_AWARE_SELECTOR;
     gives(
         &[&format!("KAFKA_REPLICA_SELECTOR_CLASS={class}")],

@@ -28,6 +28,7 @@ fn a_start_is_looked_up_at_each_leader_and_then_fetched() {
     let order = |id, node, parts| {
         let (bytes_max, partition_bytes_max) = (MIB, MIB);
         Effect::Fetch(FetchOrder {
+            sends_rack: true,
             id,
             node: NodeId(node),
             bytes_max,
