@@ -1,7 +1,7 @@
 //! The context of a request: the broker, the settings, and the listener and connection of the client.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use klamm_broker::backend::{Backend, Groups, LocalNode, Metadata, Producers, Quorum, Records, Transactions};
@@ -24,6 +24,7 @@ use crate::loggers::LoggerLevels;
 use crate::metrics::Metrics;
 use crate::net::{Budget, TokenKeys};
 use crate::passwords::Passwords;
+use crate::quotas::{Account, Buckets};
 use crate::refused_batches::RefusedBatches;
 use crate::session::Session;
 use crate::settings::Settings;
@@ -57,6 +58,7 @@ pub(crate) struct Shared {
     pub login_log: LogLimit,
     pub limit_log: LogLimit,
     pub audit: Audit,
+    pub buckets: Arc<Buckets>,
     pub logger_levels: watch::Sender<LoggerLevels>,
     failed_logins: Mutex<FailedLogins>,
     fetch_sessions: Mutex<Sessions>,
@@ -84,6 +86,7 @@ impl Shared {
             token_keys: settings.tokens.clone().map(|tokens| Arc::new(TokenKeys::new(tokens))),
             settings,
             auto_create: AutoCreate::default(),
+            buckets: Arc::new(Buckets::new(metrics.clone())),
             metrics,
             passwords: Passwords::default(),
             login_log: LogLimit::default(),
@@ -94,6 +97,12 @@ impl Shared {
             fetch_sessions: Mutex::new(Sessions::new(limits)),
             started: Instant::now(),
         }
+    }
+
+    /// Applies the address's connection quota. Returns false if the connection must be closed.
+    pub async fn admit_connection(&self, address: IpAddr) -> bool {
+        let quotas = self.backend.image().quotas().clone();
+        self.buckets.admit_connection(&quotas, address).await
     }
 
     /// Takes a decision of the fetch sessions, and updates their figures.
@@ -144,6 +153,8 @@ pub(crate) struct Client {
     pub idle_max: Duration,
     pub session: Session,
     pub refused_batches: Mutex<RefusedBatches>,
+    /// Set by the first request that arrives while the cluster has quotas.
+    pub account: OnceLock<Arc<Account>>,
 }
 
 impl Client {

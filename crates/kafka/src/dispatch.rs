@@ -10,31 +10,22 @@ use klamm_wire::ApiKey;
 
 use crate::context::Client;
 use crate::net::Frame;
-use crate::net::request::{Answer, Reply, Request, RequestError, Served};
+use crate::net::request::{Answer, Reply, Request, RequestError, Served, Started};
 use crate::{api, audit};
 
 /// Passes the batches of a Produce request to the broker. When this resolves, their order in the partitions is fixed;
 /// the returned future resolves when they are acknowledged.
-pub(crate) async fn start_produce(
-    client: Arc<Client>,
-    request: Request,
-) -> Result<BoxFuture<'static, Answer>, RequestError> {
+pub(crate) async fn start_produce(client: Arc<Client>, request: Request) -> Result<Started, RequestError> {
     let (key, began) = (request.key, Instant::now());
     let Some(mut span) = begin_span(&client, &request) else {
-        let answer = api::produce::start(client.clone(), request).await?;
-        return Ok(Box::pin(async move {
-            let answer = answer.await;
-            count(&client, key, began, &answer);
-            answer
-        }));
+        let started = api::produce::start(client.clone(), request).await?;
+        return Ok(started.inspect(move |answer| count(&client, key, began, answer)));
     };
     let started = Box::pin(within(span.parent(), api::produce::start(client.clone(), request))).await;
-    let answer = started.inspect_err(|error| span.fail(error.to_string()))?;
-    Ok(Box::pin(async move {
-        let answer = answer.await;
-        count(&client, key, began, &answer);
-        end_span(span, &answer);
-        answer
+    let started = started.inspect_err(|error| span.fail(error.to_string()))?;
+    Ok(started.inspect(move |answer| {
+        count(&client, key, began, answer);
+        end_span(span, answer);
     }))
 }
 
@@ -82,6 +73,8 @@ async fn handle(client: &Client, request: &Request, served: Served) -> Answer {
         ApiKey::SaslAuthenticate => api::sasl::authenticate(client, request).await,
         ApiKey::DescribeUserScramCredentials => api::users::describe(client, request),
         ApiKey::AlterUserScramCredentials => api::users::alter(client, request).await,
+        ApiKey::DescribeClientQuotas => api::quotas::describe(client, request),
+        ApiKey::AlterClientQuotas => api::quotas::alter(client, request).await,
         ApiKey::DescribeAcls => api::acls::describe(client, request),
         ApiKey::CreateAcls => api::acls::create(client, request).await,
         ApiKey::DeleteAcls => api::acls::delete(client, request).await,

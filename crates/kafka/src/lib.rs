@@ -3,7 +3,7 @@
 //!
 //! It decides nothing that other brokers must agree on. The broker does that, behind
 //! [`klamm_broker::backend::Backend`]. Between requests it remembers only what consumers fetch, in `fetch_sessions`,
-//! and batches for unknown partitions, in `refused_batches`.
+//! batches for unknown partitions, in `refused_batches`, and how much clients have used, in `quotas`.
 //! [`advertised`] lists the APIs and versions that are served.
 //!
 //! ```text
@@ -24,6 +24,7 @@ mod logins;
 mod metrics;
 mod net;
 mod passwords;
+mod quotas;
 mod refused_batches;
 mod session;
 mod settings;

@@ -1,9 +1,11 @@
 //! The front end's metrics: connections, bytes, and for each API the duration of requests and the errors in responses.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use klamm_broker::metrics::{Counter, Definition, Family, Histogram, Value};
+use klamm_metadata::quota;
 use klamm_types::ErrorCode;
 use klamm_wire::{ApiKey, Response};
 use parking_lot::Mutex;
@@ -39,6 +41,12 @@ klamm_broker::definitions! {
     LOGINS_REFUSED = "logins_refused": Counter, "logins", [];
     /// Operations that ACLs denied, or would have denied with `authorization=report`.
     ACCESS_REFUSED = "access_refused": Counter, "refusals", ["operation", "resource"];
+    /// Requests and new connections that exceeded a quota.
+    THROTTLED = "throttled": Counter, "requests", ["quota"];
+    /// Throttle times imposed on clients that exceeded a quota.
+    THROTTLE_TIMES = "throttle_seconds": Histogram, "seconds", ["quota"];
+    /// Token buckets of recently active clients with a quota.
+    QUOTA_BUCKETS = "quota_buckets": Gauge, "buckets", [];
 }
 
 /// The metrics of one front end.
@@ -54,6 +62,8 @@ pub struct Metrics {
     pub(crate) sent_bytes: Counter,
     pub(crate) fetch_sessions: Mutex<fetch_sessions::Counts>,
     pub(crate) refusals: Mutex<Refusals>,
+    pub(crate) quota_buckets: AtomicUsize,
+    throttle_times: [Histogram; quota::Kind::ALL.len()],
 }
 
 #[derive(Debug, Default)]
@@ -107,6 +117,8 @@ impl Default for Metrics {
             sent_bytes: Counter::default(),
             fetch_sessions: Mutex::default(),
             refusals: Mutex::default(),
+            quota_buckets: AtomicUsize::default(),
+            throttle_times: Default::default(),
         }
     }
 }
@@ -123,6 +135,10 @@ impl Metrics {
         if let Some(errors) = errors.filter(|errors| !errors.0.is_empty()) {
             api.errors.lock().add(errors);
         }
+    }
+
+    pub(crate) fn throttled(&self, kind: quota::Kind, delay: Duration) {
+        self.throttle_times[kind as usize].observe(delay);
     }
 
     /// The current values. APIs without requests are left out.
@@ -145,6 +161,16 @@ impl Metrics {
         for (operation, resource, count) in self.refusals.lock().counts() {
             refusals.push(vec![operation.to_owned(), resource.to_owned()], Value::Count(count));
         }
+        let (mut throttled, mut throttle_times) = (Family::new(&THROTTLED), Family::new(&THROTTLE_TIMES));
+        for kind in quota::Kind::ALL {
+            if let Value::Histogram(distribution) = self.throttle_times[kind as usize].value() {
+                throttled.push(vec![kind.key().to_owned()], Value::Count(distribution.count()));
+                if distribution.count() > 0 {
+                    throttle_times.push(vec![kind.key().to_owned()], Value::Histogram(distribution));
+                }
+            }
+        }
+        let buckets = self.quota_buckets.load(Ordering::Relaxed);
         let sessions = *self.fetch_sessions.lock();
         let open = self.connections.get().saturating_sub(self.closed.get());
         vec![
@@ -161,6 +187,9 @@ impl Metrics {
             Family::single(&FETCH_SESSIONS_EVICTED, Value::Count(sessions.evicted)),
             Family::single(&LOGINS_REFUSED, self.refused_logins.value()),
             refusals,
+            throttled,
+            throttle_times,
+            Family::single(&QUOTA_BUCKETS, Value::Gauge(buckets as f64)),
         ]
     }
 }

@@ -61,6 +61,7 @@ decided! {
     OperatorElect: OperatorElectRequest, OperatorElectReply;
     UpdateFeatures: UpdateFeaturesRequest, UpdateFeaturesReply;
     AlterUserScramCredentials: AlterUserScramCredentialsRequest, AlterUserScramCredentialsReply;
+    AlterClientQuotas: AlterClientQuotasRequest, AlterClientQuotasReply;
     CreateAccessRules: CreateAccessRulesRequest, CreateAccessRulesReply;
     DeleteAccessRules: DeleteAccessRulesRequest, DeleteAccessRulesReply;
 }

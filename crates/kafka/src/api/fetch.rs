@@ -178,14 +178,17 @@ fn limits(client: &Client, fetch: &FetchRequest<'_>) -> Option<Limits> {
     };
     let settings = &client.shared.settings;
     let max_wait = Duration::from_millis(u64::try_from(fetch.max_wait_ms).unwrap_or(0));
+    let quota_bytes = client.account.get().and_then(|account| account.fetch_bytes_max());
+    let quota_bytes = quota_bytes.unwrap_or(usize::MAX);
     Some(Limits {
         isolation,
         // A longer wait could look like an idle connection.
         max_wait: max_wait.min(client.idle_max / 2),
-        min_bytes: usize::try_from(fetch.min_bytes).unwrap_or(0),
+        min_bytes: usize::try_from(fetch.min_bytes).unwrap_or(0).min(quota_bytes),
         max_bytes: usize::try_from(fetch.max_bytes)
             .unwrap_or(0)
-            .min(settings.fetch_bytes_max),
+            .min(settings.fetch_bytes_max)
+            .min(quota_bytes),
     })
 }
 

@@ -27,6 +27,7 @@ use crate::access::{Access, Resource};
 use crate::context::Client;
 use crate::log_limit::LogLimit;
 use crate::net::request::{Answer, Request};
+use crate::quotas::Mutations;
 use crate::topics::TopicKey;
 
 use super::brokers::{self, LeaderState, ids};
@@ -272,7 +273,8 @@ impl AutoCreate {
         {
             let mut under_way = self.under_way.lock();
             for &name in names {
-                if under_way.len() < CREATED_MAX && under_way.insert(name.to_owned()) {
+                if under_way.len() < CREATED_MAX && !under_way.contains(name) && Mutations::admit_automatic(client) {
+                    under_way.insert(name.to_owned());
                     begun.push(name.to_owned());
                 }
             }

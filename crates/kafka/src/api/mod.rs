@@ -22,6 +22,7 @@ pub(crate) mod metadata;
 pub(crate) mod offsets;
 pub(crate) mod produce;
 pub(crate) mod quorum;
+pub(crate) mod quotas;
 pub(crate) mod replicas;
 pub(crate) mod sasl;
 pub(crate) mod topic_changes;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::join_all;
 use klamm_broker::api::{self, Acks, Generation, PartitionError, ProduceError, Produced, Transaction};
 use klamm_broker::backend::ProduceTicket;
 use klamm_coordinator::Producer;
@@ -30,7 +30,7 @@ use klamm_wire::produce_response::{
 
 use crate::access::{Access, Resource};
 use crate::context::Client;
-use crate::net::request::{Answer, Reply, Request, RequestError};
+use crate::net::request::{Answer, Reply, Request, RequestError, Started};
 use crate::topics::{self, TopicKey};
 
 use super::brokers::Hints;
@@ -70,15 +70,13 @@ struct TopicPart {
 }
 
 /// Passes the batches to the broker in order.
-pub(crate) async fn start(client: Arc<Client>, request: Request) -> Result<BoxFuture<'static, Answer>, RequestError> {
+pub(crate) async fn start(client: Arc<Client>, request: Request) -> Result<Started, RequestError> {
     let body = request.body();
     let produce: ProduceRequest<'_> = match request.decode(&body) {
-        Err(RequestError::NeedsMemory { entries }) => {
-            request.entry_memory.reserve(entries).await?;
-            request.decode(&body)?
-        }
+        Err(RequestError::NeedsMemory { entries }) => return Ok(Started::NeedsMemory(Box::new(request), entries)),
         decoded => decoded?,
     };
+    request.charge_produce();
     let named = produce.topic_data.iter();
     check_partitions(named.map(|topic| (topic.name, topic.partition_data.len())))?;
     let (image, access) = (client.image(), client.access());
@@ -117,7 +115,7 @@ pub(crate) async fn start(client: Arc<Client>, request: Request) -> Result<BoxFu
         }
     }
     let acks = rules.acks;
-    Ok(Box::pin(finish(client, request, acks, topics)))
+    Ok(Started::InFlight(Box::pin(finish(client, request, acks, topics))))
 }
 
 /// The fields of the request that apply to all its partitions.

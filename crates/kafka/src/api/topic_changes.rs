@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use klamm_broker::backend::RequestError;
 use klamm_metadata::Image;
 use klamm_metadata::access::Operation;
+use klamm_metadata::image::Topic;
 use klamm_metadata_records::requests::{
     self, CreatableTopic, CreatePartitionsTopic, DeletableTopic, ReplicaAssignment, TopicSetting,
 };
@@ -22,6 +23,7 @@ use klamm_wire::{
 use crate::access::{Access, Resource};
 use crate::context::Client;
 use crate::net::request::{Answer, Request};
+use crate::quotas::Mutations;
 use crate::topics::{code_number, message};
 
 use super::controller;
@@ -35,8 +37,16 @@ pub(crate) async fn create(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let mut asked: CreateTopicsRequest<'_> = request.decode(&body)?;
     let (access, mut refused) = (client.access(), Refused::new());
+    let mut mutations = Mutations::new(client, request);
+    let default_partitions = client.image().cluster_config().num_partitions;
     asked.topics.retain(|topic| {
-        let permitted = check_creation(&access, topic.name);
+        let partitions = match (topic.assignments.len(), topic.num_partitions) {
+            _ if asked.validate_only => 0,
+            (0, -1) => usize::try_from(default_partitions).unwrap_or(0),
+            (0, count) => usize::try_from(count).unwrap_or(0),
+            (assigned, _) => assigned,
+        };
+        let permitted = check_creation(&access, topic.name).and_then(|()| mutations.admit(topic.name, partitions));
         refused.extend(permitted.err().map(|code| (topic.name, code.into())));
         permitted.is_ok()
     });
@@ -52,6 +62,7 @@ pub(crate) async fn create(client: &Client, request: &Request) -> Answer {
         }
     };
     topics.extend(refused.iter().map(|(name, error)| not_created(name, error)));
+    mutations.charge(topics.iter().map(|topic| (topic.name, topic.error_code)));
     request.answer(&CreateTopicsResponse {
         topics,
         ..Default::default()
@@ -150,6 +161,14 @@ struct Named<'a> {
 }
 
 impl Named<'_> {
+    fn find<'i>(&self, image: &'i Image) -> Option<&'i Topic> {
+        let found = match self.name {
+            Some(name) => image.topic_by_name(name),
+            None => image.topic(TopicId(self.id)),
+        };
+        found.map(AsRef::as_ref)
+    }
+
     /// Whether there is either a name or an id, but not both.
     fn is_clear(&self) -> bool {
         self.name.is_some() == self.id.is_zero()
@@ -183,8 +202,10 @@ pub(crate) async fn delete(client: &Client, request: &Request) -> Answer {
     let (once, twice) = repeated(&clear);
     let (image, access) = (client.image(), client.access());
     let (mut open, mut closed) = (Vec::new(), Vec::new());
+    let mut mutations = Mutations::new(client, request);
     for topic in once {
-        match check_deletion(&image, &access, topic) {
+        let admit = |found| mutations.admit_deletion(found).map_err(|code| (topic, code));
+        match check_deletion(&image, &access, topic).and_then(|()| topic.find(&image).map_or(Ok(()), admit)) {
             Ok(()) => open.push(topic),
             Err(refused) => closed.push(refused),
         }
@@ -213,6 +234,11 @@ pub(crate) async fn delete(client: &Client, request: &Request) -> Answer {
             responses.extend(open.iter().map(failed));
         }
     }
+    mutations.charge(
+        responses
+            .iter()
+            .filter_map(|topic| Some((topic.name?, topic.error_code))),
+    );
     request.answer(&DeleteTopicsResponse {
         responses,
         ..Default::default()
@@ -221,10 +247,7 @@ pub(crate) async fn delete(client: &Client, request: &Request) -> Answer {
 
 /// Checks that the client may delete a topic. If not, returns the topic as the client may see it, and the error.
 fn check_deletion<'a>(image: &'a Image, access: &Access<'_>, topic: Named<'a>) -> Result<(), (Named<'a>, ErrorCode)> {
-    let found = match topic.name {
-        Some(name) => image.topic_by_name(name),
-        None => image.topic(TopicId(topic.id)),
-    };
+    let found = topic.find(image);
     let Some(name) = topic.name.or(found.map(|found| &*found.name)) else {
         // The controller may know the id already, so it is asked only for those who may delete any topic.
         return match access.permits(Operation::Delete, Resource::Cluster) {
@@ -307,8 +330,13 @@ pub(crate) async fn add_partitions(client: &Client, request: &Request) -> Answer
     let body = request.body();
     let mut asked: CreatePartitionsRequest<'_> = request.decode(&body)?;
     let (access, mut refused) = (client.access(), Refused::new());
+    let (image, mut mutations) = (client.image(), Mutations::new(client, request));
     asked.topics.retain(|topic| {
         let permitted = access.check(Operation::Alter, Resource::Topic(topic.name));
+        let grown = image.topic_by_name(topic.name).filter(|_| !asked.validate_only);
+        let count = usize::try_from(topic.count).unwrap_or(0);
+        let added = grown.map_or(0, |found| count.saturating_sub(found.partitions.len()));
+        let permitted = permitted.and_then(|()| mutations.admit(topic.name, added));
         refused.extend(permitted.err().map(|code| (topic.name, code.into())));
         permitted.is_ok()
     });
@@ -337,6 +365,7 @@ pub(crate) async fn add_partitions(client: &Client, request: &Request) -> Answer
     };
     let refused = refused.iter();
     results.extend(refused.map(|(name, error)| result(name, error.code.code(), &error.message)));
+    mutations.charge(results.iter().map(|topic| (topic.name, topic.error_code)));
     request.answer(&CreatePartitionsResponse {
         results,
         ..Default::default()

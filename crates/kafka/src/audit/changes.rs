@@ -1,5 +1,7 @@
 //! What a request has changed, from the request and its response. No I/O.
 
+mod quotas;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
@@ -64,6 +66,7 @@ pub(super) fn reader(key: ApiKey) -> Option<fn(&Exchange) -> Changes> {
         ApiKey::OffsetCommit => set_offsets,
         ApiKey::OffsetDelete => delete_offsets,
         ApiKey::AlterUserScramCredentials => change_users,
+        ApiKey::AlterClientQuotas => quotas::change_quotas,
         ApiKey::CreateAcls => create_rules,
         ApiKey::DeleteAcls => delete_rules,
         ApiKey::UpdateFeatures => change_features,

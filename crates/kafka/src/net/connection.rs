@@ -5,6 +5,7 @@
 //! * Requests are performed one at a time, so a waiting Fetch blocks the requests after it.
 //! * One exception: while Produce requests wait for their acknowledgement, further ones are passed to the broker at
 //!   once, in the order of arrival. Producers keep several requests in flight and expect no round trip between them.
+//! * A connection that has exceeded a quota is paused: it still sends responses, but neither reads nor starts requests.
 //!
 //! ```text
 //!   socket ─► frames ─► held (one, waits until it is alone) ─┐
@@ -28,18 +29,18 @@ use tokio_util::sync::CancellationToken;
 
 use crate::context::Client;
 use crate::dispatch;
+use crate::quotas::{self, Account};
 
 use super::frame::{Filled, FrameReader, ReadError};
 use super::memory::Exhausted;
 use super::outgoing::{Outgoing, WriteError};
-use super::request::{Answer, Reply, Request, RequestError, Served};
+use super::request::{Answer, Reply, Request, RequestError, Served, Started};
 use super::transport::{HandshakeError, Transport};
 
 /// Bytes that may be read ahead while the next request cannot start yet: enough to notice that the peer has closed.
 const READ_AHEAD_BYTES: usize = 4096;
-/// Requests other than Produce take more memory decoded than encoded. Above this size, the budget accounts for that.
-const PLAIN_REQUEST_BYTES: usize = 64 * 1024;
-const DECODED_PER_BYTE: usize = 16;
+/// How often a paused connection checks whether its quota has changed.
+const QUOTA_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The largest request before the login. With its length it fits into a buffer that takes no memory from others.
 const LOGIN_BYTES_MAX: usize = 4092;
 /// How long a client may take to log in, however much it sends meanwhile.
@@ -56,6 +57,8 @@ pub(crate) enum Closed {
     Stalled,
     #[error("the node is stopping")]
     Stopping,
+    #[error("the address has exceeded its connection_creation_rate")]
+    OverQuota,
     #[error("the client has not logged in within {LOGIN_MAX:?}")]
     NotLoggedIn,
     #[error("the login was refused")]
@@ -84,6 +87,13 @@ enum Event {
     Stop,
 }
 
+/// A request that has not started, and what it waits for.
+enum Held {
+    Turn(Request, Served),
+    /// A Produce request needs memory for this many entries.
+    Memory(Request, usize),
+}
+
 pub(crate) struct Connection {
     stream: Transport,
     client: Arc<Client>,
@@ -94,7 +104,9 @@ pub(crate) struct Connection {
     /// The API of the request in flight, if no other request may start before it ends.
     alone: Option<ApiKey>,
     /// A request that waits until nothing is in flight.
-    held: Option<(Request, Served)>,
+    held: Option<Held>,
+    /// The end of the throttle time.
+    paused_until: Option<Instant>,
     /// Why no more requests are read: the connection closes once everything in flight has been answered.
     ending: Option<Closed>,
     last_active: Instant,
@@ -120,6 +132,7 @@ impl Connection {
             in_flight: FuturesOrdered::new(),
             alone: None,
             held: None,
+            paused_until: None,
             ending: None,
             last_active: Instant::now(),
             login_until,
@@ -130,7 +143,8 @@ impl Connection {
     /// Serves until the connection ends, and returns why. By then all due responses have been sent and all memory is
     /// released. The caller must still close the stream.
     pub async fn run(mut self, stop: CancellationToken) -> (Closed, Transport) {
-        let closed = match self.serve(stop).await {
+        let client = self.client.clone();
+        let closed = match quotas::timed(&client, pin!(self.serve(stop))).await {
             Ok(never) => match never {},
             Err(closed) => closed,
         };
@@ -142,12 +156,17 @@ impl Connection {
         let mut timer = pin!(tokio::time::sleep_until(self.deadline()));
         loop {
             self.start_what_may_start().await;
+            // Requests that arrived before the peer closed are performed after the pause.
+            let resumes = self.paused_until.is_some() && matches!(self.ending, Some(Closed::ByPeer));
             if self.in_flight.is_empty()
+                && !resumes
                 && let Some(closed) = self.ending.take()
             {
                 return Err(closed);
             }
-            if self.reader.holds_memory() && timer.deadline() > self.deadline() {
+            if let Some(until) = self.paused_until {
+                timer.as_mut().reset(until.min(Instant::now() + QUOTA_CHECK_INTERVAL));
+            } else if self.reader.holds_memory() && timer.deadline() > self.deadline() {
                 timer.as_mut().reset(self.deadline());
             }
             let event = self.wait(timer.as_mut(), stop.as_mut()).await;
@@ -157,9 +176,16 @@ impl Connection {
                 Event::Filled(Ok(Filled::More)) => self.filled()?,
                 Event::Filled(Ok(Filled::End)) => self.peer_ended(),
                 Event::Filled(Err(error)) => self.ending = Some(error.into()),
+                Event::Timer if self.paused_until.is_some() => self.refresh_quotas(),
                 Event::Timer => self.check_patience(timer.as_mut())?,
                 Event::Stop => return Err(self.stop().await),
             }
+        }
+    }
+
+    fn refresh_quotas(&self) {
+        if let Some(account) = self.client.account.get() {
+            account.refresh(self.client.image().quotas());
         }
     }
 
@@ -174,7 +200,9 @@ impl Connection {
     }
 
     async fn wait(&mut self, timer: Pin<&mut Sleep>, stop: Pin<&mut impl Future<Output = ()>>) -> Event {
-        let may_read = self.ending.is_none() && (self.may_start() || self.reader.buffered() < READ_AHEAD_BYTES);
+        let may_read = self.ending.is_none()
+            && self.paused_until.is_none()
+            && (self.may_start() || self.reader.buffered() < READ_AHEAD_BYTES);
         tokio::select! {
             biased;
             Some(answer) = self.in_flight.next(), if !self.in_flight.is_empty() => Event::Answered(answer),
@@ -191,16 +219,13 @@ impl Connection {
     }
 
     async fn start_what_may_start(&mut self) {
-        loop {
-            if self.in_flight.is_empty()
-                && let Some((request, served)) = self.held.take()
-            {
-                self.start_alone(request, served);
-            }
-            if !self.may_start() {
-                return;
-            }
-            match self.take_request().await {
+        while !self.update_pause() {
+            let started = match self.held.take_if(|_| self.in_flight.is_empty()) {
+                Some(held) => self.start_held(held).await.map(Some),
+                None if self.may_start() => self.take_request().await,
+                None => return,
+            };
+            match started {
                 Ok(Some(())) => {}
                 Ok(None) => return,
                 Err(closed) => {
@@ -211,13 +236,22 @@ impl Connection {
         }
     }
 
-    /// Takes one request from the buffer. A Produce request is started, any other is held. `None` if no whole request
-    /// has arrived.
+    /// Returns whether a quota pauses the connection. A pause does not count as the client's silence.
+    fn update_pause(&mut self) -> bool {
+        if self.paused_until.is_some() {
+            self.last_active = Instant::now();
+        }
+        self.paused_until = self.client.account.get().and_then(|account| account.paused_until());
+        self.paused_until.is_some()
+    }
+
+    /// Takes one request from the buffer. A Produce request is started if possible, any other is held. `None` if no whole
+    /// request has arrived.
     async fn take_request(&mut self) -> Result<Option<()>, Closed> {
         if !matches!(self.ending, None | Some(Closed::ByPeer)) {
             return Ok(None);
         }
-        let Some(mut frame) = self.reader.next_frame()? else {
+        let Some(frame) = self.reader.next_frame()? else {
             return Ok(None);
         };
         self.client.shared.metrics.received_bytes.add(frame.bytes.len() as u64);
@@ -227,29 +261,47 @@ impl Connection {
                 .push_back(dispatch::answer_raw_message(self.client.clone(), frame));
             return Ok(Some(()));
         }
-        if is_large_plain(&frame.bytes) {
-            let wanted = frame.bytes.len().saturating_mul(DECODED_PER_BYTE);
-            let most = self.client.shared.settings.request_memory_bytes_max / 4;
-            frame.hold.grow_to(wanted.min(most)).await?;
-        }
-        let (request, served) = Request::parse(frame.bytes, frame.hold, &self.client.shared.entry_budget)?;
+        let (mut request, served) = Request::parse(frame.bytes, frame.hold, &self.client.shared.entry_budget)?;
         self.client
             .session
             .admits(request.key, self.last_active.into_std())
             .map_err(RequestError::from)?;
-        if request.key == ApiKey::Produce {
-            let answer = dispatch::start_produce(self.client.clone(), request).await?;
-            self.in_flight.push_back(answer);
+        request.account = Account::for_request(&self.client, request.key, request.client_id());
+        if request.key == ApiKey::Produce && !self.update_pause() {
+            self.start_produce(request).await?;
         } else {
-            self.held = Some((request, served));
+            self.held = Some(Held::Turn(request, served));
         }
         Ok(Some(()))
     }
 
-    fn start_alone(&mut self, request: Request, served: Served) {
-        self.alone = Some(request.key);
-        let client = self.client.clone();
-        self.in_flight.push_back(dispatch::answer(client, request, served));
+    async fn start_produce(&mut self, request: Request) -> Result<(), Closed> {
+        match dispatch::start_produce(self.client.clone(), request).await? {
+            Started::InFlight(answer) => self.in_flight.push_back(answer),
+            Started::NeedsMemory(request, entries) => self.held = Some(Held::Memory(*request, entries)),
+        }
+        Ok(())
+    }
+
+    /// Waiting for memory is safe only here, with nothing in flight: requests in flight are not polled during the wait,
+    /// so they could not release their own memory.
+    async fn start_held(&mut self, held: Held) -> Result<(), Closed> {
+        let produce = match held {
+            Held::Memory(request, entries) => {
+                request.entry_memory.reserve(entries).await?;
+                request
+            }
+            Held::Turn(request, _) if request.key == ApiKey::Produce => request,
+            Held::Turn(mut request, served) => {
+                let bytes_max = self.client.shared.settings.request_memory_bytes_max / 4;
+                request.reserve_for_decoding(bytes_max).await?;
+                self.alone = Some(request.key);
+                self.in_flight
+                    .push_back(dispatch::answer(self.client.clone(), request, served));
+                return Ok(());
+            }
+        };
+        self.start_produce(produce).await
     }
 
     /// Sends a response, together with the following ones that are ready.
@@ -383,9 +435,4 @@ async fn ready(in_flight: &mut FuturesOrdered<BoxFuture<'static, Answer>>) -> Op
         answer = in_flight.next() => answer,
         () = std::future::ready(()) => None,
     }
-}
-
-/// Whether this is a large request other than Produce. Once decoded, those are many times the size of their bytes.
-fn is_large_plain(frame: &[u8]) -> bool {
-    frame.len() > PLAIN_REQUEST_BYTES && frame.first_chunk::<2>() != Some(&ApiKey::Produce.code().to_be_bytes())
 }

@@ -1,17 +1,24 @@
 //! Requests with their header (API, version, client), and the possible results of a request.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
+use futures_util::future::{BoxFuture, FutureExt};
 use klamm_wire::{ApiKey, Decode, DecodeError, EncodeError, Reader, RequestHeader, Response};
 
 use crate::advertised;
 use crate::metrics::Errors;
+use crate::quotas::Account;
 use crate::session::NotAdmitted;
 
 use super::entries::EntryMemory;
 use super::memory::{Budget, Exhausted, Hold};
 
+/// Requests other than Produce take more memory decoded than encoded. Above this size, the budget accounts for that.
+const PLAIN_REQUEST_BYTES: usize = 64 * 1024;
+const DECODED_PER_BYTE: usize = 16;
+
 /// One request whose body is not decoded yet.
-#[derive(Debug)]
 pub(crate) struct Request {
     pub key: ApiKey,
     pub version: i16,
@@ -20,7 +27,9 @@ pub(crate) struct Request {
     body_at: usize,
     client_id: Option<std::ops::Range<usize>>,
     /// Reserved memory, held until the request is answered.
-    _hold: Hold,
+    hold: Hold,
+    /// `None` if the request is not subject to quotas.
+    pub account: Option<Arc<Account>>,
     pub entry_memory: EntryMemory,
 }
 
@@ -87,6 +96,23 @@ pub(crate) enum Served {
     UnknownApiVersions,
 }
 
+/// The outcome of starting a Produce request.
+pub(crate) enum Started {
+    InFlight(BoxFuture<'static, Answer>),
+    /// Nothing has happened. The caller reserves memory for this many entries, and starts the request again.
+    NeedsMemory(Box<Request>, usize),
+}
+
+impl Started {
+    /// Calls `observe` when the answer is ready.
+    pub fn inspect(self, observe: impl FnOnce(&Answer) + Send + 'static) -> Started {
+        match self {
+            Started::InFlight(answer) => Started::InFlight(answer.inspect(observe).boxed()),
+            waiting => waiting,
+        }
+    }
+}
+
 impl Request {
     /// Decodes the header. As in Kafka, an API or version that is not served closes the connection, except for
     /// ApiVersions.
@@ -104,7 +130,8 @@ impl Request {
                 bytes,
                 body_at,
                 client_id: None,
-                _hold: hold,
+                hold,
+                account: None,
                 entry_memory,
             };
             return Ok((request, Served::UnknownApiVersions));
@@ -133,11 +160,28 @@ impl Request {
                 bytes,
                 body_at,
                 client_id,
-                _hold: hold,
+                hold,
+                account: None,
                 entry_memory,
             },
             Served::Yes,
         ))
+    }
+
+    /// Reserves up to `bytes_max` for decoding a large request other than Produce.
+    pub async fn reserve_for_decoding(&mut self, bytes_max: usize) -> Result<(), Exhausted> {
+        if self.bytes.len() > PLAIN_REQUEST_BYTES {
+            let wanted = self.bytes.len().saturating_mul(DECODED_PER_BYTE);
+            self.hold.grow_to(wanted.min(bytes_max)).await?;
+        }
+        Ok(())
+    }
+
+    /// Charges the whole request to the producer's quota.
+    pub fn charge_produce(&self) {
+        if let Some(account) = &self.account {
+            account.charge_produce(self.bytes.len());
+        }
     }
 
     /// The body, to be decoded with [`Request::decode`]. It may have surplus bytes at the end.
@@ -167,14 +211,23 @@ impl Request {
         }
     }
 
-    /// Encodes the response in the version of the request.
+    /// Encodes the response in the version of the request, charges the quotas, and fills in the throttle time.
     pub fn answer<R: Response>(&self, response: &R) -> Answer {
         self.answer_in(response, self.version)
     }
 
     /// Encodes the response in another version, for ApiVersions.
     pub fn answer_in<R: Response>(&self, response: &R, version: i16) -> Answer {
-        match klamm_wire::encode_response(response, version, self.correlation_id) {
+        let encode = |response: &R| klamm_wire::encode_response(response, version, self.correlation_id);
+        let mut encoded = encode(response);
+        // A fetch's throttle time depends on the encoded size, so a throttled response is encoded twice.
+        if let (Some(account), Ok(frame)) = (&self.account, &encoded)
+            && let throttle_time_ms @ 1.. = account.charge_response(self.key, frame.len())
+            && let Some(throttled) = response.with_throttle_time(throttle_time_ms)
+        {
+            encoded = encode(&throttled);
+        }
+        match encoded {
             Ok(frame) => {
                 let mut segments = frame.into_segments();
                 self.entry_memory.attach_to(&mut segments);

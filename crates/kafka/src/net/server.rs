@@ -264,7 +264,7 @@ impl Acceptor {
     }
 
     async fn serve(self: Arc<Self>, stream: TcpStream, ends: Ends, permit: ConnectionPermit) {
-        let (closed, stream) = match self.secured(stream).await {
+        let (closed, stream) = match self.secured(stream, ends.peer).await {
             Ok(stream) => match self.session(&stream) {
                 Ok(session) => {
                     let connection = Connection::new(stream, self.client(&ends, session));
@@ -294,6 +294,7 @@ impl Acceptor {
             peer: ends.peer,
             session,
             refused_batches: Default::default(),
+            account: Default::default(),
         })
     }
 
@@ -320,8 +321,12 @@ impl Acceptor {
         self.shared.metrics.closed.add(1);
     }
 
-    /// Sets up TLS, if the listener uses it.
-    async fn secured(&self, stream: TcpStream) -> Result<Transport, Closed> {
+    /// Sets up TLS, if the listener uses it. The connection quota comes first, because handshakes are expensive.
+    async fn secured(&self, stream: TcpStream, peer: SocketAddr) -> Result<Transport, Closed> {
+        if !self.shared.admit_connection(peer.ip()).await {
+            self.shared.metrics.refused.add(1);
+            return Err(Closed::OverQuota);
+        }
         let Some(certificates) = &self.certificates else {
             return Ok(Transport::Plain(stream));
         };
@@ -351,7 +356,7 @@ impl Acceptor {
 
     fn log_close(&self, peer: SocketAddr, closed: &Closed) {
         match closed {
-            Closed::ByPeer | Closed::Idle | Closed::Stopping | Closed::Write(_) => {
+            Closed::ByPeer | Closed::Idle | Closed::OverQuota | Closed::Stopping | Closed::Write(_) => {
                 tracing::debug!(listener = self.listener.name, %peer, reason = %closed, "connection closed");
             }
             Closed::Stalled

@@ -284,6 +284,8 @@ fn of_the_cluster() -> Vec<Case> {
         ListConfigResourcesRequest { resource_types: vec![] } 1 needs DescribeConfigs Cluster;
         DescribeUserScramCredentialsRequest { users: None } 0 needs Describe Cluster;
         AlterUserScramCredentialsRequest { deletions: one() } 0 needs Alter Cluster;
+        DescribeClientQuotasRequest { strict: false } 1 needs DescribeConfigs Cluster;
+        AlterClientQuotasRequest { entries: one() } 1 needs AlterConfigs Cluster;
         DescribeAclsRequest { operation: 1 } 3 needs Describe Cluster;
         CreateAclsRequest { creations: one() } 3 needs Alter Cluster;
         DeleteAclsRequest { filters: one() } 3 needs Alter Cluster;

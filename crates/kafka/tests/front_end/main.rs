@@ -28,6 +28,7 @@ mod metadata;
 mod offsets;
 mod produce;
 mod quorum;
+mod quotas;
 mod topic_changes;
 mod topic_partitions;
 mod transactions;

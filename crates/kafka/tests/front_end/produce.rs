@@ -439,3 +439,29 @@ async fn the_batches_of_a_request_share_the_limit_on_record_errors() {
         .map(|topic| topic.partition_responses[0].record_errors.len());
     assert_eq!(named.collect::<Vec<_>>(), [60_000, 40_000]);
 }
+
+/// The second request used to wait for the first one's memory without polling the first one, until the connection closed.
+#[tokio::test]
+async fn pipelined_requests_with_many_entries_do_not_block_each_other() {
+    let mut world = World::three();
+    world.topic("t", 1, &[Part::of(&[1])]);
+    let front = Front::start_with(Fake::new(world), |settings| {
+        settings.request_bytes_max = 1 << 20;
+        settings.request_memory_bytes_max = 2 << 20;
+    })
+    .await;
+    front.fake.with(|state| state.manual = true);
+    let mut request = produce_of("t", 0, batch(b"v"), -1);
+    request.topic_data.push(data("unknown", &vec![(0, None); 1500]));
+    let mut client = front.client().await;
+    let frame = klamm_wire::encode_request(&request, 9, 1, None).unwrap();
+    client.send_bytes(&frame.into_bytes().repeat(3)).await;
+    for offset in 0..3 {
+        let started = front.fake.until(|state| !state.waiting.is_empty());
+        tokio::time::timeout(std::time::Duration::from_secs(30), started)
+            .await
+            .unwrap();
+        front.fake.acknowledge(offset);
+        assert_eq!(codes(&client.receive(9).await.unwrap())[0], (0, 0));
+    }
+}

@@ -1,0 +1,94 @@
+//! Enforces client quotas on this broker.
+//!
+//! A request is charged and answered at once. If its bucket is then in debt, the response carries a throttle time, and
+//! the connection starts no request until that time has passed (KIP-219).
+//!
+//! A connection gets an [`Account`] only once the cluster has a quota. Until then, no lock is taken and no clock is read.
+
+mod account;
+mod limiter;
+mod mutations;
+
+use std::hash::{BuildHasher, RandomState};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use klamm_metadata::quota::{Applied, Kind, Quotas};
+use klamm_types::Moment;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::log_limit::LogLimit;
+use crate::metrics::Metrics;
+
+pub(crate) use account::{Account, timed};
+use limiter::{Limit, Limiter};
+pub(crate) use mutations::Mutations;
+
+/// A new connection that would have to wait longer is closed after this time.
+const CONNECTION_DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// The buckets that all connections of this broker share.
+pub(crate) struct Buckets {
+    limiter: Mutex<Limiter>,
+    /// The key is random, so a client cannot choose a name that maps to another client's bucket.
+    hasher: RandomState,
+    started: Instant,
+    metrics: Arc<Metrics>,
+    log: LogLimit,
+}
+
+impl Buckets {
+    pub fn new(metrics: Arc<Metrics>) -> Buckets {
+        Buckets {
+            limiter: Mutex::default(),
+            hasher: RandomState::new(),
+            started: Instant::now(),
+            metrics,
+            log: LogLimit::default(),
+        }
+    }
+
+    /// Delays a new connection as its address's quota requires. Returns false if the connection must be closed.
+    pub async fn admit_connection(&self, quotas: &Quotas, address: IpAddr) -> bool {
+        let Some(applied) = quotas.of_address(address) else {
+            return true;
+        };
+        let limit = self.limit(Kind::ConnectionCreationRate, &applied);
+        // Refused connections are not charged, or a client that keeps retrying would never get in.
+        let admitted = self.with_limiter(|limiter, now| {
+            let available = limiter.balance(now, limit) + limit.rate * CONNECTION_DELAY_MAX.as_secs_f64();
+            (available >= 1.0).then(|| limiter.charge(now, limit, 1.0))
+        });
+        let delay = admitted.unwrap_or(CONNECTION_DELAY_MAX);
+        if !delay.is_zero() {
+            self.metrics.throttled(limit.kind, delay);
+            if let Some(missed) = self.log.may_log() {
+                tracing::info!(quota = limit.kind.key(), %address, ?delay, missed, "throttling a client");
+            }
+            tokio::time::sleep(delay).await;
+        }
+        admitted.is_some()
+    }
+
+    fn limit(&self, kind: Kind, applied: &Applied) -> Limit {
+        let rate = match kind {
+            Kind::RequestPercentage => applied.value / 100.0,
+            _ => applied.value,
+        };
+        Limit {
+            kind,
+            rate,
+            owner: self.hasher.hash_one(&applied.shared_by),
+        }
+    }
+
+    fn with_limiter<T>(&self, decide: impl FnOnce(&mut Limiter, Moment) -> T) -> T {
+        let mut limiter = self.limiter.lock();
+        let decided = decide(&mut limiter, Moment::default() + self.started.elapsed());
+        self.metrics.quota_buckets.store(limiter.buckets(), Ordering::Relaxed);
+        decided
+    }
+}
