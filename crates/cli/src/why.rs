@@ -87,7 +87,12 @@ pub async fn topic(common: &Common, subject: &TopicOrPartition, args: &Args) -> 
 
 pub async fn cluster(common: &Common, args: &Args) -> Result<(), Failure> {
     let path = args.limited(PATH_OF_CLUSTER.to_owned());
-    let answer = ask(common, &args.places, &path).await?;
+    let mut answer = ask(common, &args.places, &path).await?;
+    answer.entries.append(&mut answer.decisions);
+    answer.entries.sort_by_key(|entry| entry.at_ms);
+    let excess = args.max.map_or(0, |max| answer.entries.len().saturating_sub(max));
+    answer.entries.drain(..excess);
+    answer.left_out += excess;
     print(common, &answer, lines)
 }
 

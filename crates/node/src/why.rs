@@ -5,6 +5,7 @@
 use klamm_coordinator::history;
 use klamm_metadata::Image;
 use klamm_metadata::history::{BrokerEntry, ControllerEntry, PartitionEntry, Reason, render};
+use klamm_metadata_records::metadata::PlanDecision;
 use klamm_types::{ErrorCode, NodeId, PartitionId};
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +26,10 @@ pub struct Answer {
     pub entries: Vec<Entry>,
     /// How many older entries were left out.
     pub left_out: usize,
+    /// The decisions of plans and self-healing, oldest first, in an answer about the cluster. They are separate from
+    /// `entries`, because older commands reject an unknown kind of entry.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub decisions: Vec<Entry>,
 }
 
 /// A node's answer about a group.
@@ -70,6 +75,11 @@ pub enum Happened {
         term: u64,
         #[serde(flatten)]
         why: Why,
+    },
+    Decided {
+        plan: Option<i64>,
+        action: String,
+        reason: String,
     },
 }
 
@@ -130,7 +140,10 @@ impl Node {
         if image.applied_index() == 0 {
             return Err(Unanswered::NotReady);
         }
-        Ok(self.answer(&image, of_cluster(&image, max)))
+        Ok(Answer {
+            decisions: image.plan_decisions().map(decision_entry).collect(),
+            ..self.answer(&image, of_cluster(&image, max))
+        })
     }
 
     /// What happened in a group. Other nodes than its coordinator refuse with NOT_LEADER_OR_FOLLOWER.
@@ -163,6 +176,7 @@ impl Node {
             keeps_history: image.keeps_history(),
             entries,
             left_out,
+            decisions: Vec::new(),
         }
     }
 }
@@ -199,6 +213,22 @@ fn of_cluster(image: &Image, max: usize) -> Newest {
         newest.push(broker_entry(broker, entry));
     }
     newest
+}
+
+fn decision_entry(decision: &PlanDecision) -> Entry {
+    let PlanDecision {
+        at_ms,
+        plan,
+        action,
+        reason,
+    } = decision.clone();
+    let plan = (plan > 0).then_some(plan);
+    let subject = plan.map(|id| format!("plan {id}: ")).unwrap_or_default();
+    Entry {
+        at_ms,
+        text: format!("{subject}{action}: {reason}"),
+        happened: Happened::Decided { plan, action, reason },
+    }
 }
 
 /// Collects entries in any order, and keeps the newest.

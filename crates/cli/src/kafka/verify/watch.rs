@@ -232,6 +232,7 @@ mod tests {
             node_id: 1,
             applied_index: 9,
             keeps_history: true,
+            decisions: Vec::new(),
             entries: times.iter().map(entry).collect(),
             left_out,
         }
