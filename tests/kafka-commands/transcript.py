@@ -94,7 +94,7 @@ def play(path: Path, klamm: Path, tools: Path) -> Iterator[tuple[str, str, str]]
                 timeout=TIMEOUT_SECONDS,
                 process_group=group,
             )
-            output = "".join(line.rstrip() + "\n" for line in done.stdout.splitlines())
+            output = "".join(line.rstrip() + "\n" for line in done.stdout.replace(directory, "DIR").splitlines())
             for pattern, mask in MASKS:
                 output = re.sub(pattern, mask, output)
             status = f"[exit {done.returncode}]\n" if done.returncode else ""

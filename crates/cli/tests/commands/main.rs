@@ -11,6 +11,7 @@ mod health;
 mod metrics;
 mod nodes;
 mod produce;
+mod scaling;
 mod schemas;
 mod security;
 mod settings;
