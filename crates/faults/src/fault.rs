@@ -7,6 +7,11 @@ use klamm_client::GroupProtocol;
 use crate::harm::Harm;
 use crate::network::Refusal;
 
+/// The id of the additional broker in [`Shape::FourBrokers`].
+pub const FOURTH_BROKER: i32 = 4;
+/// With this setting, each node also gets a rack of its own.
+pub const RACK_AWARE: &str = "replica_selector_class=org.apache.kafka.common.replica.RackAwareReplicaSelector";
+
 /// Which nodes a fault hits. They are determined just before it starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
@@ -24,8 +29,12 @@ pub enum Target {
     TransactionCoordinator,
     /// A leader and another broker.
     TwoNodes,
-    /// Every broker.
+    /// Every broker except the fourth.
     AllNodes,
+    /// The fourth broker, which starts without replicas of the load's topic.
+    EmptyBroker,
+    /// The fourth broker, which leads some partitions.
+    FourthBroker,
 }
 
 /// The roles of the nodes.
@@ -36,6 +45,8 @@ pub enum Shape {
     Combined,
     /// Three brokers and three controllers, in separate processes.
     Apart,
+    /// Like `Combined`, plus a broker that is not a controller.
+    FourBrokers,
 }
 
 /// What a fault needs from the machine.
@@ -50,6 +61,8 @@ pub enum Need {
     BreakableDisks,
     /// A network namespace for each node.
     Network,
+    /// A wall clock for each node: needs libfaketime and a dynamically linked server.
+    Clocks,
 }
 
 /// Which connections a network fault hits.
@@ -135,6 +148,8 @@ pub enum Step {
     Harm(Harm),
     /// Fills the victims' disks to the last byte.
     Fill,
+    /// Fills the victims' disks so far that the load reaches `disk_full_bytes` within seconds.
+    FillAlmost,
     /// Frees that space again.
     Free,
     /// Starts a network fault on some connections.
@@ -192,6 +207,37 @@ pub enum Step {
     Member(Act),
     /// Repeats the steps this many times.
     Times(u32, &'static [Step]),
+    /// Waits until every partition has a leader that is not a victim.
+    LeadersMoved,
+    /// Sets the victims' wall clocks to the real time plus this many seconds.
+    SetClock(i64),
+    /// Waits until compaction has freed more space on the victims.
+    Compacted,
+    /// Runs a consumer in the victim's rack until the victim has served it.
+    ReadFromVictim,
+    /// Runs that consumer until it reaches the end of the load's topic.
+    ReadToEnd,
+    Move(Move),
+}
+
+/// An action or check that concerns moving replicas of the load's topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Move {
+    /// Starts a throttled move to the fourth broker for every partition, and waits until data arrives there.
+    Begin,
+    /// Checks that some moves are still in progress.
+    Pending,
+    /// Waits until all replicas on the first three brokers are in sync.
+    SourcesInSync,
+    /// Cancels every third move.
+    CancelSome,
+    Unthrottle,
+    /// Waits until the fourth broker has paused its copies because its disk is full.
+    WaitingForSpace,
+    /// Waits until every move has completed or rolled back, and the surplus logs are deleted.
+    Finished,
+    /// Waits until self-healing has replaced all of the victims' replicas.
+    Heal,
 }
 
 /// An action on members of a group. Members 0, 1 and 2 are there from the start; 2 is static, and 3 has the same
@@ -249,6 +295,8 @@ pub struct Fault {
     pub members: Option<GroupProtocol>,
     /// Transactions run as well, and are judged.
     pub with_transactions: bool,
+    /// A compacted topic is written as well, and checked on every replica. Needs the rack-aware replica selector.
+    pub with_compaction: bool,
     /// Settings of all nodes; only for Klamm.
     pub settings: &'static [&'static str],
     /// The acknowledged records that may be missing.
@@ -281,6 +329,7 @@ impl Fault {
             with_client: false,
             members: None,
             with_transactions: false,
+            with_compaction: false,
             settings: &[],
             loss: Loss::Nothing,
             configs: &[],
@@ -290,6 +339,11 @@ impl Fault {
             without_failures: false,
             quick: false,
         }
+    }
+
+    /// Whether the victims stay down until all records have been read back.
+    pub fn loses_victims(&self) -> bool {
+        self.steps.contains(&Step::Move(Move::Heal))
     }
 
     pub fn changes_voters(&self) -> bool {

@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use klamm_client::Security;
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::cluster::Cluster;
-use crate::fault::{Fault, Need, Shape, Ways, Weather};
+use crate::fault::{FOURTH_BROKER, Fault, Need, RACK_AWARE, Shape, Ways, Weather};
 use crate::fleet::{Fleet, Member, Placement, Program, Roles};
 use crate::network::{CLIENT, Host, Link, Network, Rate};
 use crate::node_disk::{BreakableDisk, SmallDisk};
-use crate::tls;
+use crate::{node_clock, tls};
 
 /// The first id of controllers that are not brokers.
 const FIRST_CONTROLLER: i32 = 101;
@@ -67,12 +67,21 @@ impl Ground {
         let Setup { program, folder, .. } = setup;
         let mut members = match fault.shape {
             Shape::Combined => members(1, Roles::Both),
+            Shape::FourBrokers => [members(1, Roles::Both), vec![Member::new(FOURTH_BROKER, Roles::Broker)]].concat(),
             Shape::Apart => [members(1, Roles::Broker), members(FIRST_CONTROLLER, Roles::Controller)].concat(),
         };
         let (mut small_disks, mut breakable_disks, mut network) = (BTreeMap::new(), BTreeMap::new(), None);
         match fault.need {
             Need::Processes => {}
             Need::Network => network = Some(Net::new(&mut members).await?),
+            Need::Clocks => {
+                let Program::Klamm(program) = program else {
+                    bail!("only Klamm's clocks can be set")
+                };
+                for member in &mut members {
+                    member.placement.prefix = node_clock::install(program, &Fleet::data_in(folder, member.id))?;
+                }
+            }
             Need::SmallDisks => {
                 for member in &members {
                     small_disks.insert(member.id, SmallDisk::mount(&Fleet::data_in(folder, member.id))?);
@@ -94,6 +103,9 @@ impl Ground {
             member
                 .settings
                 .extend(fault.settings.iter().map(|&setting| setting.to_owned()));
+            if fault.settings.contains(&RACK_AWARE) {
+                member.settings.push(format!("rack={}", rack_of(member.id)));
+            }
             member.settings.extend_from_slice(setup.settings);
         }
         let mut fleet = Fleet::new(program.clone(), folder, members)?;
@@ -154,7 +166,7 @@ impl Ground {
         let network = &self.net()?.network;
         let nodes: Vec<i32> = network.ids().into_iter().filter(|id| *id != CLIENT).collect();
         let first_controller = match self.shape {
-            Shape::Combined => i32::MIN,
+            Shape::Combined | Shape::FourBrokers => i32::MIN,
             Shape::Apart => FIRST_CONTROLLER,
         };
         let controllers: Vec<i32> = nodes.iter().copied().filter(|id| *id >= first_controller).collect();
@@ -200,6 +212,10 @@ impl Net {
             _turn: turn,
         })
     }
+}
+
+pub fn rack_of(node: i32) -> String {
+    format!("rack-{node}")
 }
 
 fn members(first: i32, roles: Roles) -> Vec<Member> {

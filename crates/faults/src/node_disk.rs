@@ -20,6 +20,9 @@ const PIECE_MIN: u64 = 4 << 10;
 /// A node may free space while its disk is being filled.
 const LEFT_MAX: u64 = 1 << 20;
 
+/// Slightly more than `disk_full_bytes`, which is capped at a tenth of the disk.
+const ALMOST_FULL_BYTES: u64 = 63 << 20;
+
 /// Dropping it unmounts it.
 pub struct SmallDisk {
     at: PathBuf,
@@ -50,6 +53,14 @@ impl SmallDisk {
         let left = room.f_bavail * room.f_frsize;
         ensure!(left < LEFT_MAX, "{left} bytes are left on {}", self.at.display());
         Ok(())
+    }
+
+    /// Leaves just enough space for the node to accept a few more seconds of writes.
+    pub fn fill_almost(&self) -> anyhow::Result<()> {
+        let room = statvfs(&self.at)?;
+        let length = (room.f_bavail * room.f_frsize).saturating_sub(ALMOST_FULL_BYTES);
+        let file = File::create(self.at.join(FILLER))?;
+        fallocate(&file, FallocateFlags::empty(), 0, length).with_context(|| format!("filling {}", self.at.display()))
     }
 
     pub fn free(&self) -> anyhow::Result<()> {

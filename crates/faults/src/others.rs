@@ -1,16 +1,21 @@
-//! What runs beside the load: a client and group members in their own processes, for faults that hit clients, and
-//! transactions.
+//! What runs beside the load: a client and group members in their own processes, for faults that hit clients;
+//! transactions; a compacted topic; a consumer with a rack; moves; and clock jumps.
 
 use std::collections::BTreeMap;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use klamm_client::admin::Admin;
 use klamm_verify::{Run, Verdict};
 
 use crate::catch_up;
 use crate::client_process::ClientProcess;
+use crate::clock_jumps::Baseline;
+use crate::compacted::Compacted;
 use crate::fault::{Fault, Step};
 use crate::members::Members;
+use crate::moves::Moves;
+use crate::rack_reader::RackReader;
+use crate::scene::Scene;
 use crate::transactions::Transactions;
 
 /// Those that a fault needs.
@@ -18,6 +23,10 @@ pub struct Others {
     client: Option<ClientProcess>,
     members: Option<Members>,
     transactions: Option<Transactions>,
+    compacted: Option<Compacted>,
+    rack_reader: Option<RackReader>,
+    before_jumps: Option<Baseline>,
+    moves: Moves,
 }
 
 impl Others {
@@ -40,6 +49,43 @@ impl Others {
                 true => Some(Transactions::start(run.load()).await?),
                 false => None,
             },
+            compacted: match fault.with_compaction {
+                true => Some(Compacted::start(run.client(), topic).await?),
+                false => None,
+            },
+            rack_reader: None,
+            before_jumps: None,
+            moves: Moves::default(),
+        })
+    }
+
+    /// Carries out a step that concerns moves, clocks, compaction or the consumer with a rack.
+    pub async fn perform(&mut self, step: Step, scene: Scene<'_>) -> anyhow::Result<()> {
+        match step {
+            Step::Move(step) => self.moves.perform(step, scene).await,
+            Step::LeadersMoved => {
+                scene
+                    .wait_for_partitions(|one| one.leader.is_some_and(|node| !scene.victims.contains(&node.0)))
+                    .await
+            }
+            Step::Compacted => scene.wait_for_growth("klamm_broker_compaction_freed_bytes_total").await,
+            Step::SetClock(offset_seconds) => {
+                let baseline = match &mut self.before_jumps {
+                    Some(baseline) => baseline,
+                    empty => empty.insert(Baseline::read(scene).await?),
+                };
+                baseline.jump(scene, offset_seconds).await
+            }
+            Step::ReadFromVictim => self.rack_reader(scene).await?.read_from_victim(scene).await,
+            Step::ReadToEnd => self.rack_reader(scene).await?.read_to_end().await,
+            _ => bail!("the step has no implementation"),
+        }
+    }
+
+    async fn rack_reader(&mut self, scene: Scene<'_>) -> anyhow::Result<&mut RackReader> {
+        Ok(match &mut self.rack_reader {
+            Some(reader) => reader,
+            empty => empty.insert(RackReader::start(scene).await?),
         })
     }
 
@@ -81,6 +127,18 @@ impl Others {
             let told = client.finish().await;
             told.context("finishing the client that runs in its own process")?
                 .add_to(verdict)?;
+        }
+        if let Some(compacted) = self.compacted.take() {
+            figures.insert("records removed %".to_owned(), compacted.finish().await?);
+        }
+        if let Some(reader) = self.rack_reader.take() {
+            figures.insert(
+                "consumer caught up after s".to_owned(),
+                vec![reader.catch_up_max.as_secs_f64()],
+            );
+        }
+        if let Some(took) = self.moves.healed_after {
+            figures.insert("healed after s".to_owned(), vec![took.as_secs_f64()]);
         }
         Ok(figures)
     }

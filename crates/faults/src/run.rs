@@ -11,7 +11,7 @@ use klamm_verify::{Load, Run, Verdict, WhenCut};
 
 use crate::ask::Asker;
 use crate::catch_up;
-use crate::fault::{Fault, Loss, Shape, Target};
+use crate::fault::{FOURTH_BROKER, Fault, Loss, Shape, Target};
 use crate::ground::Ground;
 use crate::ledger::Ledger;
 use crate::loss::allowed;
@@ -41,13 +41,7 @@ pub async fn run(fault: &Fault, ground: &mut Ground, round: usize) -> anyhow::Re
     let mut run = Run::start(load, ledger.clone()).await.context("starting the load")?;
     let admin = run.client().admin();
     in_sync(&admin, &topic).await?;
-    let has_segments = fault.configs.iter().any(|(name, _)| *name == "segment.bytes");
-    let (first, after) = (ground.steady, ground.steady.div_ceil(3));
-    let first = if has_segments {
-        first.max(STEADY_WITH_SEGMENTS)
-    } else {
-        first
-    };
+    let (first, after) = (warm_up(fault, ground), ground.steady.div_ceil(3));
     steady(&run, first, "the load never became steady").await?;
     let mut others = Others::start(fault, &run).await?;
     let victims = match fault.target {
@@ -84,6 +78,9 @@ pub async fn run(fault: &Fault, ground: &mut Ground, round: usize) -> anyhow::Re
     }
     admin.delete_topic(&topic).await.context("deleting the run's topic")?;
     hold_to(fault, &ledger, (steady_from, over), run.load())?;
+    if fault.loses_victims() {
+        ground.cluster.start(&victims).await?;
+    }
     let gaps: Vec<_> = done.gaps(&ledger);
     Ok(Seen {
         victims,
@@ -95,6 +92,14 @@ pub async fn run(fault: &Fault, ground: &mut Ground, round: usize) -> anyhow::Re
         figures,
         examples: verdict.examples.iter().map(ToString::to_string).collect(),
     })
+}
+
+/// The acknowledgements that each partition needs before the fault.
+fn warm_up(fault: &Fault, ground: &Ground) -> u64 {
+    match fault.configs.iter().any(|(name, _)| *name == "segment.bytes") {
+        true => ground.steady.max(STEADY_WITH_SEGMENTS),
+        false => ground.steady,
+    }
 }
 
 async fn coordinator(admin: &Admin, topic: &str) -> anyhow::Result<i32> {
@@ -188,7 +193,10 @@ struct Plan {
 
 /// Plans a run. `round` varies the victims where there is a choice.
 fn plan(target: Target, cast: &Cast, partitions: i32, round: usize) -> Plan {
-    let (brokers, controller) = (&cast.brokers, cast.controller);
+    let (mut brokers, controller) = (cast.brokers.clone(), cast.controller);
+    if cast.shape == Shape::FourBrokers && target != Target::FourthBroker {
+        brokers.retain(|&node| node != FOURTH_BROKER);
+    }
     let others: Vec<i32> = brokers.iter().copied().filter(|&node| node != controller).collect();
     let other = |turn: usize| others[(round + turn) % others.len()];
     let without = |away: i32| brokers.iter().copied().filter(|&node| node != away).collect();
@@ -199,11 +207,15 @@ fn plan(target: Target, cast: &Cast, partitions: i32, round: usize) -> Plan {
         Target::LeaderAndController => (vec![controller], brokers.clone()),
         Target::Coordinator | Target::TransactionCoordinator => (Vec::new(), brokers.clone()),
         Target::TwoNodes => (vec![other(0), other(1)], brokers.clone()),
+        Target::EmptyBroker | Target::FourthBroker => (vec![FOURTH_BROKER], brokers.clone()),
         Target::AllNodes => (brokers.clone(), brokers.clone()),
     };
     let assignments = (0..usize::try_from(partitions).unwrap_or(0)).map(|partition| {
         let leader = leaders[partition % leaders.len()];
-        let rest = brokers.iter().copied().filter(|&node| node != leader);
+        let mut rest: Vec<i32> = without(leader);
+        if target == Target::FourthBroker {
+            rest.rotate_left(partition % 3);
+        }
         std::iter::once(leader).chain(rest).take(3).collect()
     });
     Plan {

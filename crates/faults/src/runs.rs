@@ -10,7 +10,7 @@ use std::time::SystemTime;
 use anyhow::{Context, bail, ensure};
 use klamm_faults::{
     BEHIND_BYTES, Cluster, Fault, Foreign, Ground, Line, Loss, Need, Peer, Program, Seen, Setup, Shape, Step, chosen,
-    faults as all_faults, network, summaries,
+    faketime_for, faults as all_faults, network, summaries,
 };
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
@@ -93,10 +93,16 @@ pub async fn all(args: RunArgs, network: Result<(), String>) -> anyhow::Result<b
     let (system, program) = system(&args)?;
     let (to_run, skipped): (Vec<&Fault>, Vec<&Fault>) = faults
         .into_iter()
-        .partition(|fault| missing(fault, &args, &network).is_none());
+        .partition(|fault| missing(fault, &args, &program, &network).is_none());
     let skipped: Vec<String> = skipped
         .iter()
-        .filter_map(|fault| Some(format!("{} ({})", fault.name, missing(fault, &args, &network)?)))
+        .filter_map(|fault| {
+            Some(format!(
+                "{} ({})",
+                fault.name,
+                missing(fault, &args, &program, &network)?
+            ))
+        })
         .collect();
     let folder = std::env::temp_dir().join(format!("klamm-faults-{}", std::process::id()));
     let runs = Arc::new(Runs {
@@ -197,12 +203,13 @@ pub fn own_network(args: &RunArgs) -> Result<(), String> {
 }
 
 /// What a fault needs but this machine or cluster doesn't offer.
-fn missing(fault: &Fault, args: &RunArgs, network: &Result<(), String>) -> Option<String> {
-    let needs_own_nodes = fault.shape == Shape::Apart || fault.need != Need::Processes || !fault.is_of_signals();
+fn missing(fault: &Fault, args: &RunArgs, program: &Program, network: &Result<(), String>) -> Option<String> {
+    let needs_own_nodes = fault.shape != Shape::Combined || fault.need != Need::Processes || !fault.is_of_signals();
     let is_root = rustix::process::geteuid().is_root();
     let reason = match (fault.need, network) {
         _ if args.signal_with.is_some() && needs_own_nodes => "needs nodes of its own",
-        _ if args.peer.is_some() && fault.shape == Shape::Apart => "the peer's nodes have both roles",
+        _ if args.peer.is_some() && fault.shape != Shape::Combined => "the peer's nodes have both roles",
+        _ if args.peer.is_some() && fault.steps.contains(&Step::LeadersMoved) => "the peer has no disk marks",
         _ if args.peer.is_some() && fault.changes_voters() => "the peer's voters are fixed",
         _ if (args.peer.is_some() || args.signal_with.is_some()) && !fault.settings.is_empty() => {
             "needs nodes with settings of its own"
@@ -212,6 +219,10 @@ fn missing(fault: &Fault, args: &RunArgs, network: &Result<(), String>) -> Optio
         (Need::Network | Need::BreakableDisks, Err(reason)) => reason,
         (Need::BreakableDisks, Ok(())) if !Path::new("/dev/fuse").exists() => "/dev/fuse is missing",
         (Need::SmallDisks, _) if !is_root => "needs to be root",
+        (Need::Clocks, _) => match program {
+            Program::Klamm(path) => return faketime_for(path).err().map(|error| error.to_string()),
+            Program::Peer(_) => "only Klamm's clocks can be set",
+        },
         _ => return None,
     };
     Some(reason.to_owned())

@@ -18,7 +18,9 @@ use crate::ground::Ground;
 use crate::harm::{harm, log_ends};
 use crate::ledger::{Gaps, Ledger};
 use crate::loss::Facts;
+use crate::node_disk::SmallDisk;
 use crate::others::Others;
+use crate::scene::Scene;
 use crate::{flood, why};
 
 /// Writes are back once every partition has this many new acknowledgements.
@@ -154,12 +156,8 @@ impl<'a> Steps<'a> {
                     .iter()
                     .try_for_each(|&victim| harm(what, &self.ground.cluster.data(victim)?, topic))
             }
-            Step::Fill => {
-                self.strike().await?;
-                victims
-                    .iter()
-                    .try_for_each(|victim| self.ground.small_disk(*victim)?.fill())
-            }
+            Step::Fill => self.fill(SmallDisk::fill).await,
+            Step::FillAlmost => self.fill(SmallDisk::fill_almost).await,
             Step::Free => victims
                 .iter()
                 .try_for_each(|victim| self.ground.small_disk(*victim)?.free()),
@@ -205,6 +203,12 @@ impl<'a> Steps<'a> {
         }
     }
 
+    async fn fill(&mut self, fill: fn(&SmallDisk) -> anyhow::Result<()>) -> anyhow::Result<()> {
+        self.strike().await?;
+        let mut victims = self.victims.iter();
+        victims.try_for_each(|victim| fill(self.ground.small_disk(*victim)?))
+    }
+
     async fn kill_with_address(&mut self) -> anyhow::Result<()> {
         self.strike().await?;
         self.ground
@@ -247,7 +251,10 @@ impl<'a> Steps<'a> {
                 }
                 Ok(())
             }
-            _ => Ok(()),
+            step => {
+                let scene = Scene::new(self.ground, self.run, &self.victims);
+                self.others.perform(step, scene).await
+            }
         }
     }
 

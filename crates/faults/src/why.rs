@@ -43,6 +43,13 @@ pub async fn isr_shrinks(http: &str, topic: &str) -> anyhow::Result<usize> {
     Ok(shrinks(&ask(http, &format!("/why/topic?topic={topic}")).await?))
 }
 
+/// The size of the smallest ISR in the recent history of this topic.
+pub async fn smallest_isr(http: &str, topic: &str) -> anyhow::Result<usize> {
+    let happened = ask(http, &format!("/why/topic?topic={topic}")).await?;
+    let sizes = happened.iter().filter_map(|one| Some(one.after.as_ref()?.isr.len()));
+    sizes.min().context("the topic has no history")
+}
+
 /// Whether the last event of a broker is that it was fenced.
 pub async fn is_fenced(http: &str, broker: i32) -> anyhow::Result<bool> {
     Ok(fenced(&ask(http, "/why/cluster").await?, broker))

@@ -3,6 +3,7 @@
 
 mod disks;
 mod network;
+mod operations;
 mod processes;
 mod transactions;
 
@@ -15,6 +16,7 @@ pub fn faults() -> impl Iterator<Item = &'static Fault> {
         processes::OF_MEMBERS,
         network::FAULTS,
         disks::FAULTS,
+        operations::FAULTS,
         transactions::FAULTS,
     ];
     let mut all: Vec<&Fault> = lists.into_iter().flatten().collect();
@@ -94,6 +96,10 @@ pub const CHECKLIST: &[Entry] = &[
     entry(46, "large batches cross a slow link", "every batch arrives; the ISR does not shrink; other writes continue"),
     entry(47, "a leader or transaction coordinator is killed, paused, partitioned or out of disk space, or all nodes restart", "transactions continue and stay atomic; workers process each record once"),
     entry(48, "producers send faster than the disks write", "the producers slow down; no replica leaves the ISR, and other writes continue"),
+    entry(49, "the disk of a move's target fills up", "no produce fails; the moves wait, and finish once space is free"),
+    entry(50, "a broker is lost for good", "self-healing rebuilds its replicas on the other brokers"),
+    entry(51, "a leader's disk fills up and stays full", "leadership moves, and writes continue on the other replicas"),
+    entry(52, "a follower that serves a consumer is partitioned from the other nodes", "the consumer continues on the leader without an offset reset, and returns later"),
 ];
 
 #[cfg(test)]
@@ -158,7 +164,7 @@ mod tests {
         for fault in faults() {
             let mut running = true;
             walk(fault.steps, &mut running);
-            assert!(running, "{} leaves victims down", fault.name);
+            assert_eq!(running, !fault.loses_victims(), "{}", fault.name);
             let steps = flat(fault.steps);
             let count = |wanted: &dyn Fn(&Step) -> bool| steps.iter().filter(|step| wanted(step)).count();
             let same = |bad: &dyn Fn(&Step) -> bool, good: &dyn Fn(&Step) -> bool| {
@@ -167,7 +173,9 @@ mod tests {
             let breaks = |step: &Step| matches!(step, Step::Weather(..) | Step::Trouble(_) | Step::KillWithAddress);
             same(&breaks, &|step| matches!(step, Step::Clear | Step::Mend));
             same(&|step| *step == Step::Pause, &|step| *step == Step::Resume);
-            same(&|step| *step == Step::Fill, &|step| *step == Step::Free);
+            same(&|step| matches!(step, Step::Fill | Step::FillAlmost), &|step| {
+                *step == Step::Free
+            });
             same(&|step| *step == Step::PauseClient, &|step| *step == Step::ResumeClient);
             same(&|step| matches!(step, Step::Member(Act::Kill(_))), &|step| {
                 matches!(step, Step::Member(Act::Start(_)))
@@ -221,6 +229,6 @@ mod tests {
     #[test]
     fn every_number_is_there_once() {
         let numbers: Vec<u32> = CHECKLIST.iter().map(|line| line.number).collect();
-        assert_eq!(numbers, (0..=48).collect::<Vec<_>>());
+        assert_eq!(numbers, (0..=52).collect::<Vec<_>>());
     }
 }
