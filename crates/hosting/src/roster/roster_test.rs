@@ -3,6 +3,7 @@
 use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{self as records, MetadataBatch, MetadataRecord};
+use klamm_types::Durability;
 
 use super::*;
 
@@ -144,14 +145,39 @@ fn a_recreated_topic_waits_for_its_directory_name() {
         ["release 1 in a-0: Delete"]
     );
     assert_eq!(stage.apply([delete(2), create(3, "a", 1)]), NOTHING);
-    assert_eq!(stage.apply([set("a", "min.insync.replicas", "7")]), NOTHING);
+    assert_eq!(stage.apply([set("a", "klamm.durability", "replicated")]), NOTHING);
     assert!(stage.roster.is_deferred(id(3)));
 
     let Some(Order::Host(partition, view)) = stage.roster.released("a-0") else {
         panic!("the waiting replica is hosted");
     };
-    assert_eq!((partition.id, view.settings.min_insync_replicas), (id(3), 7));
+    assert_eq!(
+        (partition.id, view.settings.durability),
+        (id(3), Durability::Replicated)
+    );
     assert_eq!(stage.apply([delete(3)]), ["release 3 in a-0: Delete"]);
     assert_eq!(stage.roster.released("a-0"), None);
     assert_eq!(stage.apply([create(4, "a", 1)]), ["host 4 in a-0"]);
+}
+
+#[test]
+fn restored_metadata_never_delete_a_log_that_has_moved_here() {
+    let mut stage = Stage::registered();
+    let backup = stage.image.clone();
+    stage.apply([create(1, "a", 1), create(2, "b", 1)]);
+    (stage.image, stage.source) = (backup, ImageSource::Snapshot);
+    let recovered = vec![Record::RegisterBroker(records::RegisterBroker {
+        broker: 1,
+        broker_epoch: 3,
+        incarnation: id_bytes(&[0; 16]),
+        ..Default::default()
+    })];
+    let orders = stage.apply([create(1, "a", 2), create(2, "b", 2), create(3, "c", 1), recovered]);
+    assert_eq!(orders, ["update 1", "update 2"]);
+
+    // The new registration makes the broker a replica of one partition again.
+    stage.source = ImageSource::Records;
+    stage.roster.registered(BrokerEpoch(4));
+    let orders = stage.apply([register(1, 4), delete(1), create(1, "a", 1)]);
+    assert_eq!(orders, ["update 1", "release 2 in b-0: Stray", "host 3 in c-0"]);
 }

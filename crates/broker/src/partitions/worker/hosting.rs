@@ -153,9 +153,11 @@ impl Worker {
         }
         // A partition whose log could not be opened has no slot, but its directory and its name must be released too.
         let mut slot = self.slots.remove(&id);
-        let mut delay_ms = LogConfig::default().file_delete_delay_ms;
+        // A log that was released at startup has never seen its topic's settings. A deleted topic has none left.
+        let settings = self.ctx.shared.hosting.topic_settings(id.topic);
+        let mut delay_ms = settings.map(|settings| settings.log.file_delete_delay_ms);
         if let Some(Slot::Ready(hosted, _)) = &mut slot {
-            delay_ms = hosted.log_config.file_delete_delay_ms;
+            delay_ms.get_or_insert(hosted.log_config.file_delete_delay_ms);
             self.ctx.forget_deadline(hosted);
             for request in hosted.replica.parked_fetches() {
                 self.ctx.fetches.wake(request);
@@ -171,7 +173,7 @@ impl Worker {
             Some(Slot::Ready(hosted, log)) => Some((log, hosted.mark_gate)),
             _ => None,
         };
-        let delete_delay = Duration::from_millis(delay_ms);
+        let delete_delay = Duration::from_millis(delay_ms.unwrap_or(LogConfig::default().file_delete_delay_ms));
         retiring::add(
             &self.ctx.shared,
             Retiring {

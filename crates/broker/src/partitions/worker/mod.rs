@@ -10,7 +10,7 @@ mod effects;
 mod fetch;
 mod flushes;
 mod hosting;
-mod retiring;
+pub(super) mod retiring;
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -18,7 +18,8 @@ pub(super) fn add(shared: &Arc<Shared>, replica: Retiring) {
     queue.get_or_insert_default().push(replica);
 }
 
-fn schedule(shared: &Arc<Shared>) {
+/// Starts the job that empties the queue.
+pub(crate) fn schedule(shared: &Arc<Shared>) {
     let here = Arc::clone(shared);
     shared.threads.background.submit_owed(move || {
         while let Some(batch) = next_batch(&here) {

@@ -6,8 +6,8 @@ use klamm_types::{
 
 use super::{Stage, accepted, answer, completions, plain, refused, sequenced};
 use crate::{
-    Acks, Alarm, AlterAttempt, AlterOutcome, AlterPartition, Effect, Event, ReplaceReason, SubscribeAnswer,
-    SubscriptionNumber, event,
+    Acks, Alarm, AlterAttempt, AlterOutcome, AlterPartition, Effect, Event, Rate, ReplaceReason, SubscribeAnswer,
+    SubscriptionNumber, Throttle, event,
 };
 
 fn proposal(attempt: u64, partition_epoch: i32, nodes: &[i32], lost: &[i32]) -> Effect {
@@ -431,4 +431,30 @@ fn claims_of_more_than_was_sent_end_the_subscription() {
     let mut stage = Stage::with_followers();
     let effects = stage.acknowledge(2, 1, 1, 1);
     assert_eq!(effects, [answer(2, 1, 5, refused(ErrorCode::InvalidRequest, 5))]);
+}
+
+#[test]
+fn an_unsubscribed_follower_with_a_full_disk_leaves_early_if_enough_members_have_space() {
+    for (full, expected) in [(vec![3], vec![proposal(1, 2, &[1, 2], &[])]), (vec![1, 2, 3], vec![])] {
+        let mut stage = Stage::with_followers();
+        stage.image(|view| view.full = full.into_iter().map(NodeId).collect());
+        assert_eq!(proposals(&stage.pass_ticking(100)), []);
+        stage.step(third_stream_ended());
+        assert_eq!(proposals(&stage.pass_ticking(50)), expected);
+    }
+}
+
+#[test]
+fn a_proposed_member_is_not_throttled() {
+    let mut stage = third_proposed();
+    let throttle = Throttle {
+        rate: Rate::Leader,
+        is_incoming_move: false,
+    };
+    stage.view.throttles.insert(NodeId(3), throttle);
+    stage.step(Event::MetadataChanged(Box::new(stage.view.clone())));
+    stage.produce(1, plain(1), Acks::All);
+    let effects = stage.written(1);
+    let is_push = |effect: &Effect| matches!(effect, Effect::Push(push) if push.follower == NodeId(3));
+    assert!(effects.iter().any(is_push), "{effects:?}");
 }
