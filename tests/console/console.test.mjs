@@ -461,7 +461,7 @@ test("a node is killed while records are written", async () => {
   await checkAccess();
 });
 
-test("a node is cut off, and another one's disk is filled, while records are written", async () => {
+test("a node is cut off, and the other nodes' disks are filled, while records are written", async () => {
   const node = (id) => page.getByRole("listitem").filter({ hasText: `Node ${id}` });
   const writesGoOn = () => page.getByText(/^last write \d+ ms ago$/).waitFor();
   await inSync(cluster);
@@ -477,12 +477,14 @@ test("a node is cut off, and another one's disk is filled, while records are wri
   await writesGoOn();
   await press("Reconnect node 1");
   await inSync(cluster);
-  // Each of the others has led from the beginning, or has taken over.
+  // Writes stop only when too few replicas have space.
   await press("Fill the disk of node 3");
-  await page.getByText("a node with a full disk refuses records").waitFor();
+  await press("Fill the disk of node 2");
+  await page.getByText("Producers retry until space is freed").waitFor();
   await checkAccess();
-  await press("Free the disk of node 3");
+  await press("Free the disk of node 2");
   await writesGoOn();
+  await press("Free the disk of node 3");
   await press("Stop writing");
   await page.getByText(/records were acknowledged/).waitFor();
   assert.match(await page.getByRole("region", { name: "Verdict" }).textContent(), /Lost0Duplicated0Reordered0/);
