@@ -3,17 +3,21 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::BoxFuture;
-use klamm_types::{NodeId, TopicId, Uuid};
+use klamm_types::{ErrorCode, NodeId, TopicId, Uuid};
 use klamm_wire::create_partitions_request::CreatePartitionsTopic;
 use klamm_wire::create_topics_request::{CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig};
 use klamm_wire::delete_topics_request::DeleteTopicState;
 use klamm_wire::metadata_request::MetadataRequestTopic;
 use klamm_wire::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
-use klamm_wire::{ApiKey, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest};
+use klamm_wire::{
+    ApiKey, CreatePartitionsRequest, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest, MetadataRequest,
+};
+use tokio::time::{Instant, sleep};
 
 use super::{Admin, AdminError, Kind, accept, decode, refused, required};
 use crate::error::code_from_wire;
 use crate::metadata::node;
+use crate::net::Reply;
 
 /// A topic to create. The cluster's defaults apply to everything that is not set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -140,29 +144,23 @@ impl Admin {
         mode: CreateMode,
     ) -> BoxFuture<'a, Result<Vec<Result<CreatedTopic, AdminError>>, AdminError>> {
         Box::pin(async move {
-            let request = CreateTopicsRequest {
-                topics: topics.iter().map(NewTopic::to_wire).collect(),
-                timeout_ms: self.timeout_ms(),
-                validate_only: mode == CreateMode::ValidateOnly,
-            };
-            let reply = self.call_any(Kind::Change, &request).await?;
-            let response = decode::<CreateTopicsRequest<'_>>(&reply)?;
-            let result = |topic: &NewTopic| {
-                let found = response.topics.iter().find(|result| result.name == topic.name);
-                let found = required(found, ApiKey::CreateTopics, &topic.name)?;
-                accept(
-                    &format!("creating topic {}", topic.name),
-                    found.error_code,
-                    found.error_message,
-                )?;
-                Ok(CreatedTopic {
-                    name: topic.name.clone(),
-                    id: TopicId(found.topic_id),
-                    partitions: found.num_partitions,
-                    replication_factor: found.replication_factor,
-                })
-            };
-            Ok(topics.iter().map(result).collect())
+            let began = Instant::now();
+            let mut results = BTreeMap::new();
+            let mut pending: Vec<usize> = (0..topics.len()).collect();
+            loop {
+                let request = CreateTopicsRequest {
+                    topics: pending.iter().map(|&index| topics[index].to_wire()).collect(),
+                    timeout_ms: self.timeout_ms(),
+                    validate_only: mode == CreateMode::ValidateOnly,
+                };
+                let reply = self.call_any(Kind::Change, &request).await?;
+                let response = decode::<CreateTopicsRequest<'_>>(&reply)?;
+                results.extend(pending.iter().map(|&index| (index, created(&topics[index], &response))));
+                pending.retain(|index| exceeds_quota(&results[index]));
+                if pending.is_empty() || !self.wait_for_quota(began, &reply).await {
+                    return Ok(results.into_values().collect());
+                }
+            }
         })
     }
 
@@ -180,11 +178,17 @@ impl Admin {
             timeout_ms: self.timeout_ms(),
             ..Default::default()
         };
-        let reply = self.call_any(Kind::Change, &request).await?;
-        let response = decode::<DeleteTopicsRequest<'_>>(&reply)?;
-        let found = response.responses.iter().find(|result| result.name == Some(name));
-        let found = required(found, ApiKey::DeleteTopics, name)?;
-        accept(&format!("deleting topic {name}"), found.error_code, found.error_message)
+        let began = Instant::now();
+        loop {
+            let reply = self.call_any(Kind::Change, &request).await?;
+            let response = decode::<DeleteTopicsRequest<'_>>(&reply)?;
+            let found = response.responses.iter().find(|result| result.name == Some(name));
+            let found = required(found, ApiKey::DeleteTopics, name)?;
+            let result = accept(&format!("deleting topic {name}"), found.error_code, found.error_message);
+            if !exceeds_quota(&result) || !self.wait_for_quota(began, &reply).await {
+                return result;
+            }
+        }
     }
 
     /// Increases the number of partitions to `count`.
@@ -202,16 +206,52 @@ impl Admin {
             timeout_ms: self.timeout_ms(),
             validate_only: false,
         };
-        let reply = self.call_any(Kind::Change, &request).await?;
-        let response = decode::<CreatePartitionsRequest<'_>>(&reply)?;
-        let found = response.results.iter().find(|result| result.name == topic);
-        let found = required(found, ApiKey::CreatePartitions, topic)?;
-        accept(
-            &format!("adding partitions to topic {topic}"),
-            found.error_code,
-            found.error_message,
-        )
+        let began = Instant::now();
+        loop {
+            let reply = self.call_any(Kind::Change, &request).await?;
+            let response = decode::<CreatePartitionsRequest<'_>>(&reply)?;
+            let found = response.results.iter().find(|result| result.name == topic);
+            let found = required(found, ApiKey::CreatePartitions, topic)?;
+            let result = accept(
+                &format!("adding partitions to topic {topic}"),
+                found.error_code,
+                found.error_message,
+            );
+            if !exceeds_quota(&result) || !self.wait_for_quota(began, &reply).await {
+                return result;
+            }
+        }
     }
+
+    /// Waits for the throttle time before a retry. Returns false at once if the wait would exceed `api_timeout`.
+    async fn wait_for_quota(&self, began: Instant, reply: &Reply) -> bool {
+        let delay = reply.throttle.remaining().max(self.client.config().retry_backoff);
+        let fits = began.elapsed().saturating_add(delay) < self.timeout();
+        if fits {
+            sleep(delay).await;
+        }
+        fits
+    }
+}
+
+fn exceeds_quota<T>(result: &Result<T, AdminError>) -> bool {
+    matches!(result, Err(error) if error.code() == Some(ErrorCode::ThrottlingQuotaExceeded))
+}
+
+fn created(topic: &NewTopic, response: &CreateTopicsResponse<'_>) -> Result<CreatedTopic, AdminError> {
+    let found = response.topics.iter().find(|result| result.name == topic.name);
+    let found = required(found, ApiKey::CreateTopics, &topic.name)?;
+    accept(
+        &format!("creating topic {}", topic.name),
+        found.error_code,
+        found.error_message,
+    )?;
+    Ok(CreatedTopic {
+        name: topic.name.clone(),
+        id: TopicId(found.topic_id),
+        partitions: found.num_partitions,
+        replication_factor: found.replication_factor,
+    })
 }
 
 /// A topic in a list.

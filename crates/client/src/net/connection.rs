@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
-use klamm_wire::{ApiKey, Decode, DecodeError, Frame, Reader, Request, encode_request, read_response_header};
+use klamm_wire::{ApiKey, Decode, DecodeError, Frame, Reader, Request, Response, encode_request, read_response_header};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -20,6 +20,7 @@ use super::dial::BrokerVersions;
 use super::login::Session;
 use super::queue::Queue;
 use super::segments::Segments;
+use super::throttle::Throttle;
 use super::tls;
 use crate::error::{RequestError, SecurityError};
 
@@ -46,6 +47,7 @@ pub(super) struct Shared {
     /// Set if the broker wants the client to log in again from time to time.
     session: OnceLock<Session>,
     state: Mutex<State>,
+    throttle: Arc<Throttle>,
     /// True once the connection is closed or must close.
     closed: watch::Sender<bool>,
 }
@@ -108,6 +110,7 @@ impl Connection {
             versions: OnceLock::new(),
             session: OnceLock::new(),
             state: Mutex::new(State::default()),
+            throttle: Arc::default(),
             closed: watch::Sender::new(false),
         });
         tokio::spawn(write_requests(write, Queue::new(outgoing), Arc::clone(&shared)));
@@ -229,7 +232,7 @@ impl Connection {
         ))
     }
 
-    /// Waits for a place in the queue, then for the response. Not generic, so that it is compiled only once.
+    /// Waits for the throttle time, a place in the queue and the response. Not generic, so that it is compiled only once.
     #[inline(never)]
     fn exchange(
         &self,
@@ -239,16 +242,17 @@ impl Connection {
     ) -> BoxFuture<'_, Result<Reply, RequestError>> {
         Box::pin(async move {
             let api = reply.api;
+            if !self.shared.throttle.wait(timeout).await {
+                return Err(self.not_sent(api));
+            }
             let exchange = async {
                 match self.requests.send(outgoing).await {
                     Ok(()) => reply.wait().await,
                     Err(_) => Err(self.not_sent(api)),
                 }
             };
-            match tokio::time::timeout(timeout, exchange).await {
-                Ok(result) => result,
-                Err(_) => Err(self.timed_out(api, timeout)),
-            }
+            let result = self.shared.throttle.timeout(timeout, exchange).await;
+            result.unwrap_or_else(|| Err(self.timed_out(api, timeout)))
         })
     }
 
@@ -281,7 +285,11 @@ impl PendingReply {
         } = self;
         let address = || connection.shared.address.clone();
         match answer.await {
-            Ok(Ok(frame)) => Ok(Reply { frame, version }),
+            Ok(Ok(frame)) => Ok(Reply {
+                frame,
+                version,
+                throttle: connection.shared.throttle.clone(),
+            }),
             Ok(Err(Ended::NotSent)) => Err(RequestError::NotSent {
                 address: address(),
                 api,
@@ -296,10 +304,8 @@ impl PendingReply {
     /// Waits for the response. After `timeout` the connection is closed.
     pub async fn wait_for(self, timeout: Duration) -> Result<Reply, RequestError> {
         let (api, connection) = (self.api, self.connection.clone());
-        match tokio::time::timeout(timeout, self.wait()).await {
-            Ok(result) => result,
-            Err(_) => Err(connection.timed_out(api, timeout)),
-        }
+        let result = connection.shared.throttle.timeout(timeout, self.wait()).await;
+        result.unwrap_or_else(|| Err(connection.timed_out(api, timeout)))
     }
 }
 
@@ -458,6 +464,8 @@ pub(super) struct BadLength(pub i32);
 pub(crate) struct Reply {
     pub frame: Bytes,
     pub version: i16,
+    /// Decoding passes the response's throttle time to the connection.
+    pub throttle: Arc<Throttle>,
 }
 
 impl Reply {
@@ -466,7 +474,9 @@ impl Reply {
     pub fn decode<'r, R: Request>(&'r self) -> Result<R::Response<'r>, DecodeError> {
         let mut reader = Reader::new(&self.frame);
         read_response_header(&mut reader, R::KEY, self.version)?;
-        R::Response::decode(&mut reader, self.version)
+        let response = R::Response::decode(&mut reader, self.version)?;
+        self.throttle.extend(response.throttle_time_ms());
+        Ok(response)
     }
 
     /// Like `decode`, with the error of a failed request.

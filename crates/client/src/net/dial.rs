@@ -223,8 +223,8 @@ fn read_versions(reply: &Reply) -> Result<Answer, RequestError> {
     let code = code_from_wire(reader.i16().map_err(malformed)?);
     let refused = code == ErrorCode::UnsupportedVersion;
     let readable = Reply {
-        frame: reply.frame.clone(),
         version: if refused { 0 } else { reply.version },
+        ..reply.clone()
     };
     let answer = readable.decode::<ApiVersionsRequest<'_>>();
     if refused {

@@ -13,6 +13,7 @@ mod open;
 mod queue;
 pub(crate) mod race;
 mod segments;
+mod throttle;
 mod tls;
 
 pub(crate) use address::HostPort;

@@ -5,5 +5,6 @@
 mod admin;
 mod consume;
 mod produce;
+mod quotas;
 mod support;
 mod transactions;
