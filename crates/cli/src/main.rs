@@ -128,6 +128,9 @@ enum Command {
     /// List and describe transactions, and abort hanging ones.
     #[command(subcommand)]
     Transaction(kafka::transaction::Command),
+    /// Manage the quotas of users, client ids and IP addresses.
+    #[command(subcommand)]
+    Quota(kafka::quota::Command),
     /// Manage users and their passwords.
     #[command(subcommand)]
     User(kafka::user::Command),
@@ -197,6 +200,7 @@ fn run(common: &Common, command: Command) -> Result<ExitCode, Failure> {
         Command::Schema(command) => runtime::block_on(kafka::schema::run(common, command)),
         Command::Group(command) => runtime::block_on(kafka::group::run(common, command)),
         Command::Transaction(command) => runtime::block_on(kafka::transaction::run(common, command)),
+        Command::Quota(command) => runtime::block_on(kafka::quota::run(common, command)),
         Command::User(command) => runtime::block_on(kafka::user::run(common, command)),
         Command::Acl(command) => runtime::block_on(kafka::acl::run(common, command)),
         Command::Security(command) => security::run(common, &command),

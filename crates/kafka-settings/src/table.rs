@@ -100,9 +100,11 @@ pub const TABLE: &[(Class, &str)] = &[
          log.message.format.version log.preallocate"),
     (NoEffect("Klamm's coordinators have no such option"),
         "group.consumer.* group.coordinator.* offsets.* transaction.* producer.id.expiration.* add.partitions.to.txn.*"),
+    (NoEffect("quotas and throttles use token buckets with a fixed burst"),
+        "*quota.window.num *quota.window.size.seconds"),
     (NoEffect("they tune features that Klamm lacks"),
         "group.share.* share.coordinator.* group.streams.* remote.* log.local.retention.* \
-         follower.fetch.last.tiered.offset.enable *quota.window.num *quota.window.size.seconds delegation.token.* \
+         follower.fetch.last.tiered.offset.enable delegation.token.* \
          sasl.kerberos.* telemetry.max.bytes"),
     (NoEffect("nodes do not connect to each other's Kafka listeners"),
         "sasl.mechanism.* sasl.login.* sasl.client.callback.handler.class sasl.oauthbearer.assertion.* \
@@ -132,9 +134,9 @@ pub const TABLE: &[(Class, &str)] = &[
         "delegation.token.secret.key delegation.token.master.key"),
     (Refused("Klamm does not compute values; pass the final values in environment variables", &[]),
         "config.providers BROKER_ID_COMMAND HOSTNAME_COMMAND PORT_COMMAND RACK_COMMAND"),
-    (Refused("Klamm has no quotas; use max.connections and max.connections.per.ip", &["2147483647", "9223372036854775807"]),
-        "client.quota.callback.class quota.consumer.default quota.producer.default max.connection.creation.rate \
-         max.connections.per.ip.overrides"),
+    (Refused("set quotas with `klamm quota set` or `kafka-configs`", &["2147483647", "9223372036854775807"]),
+        "client.quota.callback.class quota.consumer.default quota.producer.default max.connection.creation.rate"),
+    (Refused("max.connections.per.ip applies to all addresses", &[]), "max.connections.per.ip.overrides"),
     (Refused("Klamm lacks this feature; remove the setting to run without it", &["false"]),
         "remote.log.storage.system.enable transaction.two.phase.commit.enable group.share.enable \
          zookeeper.metadata.migration.enable"),

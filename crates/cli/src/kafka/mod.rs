@@ -14,6 +14,7 @@ mod plan;
 pub mod position;
 pub mod produce;
 pub mod quorum;
+pub mod quota;
 pub mod registry;
 pub mod schema;
 pub mod top;

@@ -1,17 +1,19 @@
-//! `kafka-configs`: the settings of topics, brokers and groups, and the SCRAM credentials of users.
+//! `kafka-configs`: the settings of topics, brokers and groups, the SCRAM credentials of users, and quotas.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use klamm_client::admin::{Admin, AlterConfig, ConfigEntry, ConfigResource, ConfigSource};
 use klamm_client::{ErrorCode, HashFunction, NodeId, Secret};
 use klamm_security::sasl::scram;
 
-use super::Outcome;
 use super::connection::Connection;
+use super::flags::parse_with_positions;
 use super::properties::{Properties, choose};
 use super::text::{join, outln};
+use super::{Outcome, quotas};
 use crate::failure::Failure;
 use crate::kafka::user::mechanism;
 
@@ -20,9 +22,11 @@ const GROUP_SOURCE: ConfigSource = ConfigSource::Other(8);
 /// The protocol's `DYNAMIC_BROKER_LOGGER_CONFIG`.
 const LOGGER_SOURCE: ConfigSource = ConfigSource::Other(6);
 
-/// Describe and change the settings of topics, brokers and groups, and the passwords of users.
+/// Describe and change the settings of topics, brokers and groups, the passwords of users, and quotas.
 #[derive(clap::Parser)]
-#[command(group = clap::ArgGroup::new("action").required(true), group = clap::ArgGroup::new("kind").required(true))]
+#[command(group = clap::ArgGroup::new("action").required(true))]
+#[command(group = clap::ArgGroup::new("kind").required(true).multiple(true))]
+#[command(group = clap::ArgGroup::new("entity").multiple(true))]
 #[command(group = clap::ArgGroup::new("changes").multiple(true).conflicts_with("describe"))]
 pub struct Args {
     #[command(flatten)]
@@ -36,15 +40,17 @@ pub struct Args {
     /// Include inherited and default values.
     #[arg(long)]
     all: bool,
-    /// The kind of entity. Klamm has no quotas or client metrics.
+    /// The kind of entity. Give both users and clients for the quotas of a user's client id.
     #[arg(long, group = "kind", value_enum)]
-    entity_type: Option<Kind>,
+    entity_type: Vec<Kind>,
     /// The entity's name or broker id [default with --describe: all entities].
     #[arg(long, group = "entity")]
-    entity_name: Option<String>,
-    /// Select the cluster-wide defaults of --entity-type brokers.
-    #[arg(long, group = "entity")]
-    entity_default: bool,
+    entity_name: Vec<String>,
+    /// Select the defaults of brokers, users, clients or ips.
+    #[arg(long, group = "entity", action = clap::ArgAction::Count)]
+    entity_default: u8,
+    #[arg(skip)]
+    default_is_first: bool,
     /// Select a topic.
     #[arg(long, groups = ["kind", "entity"])]
     topic: Option<String>,
@@ -63,6 +69,21 @@ pub struct Args {
     /// Select a user.
     #[arg(long, groups = ["kind", "entity"])]
     user: Option<String>,
+    /// Select the default quotas of users.
+    #[arg(long, groups = ["kind", "entity"])]
+    user_defaults: bool,
+    /// Select a client id.
+    #[arg(long, groups = ["kind", "entity"])]
+    client: Option<String>,
+    /// Select the default quotas of client ids.
+    #[arg(long, groups = ["kind", "entity"])]
+    client_defaults: bool,
+    /// Select an IP address.
+    #[arg(long, groups = ["kind", "entity"])]
+    ip: Option<String>,
+    /// Select the default quota of IP addresses.
+    #[arg(long, groups = ["kind", "entity"])]
+    ip_defaults: bool,
     /// Settings to set, separated by commas. Put square brackets around a value that contains commas.
     #[arg(long, group = "changes", value_name = "KEY=VALUE,…")]
     add_config: Vec<String>,
@@ -78,12 +99,14 @@ pub struct Args {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Kind {
+pub enum Kind {
     Topics,
     Brokers,
     BrokerLoggers,
     Groups,
     Users,
+    Clients,
+    Ips,
 }
 
 impl Kind {
@@ -94,59 +117,136 @@ impl Kind {
             Kind::BrokerLoggers => "broker-logger",
             Kind::Groups => "group",
             Kind::Users => "user",
+            Kind::Clients => "client",
+            Kind::Ips => "ip",
         }
     }
 }
 
-/// As in the protocol, the broker with an empty name holds the cluster-wide defaults.
-const DEFAULTS: &str = "";
+/// The empty name selects the defaults, as it does for brokers in the protocol.
+pub const DEFAULTS: &str = "";
+
+/// One part of an entity. Without a name, it selects all entities of the kind.
+pub type Selector<'a> = (Kind, Option<&'a str>);
 
 impl Args {
-    /// Without a name, all entities of the kind are selected.
-    fn entity(&self) -> anyhow::Result<(Kind, Option<&str>)> {
-        let kind = self.entity_type.unwrap_or(Kind::Brokers);
-        if self.entity_default || self.broker_defaults {
-            ensure!(kind == Kind::Brokers, "--entity-default is supported only for brokers");
-            return Ok((kind, Some(DEFAULTS)));
+    pub fn from_line(line: &[OsString]) -> Args {
+        let (args, positions) = parse_with_positions(line);
+        Args {
+            default_is_first: positions.index_of("entity_default") < positions.index_of("entity_name"),
+            ..args
         }
+    }
+
+    /// Returns one selector, or one for users and one for clients. Names belong to types in the order of their flags.
+    fn selectors(&self) -> anyhow::Result<Vec<Selector<'_>>> {
         let flags = [
             (Kind::Topics, &self.topic),
+            (Kind::Clients, &self.client),
+            (Kind::Users, &self.user),
             (Kind::Brokers, &self.broker),
             (Kind::BrokerLoggers, &self.broker_logger),
+            (Kind::Ips, &self.ip),
             (Kind::Groups, &self.group),
-            (Kind::Users, &self.user),
         ];
-        let (kind, name) = flags
-            .into_iter()
-            .find(|(_, name)| name.is_some())
-            .unwrap_or((kind, &self.entity_name));
-        ensure!(name.as_deref() != Some(DEFAULTS), "the entity name must not be empty");
-        Ok((kind, name.as_deref()))
+        let default_flags = [
+            (Kind::Clients, self.client_defaults),
+            (Kind::Users, self.user_defaults),
+            (Kind::Brokers, self.broker_defaults),
+            (Kind::Ips, self.ip_defaults),
+        ];
+        let mut given = flags.iter().flat_map(|flag| flag.1).chain(&self.entity_name);
+        ensure!(given.all(|name| name != DEFAULTS), "the entity name must not be empty");
+        let named: Vec<&str> = self.entity_name.iter().map(String::as_str).collect();
+        let defaults = vec![DEFAULTS; self.entity_default.into()];
+        let names = if self.default_is_first {
+            [defaults, named]
+        } else {
+            [named, defaults]
+        };
+        let mut names = names.into_iter().flatten();
+        let mut selectors: Vec<_> = self.entity_type.iter().map(|&kind| (kind, names.next())).collect();
+        ensure!(names.next().is_none(), "each entity name needs an --entity-type");
+        selectors.extend(
+            flags
+                .iter()
+                .filter(|flag| flag.1.is_some())
+                .map(|(kind, name)| (*kind, name.as_deref())),
+        );
+        selectors.extend(
+            default_flags
+                .iter()
+                .filter(|flag| flag.1)
+                .map(|flag| (flag.0, Some(DEFAULTS))),
+        );
+        match selectors[..] {
+            [(Kind::Topics | Kind::Groups | Kind::BrokerLoggers, Some(DEFAULTS))] => {
+                bail!("--entity-default is supported only for brokers, users, clients and ips")
+            }
+            [_] | [(Kind::Users, _), (Kind::Clients, _)] | [(Kind::Clients, _), (Kind::Users, _)] => {}
+            _ => bail!("only the entity types users and clients can be combined"),
+        }
+        let has_names = selectors.iter().all(|(_, name)| name.is_some());
+        ensure!(
+            has_names || !self.alter,
+            "--alter needs a name or --entity-default for each entity type"
+        );
+        Ok(selectors)
     }
 }
 
 pub async fn run(args: Args) -> Outcome {
-    let (kind, name) = args.entity()?;
+    let selectors = args.selectors()?;
     let added = Properties::load(args.add_config_file.as_deref(), &pairs(&args.add_config.join(","))?)?;
+    let deleted: Vec<&str> = args.delete_config.iter().map(|key| key.trim()).collect();
     let admin = args.connection.admin().await?;
-    match (kind, name) {
-        (_, Some(name)) if args.alter => {
-            let deleted: Vec<&str> = args.delete_config.iter().map(|key| key.trim()).collect();
-            alter(&admin, kind, name, added, &deleted).await?;
+    match selectors[0] {
+        (kind, Some(name)) if args.alter => {
+            match kind {
+                Kind::Users | Kind::Clients | Kind::Ips => alter_clients(&admin, &selectors, added, &deleted).await?,
+                _ => alter(&admin, kind, name, added, &deleted).await?,
+            }
             match name {
-                DEFAULTS => outln!("Completed updating default config for brokers in the cluster.")?,
+                DEFAULTS => outln!(
+                    "Completed updating default config for {}s in the cluster.",
+                    kind.singular()
+                )?,
                 _ => outln!("Completed updating config for {} {name}.", kind.singular())?,
             }
         }
-        (_, Some(name)) => describe(&admin, kind, name, &args).await?,
-        (Kind::Users, None) => describe_users(&admin, None).await?,
-        (_, None) => {
+        (Kind::Users | Kind::Clients | Kind::Ips, _) => {
+            quotas::describe(&admin, &selectors).await?;
+            if let [(Kind::Users, name)] = selectors[..]
+                && name != Some(DEFAULTS)
+            {
+                describe_users(&admin, name).await?;
+            }
+        }
+        (kind, Some(name)) => describe(&admin, kind, name, &args).await?,
+        (kind, None) => {
             for name in all_names(&admin, kind).await? {
                 describe(&admin, kind, &name, &args).await?;
             }
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Changes either passwords or quotas.
+async fn alter_clients(
+    admin: &Admin,
+    selectors: &[Selector<'_>],
+    added: Properties,
+    deleted: &[&str],
+) -> Result<(), Failure> {
+    let keys = added.0.keys().map(String::as_str).chain(deleted.iter().copied());
+    let (passwords, others): (Vec<_>, Vec<_>) = keys.partition(|key| key.to_uppercase().starts_with("SCRAM-"));
+    match *selectors {
+        _ if passwords.is_empty() => quotas::alter(admin, selectors, &added, deleted).await,
+        _ if !others.is_empty() => Err(anyhow!("quotas and SCRAM credentials need separate commands").into()),
+        [(Kind::Users, Some(user))] if user != DEFAULTS => alter_user(admin, user, added, deleted).await,
+        _ => Err(anyhow!("SCRAM credentials need a user name, and no other entity").into()),
+    }
 }
 
 /// Parses `a=1,b=[2,3]`. Errors do not quote the text, which may contain a password.
@@ -181,14 +281,8 @@ async fn all_names(admin: &Admin, kind: Kind) -> Result<Vec<String>, Failure> {
             .into_iter()
             .map(|group| group.group_id)
             .collect(),
-        Kind::Users => admin
-            .describe_users()
-            .await?
-            .into_iter()
-            .map(|user| user.name)
-            .collect(),
         Kind::BrokerLoggers => return Err(anyhow!("broker-loggers needs a broker id in --entity-name").into()),
-        Kind::Brokers => {
+        _ => {
             let live = admin
                 .describe_cluster()
                 .await?
@@ -218,9 +312,6 @@ fn broker_id(name: &str) -> anyhow::Result<NodeId> {
 }
 
 async fn alter(admin: &Admin, kind: Kind, name: &str, added: Properties, deleted: &[&str]) -> Result<(), Failure> {
-    if kind == Kind::Users {
-        return alter_user(admin, name, added, deleted).await;
-    }
     let set = added
         .0
         .into_iter()
@@ -279,10 +370,9 @@ async fn describe_users(admin: &Admin, name: Option<&str>) -> Result<(), Failure
 
 async fn describe(admin: &Admin, kind: Kind, name: &str, args: &Args) -> Result<(), Failure> {
     let (entries, own) = match kind {
-        Kind::Users => return describe_users(admin, Some(name)).await,
         Kind::BrokerLoggers => (admin.describe_loggers(broker_id(name)?).await, LOGGER_SOURCE),
         Kind::Groups => (admin.describe_group_configs(name).await, GROUP_SOURCE),
-        Kind::Topics | Kind::Brokers => {
+        _ => {
             let (resource, own) = resource(kind, name)?;
             (admin.describe_configs(&resource).await, own)
         }

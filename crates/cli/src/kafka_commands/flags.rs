@@ -18,10 +18,7 @@ const UNSUPPORTED: [(&str, &str); 9] = [
         "--bootstrap-controller -C",
         "use --bootstrap-server; brokers forward requests to the controller",
     ),
-    (
-        "--client --client-defaults --user-defaults --ip --ip-defaults --client-metrics",
-        "Klamm has no quotas or client metrics",
-    ),
+    ("--client-metrics", "Klamm has no client metrics"),
     ("--delegation-token --user-principal", "Klamm has no delegation tokens"),
     ("--broker-logger", "set the node's log_level instead"),
     ("--delete-config", "use kafka-configs --alter --delete-config"),
@@ -40,7 +37,16 @@ const STRAY: &str = "stray";
 
 /// Exits after printing help or a usage error.
 pub fn parse<T: Parser>(line: &[OsString]) -> T {
-    T::from_arg_matches(&matches(T::command(), line)).unwrap_or_else(|error| exit(&error))
+    parse_with_positions(line).0
+}
+
+/// Like [`parse`], for a tool to which the order of flags matters.
+pub fn parse_with_positions<T: Parser>(line: &[OsString]) -> (T, clap::ArgMatches) {
+    let matches = matches(T::command(), line);
+    (
+        T::from_arg_matches(&matches).unwrap_or_else(|error| exit(&error)),
+        matches,
+    )
 }
 
 /// Treats a word such as `-3` as a value everywhere, so that an error describes the value instead of an unknown flag.

@@ -15,6 +15,7 @@ pub mod install;
 mod offsets;
 mod producer;
 mod properties;
+mod quotas;
 mod reassign;
 mod server;
 mod text;
@@ -39,7 +40,9 @@ const TOOLS: [(&str, Tool); 14] = [
     ("kafka-console-producer", |line| block_on(producer::run(parse(line)))),
     ("kafka-console-consumer", |line| block_on(consumer::run(parse(line)))),
     ("kafka-consumer-groups", |line| block_on(groups::run(parse(line)))),
-    ("kafka-configs", |line| block_on(configs::run(parse(line)))),
+    ("kafka-configs", |line| {
+        block_on(configs::run(configs::Args::from_line(line)))
+    }),
     ("kafka-acls", |line| block_on(acls::run(parse(line)))),
     ("kafka-reassign-partitions", |line| block_on(reassign::run(parse(line)))),
     ("kafka-get-offsets", |line| block_on(offsets::run(parse(line)))),

@@ -1,7 +1,7 @@
 //! Previews, starts and controls plans. The controller computes and runs a plan, so no command has to stay alive for it.
 
 mod render;
-mod units;
+pub mod units;
 mod watch;
 
 use anyhow::anyhow;

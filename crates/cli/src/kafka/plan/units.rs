@@ -13,6 +13,15 @@ pub fn parse_rate(text: &str) -> Result<PlanRate, String> {
         return Ok(PlanRate::Unlimited);
     }
     let invalid = || "expected bytes per second, such as 500KiB, 50MiB or 1GB, or \"unlimited\"".to_owned();
+    let rate = parse_bytes_per_second(text).ok_or_else(invalid)?;
+    if !(RATE_MIN..=RATE_MAX).contains(&rate) {
+        return Err("the rate must be between 1KiB and 1024GiB, or \"unlimited\"".to_owned());
+    }
+    Ok(PlanRate::BytesPerSecond(rate as u64))
+}
+
+/// Parses a number with an optional decimal or binary unit.
+pub fn parse_bytes_per_second(text: &str) -> Option<f64> {
     let text = text.strip_suffix("/s").unwrap_or(text);
     let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
     let factor: u32 = match unit.to_ascii_lowercase().as_str() {
@@ -23,13 +32,9 @@ pub fn parse_rate(text: &str) -> Result<PlanRate, String> {
         "k" | "kib" => 1 << 10,
         "m" | "mib" => 1 << 20,
         "g" | "gib" => 1 << 30,
-        _ => return Err(invalid()),
+        _ => return None,
     };
-    let rate = number.trim().parse::<f64>().map_err(|_| invalid())? * f64::from(factor);
-    if !(RATE_MIN..=RATE_MAX).contains(&rate) {
-        return Err("the rate must be between 1KiB and 1024GiB, or \"unlimited\"".to_owned());
-    }
-    Ok(PlanRate::BytesPerSecond(rate as u64))
+    Some(number.trim().parse::<f64>().ok()? * f64::from(factor))
 }
 
 pub fn size(bytes: u64) -> String {
