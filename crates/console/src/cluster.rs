@@ -16,8 +16,9 @@ use crate::input::{Asked, Long};
 use crate::liveness::liveness;
 use crate::messages::time;
 use crate::offsets::BROKER_PATIENCE;
+use crate::reassignments::Moving;
 use crate::refusal::{Refusal, needs};
-use crate::topics::{is_offline, is_out_of_sync};
+use crate::topics::is_offline;
 
 pub fn routes() -> Router<Shared> {
     Router::new()
@@ -71,6 +72,7 @@ async fn cluster(Extension(client): Extension<Client>, asked: Asked) -> Result<J
         timeout(BROKER_PATIENCE, admin.describe_quorum()),
     );
     let (cluster, topics) = (cluster?, topics?);
+    let moving = Moving::among(&admin, &topics).await;
     // Not everybody may see it, and there is none while controllers elect one.
     let quorum = quorum.ok().and_then(Result::ok);
     let disks = join_all(cluster.brokers.iter().map(|broker| directories(&admin, broker))).await;
@@ -87,7 +89,7 @@ async fn cluster(Extension(client): Extension<Client>, asked: Asked) -> Result<J
         "topics": topics.len(),
         "partitions": partitions().count(),
         "offline": partitions().filter(|partition| is_offline(partition)).count(),
-        "outOfSync": partitions().filter(|partition| is_out_of_sync(partition)).count(),
+        "outOfSync": topics.iter().map(|topic| moving.under_replicated(topic)).sum::<usize>(),
     })))
 }
 

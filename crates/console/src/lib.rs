@@ -19,6 +19,9 @@ mod liveness;
 mod messages;
 mod offsets;
 mod pages;
+mod plans;
+mod quotas;
+mod reassignments;
 mod refusal;
 mod settings;
 mod streams;
@@ -101,6 +104,9 @@ pub fn routes(console: Console) -> Router {
         .merge(groups::routes())
         .merge(group_offsets::routes())
         .merge(cluster::routes())
+        .merge(plans::routes())
+        .merge(reassignments::routes())
+        .merge(quotas::routes())
         .merge(transactions::routes())
         .merge(access::routes())
         .merge(dead_letters::routes())

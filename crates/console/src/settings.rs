@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use axum::extract::Path;
 use axum::routing::{get, patch};
 use axum::{Extension, Json, Router};
-use klamm_client::Client;
 use klamm_client::admin::{AlterConfig, ConfigEntry, ConfigResource, ConfigSource};
+use klamm_client::{Client, NodeId};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -18,7 +18,7 @@ use crate::refusal::{Refusal, needs};
 pub fn routes() -> Router<Shared> {
     Router::new()
         .route("/api/topics/{topic}/settings", get(of_topic).patch(change_topic))
-        .route("/api/brokers/{id}/settings", get(of_broker))
+        .route("/api/brokers/{id}/settings", get(of_broker).patch(change_broker))
         .route("/api/cluster/settings", patch(change_cluster))
 }
 
@@ -81,7 +81,14 @@ async fn change_topic(
     change(&client, ConfigResource::Topic(topic), changes).await
 }
 
-/// What can be changed while a broker runs is the same for all brokers.
+async fn change_broker(
+    Extension(client): Extension<Client>,
+    Path(id): Path<i32>,
+    Posted(changes): Posted<Changes>,
+) -> Result<Json<Value>, Refusal> {
+    change(&client, ConfigResource::Broker(NodeId(id)), changes).await
+}
+
 async fn change_cluster(
     Extension(client): Extension<Client>,
     Posted(changes): Posted<Changes>,

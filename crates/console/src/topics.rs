@@ -18,6 +18,7 @@ use crate::Shared;
 use crate::input::{Asked, Long, Posted};
 use crate::messages::time;
 use crate::offsets::{self, BROKER_PATIENCE, Led, leaders};
+use crate::reassignments::{Moving, ids};
 use crate::refusal::{Refusal, needs};
 
 /// Whose sizes are asked for at once.
@@ -49,11 +50,12 @@ pub struct Row<'t> {
 /// Nothing is asked for each topic, so that thousands of them appear at once.
 pub async fn list(Extension(client): Extension<Client>) -> Result<Json<Value>, Refusal> {
     let topics = client.admin().describe_all_topics().await?;
-    let rows: Vec<Row<'_>> = topics.iter().map(row).collect();
+    let moving = Moving::among(&client.admin(), &topics).await;
+    let rows: Vec<Row<'_>> = topics.iter().map(|topic| row(topic, &moving)).collect();
     Ok(Json(json!({"topics": rows})))
 }
 
-fn row(topic: &TopicDescription) -> Row<'_> {
+fn row<'t>(topic: &'t TopicDescription, moving: &Moving) -> Row<'t> {
     let partitions = &topic.partitions;
     Row {
         name: &topic.name,
@@ -61,11 +63,11 @@ fn row(topic: &TopicDescription) -> Row<'_> {
         partitions: partitions.len(),
         replicas: partitions
             .iter()
-            .map(|partition| partition.replicas.len())
+            .map(|partition| moving.replication_factor(topic, partition))
             .max()
             .unwrap_or(0),
         offline: partitions.iter().filter(|partition| is_offline(partition)).count(),
-        out_of_sync: partitions.iter().filter(|partition| is_out_of_sync(partition)).count(),
+        out_of_sync: moving.under_replicated(topic),
     }
 }
 
@@ -76,10 +78,6 @@ fn is_internal(topic: &TopicDescription) -> bool {
 
 pub fn is_offline(partition: &PartitionDescription) -> bool {
     partition.leader.is_none()
-}
-
-pub fn is_out_of_sync(partition: &PartitionDescription) -> bool {
-    partition.isr.len() < partition.replicas.len()
 }
 
 /// The topic, if it exists and may be seen. Never creates it.
@@ -171,6 +169,7 @@ async fn sizes(client: &Client, asked: &Asked) -> Result<Json<Value>, Refusal> {
 
 async fn describe(client: &Client, topic: &str) -> Result<Json<Value>, Refusal> {
     let topic = must_exist(client, topic).await?;
+    let moving = Moving::among(&client.admin(), std::slice::from_ref(&topic)).await;
     let sizes = Sizes::of(&client.admin(), std::slice::from_ref(&topic)).await;
     let partition = |partition: &PartitionDescription| {
         let key = TopicPartition::new(topic.name.as_str(), partition.partition);
@@ -178,8 +177,9 @@ async fn describe(client: &Client, topic: &str) -> Result<Json<Value>, Refusal> 
             "partition": partition.partition,
             "leader": partition.leader.map(|node| node.0),
             "epoch": partition.leader_epoch,
-            "replicas": partition.replicas.iter().map(|node| node.0).collect::<Vec<_>>(),
-            "isr": partition.isr.iter().map(|node| node.0).collect::<Vec<_>>(),
+            "replicas": ids(&partition.replicas),
+            "isr": ids(&partition.isr),
+            "adding": ids(moving.adding(&topic, partition)),
             "start": offsets::of(&sizes.starts, &key).map(Long),
             "end": offsets::of(&sizes.ends, &key).map(Long),
             "bytes": sizes.bytes.get(&key).map(u64::to_string),
@@ -323,6 +323,6 @@ mod tests {
             offline: 1,
             out_of_sync: 2,
         };
-        assert_eq!(row(&topic), expected);
+        assert_eq!(row(&topic, &Moving::default()), expected);
     }
 }

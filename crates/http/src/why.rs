@@ -8,7 +8,8 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use klamm_kafka::Resource;
 use klamm_metadata::access::Operation;
-use klamm_node::why::{ANSWER_ENTRIES_MAX, Unanswered};
+use klamm_node::Node;
+use klamm_node::why::{ANSWER_ENTRIES_MAX, Answer, Unanswered};
 use klamm_types::ErrorCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -75,11 +76,30 @@ pub async fn group(
 pub async fn cluster(State(served): State<Served>, asked: Asked<OfCluster>) -> Response {
     match asked {
         Ok(Query(asked)) => answer(match served.node.get() {
-            Some(node) => node.why_cluster(asked.max.unwrap_or(ANSWER_ENTRIES_MAX)),
+            Some(node) => of_cluster(node, asked.max.unwrap_or(ANSWER_ENTRIES_MAX)),
             None => Err(Unanswered::NotReady),
         }),
         Err(rejection) => malformed(&rejection),
     }
+}
+
+/// The cluster's history, and the brokers that the controller currently avoids.
+#[derive(Serialize)]
+struct ClusterAnswer {
+    #[serde(flatten)]
+    history: Answer,
+    cordoned: Vec<i32>,
+    disk_full: Vec<i32>,
+}
+
+fn of_cluster(node: &Node, max: usize) -> Result<ClusterAnswer, Unanswered> {
+    let image = node.image();
+    let brokers = || image.brokers().keys().copied();
+    Ok(ClusterAnswer {
+        history: node.why_cluster(max)?,
+        cordoned: brokers().filter(|&id| image.is_cordoned(id)).map(|id| id.0).collect(),
+        disk_full: brokers().filter(|&id| image.is_disk_full(id)).map(|id| id.0).collect(),
+    })
 }
 
 /// A topic, perhaps one of its partitions, and how many entries to return.

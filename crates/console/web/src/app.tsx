@@ -6,12 +6,14 @@ import { get } from "./api";
 import { useLoaded } from "./load";
 import { areas as AREAS } from "./navigation.json";
 import { Access } from "./pages/access";
+import { Balancing } from "./pages/balancing";
 import { BrokerPage } from "./pages/broker";
 import { ClusterPage } from "./pages/cluster";
 import { DeadLetters } from "./pages/dead-letters";
 import { Failures } from "./pages/failures";
 import { GroupPage } from "./pages/group";
 import { Groups } from "./pages/groups";
+import { Quotas } from "./pages/quotas";
 import { SchemaPage } from "./pages/schema";
 import { Schemas } from "./pages/schemas";
 import { TopicPage } from "./pages/topic";
@@ -84,6 +86,10 @@ function Page({ path }: { path: string[] }): JSX.Element {
       return name === undefined ? <Groups /> : <GroupPage key={name} id={name} />;
     case "cluster":
       return name === undefined ? <ClusterPage /> : <BrokerPage key={name} id={name} tab={tab ?? "settings"} />;
+    case "balancing":
+      return <Balancing tab={name ?? "plan"} />;
+    case "quotas":
+      return <Quotas />;
     case "schemas":
       if (!session.value?.schemas) {
         return <Empty title="The schema registry is disabled">This node runs with http_schema_registry=false.</Empty>;

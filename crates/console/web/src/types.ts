@@ -38,6 +38,8 @@ export interface Partition {
   epoch: number;
   replicas: number[];
   isr: number[];
+  /** The replicas that a reassignment is adding. Older nodes omit the list. */
+  adding?: number[];
   start: string | null;
   end: string | null;
   bytes: string | null;

@@ -3,7 +3,7 @@
 import type { JSX } from "preact";
 import { useMemo, useRef } from "preact/hooks";
 import { get, query } from "../api";
-import { useLoaded } from "../load";
+import { useLoaded, type Loaded } from "../load";
 import { bytes, compareNames, count, skew } from "../numbers";
 import { DownBadge, downNodes, hasController } from "../parts/outage";
 import { Badge, Facts, Heading } from "../parts/small";
@@ -22,19 +22,22 @@ const TOPICS_MAX = 200;
 const AT_ONCE = 4;
 const ENTRIES_OF_TOPIC = 100;
 
+type ClusterHistory = History & { applied_index: number; cordoned?: number[]; disk_full?: number[] };
+
 export function ClusterPage(): JSX.Element {
+  const history = useLoaded("changes", (signal) => get<ClusterHistory>("why/cluster", signal), REFRESH_MS);
   const loaded = useLoaded("cluster", (signal) => get<Cluster>("api/cluster", signal), REFRESH_MS);
   return (
     <>
       <Heading title="Cluster" />
-      <Show of={loaded}>{(cluster) => <Details cluster={cluster} />}</Show>
+      <Show of={loaded}>{(cluster) => <Details cluster={cluster} history={history.data} />}</Show>
       <h2>History</h2>
-      <Changes />
+      <Changes cluster={history} />
     </>
   );
 }
 
-function Details({ cluster }: { cluster: Cluster }): JSX.Element {
+function Details({ cluster, history }: { cluster: Cluster; history: ClusterHistory | undefined }): JSX.Element {
   const { brokers, quorum } = cluster;
   const up = brokers.map(({ id }) => id).filter((id) => !downNodes.value.includes(id));
   return (
@@ -51,7 +54,7 @@ function Details({ cluster }: { cluster: Cluster }): JSX.Element {
         ]}
       />
       <h2>Nodes</h2>
-      <Table label="Nodes" columns={brokerColumns(brokers)} rows={brokers} keyOf={({ id }) => String(id)} />
+      <Table label="Nodes" columns={brokerColumns(brokers, history)} rows={brokers} keyOf={({ id }) => String(id)} />
       <ClusterRates nodes={up} />
       {quorum && <Quorum of={quorum} />}
     </>
@@ -95,7 +98,7 @@ function Share({ of, among, what }: { of: Broker; among: Broker[]; what: "leader
   );
 }
 
-const brokerColumns = (all: Broker[]): Column<Broker>[] => [
+const brokerColumns = (all: Broker[], history?: ClusterHistory): Column<Broker>[] => [
   {
     id: "id",
     name: "Node",
@@ -112,7 +115,9 @@ const brokerColumns = (all: Broker[]): Column<Broker>[] => [
     width: "22%",
     cell: ({ id, host, port, rack }) => (
       <>
-        {host}:{port} {rack && <span class="faint">{rack}</span>} <DownBadge node={id} />
+        {host}:{port} {rack && <span class="faint">{rack}</span>} <DownBadge node={id} />{" "}
+        {history?.cordoned?.includes(id) && <Badge tone="warning">cordoned</Badge>}{" "}
+        {history?.disk_full?.includes(id) && <Badge tone="bad">disk full</Badge>}
       </>
     ),
   },
@@ -124,9 +129,7 @@ const brokerColumns = (all: Broker[]): Column<Broker>[] => [
 ];
 
 /** The histories of the cluster and of its topics. Those of topics are read again only when metadata have changed. */
-function Changes(): JSX.Element {
-  type Numbered = History & { applied_index: number };
-  const cluster = useLoaded("changes", (signal) => get<Numbered>("why/cluster", signal), REFRESH_MS);
+function Changes({ cluster }: { cluster: Loaded<ClusterHistory> }): JSX.Element {
   const index = cluster.data?.applied_index;
   const loaded = useLoaded(index === undefined ? null : `changes of topics ${index}`, changesOfTopics);
   const topics = useRef(loaded.data);

@@ -87,8 +87,8 @@ const LONG_MS = 1000;
 function sentence({ gapNow, running }: Load, nodes: DevNode[], isWhole: boolean): string {
   if (!isWhole) return "Acknowledged records were lost, duplicated or reordered. Please report this bug, and include the cluster's data directory.";
   if (!running || gapNow <= LONG_MS) return "Every acknowledged record is stored exactly once and in order.";
-  if (nodes.some(({ state }) => state === "full")) {
-    return "Writes are blocked: a node with a full disk refuses records for the partitions that it leads. Producers retry until space is freed.";
+  if (nodes.filter(({ state }) => state === "full").length * 2 >= nodes.length) {
+    return "Writes are blocked: too few nodes have free disk space. Producers retry until space is freed.";
   }
   const areMostWell = nodes.filter(({ state }) => state === "running").length * 2 > nodes.length;
   return `Writes are blocked until ${areMostWell ? "new leaders are elected" : "a majority of the nodes is up"}.`;

@@ -14,6 +14,8 @@ import type { Partition, Topic } from "../types";
 
 const isLeaderless = ({ leader }: Partition): boolean => leader === null || leader < 0;
 
+export const replicationFactor = ({ replicas, adding = [] }: Partition): number => replicas.filter((node) => !adding.includes(node)).length;
+
 export function Partitions({ topic }: { topic: Topic }): JSX.Element {
   const offset = (value: string | null): string => (value === null ? "–" : count(value));
   const columns: Column<Partition>[] = [
@@ -54,11 +56,16 @@ export function Partitions({ topic }: { topic: Topic }): JSX.Element {
 }
 
 /** The nodes with a copy; those that are out of sync stand out. */
-function Replicas({ of: { replicas, isr } }: { of: Partition }): JSX.Element {
+function Replicas({ of: { replicas, isr, adding = [] } }: { of: Partition }): JSX.Element {
+  const describe = (node: number): [string, string] => {
+    if (downNodes.value.includes(node)) return ["behind down", "down"];
+    if (isr.includes(node)) return ["", "in sync"];
+    return adding.includes(node) ? ["adding", "being added"] : ["behind", "out of sync"];
+  };
   return (
     <span class="replicas">
       {replicas.map((node) => {
-        const [look, state] = downNodes.value.includes(node) ? ["behind down", "down"] : isr.includes(node) ? ["", "in sync"] : ["behind", "out of sync"];
+        const [look, state] = describe(node);
         return (
           <span key={node} class={look} title={`Node ${node} is ${state}`}>
             {node}

@@ -8,7 +8,7 @@ import { compareNames } from "../numbers";
 import { changeColumn } from "../parts/changes";
 import { FormDialog, type Done } from "../parts/dialog";
 import { Field } from "../parts/field";
-import { Badge, Filter } from "../parts/small";
+import { Badge, Filter, Select } from "../parts/small";
 import { Empty, Show } from "../parts/state";
 import { Table, type Column } from "../parts/table";
 import { tell } from "../state";
@@ -17,7 +17,7 @@ import type { Setting } from "../types";
 interface Props {
   /** Where the settings are read and changed. */
   address: string;
-  /** Where they are changed instead, for all nodes. */
+  /** Where they are changed for all nodes. */
   sharedAt?: string;
 }
 
@@ -25,7 +25,6 @@ export function Settings({ address, sharedAt }: Props): JSX.Element {
   const loaded = useLoaded(address, (signal) => get<{ settings: Setting[] }>(address, signal));
   const [filter, setFilter] = useState("");
   const [edited, setEdited] = useState<Setting>();
-  const target = { address: sharedAt ?? address, isShared: sharedAt !== undefined };
   const close = (): void => setEdited(undefined);
   return (
     <>
@@ -33,7 +32,7 @@ export function Settings({ address, sharedAt }: Props): JSX.Element {
         <Filter label="Filter settings" value={filter} onChange={setFilter} />
       </div>
       <Show of={loaded}>{({ settings }) => <List settings={settings} filter={filter} onEdit={setEdited} />}</Show>
-      {edited && <EditSetting {...target} setting={edited} onClose={close} onDone={loaded.reload} />}
+      {edited && <EditSetting address={address} sharedAt={sharedAt} setting={edited} onClose={close} onDone={loaded.reload} />}
     </>
   );
 }
@@ -68,7 +67,7 @@ function List({ settings, filter, onEdit }: ListProps): JSX.Element {
       name: "Value",
       cell: ({ value, isDefault, sensitive }) => (
         <>
-          <span class={isDefault ? "value" : "value changed"}>{sensitive || value === null ? "hidden" : value || "(empty)"}</span>
+          <span class={isDefault ? "value" : "value changed"}>{sensitive ? "hidden" : value === null ? "(not set)" : value || "(empty)"}</span>
           {!isDefault && <Badge tone="plain">changed</Badge>}
         </>
       ),
@@ -80,23 +79,24 @@ function List({ settings, filter, onEdit }: ListProps): JSX.Element {
 
 interface EditProps extends Done {
   address: string;
-  isShared: boolean;
+  sharedAt: string | undefined;
   setting: Setting;
 }
 
-function EditSetting({ address, isShared, setting, onClose, onDone }: EditProps): JSX.Element {
+function EditSetting({ address, sharedAt, setting, onClose, onDone }: EditProps): JSX.Element {
   const { name, description, isDefault } = setting;
   const [value, setValue] = useState(setting.value ?? "");
   const [isReset, setReset] = useState(false);
+  const [target, setTarget] = useState(setting.source === "broker" || name === "cordoned.log.dirs" ? address : (sharedAt ?? address));
   const save = async (): Promise<void> => {
-    await send("PATCH", address, isReset ? { set: {}, reset: [name] } : { set: { [name]: value }, reset: [] });
+    await send("PATCH", target, isReset ? { set: {}, reset: [name] } : { set: { [name]: value }, reset: [] });
     tell(isReset ? `${name} has been reset to its default.` : `${name} is now ${value}.`);
     onDone();
   };
   return (
     <FormDialog title={name} action="Save" onSubmit={save} onClose={onClose}>
       {description && <p>{description}</p>}
-      {isShared && <p>The change applies to all nodes.</p>}
+      {sharedAt && <Select isField label="Apply to" value={target} of={[[sharedAt, "All nodes"], [address, "This node only"]]} onChange={setTarget} />}
       <Field label="Value" autoFocus disabled={isReset} value={value} onChange={setValue} />
       {!isDefault && (
         <label class="check">

@@ -12,6 +12,7 @@ import { go } from "../route";
 import { readSettings } from "../settings";
 import { tell } from "../state";
 import type { Setting, Topic } from "../types";
+import { replicationFactor } from "./partitions";
 
 /** A topic as somebody types it. What is empty has the cluster's default. */
 interface Plan {
@@ -26,7 +27,7 @@ const NO_PLAN: Plan = { name: "", partitions: "", replicas: "", settings: "" };
 async function planOf({ name, partitions }: Topic, signal?: AbortSignal): Promise<Plan> {
   const { settings } = await get<{ settings: Setting[] }>(path`api/topics/${name}/settings`, signal);
   const own = settings.filter(({ isDefault }) => !isDefault).map(({ name, value }) => `${name}=${value ?? ""}`);
-  const replicas = String(partitions[0]?.replicas.length ?? "");
+  const replicas = String(partitions[0] ? replicationFactor(partitions[0]) : "");
   return { name, partitions: String(partitions.length), replicas, settings: own.join("\n") };
 }
 

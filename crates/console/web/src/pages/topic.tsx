@@ -17,7 +17,7 @@ import type { GroupRow, History, Topic } from "../types";
 import { Rules } from "./access";
 import { Lag, State } from "./groups";
 import { Messages } from "./messages";
-import { AddPartitions, DeleteRecords, Partitions } from "./partitions";
+import { AddPartitions, DeleteRecords, Partitions, replicationFactor } from "./partitions";
 import { Settings } from "./settings";
 import { Statistics } from "./statistics";
 import { CopyTopic, RecreateTopic } from "./topic-changes";
@@ -103,7 +103,8 @@ function Summary({ topic }: { topic: Topic | undefined }): JSX.Element {
   const starts = sum(topic.partitions.map(({ start }) => start));
   const size = sum(topic.partitions.map((partition) => partition.bytes));
   const offline = topic.partitions.filter(({ leader }) => leader === null).length;
-  const outOfSync = topic.partitions.filter(({ isr, replicas }) => isr.length < replicas.length).length;
+  const moving = topic.partitions.filter(({ adding = [] }) => adding.length > 0).length;
+  const outOfSync = topic.partitions.filter((partition) => partition.isr.length < replicationFactor(partition)).length;
   return (
     <p class="summary">
       {topic.internal && <Badge tone="plain">internal</Badge>}
@@ -111,6 +112,7 @@ function Summary({ topic }: { topic: Topic | undefined }): JSX.Element {
       <span>about {plural(String(BigInt(ends) - BigInt(starts)), "record")}</span>
       <span>{bytes(size)}</span>
       {rate !== null && <span>{count(Math.round(rate))} records/s</span>}
+      {moving > 0 && <Badge tone="plain">{count(moving)} moving</Badge>}
       <Health of={{ offline, outOfSync }} />
     </p>
   );

@@ -29,5 +29,5 @@ export function changeColumn<Row>(name: string, told: (row: Row) => string | nul
     );
   };
   const width = `${Math.ceil(name.length / 2) + 4}em`;
-  return mayChange.value ? [{ id: "change", name: <span class="hidden">Change</span>, isNumber: true, width, cell }] : [];
+  return mayChange.value ? [{ id: name, name: <span class="hidden">Change</span>, isNumber: true, width, cell }] : [];
 }
