@@ -58,6 +58,8 @@ decided! {
     CreatePartitions: CreatePartitionsRequest, CreatePartitionsReply;
     IncrementalAlterConfigs: IncrementalAlterConfigsRequest, IncrementalAlterConfigsReply;
     ElectLeaders: ElectLeadersRequest, ElectLeadersReply;
+    AlterReassignments: AlterReassignmentsRequest, AlterReassignmentsReply;
+    UnregisterBroker: UnregisterBrokerRequest, UnregisterBrokerReply;
     OperatorElect: OperatorElectRequest, OperatorElectReply;
     UpdateFeatures: UpdateFeaturesRequest, UpdateFeaturesReply;
     AlterUserScramCredentials: AlterUserScramCredentialsRequest, AlterUserScramCredentialsReply;
@@ -101,6 +103,7 @@ fn check_entries(image: &Image, request: &controller_request::Request) -> Result
         Request::CreatePartitions(request) => (request.topics.len(), image.topics().len()),
         Request::DeleteTopics(request) => (request.topics.len(), image.topics().len()),
         Request::ElectLeaders(request) => (request.partitions.len(), partitions()),
+        Request::AlterReassignments(request) => (request.partitions.len(), partitions()),
         Request::OperatorElect(request) => (request.elections.len(), partitions()),
         _ => return Ok(()),
     };

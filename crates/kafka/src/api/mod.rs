@@ -23,6 +23,7 @@ pub(crate) mod offsets;
 pub(crate) mod produce;
 pub(crate) mod quorum;
 pub(crate) mod quotas;
+pub(crate) mod reassignments;
 pub(crate) mod replicas;
 pub(crate) mod sasl;
 pub(crate) mod topic_changes;

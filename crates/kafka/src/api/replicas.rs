@@ -1,14 +1,18 @@
-//! DescribeLogDirs (35): this broker's data directory and the sizes of the replicas in it. ListPartitionReassignments
-//! (46): replicas that move between brokers.
+//! DescribeLogDirs (35): this broker's data directory and the sizes of the replicas in it. AlterReplicaLogDirs (34):
+//! a node has one data directory, so there is only a path to check.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
+use klamm_metadata::Image;
 use klamm_metadata::access::Operation;
+use klamm_types::{ErrorCode, NodeId, PartitionId};
+use klamm_wire::alter_replica_log_dirs_response::{AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult};
 use klamm_wire::describe_log_dirs_request::DescribeLogDirsRequest;
 use klamm_wire::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use klamm_wire::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
+use klamm_wire::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
 
 use crate::access::Resource;
 use crate::context::Client;
@@ -58,6 +62,7 @@ pub(crate) async fn describe_directory(client: &Client, request: &Request) -> An
             topics: topics.collect(),
             total_bytes: in_bytes(directory.total_bytes),
             usable_bytes: in_bytes(directory.usable_bytes),
+            is_cordoned: image.is_cordoned(client.local_node().node_id()),
             ..Default::default()
         }],
         ..Default::default()
@@ -76,9 +81,44 @@ fn wanted<'a>(asked: &DescribeLogDirsRequest<'a>) -> Option<BTreeSet<(&'a str, i
     Some(partitions.collect())
 }
 
-/// Klamm does not move replicas, so the list is empty, whoever asks. Tools request it when they describe a topic.
-pub(crate) fn list_moves(request: &Request) -> Answer {
+pub(crate) fn alter_directories(client: &Client, request: &Request) -> Answer {
     let body = request.body();
-    let _: ListPartitionReassignmentsRequest<'_> = request.decode(&body)?;
-    request.answer(&ListPartitionReassignmentsResponse::default())
+    let asked: AlterReplicaLogDirsRequest<'_> = request.decode(&body)?;
+    let named = asked.dirs.iter().flat_map(|directory| &directory.topics);
+    check_partitions(named.map(|topic| (topic.name, topic.partitions.len())))?;
+    let permitted = client.access().check(Operation::Alter, Resource::Cluster);
+    let (image, node) = (client.image(), client.local_node());
+    let own = node.data_directory();
+    let mut results = Vec::new();
+    for directory in &asked.dirs {
+        let is_own = Path::new(directory.path) == Path::new(&own);
+        let found = permitted.and(is_own.then_some(()).ok_or(ErrorCode::LogDirNotFound));
+        for topic in &directory.topics {
+            let partitions = topic.partitions.iter().map(|&number| {
+                let hosted = found.and_then(|()| check_hosted(&image, node.node_id(), topic.name, PartitionId(number)));
+                AlterReplicaLogDirPartitionResult {
+                    partition_index: number,
+                    error_code: hosted.err().map_or(0, |code| code.code()),
+                }
+            });
+            results.push(AlterReplicaLogDirTopicResult {
+                topic_name: topic.name,
+                partitions: partitions.collect(),
+            });
+        }
+    }
+    request.answer(&AlterReplicaLogDirsResponse {
+        results,
+        ..Default::default()
+    })
+}
+
+/// Kafka's tool retries after REPLICA_NOT_AVAILABLE until a reassignment has brought the replica to this broker.
+fn check_hosted(image: &Image, node: NodeId, topic: &str, partition: PartitionId) -> Result<(), ErrorCode> {
+    match image.topic_by_name(topic).and_then(|topic| topic.partition(partition)) {
+        None => Err(ErrorCode::UnknownTopicOrPartition),
+        Some(state) if state.replicas.contains(&node) => Ok(()),
+        Some(_) if image.is_cordoned(node) => Err(ErrorCode::InvalidReplicaAssignment),
+        Some(_) => Err(ErrorCode::ReplicaNotAvailable),
+    }
 }

@@ -1,6 +1,7 @@
 //! What a request has changed, from the request and its response. No I/O.
 
 mod quotas;
+mod replicas;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -11,9 +12,9 @@ use klamm_types::{ErrorCode, Uuid};
 use klamm_wire::{
     AddRaftVoterRequest, AlterConfigsRequest, AlterUserScramCredentialsRequest, ApiKey, CreateAclsRequest,
     CreatePartitionsRequest, CreateTopicsRequest, Decode, DecodeError, DeleteAclsRequest, DeleteGroupsRequest,
-    DeleteRecordsRequest, DeleteTopicsRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest, LeaveGroupRequest,
-    OffsetCommitRequest, OffsetDeleteRequest, Reader, RemoveRaftVoterRequest, Request, UpdateFeaturesRequest,
-    WriteTxnMarkersRequest, read_response_header,
+    DeleteRecordsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest, LeaveGroupRequest, OffsetCommitRequest,
+    OffsetDeleteRequest, Reader, RemoveRaftVoterRequest, Request, UpdateFeaturesRequest, WriteTxnMarkersRequest,
+    read_response_header,
 };
 
 use crate::api::alter_configs::{BROKER, BROKER_LOGGER, GROUP, TOPIC};
@@ -59,7 +60,9 @@ pub(super) fn reader(key: ApiKey) -> Option<fn(&Exchange) -> Changes> {
         ApiKey::DeleteRecords => delete_records,
         ApiKey::AlterConfigs => replace_settings,
         ApiKey::IncrementalAlterConfigs => change_settings,
-        ApiKey::ElectLeaders => elect_leaders,
+        ApiKey::ElectLeaders => replicas::elect_leaders,
+        ApiKey::AlterPartitionReassignments => replicas::reassign,
+        ApiKey::UnregisterBroker => replicas::unregister_broker,
         ApiKey::WriteTxnMarkers => end_transactions,
         ApiKey::DeleteGroups => delete_groups,
         ApiKey::LeaveGroup => remove_members,
@@ -285,21 +288,6 @@ fn change_settings(exchange: &Exchange) -> Changes {
         change.with(set).after(result.error_code)
     });
     Ok(changed.collect())
-}
-
-fn elect_leaders(exchange: &Exchange) -> Changes {
-    let asked: ElectLeadersRequest<'_> = exchange.asked()?;
-    let answered = exchange.answered::<ElectLeadersRequest<'_>>()?;
-    let action = match asked.election_type {
-        0 => "elect preferred leaders",
-        _ => "elect any leaders",
-    };
-    let elected = answered.replica_election_results.iter().filter_map(|one| {
-        let partitions = one.partition_result.iter();
-        let partitions = partitions.map(|partition| (partition.error_code, partition.partition_id.to_string()));
-        Change::new(action, topic(one.topic)).of_parts(partitions)
-    });
-    Ok(elected.collect())
 }
 
 fn end_transactions(exchange: &Exchange) -> Changes {

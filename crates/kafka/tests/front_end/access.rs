@@ -33,7 +33,6 @@ const OPEN: &[ApiKey] = &[
     ApiKey::DescribeCluster,
     ApiKey::ListGroups,
     ApiKey::ListTransactions,
-    ApiKey::ListPartitionReassignments,
 ];
 
 const ON: AccessSettings = AccessSettings {

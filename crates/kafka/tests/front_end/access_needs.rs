@@ -12,6 +12,7 @@ use klamm_metadata::access::Operation::{self, *};
 use klamm_metadata::access::ResourceType::{self, *};
 use klamm_types::ErrorCode;
 use klamm_wire::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use klamm_wire::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use klamm_wire::create_partitions_request::CreatePartitionsTopic;
 use klamm_wire::create_topics_request::CreatableTopic;
 use klamm_wire::delete_records_request::DeleteRecordsTopic;
@@ -270,12 +271,20 @@ fn of_transactions() -> Vec<Case> {
 
 #[allow(clippy::needless_update)]
 fn of_the_cluster() -> Vec<Case> {
+    let topics = vec![AlterReplicaLogDirTopic {
+        name: "t",
+        partitions: vec![0],
+    }];
     let elected = TopicPartitions {
         topic: "t",
         partitions: vec![0],
     };
     cases! {
         ElectLeadersRequest { topic_partitions: Some(vec![elected]) } 2 needs Alter Cluster;
+        AlterPartitionReassignmentsRequest { topics: vec![] } 1 needs Alter Cluster;
+        ListPartitionReassignmentsRequest { topics: None } 0 needs Describe Cluster;
+        AlterReplicaLogDirsRequest { dirs: vec![AlterReplicaLogDir { path: "/", topics }] } 2 needs Alter Cluster;
+        UnregisterBrokerRequest { broker_id: 1 } 0 needs Alter Cluster;
         UpdateFeaturesRequest { feature_updates: vec![] } 2 needs Alter Cluster;
         AddRaftVoterRequest { voter_id: 1 } 0 needs Alter Cluster;
         RemoveRaftVoterRequest { voter_id: 1 } 0 needs Alter Cluster;

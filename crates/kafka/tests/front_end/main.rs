@@ -29,6 +29,7 @@ mod offsets;
 mod produce;
 mod quorum;
 mod quotas;
+mod reassignments;
 mod topic_changes;
 mod topic_partitions;
 mod transactions;

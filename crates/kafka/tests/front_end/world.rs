@@ -154,6 +154,33 @@ impl World {
         }));
     }
 
+    /// Starts a move to brokers that have no replica yet.
+    pub fn start_move(&mut self, partition: TopicPartition, target: &[i32]) {
+        let state = self.image.partition(partition.topic, partition.partition).unwrap();
+        let (mut leadership, mut assignment) = (state.to_leadership(), state.to_assignment());
+        leadership.partition_epoch += 1;
+        assignment.original.clone_from(&assignment.replicas);
+        assignment.replicas = [target, &assignment.original].concat();
+        assignment.target = target.to_vec();
+        self.apply(Record::PartitionChange(PartitionChange {
+            topic_id: id_bytes(partition.topic.as_bytes()),
+            partition: partition.partition.0,
+            leadership: Some(leadership),
+            directories: vec![id_bytes(&ANY_DIRECTORY.to_be_bytes()); assignment.replicas.len()],
+            assignment: Some(assignment),
+            ..Default::default()
+        }));
+    }
+
+    pub fn cordon(&mut self, broker: i32) {
+        self.apply(Record::Config(Config {
+            resource_type: 4,
+            resource_name: broker.to_string(),
+            name: "cordoned.log.dirs".to_owned(),
+            value: Some("*".to_owned()),
+        }));
+    }
+
     /// An access rule for clients that don't log in.
     pub fn rule(&mut self, permission: Permission, operation: Operation, resource: (ResourceType, &str)) -> AccessRule {
         let rule = AccessRule {
