@@ -170,14 +170,14 @@ pub(super) fn not_in_sync(seen: &Seen) -> Option<String> {
     }
 }
 
-/// The state of the replicas on `me`.
+/// The state of the replicas on `me`. A replica that a move is still adding does not count as behind.
 pub(super) fn replicas(image: &Image, me: NodeId) -> Replicas {
     let (mut behind, mut mine, mut more) = (BTreeSet::new(), None, 0);
     for (topic, partition, state) in image.partitions() {
         if state.leader.is_none() {
             continue;
         }
-        for &replica in state.replicas.iter().filter(|replica| !state.isr.contains(replica)) {
+        for &replica in state.original().iter().filter(|replica| !state.isr.contains(replica)) {
             behind.insert(replica);
             match &mine {
                 _ if replica != me => {}

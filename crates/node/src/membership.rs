@@ -9,7 +9,7 @@
 //! A session that ends without a goodbye looks like the death of this process. So it is dropped only when the process
 //! dies, or when the stream has failed already.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -91,9 +91,12 @@ impl Membership {
                     }
                 }
             }
-            // The first registration reported this damage. Damage found since then was reported separately.
-            self.registration.damaged.clear();
-            renew(&mut self.registration.replica_logs, &self.partitions.statuses().await);
+            let statuses = self.partitions.statuses().await;
+            // Open replicas report their own damage. A log that could not be opened has no status, and is still damaged.
+            let open: BTreeSet<_> = statuses.iter().map(place_of).collect();
+            let damaged = &mut self.registration.damaged;
+            damaged.retain(|replica| !open.contains(&(replica.topic_id.clone(), replica.partition)));
+            renew(&mut self.registration.replica_logs, &statuses);
         }
     }
 
@@ -236,17 +239,22 @@ impl Membership {
     }
 }
 
+fn place_of(status: &PartitionStatus) -> (Bytes, i32) {
+    (
+        id_bytes(status.partition.topic.as_bytes()),
+        status.partition.partition.0,
+    )
+}
+
 /// Updates the log ends for another registration: they are the current ones, not those at the start of the process.
+/// Logs that have since moved away or been deleted are left out.
 fn renew(logs: &mut Vec<ReplicaLog>, statuses: &[PartitionStatus]) {
     let mut known: BTreeMap<(Bytes, i32), ReplicaLog> = logs
         .drain(..)
         .map(|log| ((log.topic_id.clone(), log.partition), log))
         .collect();
     for status in statuses {
-        let place = (
-            id_bytes(status.partition.topic.as_bytes()),
-            status.partition.partition.0,
-        );
+        let place = place_of(status);
         // The log end of a stopped replica is unknown, so its earlier report stays.
         if status.role == PartitionRole::Stopped {
             continue;
@@ -264,7 +272,7 @@ fn renew(logs: &mut Vec<ReplicaLog>, statuses: &[PartitionStatus]) {
         };
         known.insert(place, log);
     }
-    logs.extend(known.into_values());
+    logs.extend(statuses.iter().filter_map(|status| known.remove(&place_of(status))));
 }
 
 #[cfg(test)]
@@ -303,12 +311,7 @@ mod tests {
             now(4, PartitionRole::Follower, 6, 7),
         ];
         renew(&mut logs, &statuses);
-        let expected = [
-            log(1, (3, 2, 90)),
-            log(2, (3, 3, 10)),
-            log(3, (1, 1, 5)),
-            log(4, (6, 6, 7)),
-        ];
+        let expected = [log(1, (3, 2, 90)), log(2, (3, 3, 10)), log(4, (6, 6, 7))];
         assert_eq!(logs, expected);
     }
 }

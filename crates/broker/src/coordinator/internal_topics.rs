@@ -64,10 +64,11 @@ impl InternalTopics {
         if registered < awaited && self.started.elapsed() < OTHERS_AWAITED {
             return;
         }
-        let factor = wanted.min(registered).max(1);
+        let available = image.brokers().keys().filter(|&&id| !image.is_cordoned(id)).count();
+        let factor = wanted.min(available).max(1);
         if factor < wanted {
             tracing::info!(
-                "{name} is created with replication factor {factor} instead of {wanted}: there are {registered} brokers"
+                "{name} is created with replication factor {factor} instead of {wanted}: {available} brokers are usable"
             );
         }
         self.create(CreatableTopic {
@@ -90,7 +91,7 @@ impl InternalTopics {
             .zip(&offsets.partitions)
             .map(|(partition, state)| ReplicaAssignment {
                 partition,
-                replicas: state.replicas.iter().map(|node| node.0).collect(),
+                replicas: state.original().iter().map(|node| node.0).collect(),
             });
         self.create(CreatableTopic {
             name: HISTORY_TOPIC.to_owned(),

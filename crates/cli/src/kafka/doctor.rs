@@ -16,6 +16,7 @@ use serde::Serialize;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
+use super::moves::Moves;
 use super::{client_config, connect, security};
 use crate::addresses::is_container_network;
 use crate::failure::Failure;
@@ -224,6 +225,7 @@ async fn check_partitions(admin: &Admin) -> Finding {
         Ok(topics) => topics,
         Err(error) => return Finding::wrong(Level::Bad, "topics", format!("cannot be listed: {error}"), "try again"),
     };
+    let moves = Moves::fetch(admin).await.unwrap_or_default();
     let (mut partitions, mut leaderless, mut short) = (0, 0, 0);
     for topic in topics {
         let Ok(topic) = admin.describe_topic(&topic.name).await else {
@@ -232,7 +234,7 @@ async fn check_partitions(admin: &Admin) -> Finding {
         for partition in topic.partitions {
             partitions += 1;
             leaderless += usize::from(partition.leader.is_none());
-            short += usize::from(partition.isr.len() < partition.replicas.len());
+            short += usize::from(moves.is_under_replicated(&topic.name, &partition));
         }
     }
     let text = format!("{partitions} partitions, {leaderless} without leader, {short} under-replicated");

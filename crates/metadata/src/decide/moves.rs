@@ -17,7 +17,7 @@ use klamm_metadata_records::requests::{
     AlterReassignmentsReply, AlterReassignmentsRequest, PartitionReassignment, PartitionResult,
 };
 use klamm_types::planted::{Bug, is_planted};
-use klamm_types::{ErrorCode, NodeId, TopicPartition};
+use klamm_types::{ErrorCode, NodeId, TopicId, TopicPartition};
 
 use super::elections::result;
 use super::leadership::{Draft, read_partition};
@@ -113,6 +113,23 @@ pub(crate) fn start_move(
     check_level(overlay.image())?;
     let named = Subject::find(overlay.image(), key)?;
     check_replicas(overlay.image(), target, &named.state.replicas)?;
+    set_target(overlay, key, target, evidence);
+    Ok(())
+}
+
+/// Gives a new group history topic the leaders and the moves that `__consumer_offsets` has by now.
+pub(super) fn join_offsets(overlay: &mut Overlay, history: TopicId) {
+    for key in overlay.partitions_where(|topic, _| topic.id == history) {
+        let image = overlay.image();
+        let offsets = image.companion(key).and_then(|key| Subject::find(image, key).ok());
+        match offsets.filter(|_| image.has_operations()) {
+            Some(offsets) => set_target(overlay, key, offsets.state.target(), "the group's offsets have moved"),
+            None => overlay.follow_up(key),
+        }
+    }
+}
+
+fn set_target(overlay: &mut Overlay, key: TopicPartition, target: &[NodeId], evidence: &str) {
     for subject in Subject::with_companion(overlay.image(), key) {
         if subject.state.target() == target {
             continue;
@@ -132,7 +149,6 @@ pub(crate) fn start_move(
         subject.assign(overlay, replicas, Some(lists), Why::new(Cause::MoveStarted, evidence));
     }
     overlay.follow_up(key);
-    Ok(())
 }
 
 /// Restores the replicas that the partition had before its move.

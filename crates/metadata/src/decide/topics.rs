@@ -17,9 +17,12 @@ use klamm_metadata_records::requests::{
 use klamm_metadata_records::{id_bytes, node_ids, uuid};
 use klamm_types::{ErrorCode, NodeId, TopicId, TopicNameError, Uuid, names_collide, validate_topic_name};
 
+use super::moves::join_offsets;
 use super::overlay::{Overlay, Refusal, Why, error_fields, repeated};
 use super::placement::{Wanted, check_assignment, new_partition, place};
-use crate::config::{SCHEMAS_TOPIC, SettingError, check_topic_setting, check_topic_settings};
+use crate::config::{
+    HISTORY_TOPIC, OFFSETS_TOPIC, SCHEMAS_TOPIC, SettingError, check_topic_setting, check_topic_settings,
+};
 use crate::image::{Image, PartitionState, Resource, config_message, partition_message};
 use room::Room;
 
@@ -105,6 +108,9 @@ fn create(overlay: &mut Overlay, asked: &CreatableTopic, room: &mut Room) -> Res
     for (replicas, number) in assignments.into_iter().zip(0..) {
         let state = new_partition(overlay, replicas);
         write_partition(overlay, id, number, &state);
+    }
+    if asked.name == HISTORY_TOPIC {
+        join_offsets(overlay, id);
     }
     Ok(id)
 }
@@ -224,13 +230,13 @@ fn read_assignments(image: &Image, asked: &CreatableTopic) -> Result<Vec<Vec<Nod
     let mut assignments: Vec<Vec<NodeId>> = Vec::with_capacity(by_number.len());
     for assignment in by_number.values() {
         let replicas = node_ids(&assignment.replicas);
-        check_assignment(
-            image,
-            assignment.partition,
-            &replicas,
-            assignments.first().map(Vec::len),
-            &[],
-        )?;
+        let offsets = image
+            .topic_by_name(OFFSETS_TOPIC)
+            .filter(|_| asked.name == HISTORY_TOPIC);
+        let companion = offsets.and_then(|topic| topic.partitions.get(assignments.len()));
+        let exempt = companion.map_or(&[][..], |state| &state.replicas);
+        let expected = assignments.first().map(Vec::len).filter(|_| companion.is_none());
+        check_assignment(image, assignment.partition, &replicas, expected, exempt)?;
         assignments.push(replicas);
     }
     Ok(assignments)

@@ -122,7 +122,12 @@ async fn create_topic(client: &Client) -> Result<(), AdminError> {
         other => return other.map(|_| ()),
     }
     let like = admin.describe_topic(LIKE).await?;
-    let replicas = like.partitions.iter().map(|partition| partition.replicas.len()).max();
+    let moves = admin.list_partition_reassignments().await.unwrap_or_default();
+    let factors = like.partitions.iter().map(|partition| {
+        let moving = moves.get(&klamm_client::TopicPartition::new(LIKE, partition.partition));
+        moving.map_or(partition.replicas.len(), |moving| moving.target().len())
+    });
+    let replicas = factors.max();
     let replicas = i16::try_from(replicas.unwrap_or(1)).unwrap_or(1);
     let topic = NewTopic::new(TOPIC).partitions(1).replication_factor(replicas);
     match admin.create_topic(topic.config("cleanup.policy", "compact")).await {

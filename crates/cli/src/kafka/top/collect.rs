@@ -17,6 +17,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 use super::sample::{Broker, Disk, Figures, Group, Partition, Sample, State, Topic};
+use crate::kafka::moves::Moves;
 use crate::why::at_http_port;
 use klamm_http_client as http;
 
@@ -80,6 +81,7 @@ impl Collector {
         self.client.refresh();
         let (cluster, quorum) = join(self.admin.describe_cluster(), answer(self.admin.describe_quorum())).await;
         let (cluster, topics) = (cluster?, self.admin.describe_all_topics().await?);
+        let moves = answer(Moves::fetch(&self.admin)).await.unwrap_or_default();
         let figures = self.figures(&cluster).await;
         let at = self.started.elapsed();
         let leaders = by_leader(&topics);
@@ -116,7 +118,10 @@ impl Collector {
             groups.extend(answers.groups);
         }
         self.learn_min_in_sync(&topics).await;
-        sample.topics = topics.iter().map(|topic| self.of_topic(topic, &ends, &sizes)).collect();
+        sample.topics = topics
+            .iter()
+            .map(|topic| self.of_topic(topic, &moves, &ends, &sizes))
+            .collect();
         add_unlisted(&mut sample);
         self.look_at_groups(&mut sample, groups).await;
         Ok(sample)
@@ -179,6 +184,7 @@ impl Collector {
     fn of_topic(
         &self,
         topic: &TopicDescription,
+        moves: &Moves,
         ends: &BTreeMap<TopicPartition, i64>,
         sizes: &BTreeMap<(NodeId, TopicPartition), u64>,
     ) -> Topic {
@@ -190,6 +196,7 @@ impl Collector {
                 number: partition.partition,
                 leader: partition.leader.map(|node| node.0),
                 replicas: ids(&partition.replicas),
+                adding: partition.replicas.len() - moves.replication_factor(&topic.name, partition),
                 in_sync: ids(&partition.isr),
                 end,
                 size_bytes: partition.leader.and_then(|leader| sizes.get(&(leader, key)).copied()),

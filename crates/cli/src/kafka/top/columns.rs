@@ -110,15 +110,15 @@ fn leader(row: &Partition) -> Cell {
 
 /// The in-sync replicas, and how many are missing.
 fn isr(row: &Partition) -> Cell {
-    let (replicas, isr) = (&row.state.replicas, &row.state.in_sync);
+    let (factor, isr) = (row.state.replication_factor(), &row.state.in_sync);
     let ids: Vec<String> = isr.iter().map(ToString::to_string).collect();
-    let missing = replicas.len().saturating_sub(isr.len());
+    let missing = factor.saturating_sub(isr.len());
     let mark = if row.under_min_isr { "!" } else { "" };
     let text = match missing {
         0 => format!("{}{mark}", ids.join(",")),
         _ => format!("{} -{missing}{mark}", ids.join(",")),
     };
-    Cell::new(text, Order::Number(replicas.len() as f64 - isr.len() as f64))
+    Cell::new(text, Order::Number(factor as f64 - isr.len() as f64))
 }
 
 /// The free space. Full disks come first.

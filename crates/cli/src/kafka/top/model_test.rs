@@ -10,6 +10,7 @@ pub fn partition(number: i32, leader: Option<i32>, in_sync: &[i32], end: i64) ->
         number,
         leader,
         replicas: vec![1, 2],
+        adding: 0,
         in_sync: in_sync.to_vec(),
         end: leader.map(|_| end),
         size_bytes: leader.map(|_| u64::try_from(end).unwrap() * 10),

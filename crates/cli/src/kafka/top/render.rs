@@ -229,6 +229,7 @@ mod tests {
                 number: 7,
                 leader: Some(1),
                 replicas: vec![1, 2, 3],
+                adding: 0,
                 in_sync: vec![1],
                 end: Some(1000),
                 size_bytes: None,

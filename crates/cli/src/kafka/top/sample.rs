@@ -84,6 +84,9 @@ pub struct Partition {
     pub number: i32,
     pub leader: Option<i32>,
     pub replicas: Vec<i32>,
+    /// How many of the replicas a move is adding.
+    #[serde(skip)]
+    pub adding: usize,
     #[serde(rename = "isr")]
     pub in_sync: Vec<i32>,
     /// The high watermark.
@@ -94,7 +97,11 @@ pub struct Partition {
 
 impl Partition {
     pub fn is_under_replicated(&self) -> bool {
-        self.in_sync.len() < self.replicas.len()
+        self.in_sync.len() < self.replication_factor()
+    }
+
+    pub fn replication_factor(&self) -> usize {
+        self.replicas.len() - self.adding
     }
 }
 
