@@ -21,7 +21,7 @@ use klamm_types::{DirectoryId, LeaderEpoch, NodeId, PartitionId, TopicId, TopicP
 
 use super::moves::finish_if_ready;
 use super::overlay::{Overlay, Why};
-use super::recover::awaits_moved_logs;
+use super::recover::{awaits_moved_logs, has_missing_logs};
 use crate::image::{Image, LastKnown, LogEnd, PartitionState, Reassignment, Topic, directory_bytes};
 
 /// How many former replicas a partition remembers from earlier moves. A forgotten broker keeps its log as a stray.
@@ -262,6 +262,10 @@ impl Draft {
         let furthest = furthest_log(new, |_| true).filter(|_| new.isr.is_empty() && new.elr.is_empty());
         if let Some(leader) = furthest.filter(|&leader| image.may_lead(leader)) {
             return Elected::WithLoss(leader, Cause::LastKnownElection);
+        }
+        // The holder of a moved log has just registered, and is about to be unfenced.
+        if furthest.is_some_and(|leader| new.is_adding(leader)) && has_missing_logs(new) {
+            return Elected::Clean(None);
         }
         if image.allows_unclean_election(&topic.name) || is_planted(Bug::ElectUncleanUnasked) {
             // A replica with a known log end goes before one without. A replica whose log does not count (damaged, new,

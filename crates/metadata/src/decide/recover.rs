@@ -111,3 +111,8 @@ pub(super) fn awaits_moved_logs(state: &PartitionState) -> bool {
     let has_moved = ends.any(|end| end == LogEnd::DELETED) || (missing > 0 && state.is_moving());
     has_moved && state.last_known_elr.len() - missing < state.replication_factor().min(state.target().len())
 }
+
+pub(super) fn has_missing_logs(state: &PartitionState) -> bool {
+    let mut ends = state.last_known_elr.iter().filter_map(|known| known.log_end);
+    ends.any(LogEnd::is_missing)
+}

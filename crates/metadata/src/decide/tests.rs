@@ -5,6 +5,7 @@
 mod access;
 mod configs;
 mod create_topics;
+mod moves;
 mod quotas;
 mod registration;
 pub(crate) mod script;
@@ -17,6 +18,7 @@ use klamm_metadata_records::metadata::Cause;
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_types::{NodeId, PartitionId, TopicId};
 use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
 use self::script::{World, check_scripts, directory_id};
@@ -73,7 +75,7 @@ fn command(random: &mut StdRng, image: &Image) -> String {
         .collect();
     let (place, state) = &places[random.random_range(0..places.len())];
     let fenced = image.broker(NodeId(broker)).is_none_or(|state| state.fenced);
-    match random.random_range(0..20) {
+    match random.random_range(0..25) {
         0..=3 => format!("fence {broker}").replace("fence", if fenced { "unfence" } else { "fence" }),
         4 => {
             let log = format!("log={place}:{}:{}", state.leader_epoch, random.random_range(0..100));
@@ -96,6 +98,14 @@ fn command(random: &mut StdRng, image: &Image) -> String {
             let (topic, _) = place.rsplit_once('-').expect("a place");
             format!("set {topic} min.insync.replicas={}", random.random_range(1..4))
         }
+        19..=21 => {
+            let mut target = ["1", "2", "3", "4"];
+            target.shuffle(random);
+            format!("move {place}={}", target[..random.random_range(1..=3)].join(","))
+        }
+        22 => format!("move {place}=cancel"),
+        23 if image.is_disk_full(NodeId(broker)) => format!("freed {broker}"),
+        23 => format!("full {broker}"),
         _ => "balance".into(),
     }
 }
@@ -139,6 +149,18 @@ fn check_step(before: &Image, after: &Image, story: &str) {
                 "a leader epoch has one leader: {story}"
             );
         }
+        if old.replicas.iter().any(|broker| !new.replicas.contains(broker)) {
+            assert!(
+                new.leader_epoch > old.leader_epoch,
+                "a removal raises the leader epoch: {story}"
+            );
+        }
+        if old.original().iter().any(|broker| !new.replicas.contains(broker)) {
+            assert!(
+                new.isr.len() >= after.effective_min_isr(topic, new),
+                "a move ends with the minimum ISR: {story}"
+            );
+        }
         if *old != new {
             assert!(
                 new.partition_epoch > old.partition_epoch,
@@ -178,6 +200,7 @@ impl WholeLogs {
                 // The leader added them to the ISR because they had caught up.
                 whole.extend(state.isr.iter().filter(|member| !old.isr.contains(member)));
             }
+            whole.retain(|broker| state.replicas.contains(broker));
             let elected = state.leader.filter(|&leader| old.leader != Some(leader));
             if let Some(leader) = elected.filter(|leader| !whole.contains(leader)) {
                 let candidates = old.isr.iter().chain(&old.elr).filter(|broker| whole.contains(broker));

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use klamm_metadata_records::Message;
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{Cause, MetadataBatch, MetadataRecord};
 use klamm_types::{BrokerEpoch, Incarnation, Moment, NodeId, PartitionId, Timestamp, TopicId, Uuid};
@@ -262,11 +263,19 @@ impl Shell {
             timestamp: Timestamp(i64::try_from(self.now.0 / 1_000).unwrap()),
             random: u128::from(self.now.0) * 31 + u128::from(self.index),
         };
+        let is_part =
+            |record: &MetadataRecord| matches!(&record.record, Some(Record::BatchPart(part)) if !part.is_last);
+        let changes_image = matches!(&event, Event::Applied { batch, .. } if !batch.records.iter().all(is_part));
         let mut effects = Vec::new();
         self.controller
             .step(now, event, &mut effects)
             .expect("the node goes on");
-        self.controller.validate().expect("the invariants hold");
+        let checked = if changes_image {
+            self.controller.validate()
+        } else {
+            self.controller.validate_reign()
+        };
+        checked.expect("the invariants hold");
         for effect in effects {
             self.perform(effect);
         }
@@ -278,6 +287,7 @@ impl Shell {
     fn perform(&mut self, effect: Effect) {
         match effect {
             Effect::Propose { proposal, term, batch } => {
+                assert!(batch.encoded_len() <= self.controller.settings().entry_bytes_max + 64);
                 let what = batch
                     .records
                     .iter()

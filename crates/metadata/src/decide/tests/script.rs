@@ -3,6 +3,8 @@
 //! A line that is not indented is a command; the indented lines after it are its outcome: an error, a granted epoch,
 //! and every partition that changed. The invariants are checked after each command.
 
+mod output;
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
@@ -11,13 +13,16 @@ use klamm_metadata_records::requests as r;
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
 use klamm_metadata_records::{Bytes, id_bytes};
-use klamm_types::{BrokerEpoch, DirectoryId, ErrorCode, Incarnation, NodeId, PartitionId, Timestamp, TopicId};
+use klamm_types::{BrokerEpoch, DirectoryId, Incarnation, NodeId, PartitionId, Timestamp, TopicId};
 
 use crate::decide::{
     Balance, Basis, Claim, Fence, Overlay, balance_leaders, bootstrap, decide, fence, recover_quorum, unfence,
 };
 use crate::feature::{METADATA_LEVEL_MAX, supported};
+use crate::history::render;
 use crate::image::{Image, PartitionState};
+
+pub(crate) use output::{error_name, outcome, show};
 
 /// Runs the scripts of a file and compares their whole transcripts with them. Each begins with `== ` and its name.
 pub(crate) fn check_scripts<W>(file: &str, new: fn() -> W, run: fn(&mut W, &str) -> Vec<String>) {
@@ -209,6 +214,12 @@ impl World {
                 let moved = self.decide(|overlay| balance_leaders(overlay, balance));
                 vec![format!("moved {moved}")]
             }
+            "why" => {
+                let history = self
+                    .image
+                    .partition_history(self.topic_id(arguments.words[1]), PartitionId(0));
+                history.iter().map(render::partition).collect()
+            }
             "recover" => {
                 let basis = match arguments.has("backup") {
                     true => Basis::Logs,
@@ -343,7 +354,44 @@ impl World {
                 })
             }
             "unregister" => Request::UnregisterBroker(r::UnregisterBrokerRequest { broker: number(1) }),
+            "move" => Request::AlterReassignments(self.move_request(arguments)),
+            "full" | "freed" => Request::ReportDiskFull(r::ReportDiskFullRequest {
+                broker: number(1),
+                broker_epoch: self.epoch(number(1)),
+                full: arguments.has("full"),
+            }),
             other => panic!("no command {other}"),
+        }
+    }
+
+    /// `move t-0=2,3,4 t-1=cancel`; `all=2,3,4` names every partition.
+    fn move_request(&self, arguments: &Arguments<'_>) -> r::AlterReassignmentsRequest {
+        let mut partitions = Vec::new();
+        for (&name, &target) in &arguments.named {
+            let all = self
+                .image
+                .partitions()
+                .map(|(topic, number, _)| (id_bytes(topic.id.as_bytes()), number.0));
+            let places = if name == "all" {
+                all.collect()
+            } else {
+                vec![self.place(name)]
+            };
+            partitions.extend(
+                places
+                    .into_iter()
+                    .map(|(topic_id, partition)| r::PartitionReassignment {
+                        topic_id,
+                        partition,
+                        replicas: arguments.list(name).filter_map(|id| id.parse().ok()).collect(),
+                        cancel: target == "cancel",
+                    }),
+            );
+        }
+        r::AlterReassignmentsRequest {
+            partitions,
+            keep_replication_factor: arguments.has("same-factor"),
+            again: arguments.has("again"),
         }
     }
 
@@ -379,6 +427,7 @@ pub(crate) fn directory_id(broker: i32, number: i32) -> DirectoryId {
 fn set_request(resource: &str, arguments: &Arguments<'_>) -> r::IncrementalAlterConfigsRequest {
     let (resource_type, resource_name) = match resource {
         "cluster" => (4, String::new()),
+        other if other.starts_with("broker:") => (4, other.replace("broker:", "")),
         other => match other.strip_prefix("group:") {
             Some(group) => (32, group.to_string()),
             None => (2, other.to_string()),
@@ -427,69 +476,4 @@ fn create_request(name: &str, arguments: &Arguments<'_>) -> r::CreateTopicsReque
         }],
         validate_only: false,
     }
-}
-
-/// What a reply says: errors, the epoch of a registration, or nothing.
-pub(crate) fn outcome(reply: &Reply) -> Vec<String> {
-    let codes: Vec<i32> = match reply {
-        Reply::RegisterBroker(reply) if reply.error_code == 0 => return vec![format!("epoch {}", reply.broker_epoch)],
-        Reply::RegisterBroker(reply) => vec![reply.error_code],
-        Reply::UnregisterBroker(reply) => vec![reply.error_code],
-        Reply::CreateTopics(reply) => reply.topics.iter().map(|topic| topic.error_code).collect(),
-        Reply::DeleteTopics(reply) => reply.topics.iter().map(|topic| topic.error_code).collect(),
-        Reply::CreatePartitions(reply) => reply.results.iter().map(|topic| topic.error_code).collect(),
-        Reply::IncrementalAlterConfigs(reply) => reply.resources.iter().map(|one| one.error_code).collect(),
-        Reply::AllocateProducerIds(reply) => vec![reply.error_code],
-        Reply::AlterPartition(reply) => {
-            let partitions = reply.partitions.iter().map(|partition| partition.error_code);
-            std::iter::once(reply.error_code).chain(partitions).collect()
-        }
-        Reply::ControlledShutdown(reply) => {
-            let mut lines: Vec<String> = codes_to_lines([reply.error_code]);
-            if !reply.still_led.is_empty() {
-                lines.push(format!("still leads {}", reply.still_led.len()));
-            }
-            return lines;
-        }
-        Reply::ElectLeaders(reply) => reply.partitions.iter().map(|one| one.error_code).collect(),
-        Reply::AlterClientQuotas(reply) => reply.results.iter().map(|entry| entry.error_code).collect(),
-        Reply::SetUp(reply) => vec![reply.error_code],
-        Reply::ReportDamage(reply) => vec![reply.error_code],
-        Reply::UpdateFeatures(reply) => vec![reply.error_code],
-        Reply::OperatorElect(reply) => reply.partitions.iter().map(|one| one.error_code).collect(),
-        Reply::AlterUserScramCredentials(reply) => reply.results.iter().map(|user| user.error_code).collect(),
-        Reply::CreateAccessRules(reply) => reply.results.iter().map(|rule| rule.error_code).collect(),
-        Reply::DeleteAccessRules(reply) => reply.results.iter().map(|deleted| deleted.error_code).collect(),
-    };
-    codes_to_lines(codes)
-}
-
-fn codes_to_lines(codes: impl IntoIterator<Item = i32>) -> Vec<String> {
-    let failed = codes.into_iter().filter(|&code| code != 0);
-    failed.map(|code| error_name(code).to_owned()).collect()
-}
-
-pub(crate) fn error_name(code: i32) -> &'static str {
-    let error = ErrorCode::from_code(i16::try_from(code).unwrap());
-    error.expect("a known code").name()
-}
-
-/// Formats a partition as one line, without empty lists.
-pub(crate) fn show(state: &PartitionState) -> String {
-    let list = |nodes: &[NodeId]| nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-    let leader = state.leader.map_or("none".to_string(), |leader| leader.to_string());
-    let mut line = format!("leader {leader} epoch {}.{}", state.leader_epoch, state.partition_epoch);
-    let mut add = |name: &str, text: String| {
-        if !text.is_empty() {
-            write!(line, " {name} {text}").unwrap();
-        }
-    };
-    add("isr", list(&state.isr));
-    add("elr", list(&state.elr));
-    let last_known = state.last_known_elr.iter().map(|known| match known.log_end {
-        Some(end) => format!("{}@{}:{}", known.broker, end.last_epoch, end.end_offset),
-        None => known.broker.to_string(),
-    });
-    add("last", last_known.collect::<Vec<_>>().join(","));
-    line
 }
