@@ -115,6 +115,6 @@ impl Image {
     /// Whether the broker takes no new replicas. A broker has one data directory, so any entry cordons the whole broker.
     pub fn is_cordoned(&self, broker: NodeId) -> bool {
         let directories = self.config(&Resource::Broker(broker), CORDONED_LOG_DIRS);
-        directories.is_some_and(|list| !list.is_empty())
+        directories.is_some_and(|list| !list.is_empty()) || self.is_being_removed(broker)
     }
 }

@@ -74,6 +74,10 @@ impl Overlay {
         self.records.push(record);
     }
 
+    pub(crate) fn now(&self) -> Timestamp {
+        self.now
+    }
+
     pub(crate) fn decision(&self, why: Why<'_>) -> Decision {
         let evidence = why.evidence;
         let mut end = evidence.len().min(EVIDENCE_BYTES_MAX);

@@ -27,6 +27,7 @@ pub enum Basis {
 /// Fences all brokers and raises every leader epoch by at least `raise_by`.
 pub fn recover_quorum(overlay: &mut Overlay, raise_by: u16, basis: Basis) {
     forget_processes(overlay, basis);
+    super::plans::pause_after_recovery(overlay);
     let why = Why::new(Cause::QuorumRecovered, evidence(basis));
     for key in overlay.partitions_where(|_, _| true) {
         let Some(state) = overlay.image().partition(key.topic, key.partition) else {

@@ -135,6 +135,18 @@ fn check_features(overlay: &Overlay, request: &RegisterBrokerRequest) -> Result<
 }
 
 fn check_directories(overlay: &Overlay, report: &Report) -> Result<(), Refusal> {
+    let removed = overlay
+        .image()
+        .removed_brokers()
+        .flat_map(|removed| &removed.directories);
+    if removed
+        .filter_map(|bytes| DirectoryId::from_slice(bytes))
+        .any(|directory| report.directories.contains_key(&directory))
+    {
+        let text = "this broker was removed from the cluster and can be switched off; to add it again, start it with an \
+                    empty data directory";
+        return Err(Refusal::new(ErrorCode::BrokerIdNotRegistered, text));
+    }
     for (id, other) in overlay.image().brokers() {
         let shared = other
             .directories

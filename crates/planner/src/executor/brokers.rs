@@ -1,0 +1,176 @@
+//! Facts about brokers that are not in the metadata: how long each has been up or down, and its disk usage.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use klamm_metadata::Image;
+use klamm_metadata_records::requests::ReportUsageRequest;
+use klamm_types::{BrokerEpoch, Moment, NodeId, PartitionId, TopicId, TopicPartition};
+
+use super::{Executor, View};
+
+const REPORT_AGE_MAX: Duration = Duration::from_secs(30);
+/// How long planning waits for the first report of a live broker.
+const FIRST_REPORT_WAIT: Duration = Duration::from_secs(12);
+/// How long a plan waits for a broker that is down before it chooses other targets.
+const RESTART_WAIT: Duration = Duration::from_secs(30);
+/// Reported sizes are capped, so that sums do not overflow.
+const DISK_BYTES_MAX: u64 = 1 << 56;
+const REPLICA_BYTES_MAX: u64 = 1 << 46;
+
+#[derive(Debug, Default)]
+pub(super) struct Brokers {
+    first_observed: Option<Moment>,
+    presence: BTreeMap<NodeId, Presence>,
+    usage: BTreeMap<NodeId, Usage>,
+    /// The last time that at least half of the brokers were down.
+    last_outage: Option<Moment>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Presence {
+    alive: bool,
+    /// Reveals a restart between two observations.
+    last_unfenced_epoch: BrokerEpoch,
+    since: Moment,
+}
+
+#[derive(Debug)]
+pub(super) struct Usage {
+    received: Moment,
+    epoch: BrokerEpoch,
+    pub capacity_bytes: u64,
+    pub free_bytes: u64,
+    pub low_bytes: u64,
+    replicas: BTreeMap<TopicPartition, u64>,
+}
+
+/// The self-healing delay. It also caps the other waits.
+pub(super) fn delay(image: &Image) -> Duration {
+    Duration::from_millis(image.plan_config().self_healing_delay_ms)
+}
+
+impl Brokers {
+    pub fn report(&mut self, now: Moment, report: &ReportUsageRequest) {
+        let replicas = report.replicas.iter().filter_map(|replica| {
+            let key = TopicPartition {
+                topic: TopicId::from_slice(&replica.topic_id)?,
+                partition: PartitionId(replica.partition),
+            };
+            Some((key, replica.bytes.min(REPLICA_BYTES_MAX)))
+        });
+        let usage = Usage {
+            received: now,
+            epoch: BrokerEpoch(report.broker_epoch),
+            capacity_bytes: report.capacity_bytes.min(DISK_BYTES_MAX),
+            free_bytes: match report.capacity_bytes {
+                0 => DISK_BYTES_MAX,
+                _ => report.free_bytes.min(DISK_BYTES_MAX),
+            },
+            low_bytes: report.low_bytes.min(DISK_BYTES_MAX),
+            replicas: replicas.collect(),
+        };
+        let id = NodeId(report.broker);
+        if self.usage(id).is_none_or(|known| known.epoch <= usage.epoch) {
+            self.usage.insert(id, usage);
+        }
+    }
+
+    pub fn observe(&mut self, view: &View<'_>) {
+        let View { now, image, .. } = *view;
+        self.first_observed.get_or_insert(now);
+        for (&id, broker) in image.brokers() {
+            let current = Presence {
+                alive: !broker.fenced,
+                last_unfenced_epoch: broker.last_unfenced_epoch,
+                since: now,
+            };
+            let known = self.presence.entry(id).or_insert(current);
+            if (known.alive, known.last_unfenced_epoch) != (current.alive, current.last_unfenced_epoch) {
+                *known = current;
+            }
+        }
+        for (&id, known) in &mut self.presence {
+            if known.alive && image.broker(id).is_none() {
+                (known.alive, known.since) = (false, now);
+            }
+        }
+        self.usage
+            .retain(|&id, usage| image.broker(id).is_some() && now.since(usage.received) <= REPORT_AGE_MAX);
+        if !Executor::is_idle(image) && is_outage(image) {
+            self.last_outage = Some(now);
+        }
+    }
+
+    /// How long this executor has been observing the cluster.
+    pub fn tenure(&self, now: Moment) -> Duration {
+        now.since(self.first_observed.unwrap_or(now))
+    }
+
+    /// How long the broker has been up, or down, without interruption.
+    pub fn unchanged_for(&self, now: Moment, id: NodeId) -> Duration {
+        self.presence
+            .get(&id)
+            .map_or(self.tenure(now), |known| now.since(known.since))
+    }
+
+    /// Whether the broker has been down for longer than a restart takes.
+    pub fn is_absent(&self, view: &View<'_>, id: NodeId) -> bool {
+        !view.image.is_alive(id) && self.unchanged_for(view.now, id) >= RESTART_WAIT.min(delay(view.image))
+    }
+
+    /// Whether self-healing should rebuild the broker's replicas. The delay restarts after an outage, because brokers
+    /// return from an outage one by one.
+    pub fn is_lost(&self, view: &View<'_>, id: NodeId) -> bool {
+        !view.image.is_alive(id)
+            && view.image.plan_config().self_healing
+            && self.unchanged_for(view.now, id) >= delay(view.image)
+            && self
+                .last_outage
+                .is_none_or(|outage| view.now.since(outage) >= delay(view.image))
+    }
+
+    /// A live broker whose first report should arrive shortly.
+    pub fn awaited(&self, view: &View<'_>) -> Option<NodeId> {
+        view.image.brokers().keys().copied().find(|&id| {
+            view.image.is_alive(id) && self.usage(id).is_none() && self.unchanged_for(view.now, id) < FIRST_REPORT_WAIT
+        })
+    }
+
+    pub fn usage(&self, id: NodeId) -> Option<&Usage> {
+        self.usage.get(&id)
+    }
+
+    /// The reported size of a replica, including its companion.
+    pub fn replica_bytes(&self, image: &Image, key: TopicPartition, id: NodeId) -> u64 {
+        let Some(usage) = self.usage(id) else { return 0 };
+        let keys = std::iter::once(key).chain(image.companion(key));
+        keys.filter_map(|key| usage.replicas.get(&key)).sum()
+    }
+
+    /// The size of the partition's largest replica.
+    pub fn partition_bytes(&self, image: &Image, key: TopicPartition) -> u64 {
+        let replicas = image
+            .partition(key.topic, key.partition)
+            .into_iter()
+            .flat_map(|state| &state.replicas);
+        replicas
+            .map(|&id| self.replica_bytes(image, key, id))
+            .max()
+            .unwrap_or(0)
+    }
+}
+
+/// Whether at least half of the brokers are down. Brokers that are down and empty do not count.
+pub(super) fn is_outage(image: &Image) -> bool {
+    let mut down: BTreeSet<_> = image.brokers().keys().filter(|&&id| !image.is_alive(id)).collect();
+    let alive = image.brokers().len() - down.len();
+    if down.len() >= alive {
+        down.retain(|&&id| has_replicas(image, id));
+    }
+    !down.is_empty() && down.len() >= alive
+}
+
+pub(super) fn has_replicas(image: &Image, id: NodeId) -> bool {
+    image.partitions().any(|(_, _, state)| state.replicas.contains(&id))
+}

@@ -1,0 +1,173 @@
+//! The goals of plans: when they are acceptable, and when they are reached.
+
+use std::fmt;
+
+use klamm_metadata::Image;
+use klamm_metadata::config::HISTORY_TOPIC;
+use klamm_metadata_records::metadata::{GoalKind, Plan};
+use klamm_types::{ErrorCode, NodeId};
+
+use super::brokers::has_replicas;
+use super::{Refusal, View, refuse, voters};
+use crate::layout::Scope;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Goal<'a> {
+    Balance,
+    Remove(NodeId),
+    ReplicationFactor(&'a str, usize),
+    Rebuild,
+    RelieveDisks,
+    Unknown,
+}
+
+impl Goal<'_> {
+    pub fn of(plan: &Plan) -> Goal<'_> {
+        let Some(goal) = &plan.goal else { return Goal::Unknown };
+        match goal.kind() {
+            GoalKind::Balance => Goal::Balance,
+            GoalKind::RemoveBroker => Goal::Remove(NodeId(goal.broker)),
+            GoalKind::ReplicationFactor => {
+                Goal::ReplicationFactor(&goal.topic, usize::try_from(goal.replication_factor).unwrap_or(0))
+            }
+            GoalKind::Rebuild => Goal::Rebuild,
+            GoalKind::RelieveDisks => Goal::RelieveDisks,
+            GoalKind::Unknown => Goal::Unknown,
+        }
+    }
+
+    pub fn scope(self) -> Scope {
+        match self {
+            Goal::Balance => Scope::Balance,
+            Goal::Remove(_) | Goal::Rebuild => Scope::Leaders,
+            Goal::RelieveDisks => Scope::Relief,
+            Goal::ReplicationFactor(..) | Goal::Unknown => Scope::Required,
+        }
+    }
+
+    pub fn replication_factor(self, topic: &str) -> Option<usize> {
+        match self {
+            Goal::ReplicationFactor(name, factor) if name == topic => Some(factor),
+            _ => None,
+        }
+    }
+
+    /// Whether the plan must go on although it has no moves left. The other goals settle for the possible moves.
+    pub fn is_unmet(self, image: &Image) -> bool {
+        match self {
+            Goal::Remove(id) => has_replicas(image, id),
+            Goal::ReplicationFactor(name, factor) => image.topic_by_name(name).is_some_and(|topic| {
+                topic
+                    .partitions
+                    .iter()
+                    .any(|state| state.is_moving() || state.replicas.len() != factor)
+            }),
+            _ => false,
+        }
+    }
+
+    /// Checks an operator's goal, and returns warnings about its consequences.
+    pub fn check(self, view: &View<'_>) -> Result<Vec<String>, Refusal> {
+        match self {
+            Goal::Balance => Ok(Vec::new()),
+            Goal::Remove(id) => {
+                check_removal(view.image, id)?;
+                voters::check_removal(view, id).map(Vec::from_iter)
+            }
+            Goal::ReplicationFactor(topic, factor) => check_factor(view.image, topic, factor).map(Vec::from_iter),
+            Goal::Rebuild | Goal::RelieveDisks | Goal::Unknown => refuse(
+                ErrorCode::InvalidRequest,
+                "the goal must be to balance the cluster, to remove a broker or to set a replication factor",
+            ),
+        }
+    }
+}
+
+fn uncordoned(image: &Image) -> Vec<NodeId> {
+    image
+        .brokers()
+        .keys()
+        .copied()
+        .filter(|&id| !image.is_cordoned(id))
+        .collect()
+}
+
+fn check_removal(image: &Image, id: NodeId) -> Result<(), Refusal> {
+    if image.broker(id).is_none() && !has_replicas(image, id) {
+        return refuse(
+            ErrorCode::BrokerIdNotRegistered,
+            format!("broker {id} is not registered"),
+        );
+    }
+    if !image
+        .brokers()
+        .keys()
+        .any(|&other| other != id && image.is_alive(other))
+    {
+        return refuse(
+            ErrorCode::InvalidRequest,
+            format!("broker {id} is the only live broker"),
+        );
+    }
+    let targets = uncordoned(image);
+    for (topic, _, state) in image.partitions().filter(|(topic, ..)| &*topic.name != HISTORY_TOPIC) {
+        let replicas = state.target();
+        if replicas.contains(&id) && targets.iter().all(|target| replicas.contains(target)) {
+            let message = format!(
+                "topic {} has replication factor {}, and no broker is left to take over from broker {id}; add or \
+                 uncordon a broker, or lower the replication factor",
+                topic.name,
+                replicas.len()
+            );
+            return refuse(ErrorCode::InvalidReplicationFactor, message);
+        }
+    }
+    Ok(())
+}
+
+fn check_factor(image: &Image, name: &str, factor: usize) -> Result<Option<String>, Refusal> {
+    let Some(topic) = image.topic_by_name(name) else {
+        return refuse(
+            ErrorCode::UnknownTopicOrPartition,
+            format!("topic {name:.249} does not exist"),
+        );
+    };
+    if name == HISTORY_TOPIC {
+        let message = format!("{name} has the same replicas as __consumer_offsets; change that topic instead");
+        return refuse(ErrorCode::InvalidRequest, message);
+    }
+    let targets = uncordoned(image);
+    let kept = |replicas: &[NodeId]| replicas.iter().filter(|id| !targets.contains(id)).count();
+    let max = targets.len()
+        + topic
+            .partitions
+            .iter()
+            .map(|state| kept(state.target()))
+            .min()
+            .unwrap_or(0);
+    if !(1..=max).contains(&factor) {
+        let message =
+            format!("the replication factor must be between 1 and {max}, the number of brokers that can host {name}");
+        return refuse(ErrorCode::InvalidReplicationFactor, message);
+    }
+    let min_isr = image.min_insync_replicas(name);
+    let is_tight = usize::try_from(min_isr).is_ok_and(|min_isr| factor <= min_isr);
+    Ok(is_tight.then(|| {
+        format!(
+            "with replication factor {factor} and min.insync.replicas={min_isr}, writes stop whenever a replica is down"
+        )
+    }))
+}
+
+impl fmt::Display for Goal<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Goal::Balance => f.write_str("balance the cluster"),
+            Goal::Remove(id) => write!(f, "remove broker {id}"),
+            Goal::ReplicationFactor(topic, factor) => write!(f, "set the replication factor of {topic} to {factor}"),
+            Goal::Rebuild => f.write_str("rebuild lost replicas"),
+            Goal::RelieveDisks => f.write_str("relieve nearly full disks"),
+            Goal::Unknown => f.write_str("reach an unknown goal"),
+        }
+    }
+}
