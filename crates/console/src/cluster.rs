@@ -79,7 +79,6 @@ async fn cluster(Extension(client): Extension<Client>, asked: Asked) -> Result<J
     let held = Held::count(&topics);
     let brokers = cluster.brokers.iter().zip(disks);
     let brokers = brokers.map(|(broker, directories)| row(broker, &held, directories.as_deref()));
-    omit_adding_replicas(&admin, &mut topics).await;
     let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
     let controller = quorum.as_ref().and_then(|quorum| quorum.leader).or(cluster.controller);
     Ok(Json(json!({

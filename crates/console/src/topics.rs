@@ -8,9 +8,7 @@ use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
-use klamm_client::admin::{
-    Admin, DeleteBefore, NewTopic, OffsetSpec, PartitionDescription, Reassignment, TopicDescription,
-};
+use klamm_client::admin::{Admin, DeleteBefore, NewTopic, OffsetSpec, PartitionDescription, TopicDescription};
 use klamm_client::{Client, ErrorCode, Offset, PartitionId, TopicPartition};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -51,8 +49,7 @@ pub struct Row<'t> {
 
 /// Nothing is asked for each topic, so that thousands of them appear at once.
 pub async fn list(Extension(client): Extension<Client>) -> Result<Json<Value>, Refusal> {
-    let mut topics = client.admin().describe_all_topics().await?;
-    omit_adding_replicas(&client.admin(), &mut topics).await;
+    let topics = client.admin().describe_all_topics().await?;
     let moving = Moving::among(&client.admin(), &topics).await;
     let rows: Vec<Row<'_>> = topics.iter().map(|topic| row(topic, &moving)).collect();
     Ok(Json(json!({"topics": rows})))
@@ -81,28 +78,6 @@ fn is_internal(topic: &TopicDescription) -> bool {
 
 pub fn is_offline(partition: &PartitionDescription) -> bool {
     partition.leader.is_none()
-}
-
-/// The moves in progress, if a move could explain a replica outside the ISR and the user may list moves.
-async fn moves(admin: &Admin, topics: &[TopicDescription]) -> BTreeMap<TopicPartition, Reassignment> {
-    if !topics.iter().flat_map(|topic| &topic.partitions).any(is_out_of_sync) {
-        return BTreeMap::new();
-    }
-    let listed = timeout(BROKER_PATIENCE, admin.list_partition_reassignments()).await;
-    listed.ok().and_then(Result::ok).unwrap_or_default()
-}
-
-/// Removes the replicas that moves are adding, which count neither as missing nor towards the replication factor.
-pub async fn omit_adding_replicas(admin: &Admin, topics: &mut [TopicDescription]) {
-    let moves = moves(admin, topics).await;
-    for topic in topics {
-        let name: Arc<str> = topic.name.as_str().into();
-        for partition in &mut topic.partitions {
-            if let Some(moving) = moves.get(&TopicPartition::new(Arc::clone(&name), partition.partition)) {
-                partition.replicas.retain(|node| !moving.adding.contains(node));
-            }
-        }
-    }
 }
 
 /// The topic, if it exists and may be seen. Never creates it.
@@ -196,16 +171,13 @@ async fn describe(client: &Client, topic: &str) -> Result<Json<Value>, Refusal> 
     let topic = must_exist(client, topic).await?;
     let moving = Moving::among(&client.admin(), std::slice::from_ref(&topic)).await;
     let sizes = Sizes::of(&client.admin(), std::slice::from_ref(&topic)).await;
-    let moves = moves(&client.admin(), std::slice::from_ref(&topic)).await;
     let partition = |partition: &PartitionDescription| {
         let key = TopicPartition::new(topic.name.as_str(), partition.partition);
-        let adding = moves.get(&key).into_iter().flat_map(|moving| &moving.adding);
         json!({
             "partition": partition.partition,
             "leader": partition.leader.map(|node| node.0),
             "epoch": partition.leader_epoch,
             "replicas": ids(&partition.replicas),
-            "adding": adding.map(|node| node.0).collect::<Vec<_>>(),
             "isr": ids(&partition.isr),
             "adding": ids(moving.adding(&topic, partition)),
             "start": offsets::of(&sizes.starts, &key).map(Long),

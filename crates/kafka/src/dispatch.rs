@@ -93,7 +93,7 @@ async fn handle(client: &Client, request: &Request, served: Served) -> Answer {
         ApiKey::ElectLeaders => api::elect_leaders::answer(client, request).await,
         ApiKey::ListPartitionReassignments => api::reassignments::list(client, request),
         ApiKey::AlterPartitionReassignments => api::reassignments::alter(client, request).await,
-        ApiKey::AlterReplicaLogDirs => api::replicas::alter_directories(client, request),
+        ApiKey::AlterReplicaLogDirs => api::replicas::alter_directories(client, request).await,
         ApiKey::UnregisterBroker => api::reassignments::unregister_broker(client, request).await,
         ApiKey::InitProducerId => api::produce::init_producer_id(client, request).await,
         ApiKey::AddPartitionsToTxn => api::transactions::add_partitions(client, request).await,

@@ -81,14 +81,14 @@ fn wanted<'a>(asked: &DescribeLogDirsRequest<'a>) -> Option<BTreeSet<(&'a str, i
     Some(partitions.collect())
 }
 
-pub(crate) fn alter_directories(client: &Client, request: &Request) -> Answer {
+pub(crate) async fn alter_directories(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let asked: AlterReplicaLogDirsRequest<'_> = request.decode(&body)?;
     let named = asked.dirs.iter().flat_map(|directory| &directory.topics);
     check_partitions(named.map(|topic| (topic.name, topic.partitions.len())))?;
     let permitted = client.access().check(Operation::Alter, Resource::Cluster);
     let (image, node) = (client.image(), client.local_node());
-    let own = node.data_directory();
+    let own = node.describe_data_directory().await.path;
     let mut results = Vec::new();
     for directory in &asked.dirs {
         let is_own = Path::new(directory.path) == Path::new(&own);
