@@ -92,7 +92,8 @@ def what_became(cluster):
             until("the folder put aside", lambda: cluster.folders(number, rf"{folder}\..*-stray"))
     assert sorted(cluster.read("widened")) == sorted(LINES[:500])
     say("a topic created and a partition added after the backup are unknown: " + ", ".join(cluster.folders(1, ".*-stray")))
-    assert cluster.read("short-lived") == []
-    say("a topic deleted after the backup is back, without records")
+    assert leaders(cluster, "short-lived") == {None}
+    say("a topic deleted after the backup is back, without leaders")
+    cluster.run("topic", "delete", "short-lived")
     assert "retention.ms" not in cluster.run("topic", "describe", "orders")
     cluster.typed("klamm topic list")
