@@ -18,6 +18,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("klamm-proto", "metadata-records"),
     ("klamm-trace", "proto"),
     ("klamm-metadata", "types metadata-records"),
+    ("klamm-planner", "types metadata-records metadata"),
     ("klamm-replication", "types record invariants"),
     ("klamm-hosting", "types metadata-records metadata replication"),
     ("klamm-coordinator", "types record wire metadata-records metadata"),
@@ -26,7 +27,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("klamm-partition", "types record log replication hosting"),
     (
         "klamm-controller",
-        "types metadata-records metadata proto security trace",
+        "types metadata-records metadata planner proto security trace",
     ),
     (
         "klamm-broker",
@@ -97,6 +98,7 @@ const PURE: &[&str] = &[
     "klamm-metadata",
     "klamm-replication",
     "klamm-hosting",
+    "klamm-planner",
     "klamm-coordinator",
     "klamm-kafka-settings",
     "klamm-invariants",

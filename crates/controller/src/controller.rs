@@ -83,6 +83,11 @@ impl Controller {
         self.node.acting.borrow().is_some()
     }
 
+    /// The state of plans and self-healing; `None` unless this node is the active controller.
+    pub fn plan_gauges(&self) -> Option<klamm_planner::Gauges> {
+        self.is_active().then(|| *self.node.plans.gauges.lock())
+    }
+
     /// The active controller, as far as this node knows.
     pub fn active(&self) -> Option<NodeId> {
         self.node.running()?.leader().map(|(_, member)| member.node_id)
@@ -165,7 +170,7 @@ async fn shutdown(node: &Node) {
 }
 
 /// Transfers the leadership to the voter with the longest log among those that are alive.
-async fn hand_over(running: &Running) {
+pub(crate) async fn hand_over(running: &Running) {
     let metrics = running.raft.metrics().borrow_watched().clone();
     let voters = metrics
         .membership_config
@@ -203,6 +208,7 @@ async fn run(node: Arc<Node>, queues: Queues) {
     };
     tokio::spawn(election::run(node.clone(), running.clone(), queues.hints));
     tokio::spawn(maintenance::send_heartbeats(node.clone(), running.clone()));
+    tokio::spawn(crate::plans::run(node.clone(), running.clone()));
     tokio::spawn(recall::run(node.clone(), running.clone()));
     tokio::spawn(maintenance::run(node.clone(), running.clone()));
     if let Err(error) = Shell::new(node.clone(), running).run(queues.inputs).await {

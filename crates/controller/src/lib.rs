@@ -14,6 +14,7 @@ mod controller;
 mod identity;
 mod network;
 mod node;
+mod plans;
 mod quorum;
 mod raft;
 mod remote;

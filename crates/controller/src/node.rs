@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use klamm_metadata::decide::Ended;
-use klamm_types::{ClusterId, NodeId};
+use klamm_types::{ClusterId, Moment, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
@@ -14,6 +14,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 use crate::config::ControllerConfig;
 use crate::network::peers::{Peers, Promises};
+use crate::plans::Plans;
 use crate::raft::{Feed, LeaderId, Member, Membership, Raft, RaftId};
 use crate::shell::Input;
 use crate::store::identity::Ages;
@@ -43,6 +44,7 @@ pub struct Node {
     pub promises: Promises,
     /// Held while Raft is started, which several calls may attempt at once.
     pub starting: tokio::sync::Mutex<()>,
+    pub plans: Plans,
     numbers: AtomicU64,
     /// When each member last had the leader's whole log, in milliseconds since 1970; kept while this node leads.
     caught_up: Mutex<BTreeMap<RaftId, i64>>,
@@ -94,6 +96,7 @@ impl Node {
             ages: Arc::new(tokio::sync::Mutex::new(ages)),
             promises: Promises::default(),
             starting: tokio::sync::Mutex::default(),
+            plans: Plans::default(),
             numbers: AtomicU64::new(1),
             caught_up: Mutex::default(),
             seen_end: Mutex::default(),
@@ -123,6 +126,11 @@ impl Node {
         let mut ticks = interval_at(self.started, period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         ticks
+    }
+
+    /// Monotonic time since the node's start.
+    pub fn moment(&self) -> Moment {
+        Moment(0) + self.started.elapsed()
     }
 
     pub fn stored(&self) -> MutexGuard<'_, Identity> {

@@ -64,6 +64,7 @@ pub const ADVERTISED: &[ApiKey] = &[
     ApiKey::DescribeTopicPartitions,
     ApiKey::AddRaftVoter,
     ApiKey::RemoveRaftVoter,
+    ApiKey::ManagePlan,
 ];
 
 /// One row of the table of versions.
@@ -127,6 +128,7 @@ fn range(versions: VersionRange) -> String {
 fn remark(key: ApiKey) -> Option<&'static str> {
     match key {
         ApiKey::Produce => Some("as in Kafka (old librdkafka switches compression off otherwise)"),
+        ApiKey::ManagePlan => Some("specific to Klamm, and listed only for clients with the software name `klamm`"),
         _ => None,
     }
 }
@@ -205,6 +207,7 @@ mod tests {
             (75, 0, 0, 0),
             (80, 0, 1, 0),
             (81, 0, 0, 0),
+            (20000, 0, 0, 0),
         ];
         assert_eq!(rows, expected);
     }

@@ -41,6 +41,8 @@ pub struct Standing {
     pub epoch: Option<BrokerEpoch>,
     pub in_session: bool,
     pub fenced: bool,
+    /// A plan has removed this broker from the cluster.
+    pub removed: bool,
 }
 
 /// Why the broker cannot be a member of the cluster.
@@ -80,7 +82,23 @@ impl Membership {
     /// Runs until a goodbye has been said, or the broker cannot be a member.
     pub async fn run(mut self) -> Result<(), MembershipError> {
         loop {
-            let epoch = self.register().await?;
+            let epoch = match self.register().await {
+                // A removed broker keeps running, because a supervisor would restart a process that exits.
+                Err(MembershipError::Refused {
+                    code: ErrorCode::BrokerIdNotRegistered,
+                    message,
+                }) => {
+                    tracing::warn!("{message}");
+                    self.standing.send_modify(|standing| standing.removed = true);
+                    if !self.goodbye.is_terminated()
+                        && let Ok(answer) = self.goodbye.await
+                    {
+                        let _ = answer.send(self.directory);
+                    }
+                    return Ok(());
+                }
+                registered => registered?,
+            };
             loop {
                 match self.session(epoch).await? {
                     SessionOver::Again => {}

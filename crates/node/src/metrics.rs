@@ -43,6 +43,16 @@ klamm_broker::definitions! {
     MEMBERS = "quorum_members": Gauge, "nodes", ["kind"];
     /// How far a quorum member is behind, reported by the active controller.
     MEMBER_LAG = "quorum_member_lag": Gauge, "entries", ["node"];
+    /// 1 while a plan is running, reported by the active controller.
+    PLAN_RUNNING = "plan_running": Gauge, "", [];
+    /// 1 while a plan is paused, reported by the active controller.
+    PLAN_PAUSED = "plan_paused": Gauge, "", [];
+    /// 1 while a plan or self-healing is blocked; `klamm cluster why` gives the reason.
+    PLAN_WAITING = "plan_waiting": Gauge, "", [];
+    /// The active plan's unfinished moves, reported by the active controller.
+    PLAN_MOVES = "plan_moves_remaining": Gauge, "moves", [];
+    /// The data that the active plan has yet to copy, reported by the active controller.
+    PLAN_BYTES = "plan_remaining_bytes": Gauge, "bytes", [];
     /// 1 while this broker is fenced.
     FENCED = "broker_fenced": Gauge, "", [];
     /// Replicas on this broker, by role.
@@ -149,9 +159,16 @@ impl Node {
             return Vec::new();
         };
         let mut families = vec![gauge(&ACTIVE, u64::from(controller.is_active()))];
-        if !controller.is_active() {
+        let Some(plan) = controller.plan_gauges() else {
             return families;
-        }
+        };
+        families.extend([
+            gauge(&PLAN_RUNNING, u64::from(plan.running)),
+            gauge(&PLAN_PAUSED, u64::from(plan.paused)),
+            gauge(&PLAN_WAITING, u64::from(plan.waiting)),
+            gauge(&PLAN_MOVES, plan.moves_remaining),
+            gauge(&PLAN_BYTES, plan.remaining_bytes),
+        ]);
         let Ok(quorum) = controller.describe_quorum().await else {
             return families;
         };

@@ -122,7 +122,7 @@ fn version_list(versions: &[ApiVersions]) -> String {
         min,
         max,
         used,
-    } in versions
+    } in versions.iter().filter(|api| api.name != Some("ManagePlan"))
     {
         let range = if min == max {
             min.to_string()

@@ -259,6 +259,14 @@ async fn remove(running: &Running, change: VoterChange) -> Result<(), VotersErro
     Ok(())
 }
 
+/// Removes a node's learners. A learner that is still running asks to join again.
+pub async fn forget_observer(running: &Running, node: NodeId) -> Result<(), VotersError> {
+    let (_turn, membership) = turn(running).await?;
+    let is_meant = |id: &RaftId| membership.get_node(id).is_some_and(|member| member.node_id == node);
+    let lost = membership.learner_ids().filter(is_meant).collect();
+    perform(running, Step::Forget { lost }).await
+}
+
 /// Replaces a node's lost store by its learner, which has caught up.
 pub async fn replace(running: &Running, lost: RaftId, fresh: RaftId) -> Result<(), VotersError> {
     let _turn = running.changing.try_lock().map_err(|_| VotersError::InProgress)?;

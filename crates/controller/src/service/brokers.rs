@@ -23,7 +23,7 @@ use crate::network::tls::{caller, check_sender};
 use crate::node::Node;
 use crate::quorum::levels;
 use crate::shell::{Input, not_controller};
-use crate::spans;
+use crate::{plans, spans};
 
 /// A request is forwarded once: from a controller that is not active to the one that it considers active.
 const HOPS_MAX: u32 = 1;
@@ -57,7 +57,7 @@ impl BrokerService {
     }
 
     /// Returns the shell's reply, or REQUEST_TIMED_OUT after `limit`.
-    async fn decide(
+    pub async fn decide(
         &self,
         from: NodeId,
         request: Kind,
@@ -205,6 +205,7 @@ fn speaks_for(request: &Kind) -> Option<NodeId> {
         Kind::AllocateProducerIds(request) => request.broker,
         Kind::AlterPartition(request) => request.broker,
         Kind::ControlledShutdown(request) => request.broker,
+        Kind::ReportUsage(request) => request.broker,
         Kind::ReportDamage(request) => request.broker,
         _ => return None,
     };
@@ -233,6 +234,15 @@ impl Controller for BrokerService {
             let from = NodeId(request.node_id);
             let reply = match kind {
                 Kind::UpdateFeatures(update) => self.update_features(from, update, limit, context).await?,
+                Kind::ReportUsage(report) => plans::report(&self.node, report),
+                Kind::ManagePlan(request) => {
+                    let running = running(&self.node)?;
+                    let managed = tokio::time::timeout(limit, plans::manage(&self.node, &running, request)).await;
+                    managed.unwrap_or_else(|_| Ok(not_in_time()))?
+                }
+                Kind::UpdatePlan(_) => {
+                    return Err(Status::invalid_argument("only the active controller updates plans"));
+                }
                 kind => self.decide(from, kind, limit, context).await?,
             };
             if let Some(span) = &mut span

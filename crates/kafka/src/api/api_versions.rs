@@ -13,6 +13,7 @@ use crate::context::Client;
 use crate::net::request::{Answer, Request, Served};
 
 const SOFTWARE_FROM: i16 = 3;
+const OWN_CLIENT: &str = "klamm";
 
 pub(crate) fn answer(client: &Client, request: &Request, served: Served) -> Answer {
     if served == Served::UnknownApiVersions {
@@ -35,7 +36,13 @@ pub(crate) fn answer(client: &Client, request: &Request, served: Served) -> Answ
             ..Default::default()
         });
     }
-    request.answer(&response(&client.image(), request.version))
+    let image = client.image();
+    let mut response = response(&image, request.version);
+    // Other clients have no use for Klamm's own API, and might reject a key that Kafka does not have.
+    if asked.client_software_name != OWN_CLIENT {
+        response.api_keys.retain(|api| api.api_key != ApiKey::ManagePlan.code());
+    }
+    request.answer(&response)
 }
 
 fn response(image: &Image, version: i16) -> ApiVersionsResponse<'_> {

@@ -61,6 +61,7 @@ decided! {
     AlterReassignments: AlterReassignmentsRequest, AlterReassignmentsReply;
     UnregisterBroker: UnregisterBrokerRequest, UnregisterBrokerReply;
     OperatorElect: OperatorElectRequest, OperatorElectReply;
+    ManagePlan: ManagePlanRequest, ManagePlanReply;
     UpdateFeatures: UpdateFeaturesRequest, UpdateFeaturesReply;
     AlterUserScramCredentials: AlterUserScramCredentialsRequest, AlterUserScramCredentialsReply;
     AlterClientQuotas: AlterClientQuotasRequest, AlterClientQuotasReply;

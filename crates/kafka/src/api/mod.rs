@@ -20,6 +20,7 @@ pub(crate) mod groups;
 mod limits;
 pub(crate) mod metadata;
 pub(crate) mod offsets;
+pub(crate) mod plans;
 pub(crate) mod produce;
 pub(crate) mod quorum;
 pub(crate) mod quotas;

@@ -1,5 +1,6 @@
 //! What a request has changed, from the request and its response. No I/O.
 
+mod plans;
 mod quotas;
 mod replicas;
 
@@ -73,6 +74,7 @@ pub(super) fn reader(key: ApiKey) -> Option<fn(&Exchange) -> Changes> {
         ApiKey::CreateAcls => create_rules,
         ApiKey::DeleteAcls => delete_rules,
         ApiKey::UpdateFeatures => change_features,
+        ApiKey::ManagePlan => plans::manage_plan,
         ApiKey::AddRaftVoter => add_voter,
         ApiKey::RemoveRaftVoter => remove_voter,
         _ => return None,

@@ -288,6 +288,8 @@ fn of_the_cluster() -> Vec<Case> {
         UpdateFeaturesRequest { feature_updates: vec![] } 2 needs Alter Cluster;
         AddRaftVoterRequest { voter_id: 1 } 0 needs Alter Cluster;
         RemoveRaftVoterRequest { voter_id: 1 } 0 needs Alter Cluster;
+        ManagePlanRequest { action: 1 } 0 needs Describe Cluster;
+        ManagePlanRequest { action: 2 } 0 needs Alter Cluster;
         DescribeQuorumRequest { topics: vec![] } 2 needs Describe Cluster;
         DescribeLogDirsRequest { topics: None } 4 needs Describe Cluster;
         ListConfigResourcesRequest { resource_types: vec![] } 1 needs DescribeConfigs Cluster;
