@@ -41,8 +41,6 @@ pub struct Standing {
     pub epoch: Option<BrokerEpoch>,
     pub in_session: bool,
     pub fenced: bool,
-    /// A plan has removed this broker from the cluster.
-    pub removed: bool,
 }
 
 /// Why the broker cannot be a member of the cluster.
@@ -89,7 +87,6 @@ impl Membership {
                     message,
                 }) => {
                     tracing::warn!("{message}");
-                    self.standing.send_modify(|standing| standing.removed = true);
                     if !self.goodbye.is_terminated()
                         && let Ok(answer) = self.goodbye.await
                     {

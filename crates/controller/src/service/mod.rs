@@ -19,7 +19,7 @@ use crate::node::{Node, Running};
 use crate::quorum::voters::VoterChange;
 use crate::remote::outcome;
 
-pub pub use brokers::BrokerService;
+pub use brokers::BrokerService;
 pub use quorum::QuorumService;
 
 type Answer<T> = Result<Response<T>, Status>;

@@ -16,8 +16,7 @@ use super::leadership::read_partition;
 use super::overlay::{Overlay, Refusal, Why, error_fields};
 use super::setup::forget_defaults;
 use super::successors::Successors;
-use crate::config::CORDONED_LOG_DIRS;
-use crate::image::{Image, Resource, config_message, directory_bytes};
+use crate::image::{Image, directory_bytes};
 
 /// Writes a change of a registered broker's state. `edit` gets the state as it is.
 pub(super) fn change_broker(overlay: &mut Overlay, broker: NodeId, why: Why<'_>, edit: impl FnOnce(&mut BrokerChange)) {
@@ -183,24 +182,6 @@ fn mark_disk(overlay: &mut Overlay, request: &ReportDiskFullRequest) -> Result<(
         overlay.change(key, why, |draft| draft.prefer = successor);
     }
     Ok(())
-}
-
-/// A cordoned broker keeps its replicas, but gets no new ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cordon {
-    On,
-    Off,
-}
-
-pub(crate) fn set_cordon(overlay: &mut Overlay, broker: NodeId, cordon: Cordon) {
-    let value = (cordon == Cordon::On).then(|| "*".to_owned());
-    if overlay.image().is_cordoned(broker) != value.is_some() {
-        overlay.write(Record::Config(config_message(
-            &Resource::Broker(broker),
-            CORDONED_LOG_DIRS,
-            value,
-        )));
-    }
 }
 
 pub(super) fn unregister_broker(overlay: &mut Overlay, request: &UnregisterBrokerRequest) -> UnregisterBrokerReply {

@@ -29,12 +29,9 @@ mod topics;
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
 
-pub(crate) use brokers::{Cordon, set_cordon, unregister};
 pub use brokers::{Fence, fence, unfence};
 pub use cluster::{Elected, Ended, announce, bootstrap};
-pub(crate) use elections::elect_preferred;
 pub use elections::{Balance, balance_leaders};
-pub(crate) use moves::{cancel_move, start_move};
 pub use overlay::Overlay;
 pub use recover::{Basis, recover_quorum};
 pub use registration::Claim;
