@@ -34,6 +34,7 @@ pub fn view_of(image: &Image, state: &PartitionState, settings: Settings) -> Par
     let min_insync_replicas = state.min_isr(i32::try_from(settings.min_insync_replicas).unwrap_or(i32::MAX));
     PartitionView {
         replicas: state.replicas.clone(),
+        replication_factor: state.replication_factor(),
         isr: state.isr.iter().copied().collect(),
         elr: state.elr.iter().copied().collect(),
         leader: state.leader,

@@ -47,6 +47,8 @@ impl Default for Settings {
 pub struct PartitionView {
     /// In the order of preference.
     pub replicas: Vec<NodeId>,
+    /// The number of replicas, without those that a reassignment is adding.
+    pub replication_factor: usize,
     pub isr: BTreeSet<NodeId>,
     /// Eligible leader replicas: outside the ISR, but known to hold everything committed.
     pub elr: BTreeSet<NodeId>,

@@ -50,16 +50,18 @@ pub(crate) fn update(shared: &Arc<Shared>, change: impl FnOnce(&mut Throttles, M
         && state.timer.is_none_or(|timer| due < timer)
     {
         state.timer = Some(due);
-        shared.after(due.since(now), move |shared| {
-            shared.throttling.lock().timer.take_if(|timer| *timer == due);
-            update(shared, |_, _| {});
-        });
+        shared.after(due.since(now), move |shared| timer_fired(shared, due));
     }
     drop(state);
     let events = grants
         .into_iter()
         .map(|(partition, grant)| (partition, Event::ThrottleGranted(grant)));
     shared.workers.send_events(events, None, None);
+}
+
+fn timer_fired(shared: &Arc<Shared>, due: Moment) {
+    shared.throttling.lock().timer.take_if(|timer| *timer == due);
+    update(shared, |_, _| {});
 }
 
 /// Granted bytes may still arrive after a pause for low disk space, so all grants together must fit above the full mark.

@@ -259,7 +259,7 @@ impl Hosted {
             size_bytes: log.map_or(0, Log::size_bytes),
             waiting_produces: self.replica.waiting_produces(),
             isr: view.map(|view| view.isr.iter().copied().collect()).unwrap_or_default(),
-            replicas: view.map_or(0, |view| view.replicas.len()),
+            replicas: view.map_or(0, |view| view.replication_factor),
             min_isr: view.map_or(0, PartitionView::min_insync_effective),
             followers: self.replica.followers(),
             unflushed_bytes: log.map_or(0, Log::unflushed_bytes),
