@@ -45,16 +45,19 @@ def expanded(text, known):
     return re.sub(r"\$\$|\$\(([A-Za-z_][A-Za-z0-9_]*)\)", value, text)
 
 
-def environment(stateful_set, ordinal, namespace=NAMESPACE):
-    """The variables of one pod."""
+def environment(stateful_set, ordinal, namespace=NAMESPACE, secrets=None):
+    """The variables of one pod. `secrets` is a directory with a subdirectory for each Secret."""
     fields = {
         "metadata.name": f"{stateful_set['metadata']['name']}-{ordinal}",
         "metadata.namespace": namespace,
         "metadata.labels['apps.kubernetes.io/pod-index']": str(ordinal),
+        "metadata.labels['topology.kubernetes.io/zone']": f"zone-{ordinal % 3}",
     }
     variables = {}
     for each in container(stateful_set)["env"]:
-        if "valueFrom" in each:
+        if secret := each.get("valueFrom", {}).get("secretKeyRef"):
+            variables[each["name"]] = (secrets / secret["name"] / secret["key"]).read_text()
+        elif "valueFrom" in each:
             variables[each["name"]] = fields[each["valueFrom"]["fieldRef"]["fieldPath"]]
         else:
             variables[each["name"]] = expanded(each["value"], variables)

@@ -1,0 +1,63 @@
+{{/* The name of the StatefulSet and of the bootstrap Service, and the prefix of all other names. */}}
+{{- define "klamm.name" -}}
+{{- contains "klamm" .Release.Name | ternary .Release.Name (printf "%s-klamm" .Release.Name) -}}
+{{- end }}
+
+{{- define "klamm.labels" -}}
+app.kubernetes.io/name: klamm
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{/* The rules that values.schema.json cannot express. */}}
+{{- define "klamm.validate" -}}
+{{- if not (regexMatch "^[a-z][-a-z0-9]{0,49}$" (include "klamm.name" .)) }}
+  {{- fail "the release name must start with a letter, contain no dots, and have at most 44 characters" }}
+{{- end }}
+{{- if lt (int .Values.brokers) (int .Values.controllers) }}
+  {{- fail "brokers must be at least controllers; for a single node, set both to 1" }}
+{{- end }}
+{{- if and .Values.auth.secretName (not .Values.tls.secretName) }}
+  {{- fail "auth.secretName requires tls.secretName, because nodes authenticate each other with certificates" }}
+{{- end }}
+{{- if and .Values.external.enabled (not .Values.external.domain) }}
+  {{- fail "external.enabled requires external.domain" }}
+{{- end }}
+{{- if and .Values.external.enabled (not .Values.auth.secretName) (not .Values.external.allowAnonymous) }}
+  {{- fail "external.enabled requires auth.secretName or external.allowAnonymous" }}
+{{- end }}
+{{- $usesZoneLabel := and .Values.racks.enabled (eq .Values.racks.podLabel "topology.kubernetes.io/zone") }}
+{{- if and $usesZoneLabel (semverCompare "<1.35.0-0" .Capabilities.KubeVersion.Version) }}
+  {{- fail "pods have no zone label before Kubernetes 1.35; set racks.podLabel to a label that your cluster adds" }}
+{{- end }}
+{{- end }}
+
+{{/* The node settings that the chart derives. None depends on `brokers`, so scaling restarts no pod. */}}
+{{- define "klamm.settings" -}}
+{{- $name := include "klamm.name" . }}
+{{- $external := .Values.external }}
+{{- $voters := list }}
+{{- range until (int .Values.controllers) }}
+  {{- $voters = append $voters (printf "%d@%s-%d.%s-nodes:9190" . $name . $name) }}
+{{- end }}
+controllers: {{ join "," $voters }}
+grpc_advertised: $(POD_NAME).{{ $name }}-nodes:9190
+listeners: CLUSTER://0.0.0.0:9092 {{- if $external.enabled }},EXTERNAL://0.0.0.0:9094{{ end }}
+advertised_listeners: CLUSTER://$(POD_NAME).{{ $name }}-nodes.{{ .Release.Namespace }}.svc:9092
+  {{- if $external.enabled }},EXTERNAL://$(POD_NAME).{{ $external.domain }}:{{ $external.port }}{{ end }}
+http_names: {{ $name }},{{ $name }}.{{ .Release.Namespace }}.svc
+{{- if .Values.tls.secretName }}
+{{- $protocol := empty .Values.auth.secretName | ternary "SSL" "SASL_SSL" }}
+listener_security_protocol_map: CLUSTER:{{ $protocol }} {{- if $external.enabled }},EXTERNAL:{{ $protocol }}{{ end }}
+ssl_keystore_location: /etc/klamm/tls/node-$(KLAMM_NODE_ID).pem
+http_ssl_keystore_location: /etc/klamm/tls/node-$(KLAMM_NODE_ID).pem
+grpc_ssl_keystore_location: /etc/klamm/tls/node-$(KLAMM_NODE_ID).pem
+grpc_ssl_truststore_location: /etc/klamm/tls/ca.pem
+grpc_tls: required
+{{- end }}
+{{- if .Values.auth.secretName }}
+sasl_enabled_mechanisms: {{ join "," .Values.auth.mechanisms | quote }}
+authorization: {{ .Values.auth.authorization | quote }}
+super_users: {{ join ";" .Values.auth.superUsers | quote }}
+http_login: true
+{{- end }}
+{{- end }}

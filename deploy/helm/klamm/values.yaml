@@ -1,0 +1,76 @@
+# docs/helm.md explains how to use these values.
+
+image:
+  repository: klamm
+  tag: latest
+  pullPolicy: IfNotPresent
+  # The names of Secrets for a private registry.
+  pullSecrets: []
+
+# The number of nodes. Before you lower it, run `klamm cluster remove` for the highest node ids.
+brokers: 3
+# The first 1, 3 or 5 nodes form the controller quorum. Do not change this value after the installation.
+controllers: 3
+
+# Kubernetes does not allow changes to these values after the installation.
+storage:
+  size: 100Gi
+  # Empty for the default storage class.
+  className: ""
+
+# Avoid a CPU limit: a throttled node looks dead to the others.
+resources:
+  requests:
+    cpu: "1"
+    memory: 2Gi
+  limits:
+    memory: 2Gi
+
+racks:
+  # Spread the pods evenly across zones, and use each pod's zone as its rack.
+  enabled: false
+  # Kubernetes 1.35 and later copy this label from the Kubernetes node to the pod.
+  podLabel: topology.kubernetes.io/zone
+
+tls:
+  # A Secret with ca.pem, and node-ID.pem for each node. It enables TLS on all ports.
+  secretName: ""
+
+auth:
+  # A Secret whose key `users` holds NAME=PASSWORD;NAME=PASSWORD. It enables logins on all client ports, and requires TLS.
+  secretName: ""
+  mechanisms: [SCRAM-SHA-256, SCRAM-SHA-512]
+  # Whether ACLs are enforced: "on", "report" or "off".
+  authorization: "on"
+  superUsers: ["User:admin"]
+
+# A listener for clients outside Kubernetes, with a LoadBalancer Service for each broker.
+external:
+  enabled: false
+  # Each broker advertises POD.DOMAIN, which must resolve to the broker's Service.
+  domain: ""
+  port: 9094
+  annotations: {}
+  # The networks that may connect. Empty for all networks.
+  sourceRanges: []
+  # Allow the listener without logins.
+  allowAnonymous: false
+
+# Requires the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  interval: 15s
+  labels: {}
+
+disruptionBudget:
+  enabled: true
+
+# Allow at most one pod on each Kubernetes node.
+antiAffinity: true
+nodeSelector: {}
+tolerations: []
+podAnnotations: {}
+
+# Further node settings, as listed in docs/settings.md.
+settings:
+  log_format: json
