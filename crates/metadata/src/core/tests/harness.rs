@@ -376,6 +376,7 @@ impl Shell {
             Record::NodeDefaults(defaults) => format!("defaults of {}", defaults.node),
             Record::ClientQuota(quota) => format!("quota {}", quota.key),
             Record::BatchPart(part) => format!("part {}", part.number),
+            Record::Plan(_) | Record::PlanDecision(_) | Record::RemovedBroker(_) => "plan".into(),
             Record::InitialItemCreated(item) => format!("created {}", item.key),
             Record::RemoveAccessRule(rule) => format!("no rule about {}", rule.resource_name),
         }
