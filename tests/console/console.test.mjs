@@ -1,6 +1,7 @@
 // The console as its users see it: each page in a browser, with a cluster behind it.
 
 import assert from "node:assert/strict";
+import { randomBytes } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import { checkAccessOf, launch, problems, visit, visitor } from "./browser.mjs";
@@ -407,6 +408,80 @@ test("transactions and access", async () => {
   await checkAccess();
 });
 
+test("a plan is previewed, executed, paused, cancelled, and finished at a higher rate", async () => {
+  const state = (name) => page.getByText(name, { exact: true }).waitFor();
+  const execute = async () => {
+    await open("balancing/new");
+    await page.getByLabel("Goal").selectOption("replicate");
+    await page.getByRole("textbox", { name: "Topic" }).fill("archive");
+    await page.getByRole("spinbutton", { name: "Replication factor" }).fill("2");
+    await page.getByLabel("Rate per node").fill("0.02");
+    await press("Preview");
+    await row("archive/0").waitFor();
+    await press("Execute…");
+    await press("Execute");
+    await state("running");
+  };
+  await post(cluster, "api/topics", { name: "archive", partitions: 1, replicas: 1 });
+  run(cluster, ["produce", "archive"], randomBytes(6e6).toString("base64").replace(/.{10000}/g, "$&\n"));
+  await execute();
+  await open("balancing/reassignments");
+  await row("archive/0").waitFor();
+  await open("topics/archive/partitions");
+  await page.getByText("1 moving").waitFor();
+  assert.equal(await page.getByText("under-replicated").count(), 0);
+  await open("topics");
+  assert.doesNotMatch(await row("archive").first().textContent(), /under-replicated/);
+  await open("balancing");
+  await press("Pause");
+  await state("paused");
+  await checkAccess();
+  await press("Resume");
+  await state("running");
+  await press("Cancel the plan…");
+  await press("Stop moving");
+  await state("cancelled");
+  await execute();
+  await press("Change the rate…");
+  await page.getByLabel("Rate per node").fill("100");
+  await press("Save");
+  await state("done");
+  await open("balancing/decisions");
+  await row("archive").first().waitFor();
+  await page.evaluate(`fetch("api/topics/archive", { method: "DELETE" })`);
+});
+
+test("a node is cordoned in its settings", async () => {
+  await open("cluster/2");
+  await press("Edit cordoned.log.dirs");
+  await page.getByRole("dialog").getByLabel("Value").fill("*");
+  await press("Save");
+  await row("cordoned.log.dirs").filter({ hasText: "*changed" }).waitFor();
+  await open("cluster");
+  await row(cluster.nodes[1].kafka).getByText("cordoned").waitFor();
+  run(cluster, ["config", "alter", "--broker", "2", "--delete", "cordoned.log.dirs"]);
+});
+
+test("a quota is created, edited and deleted", async () => {
+  await open("quotas");
+  await press("Create a quota…");
+  await page.getByLabel("Applies to").selectOption("user clientId");
+  await page.getByLabel("User name").fill("alice");
+  await page.getByLabel("Produce").fill("0");
+  await press("Save");
+  await page.getByRole("dialog").getByRole("alert").waitFor();
+  await page.getByLabel("Produce").fill("1500000");
+  await checkAccess();
+  await press("Save");
+  await press("Edit the quota of user alice, default client id");
+  await page.getByLabel("Request time").fill("50");
+  await press("Save");
+  await row("Produce 1.5 MB/s · Request time 50%").waitFor();
+  await press("Delete the quota of user alice, default client id");
+  await press("Delete");
+  await page.getByText("There are no quotas yet").waitFor();
+});
+
 test("5,000 topics", async () => {
   const topic = (_, index) => ({ name: `topic-${index}`, internal: false, partitions: 1, replicas: 3, offline: 0, outOfSync: 0 });
   const topics = Array.from({ length: 5000 }, topic);
@@ -484,6 +559,9 @@ test("a node is cut off, and the other nodes' disks are filled, while records ar
   await checkAccess();
   await press("Free the disk of node 2");
   await writesGoOn();
+  await open("cluster");
+  await row(cluster.nodes[2].kafka).getByText("disk full").waitFor();
+  await open("failures");
   await press("Free the disk of node 3");
   await press("Stop writing");
   await page.getByText(/records were acknowledged/).waitFor();
@@ -493,7 +571,7 @@ test("a node is cut off, and the other nodes' disks are filled, while records ar
 
 test("a phone's width is enough", async () => {
   await page.setViewportSize({ width: 360, height: 740 });
-  for (const hash of ["topics", "topics/orders/messages?columns=id,city", "topics/orders/partitions", "groups", "groups/reports", "cluster", "cluster/1/disk", "cluster/1/metrics", "failures", "access"]) {
+  for (const hash of ["topics", "topics/orders/messages?columns=id,city", "topics/orders/partitions", "groups", "groups/reports", "cluster", "cluster/1/disk", "cluster/1/metrics", "failures", "access", "balancing", "balancing/new", "balancing/decisions", "quotas"]) {
     await open(hash);
     await page.locator("#app h1").waitFor();
     await page.locator(".loading").first().waitFor({ state: "hidden" });

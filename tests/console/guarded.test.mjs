@@ -85,6 +85,10 @@ async function findLimits({ page, open, press, row, dialog }) {
   await page.getByRole("alert").filter({ hasText: /describe/i }).waitFor();
   await open("access");
   await page.getByRole("alert").filter({ hasText: /describe/i }).nth(1).waitFor();
+  for (const hash of ["balancing", "balancing/reassignments", "balancing/decisions", "quotas"]) {
+    await open(hash);
+    await page.getByRole("alert").filter({ hasText: /requires the Describe/ }).waitFor();
+  }
 }
 
 test("an administrator admits a user, who then may do only what the rules say", async (context) => {
@@ -117,7 +121,15 @@ test("an administrator admits a user, who then may do only what the rules say", 
 
 test("a console that only reads offers no change, and one without a registry no schemas", async (context) => {
   const cluster = await nodeWith(context, ["http_console=read-only", "http_schema_registry=false"]);
-  const { page, open, row } = await person(context, cluster);
+  const { page, open, press, row } = await person(context, cluster);
+  await open("balancing/new");
+  await press("Preview");
+  await page.getByText("Preview: balance the cluster").waitFor();
+  await checkAccessOf(page);
+  assert.equal(await page.evaluate(`fetch("api/plan", { method: "POST" }).then(({ status }) => status)`), 403);
+  await open("quotas");
+  await page.getByText("There are no quotas yet").waitFor();
+  assert.equal(await page.locator("main button").count(), 0);
   const pages = [
     ["topics", "salaries"],
     ["topics/orders/messages", "one of the orders"],

@@ -44,7 +44,7 @@ impl Setting {
 macro_rules! settings {
     ($($(#[doc = $text:literal])* $key:ident: $type:ty = $default:expr, $unit:literal, $bounds:literal,
        $check:expr;)*) => {
-        /// The settings of a node. They do not change while it runs.
+        /// The settings that a node was started with. The metadata can override some of them.
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct NodeConfig {
             $($(#[doc = $text])* pub $key: $type,)*
