@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use klamm_log::{Disk, SimDisk};
+use klamm_metadata::feature;
 use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{self as schema, Assignment, PlanState};
@@ -16,18 +17,29 @@ use crate::partitions::{ImageSource, LastStop};
 use crate::space::Level;
 
 impl Meta {
+    /// Applies a record that needs the metadata level of reassignments.
+    fn apply_upgraded(&mut self, record: Record) {
+        if !self.image().has_operations() {
+            self.apply(vec![Record::FeatureLevel(schema::FeatureLevel {
+                name: feature::METADATA_LEVEL.to_owned(),
+                level: feature::OPERATIONS_LEVEL,
+            })]);
+        }
+        self.apply(vec![record]);
+    }
+
     fn assign(&mut self, at: TopicPartition, assignment: Assignment) {
         let mut leadership = self.image().partition(at.topic, at.partition).unwrap().to_leadership();
         leadership.partition_epoch += 1;
         leadership.leader_epoch += i32::from(!assignment.former.is_empty());
         leadership.isr.retain(|member| assignment.replicas.contains(member));
-        self.apply(vec![Record::PartitionChange(schema::PartitionChange {
+        self.apply_upgraded(Record::PartitionChange(schema::PartitionChange {
             topic_id: id_bytes(at.topic.as_bytes()),
             leadership: Some(leadership),
             directories: assignment.replicas.iter().map(|_| id_bytes(&[1; 16])).collect(),
             assignment: Some(assignment),
             ..Default::default()
-        })]);
+        }));
     }
 
     fn add_replicas(&mut self, at: TopicPartition, original: &[i32], added: &[i32]) {
@@ -56,12 +68,12 @@ impl Meta {
     }
 
     fn set_rate(&mut self, broker: i32, side: &str, rate: Option<u64>) {
-        self.apply(vec![Record::Config(schema::Config {
+        self.apply_upgraded(Record::Config(schema::Config {
             resource_type: schema::ResourceType::Broker.into(),
             resource_name: broker.to_string(),
             name: format!("{side}.replication.throttled.rate"),
             value: rate.map(|rate| rate.to_string()),
-        })]);
+        }));
     }
 
     fn plan_orders(&mut self, state: PlanState) {
@@ -69,11 +81,11 @@ impl Meta {
             topic_id: id_bytes(ORDERS.topic.as_bytes()),
             ..Default::default()
         };
-        self.apply(vec![Record::Plan(schema::Plan {
+        self.apply_upgraded(Record::Plan(schema::Plan {
             state: state.into(),
             moves: vec![planned],
             ..Default::default()
-        })]);
+        }));
     }
 }
 

@@ -26,6 +26,8 @@ pub(crate) fn append(
         if let Err(error) = space.ran_out() {
             tracing::error!(error = chain(&error), "releasing the reserved disk space failed");
         }
+        // Leaders stop waiting for this broker once its subscriptions have ended.
+        ctx.shared.streams.links.drop_all(ctx.shared.as_ref());
     });
     match appended {
         Ok(appended) => {
