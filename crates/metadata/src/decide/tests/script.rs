@@ -26,6 +26,7 @@ pub(crate) use output::{error_name, outcome, show};
 
 /// Runs the scripts of a file and compares their whole transcripts with them. Each begins with `== ` and its name.
 pub(crate) fn check_scripts<W>(file: &str, new: fn() -> W, run: fn(&mut W, &str) -> Vec<String>) {
+    let mut failures = String::new();
     for script in file.split("== ").skip(1) {
         let (name, script) = script.split_once('\n').unwrap();
         println!("{name}");
@@ -39,8 +40,11 @@ pub(crate) fn check_scripts<W>(file: &str, new: fn() -> W, run: fn(&mut W, &str)
                 }
             }
         }
-        assert!(transcript == script, "{name} went like this:\n{transcript}");
+        if transcript != script {
+            write!(failures, "== {name}\n{transcript}").unwrap();
+        }
     }
+    assert!(failures.is_empty(), "these scripts went differently:\n{failures}");
 }
 
 pub(crate) struct World {
