@@ -11,6 +11,7 @@ use klamm_sim::{Counts, Outcome, Violation, What};
 struct Share {
     seeds: u64,
     times: u64,
+    first_seed: Option<u64>,
 }
 
 /// Collects outcomes one by one, and keeps only the failures.
@@ -25,7 +26,10 @@ pub struct Summary {
 }
 
 impl Share {
-    fn add(&mut self, times: u64) {
+    fn add(&mut self, seed: u64, times: u64) {
+        if times > 0 && self.first_seed.is_none_or(|first| seed < first) {
+            self.first_seed = Some(seed);
+        }
         self.seeds += u64::from(times > 0);
         self.times += times;
     }
@@ -37,14 +41,14 @@ impl Summary {
         let steps = outcome.counts.steps;
         self.steps_min = Some(self.steps_min.map_or(steps, |least| least.min(steps)));
         for (number, (_, times)) in outcome.counts.figures().into_iter().enumerate() {
-            self.figures.entry(number).or_default().add(times);
+            self.figures.entry(number).or_default().add(outcome.plan.seed, times);
         }
         let mut faults: BTreeMap<What, u64> = BTreeMap::new();
         for fault in outcome.plan.faults.iter().flatten() {
             *faults.entry(fault.what).or_default() += 1;
         }
         for (what, times) in faults {
-            self.faults.entry(what).or_default().add(times);
+            self.faults.entry(what).or_default().add(outcome.plan.seed, times);
         }
         if let Some(violation) = outcome.violation {
             self.failures.insert(outcome.plan.seed, violation);
@@ -62,10 +66,15 @@ impl fmt::Display for Summary {
             "{} seeds, at least {least} steps each, {per_minute:.0} seeds a minute",
             self.seeds
         )?;
-        writeln!(f, "  {:<20} {:>9} {:>12}", "", "of seeds", "altogether")?;
+        writeln!(
+            f,
+            "  {:<24} {:>9} {:>12} {:>11}",
+            "", "of seeds", "altogether", "first seed"
+        )?;
         let mut line = |name: &str, share: Share| {
             let percent = 100.0 * share.seeds as f64 / seeds;
-            writeln!(f, "  {name:<20} {percent:>7.1} % {:>12}", share.times)
+            let first = share.first_seed.map_or("-".to_owned(), |seed| seed.to_string());
+            writeln!(f, "  {name:<24} {percent:>7.1} % {:>12} {first:>11}", share.times)
         };
         for (number, (name, _)) in Counts::default().figures().into_iter().enumerate() {
             line(

@@ -27,6 +27,7 @@ impl World {
         }
         let (wall, broker) = (self.wall(here.broker), here.broker);
         let appended = klamm_partition::append(&mut here.own.log, added, wall, |_| self.run_out_of_room(broker));
+        self.files(here.replica_id()).written = here.own.log.log_end_offset();
         match appended {
             Ok(_) => Event::AppendWritten { append },
             Err(error) => {
@@ -47,6 +48,7 @@ impl World {
         let events = here.host.data.cut(&here.own.named, &mut here.own.log, cut, wall);
         here.own.is_cutting = false;
         let files = self.files(replica_id);
+        files.written = here.own.log.log_end_offset();
         files.flushed = files.flushed.min(kept).min(here.own.log.log_end_offset());
         let events = events.unwrap_or_else(|error| {
             let error = klamm_partition::chain(&error);
@@ -73,7 +75,7 @@ impl World {
             Err(_) => self.tell_replica(
                 here.replica_id(),
                 self.now + 25 * MS,
-                AtReplica::LogStartDone(log_start),
+                AtReplica::LogStartDone(here.own.opened_at, log_start),
             ),
         }
     }
@@ -89,6 +91,8 @@ impl World {
             world.compact(here);
         });
         self.sync_overdue(broker, process);
+        // The disk may have space again for incoming moves.
+        self.update_throttles(broker, &mut process.host, |_, _| {});
         // After a failure, the next checkpoint is the next attempt.
         let _ = process.host.data.checkpoints.write();
     }

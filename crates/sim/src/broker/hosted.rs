@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_hosting::{NamedPartition, Order, Roster};
+use klamm_hosting::{NamedPartition, Order, Roster, Throttles};
 use klamm_log::{CompactedTo, Log};
 use klamm_partition::{DataDir, Flusher, RecoveryReport};
 use klamm_replication::{
@@ -81,6 +81,9 @@ pub struct Host {
     pub may_stop_cleanly: bool,
     pub roster: Roster,
     pub flusher: Flusher,
+    pub throttles: Throttles,
+    /// When the timer of the throttles fires.
+    pub grant_at: Option<Time>,
     /// The partitions whose logs are being created, each with the orders that wait for its log.
     pub creating: BTreeMap<usize, Vec<Order>>,
 }
@@ -95,6 +98,8 @@ pub const LOOKS: Looks = Looks {
 #[derive(Debug)]
 pub struct Hosted {
     pub named: NamedPartition,
+    /// Distinguishes this replica from earlier replicas of the partition in the same process.
+    pub opened_at: Moment,
     pub log: Log,
     pub is_cutting: bool,
     pub replica: Replica,
@@ -171,12 +176,19 @@ impl Host {
 }
 
 impl Hosted {
-    pub fn new(node: NodeId, broker_epoch: BrokerEpoch, named: NamedPartition, log: Log, state: OpenedLog) -> Hosted {
+    pub fn new(
+        node: NodeId,
+        broker_epoch: BrokerEpoch,
+        named: NamedPartition,
+        (log, state): (Log, OpenedLog),
+        now: Moment,
+    ) -> Hosted {
         Hosted {
             named,
+            opened_at: now,
             log,
             is_cutting: false,
-            replica: Replica::open(node, broker_epoch, limits(), state),
+            replica: Replica::open(node, broker_epoch, limits(), state).with_ids_from(now),
             view: None,
             compacted: None,
             requests: BTreeMap::new(),

@@ -119,13 +119,15 @@ impl World {
         let files = self.files(replica_id);
         // Recovery flushes a log whose open segment has no flushed batch.
         files.flushed = files.flushed.max(flushed);
+        files.written = end;
         if let Some(from) = damage.filter(|_| !files.bits_flipped) {
             // No other fault damages data below a recovery point.
             self.hold(Err(no_false_alarm(format!(
                 "{replica_id} finds damage from {from} on at its start"
             ))));
         }
-        let own = Hosted::new(self.brokers[broker].node, process.host.broker_epoch, named, log, state);
+        let (node, now) = (self.brokers[broker].node, process.host.moment(self.now));
+        let own = Hosted::new(node, process.host.broker_epoch, named, (log, state), now);
         process.hosted.insert(partition, own);
     }
 
@@ -136,7 +138,13 @@ impl World {
             true => ImageSource::Snapshot,
             false => ImageSource::Records,
         };
-        for order in process.host.roster.apply(&image, source).orders {
+        let changes = process.host.roster.apply(&image, source);
+        if let Some(rates) = changes.rates {
+            self.update_throttles(broker, &mut process.host, |throttles, now| {
+                throttles.set_rates(now, rates)
+            });
+        }
+        for order in changes.orders {
             self.carry_out(broker, process, order);
         }
         self.for_each_replica(broker, process, World::confirm_damage_report);
@@ -165,6 +173,9 @@ impl World {
             }
             Order::Release(named, disposal) => {
                 process.host.flusher.forget(named.id);
+                process.host.throttles.forget(named.id);
+                let files = self.files(ReplicaId { broker, partition });
+                files.end_before_release = files.end_before_release.max(files.written);
                 let log = process.hosted.remove(&partition).map(|own| own.log);
                 AtProcess::Retire(Box::new(Retiring { named, disposal, log }))
             }
@@ -176,6 +187,7 @@ impl World {
     pub(super) fn create_replica(&mut self, broker: usize, process: &mut Process, named: NamedPartition) {
         let partition = self.controller.number_of(named.id);
         let replica_id = ReplicaId { broker, partition };
+        self.files(replica_id).flushed = Offset(0);
         let opened = process
             .host
             .data
@@ -185,7 +197,7 @@ impl World {
         {
             self.hold(Err(Broken {
                 invariant: Invariant::FrontKept,
-                what: format!("{replica_id} is new, but has the records of a deleted topic"),
+                what: format!("{replica_id} is new, but has the records of an earlier replica"),
             }));
         }
         self.begin_replica(broker, process, named, opened);
@@ -196,9 +208,21 @@ impl World {
 
     pub(super) fn retire_replica(&mut self, broker: usize, process: &mut Process, retiring: Retiring) {
         let Retiring { named, disposal, log } = retiring;
+        let partition = self.controller.number_of(named.id);
+        let replica_id = ReplicaId { broker, partition };
+        let kept = match process.hosted.contains_key(&partition) {
+            true => Err(core_orderings("a new replica already uses the directory")),
+            false => self.check_other_copies(replica_id),
+        };
+        self.hold(kept.map_err(|broken| broken.at(format!("deleting {replica_id}"))));
         let disk = self.brokers[broker].disk.clone();
         // Some renames fail. The plan's own faults are set aside for that moment.
-        let planned = self.chance.per_mille(300).then(|| disk.take_faults());
+        let failures = if self.controller.state(partition).is_some() {
+            100
+        } else {
+            300
+        };
+        let planned = self.chance.per_mille(failures).then(|| disk.take_faults());
         if planned.is_some() {
             disk.inject(Fault::next(Operation::Rename, &named.name, Effect::Io));
         }
@@ -206,13 +230,16 @@ impl World {
         if let Some(planned) = planned {
             disk.take_faults();
             planned.into_iter().for_each(|fault| disk.inject(fault));
+            self.files(replica_id).rename_failed = true;
+        } else {
+            let files = self.files(replica_id);
+            (files.flushed, files.written) = (Offset(0), Offset(0));
         }
         self.counts.released_replicas += 1;
-        let partition = self.controller.number_of(named.id);
         self.say_of(broker, format_args!("releases partition {partition}: {disposal:?}"));
-        // The other directories are left for the next start.
-        if let Some(path) = retired.filter(|_| self.chance.per_mille(500)) {
-            process.host.data.remove(&path, &mut || ());
+        if let Some(path) = retired {
+            let at = self.now + self.chance.between(0, 200 * MS);
+            self.tell_process(broker, at, AtProcess::Remove(path));
         }
         if let Some(order) = process.host.roster.released(&named.name) {
             self.carry_out(broker, process, order);

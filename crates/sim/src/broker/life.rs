@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
 use std::sync::Arc;
 
-use klamm_hosting::Roster;
+use klamm_hosting::{Roster, Throttles};
 use klamm_invariants::core_orderings;
 use klamm_metadata_records::requests::LastRun;
 use klamm_partition::{Flusher, LastStop, RecoveryReport};
@@ -12,7 +12,7 @@ use klamm_replication::Judge;
 use klamm_types::{BrokerEpoch, Incarnation, Moment};
 
 use super::hosted::{Host, LOOKS, Process};
-use super::{DiskState, Hangs, flushes};
+use super::{DiskState, Files, Hangs, flushes};
 use crate::plan::{MS, Time};
 use crate::world::{AtProcess, ConnectionId, Happening, Side, World};
 
@@ -33,6 +33,9 @@ pub enum End {
 impl World {
     pub fn start(&mut self, index: usize) {
         let broker = &mut self.brokers[index];
+        if broker.is_gone {
+            return;
+        }
         broker.life += 1;
         broker.paused = false;
         broker.backlog.clear();
@@ -79,6 +82,8 @@ impl World {
             may_stop_cleanly: false,
             roster: Roster::new(self.brokers[index].node),
             flusher: Flusher::new(flushes::LIMITS),
+            throttles: Throttles::default(),
+            grant_at: None,
             creating: BTreeMap::new(),
         };
         let mut process = Process {
@@ -133,6 +138,9 @@ impl World {
             End::PowerCut if broker.clean_stop => {}
             End::PowerCut => {
                 broker.last_run = LastRun::DiedOtherBoot;
+                if self.plan.setup.judges_power_cuts() {
+                    broker.files.values_mut().for_each(Files::note_loss);
+                }
                 self.counts.lossy_crashes += u64::from(lost);
                 let chance = &mut self.chance;
                 disk.crash(&mut |bound| chance.below(bound));

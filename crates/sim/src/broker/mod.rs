@@ -16,6 +16,7 @@ mod serving;
 mod shell;
 mod shutdown;
 mod streams;
+mod throttling;
 mod watch;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -70,6 +71,8 @@ pub struct Broker {
     pub hangs: Option<Hangs>,
     /// A metadata entry is on its way.
     pub entry_coming: bool,
+    /// The machine is lost, or was switched off after its removal from the cluster. It never starts again.
+    pub is_gone: bool,
 }
 
 /// A worker that waits for a write.
@@ -100,6 +103,20 @@ pub struct Files {
     pub flushed: Offset,
     /// Bits in the log have been flipped, so it may be damaged.
     pub bits_flipped: bool,
+    /// The last log end offset, which outlives the process.
+    pub written: Offset,
+    /// The highest log end offset before a fault that may destroy acknowledged records.
+    pub end_before_loss: Offset,
+    /// The highest log end offset of the replicas that have moved away.
+    pub end_before_release: Offset,
+    /// An injected fault has kept an old replica's directory from being renamed, so the directory may remain.
+    pub rename_failed: bool,
+}
+
+impl Files {
+    pub fn note_loss(&mut self) {
+        self.end_before_loss = self.end_before_loss.max(self.written);
+    }
 }
 
 impl Broker {
@@ -124,6 +141,7 @@ impl Broker {
             backlog: VecDeque::new(),
             hangs: None,
             entry_coming: false,
+            is_gone: false,
         }
     }
 
@@ -144,7 +162,19 @@ impl Broker {
 
     /// Replaces the broken disk by an empty one.
     pub fn replace_disk(&mut self, directory: DirectoryId) {
+        let emptied = |(&partition, files): (&usize, &Files)| {
+            let end_before_loss = files.end_before_loss.max(files.written);
+            (
+                partition,
+                Files {
+                    end_before_loss,
+                    ..Files::default()
+                },
+            )
+        };
         *self = Broker {
+            files: self.files.iter().map(emptied).collect(),
+            is_gone: self.is_gone,
             life: self.life,
             wall_offset: self.wall_offset,
             drift: self.drift,

@@ -49,6 +49,8 @@ impl World {
             AtProcess::Registered { epoch } => self.registered(index, &mut process, epoch),
             AtProcess::Create(named) => self.create_replica(index, &mut process, named),
             AtProcess::Retire(retiring) => self.retire_replica(index, &mut process, *retiring),
+            AtProcess::Remove(path) => process.host.data.remove(&path, &mut || ()),
+            AtProcess::Grant => self.update_throttles(index, &mut process.host, |_, _| {}),
             AtProcess::StartFlushes => self.start_flushes(index, &mut process),
             AtProcess::DiskJob(job) => self.run_disk_job(index, &mut process, *job),
             AtProcess::Beat => self.beat(index, &process),
@@ -77,8 +79,11 @@ impl World {
     fn at_replica(&mut self, here: &mut Here<'_>, what: AtReplica) {
         match what {
             AtReplica::Event(event) => self.feed(here, *event),
-            AtReplica::LogStartDone(log_start) => self.log_start_done(here, log_start),
-            AtReplica::CutDone(cut) => self.cut_done(here, *cut),
+            // A broker ends a replica's disk jobs before it releases the replica.
+            AtReplica::LogStartDone(opened_at, _) | AtReplica::CutDone(opened_at, _)
+                if opened_at != here.own.opened_at => {}
+            AtReplica::LogStartDone(_, log_start) => self.log_start_done(here, log_start),
+            AtReplica::CutDone(_, cut) => self.cut_done(here, *cut),
             AtReplica::ReadDone(wish) => {
                 let event = self.push(here, *wish);
                 self.feed(here, event);

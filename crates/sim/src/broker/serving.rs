@@ -5,7 +5,7 @@ use std::time::Duration;
 use klamm_invariants::{Broken, Invariant, core_orderings, no_false_alarm};
 use klamm_record::Batch;
 use klamm_replication::{Event, Isolation, Origin, Produce, ReadFrom, Role, event};
-use klamm_types::{ErrorCode, LeaderEpoch, Offset};
+use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
 use super::disks::{ReadProblem, read_batches};
 use super::hosted::{Asked, Here};
@@ -19,6 +19,8 @@ pub struct Fetch {
     pub attempt: u64,
     pub offset: Offset,
     pub from: ReadFrom,
+    /// The brokers in the reader's rack.
+    pub nearby: &'static [NodeId],
 }
 
 impl World {
@@ -43,11 +45,20 @@ impl World {
     }
 
     pub fn fetch(&mut self, here: &mut Here<'_>, fetch: Fetch) {
-        if here.own.replica.check_read(LeaderEpoch::NONE, fetch.from).is_err() {
+        let replica = &here.own.replica;
+        if replica.check_read(LeaderEpoch::NONE, fetch.from).is_err()
+            || replica.defers_to_leader(fetch.offset, fetch.from)
+        {
             return self.fetched(fetch, None);
         }
         if here.own.replica.check_fetch_offset(fetch.offset).is_err() {
             return self.fetch_out_of_range(here, fetch);
+        }
+        let preferred = replica.preferred_read_replica(fetch.nearby, fetch.offset);
+        if let Some(follower) = preferred.and_then(|node| self.broker_index(node)) {
+            self.counts.redirected_fetches += 1;
+            self.readers[fetch.reader].target = follower;
+            return self.fetched(fetch, Some(fetch.offset));
         }
         let bound = here.own.replica.fetch_bound(Isolation::ReadUncommitted);
         if fetch.offset < bound {
@@ -70,6 +81,12 @@ impl World {
         }
         let newest = self.controller.state(here.partition).map(|state| state.leader_epoch);
         let Role::Leader { leader_epoch } = replica.role() else {
+            if fetch.from != ReadFrom::AnyReplica {
+                self.hold(Err(Broken {
+                    invariant: Invariant::ReadConsistency,
+                    what: format!("a follower tells a reader that offset {} is out of range", fetch.offset),
+                }));
+            }
             return self.fetched(fetch, None);
         };
         if Some(leader_epoch) != newest {

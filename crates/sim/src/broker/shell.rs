@@ -3,7 +3,7 @@
 use klamm_invariants::core_orderings;
 use klamm_log::UnflushedMark;
 use klamm_partition::{Cut, Shell, advance_log_start};
-use klamm_replication::{Effect, Event, Now, ProduceError, Produced, RequestId, Throttle, ThrottleGrant, ThrottleUse};
+use klamm_replication::{Effect, Event, Now, ProduceError, Produced, RequestId};
 
 use super::describe;
 use super::hosted::{Asked, Here};
@@ -57,21 +57,6 @@ impl World {
         self.set_tick(here);
     }
 
-    /// Grants a random number of bytes after a random delay, often less than one batch.
-    fn use_throttle(&mut self, here: &Here<'_>, throttle: Throttle, message: ThrottleUse) {
-        if let ThrottleUse::Request { follower, subscription } = message {
-            let at = self.now + self.chance.delay(900, 30 * MS);
-            let bytes = if self.chance.per_mille(300) { 1 } else { 4096 };
-            let grant = Event::ThrottleGranted(ThrottleGrant {
-                follower,
-                subscription,
-                throttle,
-                bytes,
-            });
-            self.tell_replica(here.replica_id(), at, AtReplica::Event(Box::new(grant)));
-        }
-    }
-
     fn perform(&mut self, here: &mut Here<'_>, effect: Effect) -> Option<Event> {
         match effect {
             Effect::Append {
@@ -85,7 +70,12 @@ impl World {
                 let paced = Event::CreditPaced { subscription, bytes };
                 self.tell_replica(here.replica_id(), at, AtReplica::Event(Box::new(paced)));
             }
-            Effect::Throttle(throttle, message) => self.use_throttle(here, throttle, message),
+            Effect::Throttle(throttle, message) => {
+                let id = here.own.named.id;
+                self.update_throttles(here.broker, here.host, |all, now| {
+                    all.handle(now, id, throttle, message)
+                });
+            }
             Effect::SetUnflushedMark => {
                 let set = UnflushedMark::set(&self.brokers[here.broker].disk, here.own.log.dir());
                 return Some(set.map_or(Event::DiskFailed, |()| Event::UnflushedMarkSet));
@@ -102,7 +92,11 @@ impl World {
 
             Effect::StoreLogStart { log_start } => {
                 let at = self.now + self.disk_delay(here.broker, 900, 30 * MS);
-                self.tell_replica(here.replica_id(), at, AtReplica::LogStartDone(log_start));
+                self.tell_replica(
+                    here.replica_id(),
+                    at,
+                    AtReplica::LogStartDone(here.own.opened_at, log_start),
+                );
             }
 
             Effect::ProduceAccepted(_) => {}
@@ -158,7 +152,11 @@ impl World {
         here.own.is_cutting = true;
         self.counts.truncations += u64::from(*to < here.own.log.log_end_offset());
         let at = self.now + self.disk_delay(here.broker, MS, 10 * MS);
-        self.tell_replica(here.replica_id(), at, AtReplica::CutDone(Box::new(cut)));
+        self.tell_replica(
+            here.replica_id(),
+            at,
+            AtReplica::CutDone(here.own.opened_at, Box::new(cut)),
+        );
     }
 
     fn set_tick(&mut self, here: &mut Here<'_>) {

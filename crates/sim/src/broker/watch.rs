@@ -1,12 +1,12 @@
 //! Checks the invariants after each step of a replica.
 
 use klamm_invariants::{Broken, Held, core_orderings, isr_superset, no_false_alarm};
-use klamm_replication::{Alarm, BrokerState, Durability, Role};
+use klamm_replication::{Alarm, BrokerState, Durability, PartitionView, Role};
 use klamm_types::{NodeId, Offset};
 
-use super::DiskState;
 use super::disks::{ReadProblem, read_batches};
 use super::hosted::Here;
+use super::{DiskState, Files};
 use crate::world::World;
 
 impl World {
@@ -124,8 +124,24 @@ impl World {
         }
         self.check_last_stable(here);
         let grew = self.ledgers[here.partition].committed_end() > before;
-        if grew && matches!(role, Role::Leader { .. }) && self.disk_losses == 0 {
-            let held = self.is_held(here);
+        if grew && matches!(role, Role::Leader { .. }) {
+            self.check_commit(here);
+        }
+    }
+
+    /// A leader has committed more records. Its minimum ISR is the number of copies that they must keep.
+    fn check_commit(&mut self, here: &Here<'_>) {
+        let Some(view) = &here.own.view else {
+            return self.hold(Err(core_orderings("a leader without metadata")));
+        };
+        let state = self.controller.state(here.partition);
+        let is_current = state.is_some_and(|state| state.partition_epoch == view.partition_epoch);
+        let (ledger, minimum) = (&mut self.ledgers[here.partition], view.min_insync_effective());
+        if is_current || minimum < ledger.copies_min {
+            ledger.copies_min = minimum;
+        }
+        if self.disk_losses == 0 {
+            let held = self.is_held(here, view);
             self.hold(held.map_err(|broken| broken.at(here.replica_id())));
         }
     }
@@ -143,32 +159,27 @@ impl World {
     }
 
     /// Checks that everything a leader has newly committed is on every member of its ISR, and on enough replicas.
-    fn is_held(&self, here: &Here<'_>) -> Result<(), Broken> {
-        let Some(view) = &here.own.view else {
-            return Err(core_orderings("a leader without metadata"));
-        };
-        let durability = view.settings.durability;
+    fn is_held(&self, here: &Here<'_>, view: &PartitionView) -> Result<(), Broken> {
+        let no_files = Files::default();
         let held = |node: &NodeId| {
             let index = self.broker_index(*node)?;
             let broker = &self.brokers[index];
-            let process = broker.process.as_ref();
-            let written = match index == here.broker {
-                true => Some((here.host.broker_epoch, here.own.log.log_end_offset())),
-                false => process.and_then(|process| {
-                    let own = process.hosted.get(&here.partition)?;
-                    Some((process.host.broker_epoch, own.log.log_end_offset()))
-                }),
-            };
-            let up_to = match (durability, written) {
-                (Durability::Fsync, _) => Some(broker.flushed(here.partition)),
-                (Durability::Replicated, Some((epoch, end))) if Some(epoch) == view.broker_epoch(*node) => Some(end),
+            let files = broker.files.get(&here.partition).unwrap_or(&no_files);
+            let epoch = broker.process.as_ref().map(|process| process.host.broker_epoch);
+            let mut up_to = match view.settings.durability {
+                Durability::Fsync => files.flushed,
+                Durability::Replicated if index == here.broker || epoch == view.broker_epoch(*node) => files.written,
                 // Data written by an earlier run of a member's process may be lost when its machine loses power.
-                (Durability::Replicated, _) => None,
+                Durability::Replicated => files.written.max(files.end_before_loss),
             };
+            // A leader that has not seen a removal yet may still receive the replica's last acknowledgement.
+            if self.ledgers[here.partition].removals.get(node) > Some(&view.partition_epoch) {
+                up_to = up_to.max(files.end_before_release);
+            }
             Some(Held {
                 node: *node,
                 is_in_sync: view.isr.contains(node),
-                up_to,
+                up_to: Some(up_to),
             })
         };
         let replicas: Vec<Held> = view.replicas.iter().filter_map(held).collect();

@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 
 use klamm_record::{Batch, BatchBuilder, BatchOptions, ProducerStamp};
 use klamm_replication::{Acks, ReadFrom};
-use klamm_types::{ErrorCode, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use klamm_types::{ErrorCode, NodeId, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use crate::broker::{Fetch, ReplicaId};
 pub use groups::{GroupLedger, draw_members};
@@ -21,6 +21,9 @@ pub use member::Member;
 use crate::chance::Chance;
 use crate::plan::{MS, Setup, Time};
 use crate::world::{AtProcess, AtReplica, Happening, ProduceAsked, World};
+
+/// The brokers in the rack of a reader that uses the nearest replica.
+const NEARBY: &[NodeId] = &[NodeId(2), NodeId(4)];
 
 /// A batch that is not yet acknowledged.
 #[derive(Debug)]
@@ -61,7 +64,7 @@ pub struct Reader {
     from: ReadFrom,
     pub position: Offset,
     attempt: u64,
-    target: usize,
+    pub target: usize,
 }
 
 impl Producer {
@@ -150,12 +153,13 @@ pub fn draw_key(chance: &mut Chance) -> [u8; 1] {
 }
 
 impl Reader {
-    /// The first readers read from leaders, one for each partition; the others read from any replica.
+    /// The first readers read from leaders, one for each partition; the others read from the nearest or any replica.
     pub fn new(index: usize, setup: &Setup) -> Reader {
         Reader {
             partition: index % setup.partitions,
             from: match index < setup.partitions {
                 true => ReadFrom::Leader,
+                false if setup.nearest_reads => ReadFrom::InSyncReplica,
                 false => ReadFrom::AnyReplica,
             },
             position: Offset(0),
@@ -373,6 +377,11 @@ impl World {
             attempt,
             offset: known.position,
             from: known.from,
+            nearby: if known.from == ReadFrom::InSyncReplica {
+                NEARBY
+            } else {
+                &[]
+            },
         });
         let replica_id = ReplicaId {
             broker: known.target,

@@ -4,10 +4,11 @@ use klamm_metadata_records::metadata::Listener;
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
 use klamm_metadata_records::requests::{
-    AlterConfigsResource, AlterOperation, AlterPartition as AlterMessage, AlterPartitionRequest, AlterableConfig,
-    ControlledShutdownRequest, CreatableTopic, CreateTopicsRequest, DamagedReplica, DeletableTopic,
-    DeleteTopicsRequest, DirectoryReport, ElectLeadersRequest, IncrementalAlterConfigsRequest, IsrMember, LastRun,
-    RegisterBrokerRequest, ReplicaAssignment, ReplicaLog, ReportDamageRequest, TopicSetting,
+    AlterConfigsResource, AlterOperation, AlterPartition as AlterMessage, AlterPartitionRequest,
+    AlterReassignmentsRequest, AlterableConfig, ControlledShutdownRequest, CreatableTopic, CreateTopicsRequest,
+    DamagedReplica, DeletableTopic, DeleteTopicsRequest, DirectoryReport, ElectLeadersRequest,
+    IncrementalAlterConfigsRequest, IsrMember, LastRun, PartitionReassignment, RegisterBrokerRequest,
+    ReplicaAssignment, ReplicaLog, ReportDamageRequest, ReportDiskFullRequest, TopicSetting,
 };
 use klamm_metadata_records::{Bytes, id_bytes};
 use klamm_partition::RecoveredReplica;
@@ -15,6 +16,7 @@ use klamm_replication::{AlterOutcome, AlterPartition, Durability};
 use klamm_types::{BrokerEpoch, DirectoryId, ErrorCode, Incarnation, NodeId, PartitionEpoch, TopicPartition};
 
 use super::Partition;
+use crate::broker::Broker;
 use crate::plan::Setup;
 
 /// The content of a broker's registration.
@@ -111,6 +113,27 @@ pub fn elect_preferred() -> Request {
     Request::ElectLeaders(ElectLeadersRequest {
         all: true,
         partitions: Vec::new(),
+    })
+}
+
+/// Moves a partition to `target`. Without a target, the request cancels the move.
+pub fn reassign(partition: &Partition, target: Option<&[NodeId]>) -> Request {
+    Request::AlterReassignments(AlterReassignmentsRequest {
+        partitions: vec![PartitionReassignment {
+            topic_id: id_bytes(partition.topic.as_bytes()),
+            partition: partition.number.0,
+            replicas: target.into_iter().flatten().map(|node| node.0).collect(),
+            cancel: target.is_none(),
+        }],
+        ..AlterReassignmentsRequest::default()
+    })
+}
+
+pub fn report_disk_full(broker: &Broker, epoch: BrokerEpoch) -> Request {
+    Request::ReportDiskFull(ReportDiskFullRequest {
+        broker: broker.node.0,
+        broker_epoch: epoch.0,
+        full: broker.is_full,
     })
 }
 

@@ -4,6 +4,7 @@
 //! and replies are lost or delayed, and every broker applies the same entries at its own pace.
 
 mod messages;
+mod planning;
 mod quorum;
 mod requests;
 mod sessions;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use klamm_hosting::{NamedPartition, directory_name};
 use klamm_invariants::{Broken, Permission, core_orderings, permitted_elections};
 use klamm_metadata::Image;
+use klamm_metadata::config::HISTORY_TOPIC;
 use klamm_metadata::core::{Event, RequestId, Settings};
 use klamm_metadata::decide::{Claim, Overlay, bootstrap, decide, unfence};
 use klamm_metadata::feature::METADATA_LEVEL_MAX;
@@ -23,11 +25,12 @@ use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{Cause, MetadataBatch};
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
+use klamm_planner::Executor;
 use klamm_types::{BrokerEpoch, NodeId, PartitionId, Timestamp, TopicId, TopicPartition, Uuid};
 
 use crate::plan::{REPLICAS, Setup};
 
-pub use messages::{Registration, create_topic, delete_topic, elect_preferred, set_topic};
+pub use messages::{Registration, create_topic, delete_topic, elect_preferred, reassign, set_cluster, set_topic};
 pub use quorum::AtController;
 pub use sessions::{BEAT, Session};
 
@@ -74,6 +77,7 @@ pub const CONTROLLERS: usize = 3;
 #[derive(Debug)]
 pub struct Node {
     core: klamm_metadata::core::Controller,
+    planner: Executor,
     /// The last entry that it has received.
     delivered: u64,
     is_stopped: bool,
@@ -146,6 +150,13 @@ impl Metadata {
             "broker.session.timeout.ms",
             &time_out.to_string(),
         ))?;
+        if setup.moves {
+            metadata.decide(&set_cluster("cluster.self.healing", &setup.self_healing.to_string()))?;
+            metadata.decide(&set_cluster(
+                "cluster.self.healing.delay.ms",
+                &planning::HEALING_DELAY_MS.to_string(),
+            ))?;
+        }
         for registration in registrations {
             let reply = metadata.decide(&messages::register(registration))?;
             let Reply::RegisterBroker(registered) = reply else {
@@ -160,6 +171,10 @@ impl Metadata {
         if setup.groups > 0 {
             metadata.create_topic(OFFSETS_TOPIC, &[nodes(setup.partitions)], &[], random ^ 1)?;
         }
+        if setup.groups > 0 && setup.moves {
+            // Nothing writes to this topic, but it must move together with the offsets.
+            metadata.create_topic(HISTORY_TOPIC, &[nodes(setup.partitions)], &[], random.rotate_left(32))?;
+        }
         if setup.scratch_topic {
             let request = create_topic(SCRATCH_TOPIC, &[nodes(1)], &[]);
             metadata.commit(random.rotate_left(64), |overlay| decide(overlay, &request, Claim::Free))?;
@@ -167,6 +182,7 @@ impl Metadata {
         let node = |_| Node {
             core: klamm_metadata::core::Controller::new(core_settings(), metadata.image.clone()),
             delivered: metadata.entries_count(),
+            planner: Executor::default(),
             is_stopped: false,
             backlog: Vec::new(),
         };

@@ -10,6 +10,7 @@ use klamm_invariants::core_orderings;
 use klamm_metadata::core::{Effect, Event, Now, Outcome, ProposalId};
 use klamm_metadata::decide::Elected;
 use klamm_metadata_records::metadata::MetadataBatch;
+use klamm_planner::Executor;
 use klamm_types::{Moment, NodeId, Timestamp};
 
 use super::CONTROLLERS;
@@ -76,6 +77,7 @@ impl World {
                 self.at_controllers(self.now + TICK, AtController::Tick { node });
                 if !self.controller.nodes[node].is_stopped {
                     self.step_controller(node, Event::Tick);
+                    self.step_planner(node);
                 }
             }
             AtController::Elect { term } => {
@@ -172,9 +174,12 @@ impl World {
 
     /// Appends an entry to the log. It reaches each node after its own delay.
     fn append_entry(&mut self, term: u64, batch: Arc<MetadataBatch>) {
+        let before = self.controller.image.clone();
         let appended = self.controller.append(term, batch);
         self.hold(appended);
         self.follow_scratch_topic();
+        self.follow_moves(&before);
+        self.follow_plans(&before);
         let up_to = self.controller.entries_count();
         for node in 0..CONTROLLERS {
             let at = self.now + self.chance.delay(300, 30 * MS);
@@ -251,6 +256,7 @@ impl World {
             term,
             ended: None,
         };
+        self.controller.nodes[node].planner = Executor::default();
         self.reach_controller(node, Event::BecameLeader { term, elected });
         self.append_entry(term, Arc::new(MetadataBatch::default()));
     }

@@ -33,6 +33,7 @@ enum Asked {
     Alter(usize, Box<AlterPartition>),
     Damage(usize),
     Relieve(Time),
+    DiskFull,
     /// An operator who doesn't wait for the reply.
     Person,
 }
@@ -94,24 +95,43 @@ impl World {
         );
     }
 
+    /// A broker reports whether its disk is full, for as long as its image says otherwise.
+    pub(super) fn report_disk_full(&mut self, index: usize, epoch: BrokerEpoch) {
+        let broker = &self.brokers[index];
+        if broker.is_full != broker.image.is_disk_full(broker.node) {
+            self.counts.full_disk_reports += 1;
+            self.ask(
+                (index, broker.life),
+                Asked::DiskFull,
+                messages::report_disk_full(broker, epoch),
+            );
+        }
+    }
+
+    /// Whether the controllers have yet to answer a request of an operator or the planner.
+    pub fn has_operator_requests(&self) -> bool {
+        self.controller
+            .pending
+            .values()
+            .any(|pending| matches!(pending.what, Asked::Person))
+    }
+
     /// An operator sends a request and doesn't wait for the reply.
     pub fn ask_as_person(&mut self, request: Request) {
         if let Some(node) = self.controller.active() {
-            let id = self.pend(0, 0, Asked::Person);
-            let event = Event::Request {
-                id,
-                from: klamm_types::NodeId(0),
-                request,
-                patience: PATIENCE,
-            };
-            self.at_controllers(
-                self.now,
-                AtController::Event {
-                    node,
-                    event: Box::new(event),
-                },
-            );
+            self.submit(node, self.now, request);
         }
+    }
+
+    /// Delivers a request to a controller at the given time, and ignores the reply.
+    pub(super) fn submit(&mut self, node: usize, at: Time, request: Request) {
+        let event = Box::new(Event::Request {
+            id: self.pend(0, 0, Asked::Person),
+            from: klamm_types::NodeId(0),
+            request,
+            patience: PATIENCE,
+        });
+        self.at_controllers(at, AtController::Event { node, event });
     }
 
     fn ask(&mut self, (broker, life): (usize, u32), what: Asked, request: Request) {
@@ -161,6 +181,8 @@ impl World {
                 }),
                 // The broker's previous run may still be alive, so it registers again later.
                 code if code == i32::from(ErrorCode::DuplicateBrokerRegistration.code()) => None,
+                // A plan has removed the broker while the request was under way.
+                _ if self.brokers[broker].is_gone => None,
                 _ => {
                     let what = format!("the registration of broker {} was refused: {registered:?}", broker + 1);
                     return self.hold(Err(core_orderings(what)));

@@ -30,6 +30,7 @@ impl World {
         if !process.host.is_registered || held {
             return;
         }
+        self.report_disk_full(index, process.host.broker_epoch);
         let lost = self.is_lost_now();
         match self.sessions[index] {
             Some(session) => {
@@ -48,6 +49,7 @@ impl World {
                 if !lost && self.reaches(index, CONTROLLER) {
                     self.heard_at[index] = self.now;
                     self.send_to_controller(session.node, event);
+                    self.report_usage(session.node, index, process);
                 }
             }
             None => {

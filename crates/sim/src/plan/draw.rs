@@ -18,7 +18,17 @@ pub struct Weather {
 
 impl Weather {
     pub fn new(plan: &Plan) -> Weather {
-        let applies = |&(what, _): &(What, u64)| what != What::RecreateTopic || plan.setup.scratch_topic;
+        let applies = |&(what, _): &(What, u64)| match what {
+            What::RecreateTopic => plan.setup.scratch_topic,
+            What::Move
+            | What::CancelMove
+            | What::MoveBack
+            | What::AbandonMove
+            | What::OperatePlan
+            | What::LoseBroker
+            | What::Throttle => plan.setup.moves,
+            _ => true,
+        };
         Weather {
             chance: Chance::new(plan.seed ^ 0x5eed_fa17),
             now: 0,
@@ -74,6 +84,13 @@ impl Weather {
             | What::FlipBit
             | What::RecreateTopic
             | What::ClockJump
+            | What::Move
+            | What::CancelMove
+            | What::MoveBack
+            | What::AbandonMove
+            | What::OperatePlan
+            | What::LoseBroker
+            | What::Throttle
             | What::KillMember => 0,
         }
     }
@@ -97,6 +114,7 @@ impl Iterator for Weather {
             | What::MoveController
             | What::LoseProposal
             | What::ElectPreferred
+            | What::Throttle
             | What::ChangeSetting => Whom::All,
             _ => self.whom(),
         };

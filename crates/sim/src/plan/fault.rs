@@ -60,6 +60,13 @@ whats! {
     MemberLeaves "member-leaves" 2 "A member leaves its group and comes back later."
     RecreateTopic "recreate-topic" 20 "The scratch topic is deleted and created again, in seeds that have one."
     ClockJump "clock-jump" 3 "A machine's wall clock jumps, by up to an hour."
+    Move "move" 35 "A partition is reassigned to random brokers, sometimes with another replication factor."
+    CancelMove "cancel-move" 10 "The move of a partition is cancelled."
+    MoveBack "move-back" 20 "A replica is removed, and added again a moment later."
+    AbandonMove "abandon-move" 10 "A half-finished move is cancelled while the ISR is below its minimum."
+    Throttle "throttle" 4 "The replication throttle of the leaders or of the followers changes."
+    OperatePlan "operate-plan" 25 "A plan of the controller is started, paused, resumed, throttled or cancelled."
+    LoseBroker "lose-broker" 10 "A broker and its disk are lost for good, in seeds that can spare a copy."
 }
 
 /// The target of a fault.

@@ -8,7 +8,7 @@ use super::{MS, Options, Switch, Time};
 use crate::chance::Chance;
 use crate::weather::Change;
 
-/// The number of replicas of each partition.
+/// The initial number of replicas of each partition.
 pub const REPLICAS: usize = 3;
 
 /// Settings of one seed.
@@ -41,6 +41,12 @@ pub struct Setup {
     pub journal: bool,
     /// A further topic is deleted and created again during the run.
     pub scratch_topic: bool,
+    /// Partitions move between brokers, by hand and through the controller's plans.
+    pub moves: bool,
+    /// `cluster.self.healing` is on.
+    pub self_healing: bool,
+    /// One reader follows the leader's redirects to a replica in its rack.
+    pub nearest_reads: bool,
 }
 
 impl Setup {
@@ -64,7 +70,7 @@ impl Setup {
         let one_copy_to_spare = min_insync_replicas > 1;
         let is_fixed = changes.is_empty() || changes == [Change::Unclean];
         let partitions = chance.between(1, 3) as usize;
-        Setup {
+        let mut setup = Setup {
             brokers: [3, 3, 3, 4, 5][chance.below(5) as usize],
             partitions,
             durability,
@@ -85,7 +91,15 @@ impl Setup {
             compacted: chance.per_mille(400),
             journal: chance.per_mille(500),
             scratch_topic: chance.per_mille(300),
+            moves: chance.per_mille(400),
+            self_healing: false,
+            nearest_reads: chance.per_mille(600),
+        };
+        if setup.moves {
+            setup.brokers = [4, 5, 5][chance.below(3) as usize];
+            setup.self_healing = setup.disk_losses_max > 0 || chance.per_mille(300);
         }
+        setup
     }
 
     pub fn compacts(&self, partition: usize) -> bool {
@@ -133,6 +147,9 @@ impl Setup {
             ("compacted", u8::from(self.compacted).to_string()),
             ("journal", u8::from(self.journal).to_string()),
             ("scratch-topic", u8::from(self.scratch_topic).to_string()),
+            ("moves", u8::from(self.moves).to_string()),
+            ("self-healing", u8::from(self.self_healing).to_string()),
+            ("nearest-reads", u8::from(self.nearest_reads).to_string()),
         ]
     }
 
@@ -155,6 +172,9 @@ impl Setup {
             "compacted" => self.compacted = number()? > 0,
             "journal" => self.journal = number()? > 0,
             "scratch-topic" => self.scratch_topic = number()? > 0,
+            "moves" => self.moves = number()? > 0,
+            "self-healing" => self.self_healing = number()? > 0,
+            "nearest-reads" => self.nearest_reads = number()? > 0,
             "disk-losses-max" => self.disk_losses_max = number()? as u32,
             "durability" => {
                 self.durability = match value {

@@ -59,7 +59,9 @@ impl World {
         };
         let replicas = state.replicas.iter().filter_map(|&node| self.broker_index(node));
         let followers: Vec<usize> = replicas.filter(|&replica| replica != leader).collect();
-        let follower = followers[chance.below(followers.len() as u64) as usize];
+        let Some(&follower) = followers.get(chance.below(followers.len() as u64) as usize) else {
+            return;
+        };
         self.end_process(follower, End::Killed);
         self.suspect(follower);
         self.start_after(follower, chance.between(MS, 10 * MS));
@@ -88,7 +90,7 @@ impl World {
 
     fn may_be_ambushed(&self, leader: usize) -> bool {
         let lives = |broker: &crate::broker::Broker| {
-            broker.process.is_some() && broker.acts() && broker.disk_state == DiskState::Whole
+            broker.is_gone || (broker.process.is_some() && broker.acts() && broker.disk_state == DiskState::Whole)
         };
         self.brokers.iter().all(lives) && !self.controller_silent() && self.is_link_up(leader, CONTROLLER)
     }

@@ -4,10 +4,13 @@
 mod ambush;
 mod disks;
 mod links;
+mod moves;
+mod plans;
 mod settings;
 mod topics;
 
 pub use ambush::Ambush;
+pub use moves::MoveStep;
 pub use settings::Change;
 
 use klamm_types::{BrokerEpoch, NodeId};
@@ -63,6 +66,13 @@ impl World {
             What::FlipBit => self.flip_bit(victim, chance),
             What::LoseCaches => self.lose_caches(victim, lasts, chance),
             What::KillMember | What::PauseMember | What::MemberLeaves => self.trouble_member(&fault),
+            What::Move => self.move_partition(self.partition_of(&fault), chance),
+            What::CancelMove => self.ask_to_reassign(self.partition_of(&fault), None),
+            What::MoveBack => self.move_back(self.partition_of(&fault), chance),
+            What::AbandonMove => self.abandon_move(self.partition_of(&fault), chance),
+            What::Throttle => self.throttle(chance),
+            What::OperatePlan => self.operate_plan(victim, self.partition_of(&fault), chance),
+            What::LoseBroker => self.lose_broker(victim),
             What::ClockJump => {
                 let hour = 3_600_000;
                 self.brokers[victim].wall_offset += chance.between(0, 2 * hour) as i64 - hour as i64;

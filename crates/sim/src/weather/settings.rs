@@ -69,6 +69,8 @@ impl World {
 
     /// Sets values with which everything can become healthy at the end.
     pub fn settle_settings(&mut self) {
+        self.raise_throttles();
+        self.unblock_moves();
         if self.plan.setup.changes.contains(&Change::Minimum) {
             self.set_topic("min.insync.replicas", "2");
         }
@@ -130,10 +132,15 @@ impl World {
             let end = own.map_or(Offset(-1), |own| own.log.log_end_offset());
             !victims.contains(&index) && self.is_safe(index) && end >= committed
         };
+        // A move may end, or be cancelled, before the controller notices the power cut.
+        if self.plan.setup.moves && self.has_operator_requests() {
+            return false;
+        }
         let counts = state
             .isr
             .iter()
             .chain(&state.elr)
+            .filter(|node| state.target().contains(node) && state.original().contains(node))
             .filter_map(|&node| self.broker_index(node));
         !self.controller_silent() && counts.into_iter().any(runs)
     }

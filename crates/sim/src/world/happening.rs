@@ -1,19 +1,21 @@
 //! Everything that can happen, as values that wait in the queue until their time.
 
+use std::path::PathBuf;
+
 use klamm_coordinator::{Call, Reply};
 use klamm_hosting::NamedPartition;
 use klamm_partition::{Cut, DiskJob};
 use klamm_record::Batch;
 use klamm_replication::effect::Push;
 use klamm_replication::{Acks, AlterAttempt, AlterOutcome, AlterPartition, Event, Lane};
-use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, LogStartOffset, Offset};
+use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, LogStartOffset, Moment, Offset};
 
 use super::network::{ConnectionId, Message, Side};
 use crate::broker::{Fetch, ReplicaId, Retiring};
 use crate::metadata::{AtController, Registration};
 use crate::plan::Time;
 use crate::transactions::{AtTransactions, Marked, Written};
-use crate::weather::Ambush;
+use crate::weather::{Ambush, MoveStep};
 
 /// Something that happens at a certain time.
 #[derive(Debug)]
@@ -89,6 +91,10 @@ pub enum Happening {
     /// The next fault of the plan.
     Fault,
     Ambush(Ambush),
+    MoveStep {
+        partition: usize,
+        step: MoveStep,
+    },
     Start {
         broker: usize,
         life: u32,
@@ -150,6 +156,10 @@ pub enum AtProcess {
     Create(NamedPartition),
     /// A background thread renames the directory of a released replica.
     Retire(Box<Retiring>),
+    /// A background thread deletes a renamed directory.
+    Remove(PathBuf),
+    /// The timer of the replication throttles fires.
+    Grant,
     /// The worker has handled a group of commands.
     StartFlushes,
     /// The disk completes a sync, or a round of the journal.
@@ -194,6 +204,8 @@ impl AtProcess {
             | AtProcess::Registered { .. }
             | AtProcess::Create(_)
             | AtProcess::Retire(_)
+            | AtProcess::Remove(_)
+            | AtProcess::Grant
             | AtProcess::StartFlushes
             | AtProcess::DiskJob(_)
             | AtProcess::Close { .. }
@@ -206,8 +218,9 @@ impl AtProcess {
 #[derive(Debug)]
 pub enum AtReplica {
     Event(Box<Event>),
-    LogStartDone(LogStartOffset),
-    CutDone(Box<Cut>),
+    /// The two disk jobs identify their replica by the moment when it was opened.
+    LogStartDone(Moment, LogStartOffset),
+    CutDone(Moment, Box<Cut>),
     ReadDone(Box<Push>),
     AlterAnswer {
         attempt: AlterAttempt,

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use klamm_invariants::{Broken, Invariant, core_orderings, progress};
 use klamm_log::Log;
+use klamm_metadata::config::HISTORY_TOPIC;
 use klamm_replication::Role;
-use klamm_types::Offset;
+use klamm_types::{Offset, PartitionId};
 
 use super::{Happening, World};
 use crate::broker::read_batches;
-use crate::plan::{MS, REPLICAS, Time};
+use crate::plan::{MS, Time};
 
 /// The limit for healing. Simulated time costs nothing, so a run that needs longer is stuck.
 const HEALING_TIME_MAX: Time = 10_000 * MS;
@@ -144,6 +145,26 @@ impl World {
             .or_else(|| self.who_waits())
             .or_else(|| self.what_groups_lack())
             .or_else(|| self.what_transactions_lack())
+            .or_else(|| {
+                Some(format!(
+                    "a plan does not finish: {:?}",
+                    self.controller.image().active_plan()?
+                ))
+            })
+            .or_else(|| self.find_separated_history())
+            .or_else(|| (0..self.ledgers.len()).find_map(|partition| self.find_misplaced_log(partition)))
+    }
+
+    /// A coordinator can write the history of its groups only if it also leads that partition.
+    fn find_separated_history(&self) -> Option<String> {
+        let offsets = self.controller.state(self.controller.offsets_partition())?;
+        let history = self
+            .controller
+            .image()
+            .topic_by_name(HISTORY_TOPIC)?
+            .partition(PartitionId(0))?;
+        ((&offsets.replicas, offsets.leader) != (&history.replicas, history.leader))
+            .then(|| format!("the offsets are on {offsets:?}, but the group history is on {history:?}"))
     }
 
     fn what_a_partition_lacks(&self, partition: usize) -> Option<String> {
@@ -152,7 +173,10 @@ impl World {
             let is_hosted = processes.any(|process| process.hosted.contains_key(&partition));
             return is_hosted.then(|| "the topic is deleted, but a broker still hosts it".to_owned());
         };
-        if state.isr.len() < REPLICAS {
+        if state.is_moving() {
+            return Some(format!("the move does not finish: {state:?}"));
+        }
+        if state.isr.len() < state.replicas.len() {
             return Some(format!(
                 "the ISR is {:?}, leader {:?}, elr {:?}",
                 state.isr, state.leader, state.elr

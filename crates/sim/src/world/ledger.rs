@@ -3,12 +3,14 @@
 //! After a permitted unclean election only these are still checked: one batch per leader epoch and offset, one leader
 //! per epoch, the orderings within the cores, and that the partition becomes healthy again.
 
+use std::collections::BTreeMap;
+
 use klamm_invariants::{
     Broken, FrontKept, HighWatermarkMonotonic, LeaderCompleteness, LogMatching, NoDuplicate, OneBatchPerPlace, Order,
     Placed, Seen, SingleLeaderPerEpoch, Stamp, no_acknowledged_loss, read_consistency,
 };
 use klamm_record::{AbortedTransaction, Batch};
-use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
+use klamm_types::{LeaderEpoch, NodeId, Offset, PartitionEpoch, ProducerEpoch, ProducerId, Timestamp};
 
 use super::compacted::CommittedRecords;
 
@@ -33,6 +35,10 @@ pub struct Ledger {
     once: NoDuplicate,
     order: Order,
     pub acknowledged: u64,
+    /// The number of copies that the committed records must have: the lowest minimum ISR since the last commit.
+    pub copies_min: usize,
+    /// The partition epoch in which each broker last lost its replica.
+    pub removals: BTreeMap<NodeId, PartitionEpoch>,
     /// Only for a compacted partition, whose batches may change.
     records: Option<CommittedRecords>,
 }
@@ -61,6 +67,11 @@ impl Ledger {
 
     pub fn committed_end(&self) -> Offset {
         self.log.end()
+    }
+
+    /// The leader epoch of the committed batch that starts at this offset.
+    pub fn epoch_at(&self, base: Offset) -> Option<LeaderEpoch> {
+        self.log.at(base).map(|placed| placed.epoch)
     }
 
     pub fn batches_committed(&self) -> u64 {

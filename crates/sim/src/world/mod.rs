@@ -3,6 +3,7 @@
 //! What each happening does is in `broker`, `metadata`, `clients` and `weather`; the end of a run is in `healing`.
 
 mod compacted;
+mod copies;
 mod happening;
 mod healing;
 mod ledger;
@@ -103,6 +104,8 @@ pub struct World {
     /// When the faults ended and healing began.
     pub healed_at: Option<Time>,
     pub disk_losses: u32,
+    /// The only broker that may be removed or lost in this run.
+    pub leaver: Option<usize>,
     pub done: bool,
 }
 
@@ -186,6 +189,7 @@ impl World {
             violation: None,
             healed_at: None,
             disk_losses: 0,
+            leaver: None,
             done: false,
         })
     }
@@ -293,6 +297,7 @@ impl World {
             Happening::Transactions(what) => self.at_transactions(what),
             Happening::Fault => self.fault(),
             Happening::Ambush(ambush) => self.ambush(ambush),
+            Happening::MoveStep { partition, step } => self.take_move_step(partition, step),
             Happening::Start { broker, life } => {
                 if self.brokers[broker].life == life && self.brokers[broker].process.is_none() {
                     self.start(broker);

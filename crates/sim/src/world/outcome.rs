@@ -49,6 +49,20 @@ counts! {
     /// Advances of the log start.
     deletions
     released_replicas
+    finished_moves
+    retargeted_moves
+    cancelled_moves
+    /// Changes of a partition's replication factor.
+    factor_changes
+    finished_plans
+    /// Finished plans that self-healing had started.
+    healing_plans
+    removed_brokers
+    lost_brokers
+    throttle_waits
+    full_disk_reports
+    /// Fetches that a leader sent on to a follower.
+    redirected_fetches
     /// Logs that a failing disk kept from being recovered or created.
     unopened_logs
     member_faults

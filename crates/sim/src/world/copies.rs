@@ -1,0 +1,152 @@
+//! Counts a partition's real copies whenever the metadata remove a replica or a broker deletes one, and checks that
+//! moved replicas leave nothing behind. The checks read the disks, so a missing log never counts as a copy.
+
+use std::path::{Path, PathBuf};
+
+use klamm_invariants::{Broken, copies_kept};
+use klamm_log::disk::read_small;
+use klamm_log::{Disk, PartitionMetadata};
+use klamm_metadata::Image;
+use klamm_metadata::image::PartitionState;
+use klamm_record::BatchHeader;
+use klamm_types::{NodeId, Offset};
+
+use super::World;
+use crate::broker::ReplicaId;
+
+impl World {
+    /// Checks the replica lists of the newest metadata entry against those of the previous image.
+    pub fn follow_moves(&mut self, before: &Image) {
+        for partition in 0..self.ledgers.len() {
+            let known = *self.controller.partition(partition);
+            let old = before.partition(known.topic, known.number);
+            let (Some(old), Some(new)) = (old, self.controller.state(partition).cloned()) else {
+                continue;
+            };
+            let configured = self.controller.image().min_insync_replicas(known.topic_name) as usize;
+            let ledger = &mut self.ledgers[partition];
+            ledger.copies_min = ledger.copies_min.min(configured).min(new.replication_factor());
+            if (&old.replicas, &old.reassignment) == (&new.replicas, &new.reassignment) {
+                continue;
+            }
+            self.count_move(old, &new);
+            self.say(
+                format_args!("controller"),
+                format_args!("assigns partition {partition}: {new:?}"),
+            );
+            for &node in old.replicas.iter().filter(|node| !new.replicas.contains(node)) {
+                self.ledgers[partition].removals.insert(node, new.partition_epoch);
+                let Some(broker) = self.broker_index(node) else {
+                    continue;
+                };
+                let replica_id = ReplicaId { broker, partition };
+                let kept = self.check_other_copies(replica_id);
+                self.hold(kept.map_err(|broken| broken.at(format!("removing {replica_id}"))));
+            }
+        }
+    }
+
+    fn count_move(&mut self, old: &PartitionState, new: &PartitionState) {
+        let counts = &mut self.counts;
+        counts.factor_changes += u64::from(old.replication_factor() != new.replication_factor());
+        if old.original() != new.original() {
+            counts.finished_moves += 1;
+        } else if !new.is_moving() {
+            counts.cancelled_moves += 1;
+        } else if old.is_moving() {
+            counts.retargeted_moves += 1;
+        }
+    }
+
+    /// Checks that the partition's other replicas have enough copies of the committed records.
+    pub fn check_other_copies(&self, leaving: ReplicaId) -> Result<(), Broken> {
+        let partition = leaving.partition;
+        let state = self.controller.state(partition);
+        let Some(state) = state.filter(|_| !self.has_lost_by_permission(partition)) else {
+            return Ok(());
+        };
+        let ledger = &self.ledgers[partition];
+        let committed = ledger.committed_end();
+        let mut remaining: Vec<(NodeId, Offset)> = Vec::new();
+        let mut lost = 0;
+        for (index, broker) in self.brokers.iter().enumerate() {
+            if index == leaving.broker || !state.replicas.contains(&broker.node) {
+                continue;
+            }
+            let end = self.end_on_disk(ReplicaId {
+                broker: index,
+                partition,
+            });
+            remaining.extend(end.map(|end| (broker.node, end)));
+            let files = broker.files.get(&partition);
+            let is_excused = files.is_some_and(|files| files.bits_flipped || files.end_before_loss >= committed);
+            lost += usize::from(is_excused && end < Some(committed));
+        }
+        copies_kept(committed, &remaining, lost, ledger.copies_min)
+    }
+
+    /// The end of the committed records that a broker's disk has; `None` without a log.
+    pub fn end_on_disk(&self, replica_id: ReplicaId) -> Option<Offset> {
+        let (broker, ledger) = (&self.brokers[replica_id.broker], &self.ledgers[replica_id.partition]);
+        let directory = self.directory_on_disk(replica_id)?;
+        let mut end = None;
+        for entry in broker.disk.list(&directory).ok()? {
+            let Some(base) = entry.name.strip_suffix(".log").and_then(|base| base.parse().ok()) else {
+                continue;
+            };
+            // The records below the first segment were deleted on request.
+            end = end.or(Some(Offset(base)));
+            let bytes = read_small(&broker.disk, &directory.join(&entry.name)).ok()??;
+            let mut rest = &bytes[..];
+            while let Ok(header) = BatchHeader::parse(rest)
+                && let Some(behind) = rest.get(header.size()..)
+            {
+                if ledger.epoch_at(header.base_offset) == Some(header.partition_leader_epoch) {
+                    end = end.max(Some(header.next_offset()));
+                }
+                rest = behind;
+            }
+        }
+        // After a power cut, only the journal has the newest batches until the broker starts.
+        let awaits_replay = self.plan.setup.journal && broker.process.is_none();
+        end.max(awaits_replay.then(|| broker.flushed(replica_id.partition)))
+    }
+
+    fn directory_on_disk(&self, replica_id: ReplicaId) -> Option<PathBuf> {
+        let partition = self.controller.partition(replica_id.partition);
+        let directory = Path::new("/").join(&*partition.named().name);
+        let metadata = PartitionMetadata::read(&self.brokers[replica_id.broker].disk, &directory).ok()??;
+        (metadata.topic_id == partition.topic).then_some(directory)
+    }
+
+    /// Describes a disk that lacks an assigned replica, or still has a replica that has moved away.
+    pub(super) fn find_misplaced_log(&self, partition: usize) -> Option<String> {
+        let state = self.controller.state(partition)?;
+        let known = self.controller.partition(partition);
+        let retired = format!("-{}.{}", known.number, known.topic);
+        for (index, broker) in self.brokers.iter().enumerate().filter(|(_, broker)| !broker.is_gone) {
+            let replica_id = ReplicaId {
+                broker: index,
+                partition,
+            };
+            let is_assigned = state.replicas.contains(&broker.node);
+            let is_present = self.directory_on_disk(replica_id).is_some();
+            if is_assigned && !is_present {
+                return Some(format!("{replica_id} has no directory"));
+            }
+            let is_hosted = broker
+                .process
+                .as_ref()
+                .is_some_and(|process| process.hosted.contains_key(&partition));
+            if is_hosted && !is_assigned {
+                return Some(format!("{replica_id} has moved away, but is still hosted"));
+            }
+            let entries = broker.disk.list(Path::new("/")).unwrap_or_default();
+            let has_leftover = is_present != is_assigned || entries.iter().any(|entry| entry.name.contains(&retired));
+            if has_leftover && !broker.files.get(&partition).is_some_and(|files| files.rename_failed) {
+                return Some(format!("the old log of {replica_id} is not deleted: {entries:?}"));
+            }
+        }
+        None
+    }
+}
