@@ -59,12 +59,13 @@ async fn submit(
     if let Some(text) = image.lacks_operations("partition reassignments") {
         return refuse(ErrorCode::UnsupportedVersion, text);
     }
-    let named = asked
+    let named: Vec<_> = asked
         .topics
         .iter()
-        .flat_map(|topic| topic.partitions.iter().map(|one| (topic.name, one)));
+        .flat_map(|topic| topic.partitions.iter().map(|one| (topic.name, one)))
+        .collect();
     let replicas: usize = named
-        .clone()
+        .iter()
         .map(|(_, one)| one.replicas.as_ref().map_or(0, Vec::len))
         .sum();
     if replicas > ELEMENTS_MAX {
@@ -73,7 +74,7 @@ async fn submit(
             format!("A request may name at most {ELEMENTS_MAX} replicas."),
         );
     }
-    let partitions = named.filter_map(|(topic, one)| {
+    let partitions = named.into_iter().filter_map(|(topic, one)| {
         let key = named_partition(image, topic, one.partition_index).ok()?;
         Some(PartitionReassignment {
             topic_id: id_bytes(key.topic.as_bytes()),
