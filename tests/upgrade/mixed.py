@@ -10,6 +10,7 @@ import subprocess
 import sys
 import time
 
+import operations
 import secure
 from cluster import HOSTS, PATIENCE, Cluster, say, until
 
@@ -96,11 +97,11 @@ class Upgrade:
         for version in self.programs:
             until(f"a partition led by {version}", lambda: mixed(version))
         elected = set()
-        for _ in range(KILLS_MAX):
+        for kills in range(1, KILLS_MAX + 1):
             self.kill(self.controller())
             elected.add(self.runs[self.controller()])
             if elected == set(self.programs):
-                return say(f"both versions lead, follow and elect, seen after {len(self.steps)} deaths of the active controller")
+                return say(f"both versions lead, follow and elect, seen after {kills} deaths of the active controller")
         raise AssertionError(f"in {KILLS_MAX} elections only {elected} became the active controller")
 
     def write_what_is_kept(self):
@@ -131,7 +132,10 @@ class Upgrade:
 
     def raise_level(self):
         """Gives the upgraded cluster what the released version did not have."""
+        operations.are_refused(self.cluster)
         self.cluster.run("cluster", "upgrade", "--http", self.cluster.nodes[1].http)
+        operations.work(self.cluster)
+        self.offsets_are_kept()
         report = self.cluster.json("bench", "transactions", "--seconds", "2")
         assert report["transactions"] > 0, report
         self.cluster.run("topic", "delete-records", "kept", "--before", "end")
@@ -155,15 +159,17 @@ def main():
     programs = {"released": released, "today": today}
     with Cluster(today, "Rolling restart") as cluster:
         upgrade = Upgrade(cluster, programs)
-        # Of two survivors with equal logs, the lower id campaigns first. So nodes 1 and 2 take turns as the active
-        # controller, and must run different versions.
-        for number, version in ((1, "released"), (2, "today"), (3, "released")):
-            upgrade.start(number, version)
+        for number in cluster.nodes:
+            upgrade.start(number, "released")
         cluster.all_in_sync()
         upgrade.write_what_is_kept()
         with Load(cluster, released, "released", "classic") as old, Load(cluster, today, "today", "consumer") as new:
             until("the loads", lambda: cluster.produced() >= 1000)
+            # Of two survivors with equal logs, the lower id campaigns first. So nodes 1 and 2 take turns as the active
+            # controller, and must run different versions.
+            upgrade.replace(2, "today")
             upgrade.both_lead()
+            operations.are_refused(cluster)
             upgrade.replace(1, "today")
             upgrade.replace(3, "today")
             upgrade.back(1, "released")
