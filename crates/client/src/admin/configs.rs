@@ -7,7 +7,11 @@ use klamm_wire::incremental_alter_configs_request::{AlterConfigsResource, Altera
 use klamm_wire::{ApiKey, DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 
 use super::{Admin, AdminError, AnyRequest, Kind, accept, decode, required};
+use crate::error::RequestError;
 use crate::net::Reply;
+
+/// Kafka's resource type for broker settings.
+const BROKER: i8 = 4;
 
 /// What the settings belong to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,8 +37,8 @@ impl Asked {
     fn of(resource: &ConfigResource) -> Asked {
         let (kind, name, node, shown) = match resource {
             ConfigResource::Topic(name) => (2, name.clone(), None, format!("topic {name}")),
-            ConfigResource::Broker(node) => (4, node.to_string(), Some(*node), format!("broker {node}")),
-            ConfigResource::ClusterDefaults => (4, String::new(), None, "the cluster".to_owned()),
+            ConfigResource::Broker(node) => (BROKER, node.to_string(), Some(*node), format!("broker {node}")),
+            ConfigResource::ClusterDefaults => (BROKER, String::new(), None, "the cluster".to_owned()),
         };
         Asked {
             kind,
@@ -275,7 +279,14 @@ impl Admin {
             resources: vec![resource],
             validate_only: false,
         };
-        let reply = self.call_about(&asked, Kind::Change, &request).await?;
+        let reply = match self.call_about(&asked, Kind::Change, &request).await {
+            // In Klamm, any broker can change the settings of a broker that is down.
+            Err(AdminError::Request {
+                cause: RequestError::UnknownBroker { .. },
+                ..
+            }) if asked.kind == BROKER => self.call_any(Kind::Change, &request).await?,
+            other => other?,
+        };
         let response = decode::<IncrementalAlterConfigsRequest<'_>>(&reply)?;
         let result = required(response.responses.first(), ApiKey::IncrementalAlterConfigs, &asked.name)?;
         accept(
