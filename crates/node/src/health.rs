@@ -15,6 +15,9 @@ use klamm_types::NodeId;
 
 use crate::setup::Progress;
 
+/// The reason why a removed broker is not ready.
+pub const REMOVED_REASON: &str = "this broker was removed from the cluster and can be switched off";
+
 /// A node that is behind the quorum by more entries than this sends clients to former leaders.
 const BEHIND_MAX: u64 = 100;
 
@@ -62,6 +65,7 @@ pub(super) struct SeenBroker {
 pub(super) enum Membership {
     /// No controller has registered this process yet.
     Unregistered,
+    Removed,
     /// The metadata is older than the registration of this process.
     Unknown,
     Fenced,
@@ -103,6 +107,14 @@ pub(super) fn not_ready(seen: &Seen) -> Option<String> {
     }
     let reason = match seen.clients {
         Clients::NoMore => "the node is being stopped",
+        Clients::NotYet
+            if seen
+                .broker
+                .as_ref()
+                .is_some_and(|broker| broker.membership == Membership::Removed) =>
+        {
+            REMOVED_REASON
+        }
         Clients::NotYet => match seen.broker.as_ref().map(|broker| &broker.setup) {
             Some(Progress::Waiting(reason)) => reason.as_str(),
             _ => "the node is starting: it waits for the cluster's metadata before it serves clients",
@@ -118,6 +130,7 @@ pub(super) fn not_ready(seen: &Seen) -> Option<String> {
 fn broker_not_ready(seen: &Seen, broker: &SeenBroker) -> Option<String> {
     let reason = match broker.membership {
         Membership::Unregistered => "no controller has registered this broker since it was started",
+        Membership::Removed => REMOVED_REASON,
         Membership::Unknown => "the metadata here is from before this broker was started",
         Membership::Fenced => "this broker is fenced: the controllers did not hear from it in time",
         Membership::Live if broker.setup != Progress::Done => match &broker.setup {

@@ -57,7 +57,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
 pub use cluster_name::{BadClusterName, ClusterName};
-pub use health::Clients;
+pub use health::{Clients, REMOVED_REASON};
 pub use membership::{MembershipError, Standing};
 pub use metrics::definitions as metric_definitions;
 pub use shared_metrics::{MetricsText, NoMetrics};

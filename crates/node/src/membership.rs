@@ -41,6 +41,8 @@ pub struct Standing {
     pub epoch: Option<BrokerEpoch>,
     pub in_session: bool,
     pub fenced: bool,
+    /// A plan has removed this broker, so it will not register again.
+    pub removed: bool,
 }
 
 /// Why the broker cannot be a member of the cluster.
@@ -87,6 +89,7 @@ impl Membership {
                     message,
                 }) => {
                     tracing::warn!("{message}");
+                    self.standing.send_modify(|standing| standing.removed = true);
                     if !self.goodbye.is_terminated()
                         && let Ok(answer) = self.goodbye.await
                     {

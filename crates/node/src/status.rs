@@ -123,6 +123,7 @@ impl Node {
         let statuses = tokio::time::timeout(ANSWER_MAX, broker.partitions.statuses()).await;
         let (image, standing) = (self.published.image(), *broker.standing.borrow());
         let membership = match image.broker(self.id) {
+            _ if standing.removed => Membership::Removed,
             _ if standing.epoch.is_none() => Membership::Unregistered,
             Some(me) if Some(me.epoch) == standing.epoch && me.fenced => Membership::Fenced,
             Some(me) if Some(me.epoch) == standing.epoch => Membership::Live,

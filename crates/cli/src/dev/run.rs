@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use klamm_client::admin::{AlterConfig, ConfigResource};
 use klamm_client::{Client, ClientConfig};
+use klamm_node::REMOVED_REASON;
 use rustix::process::Signal;
 use serde::Deserialize;
 use tokio::runtime::{Builder, Handle};
@@ -195,6 +196,16 @@ impl DevCluster {
 
     async fn node_ready(&self, index: usize, deadline: Instant) -> anyhow::Result<()> {
         while let Err(reason) = self.ask(index, "/readyz").await {
+            let refused = reason.downcast_ref::<http::Refused>();
+            if refused.is_some_and(|refused| refused.reason.contains(REMOVED_REASON))
+                && let Some(process) = &self.slots[index].process
+            {
+                // The node would never become ready, and clients should not wait for it.
+                process.signal(Signal::TERM);
+                return timeout(STOP_TIMEOUT, process.end())
+                    .await
+                    .context("stopping a removed node");
+            }
             self.ensure_runs(index)?;
             let late = Instant::now() >= deadline;
             let node = self.cluster.nodes[index].id;
