@@ -70,10 +70,10 @@ impl Brokers {
 /// The plan with only its finished moves counted.
 pub(super) fn totals(plan: &Plan) -> ManagePlanReply {
     ManagePlanReply {
-        plan: Some(Plan {
+        plan: Some(Box::new(Plan {
             moves: Vec::new(),
             ..plan.clone()
-        }),
+        })),
         moves_total: plan.moves_done,
         bytes_total: plan.bytes_done,
         bytes_done: plan.bytes_done,
