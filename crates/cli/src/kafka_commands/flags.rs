@@ -20,7 +20,6 @@ const UNSUPPORTED: [(&str, &str); 9] = [
     ),
     ("--client-metrics", "Klamm has no client metrics"),
     ("--delegation-token --user-principal", "Klamm has no delegation tokens"),
-    ("--broker-logger", "set the node's log_level instead"),
     ("--delete-config", "use kafka-configs --alter --delete-config"),
     (
         "--add-scram -S",
