@@ -65,7 +65,6 @@ pub(super) struct SeenBroker {
 pub(super) enum Membership {
     /// No controller has registered this process yet.
     Unregistered,
-    Removed,
     /// The metadata is older than the registration of this process.
     Unknown,
     /// A plan has removed this broker.
@@ -134,7 +133,6 @@ fn broker_not_ready(seen: &Seen, broker: &SeenBroker) -> Option<String> {
         Membership::Unregistered => "no controller has registered this broker since it was started",
         Membership::Removed => REMOVED_REASON,
         Membership::Unknown => "the metadata here is from before this broker was started",
-        Membership::Removed => "this broker was removed from the cluster and can be switched off",
         Membership::Fenced => "this broker is fenced: the controllers did not hear from it in time",
         Membership::Live if broker.setup != Progress::Done => match &broker.setup {
             Progress::Waiting(reason) => reason.as_str(),

@@ -127,7 +127,6 @@ impl Node {
             _ if standing.epoch.is_none() => Membership::Unregistered,
             Some(me) if Some(me.epoch) == standing.epoch && me.fenced => Membership::Fenced,
             Some(me) if Some(me.epoch) == standing.epoch => Membership::Live,
-            None if image.removed_brokers().any(|removed| removed.broker == self.id.0) => Membership::Removed,
             // Metadata from before this start describes the previous process.
             Some(_) | None => Membership::Unknown,
         };
