@@ -9,7 +9,7 @@ use regex::Regex;
 use crate::output;
 
 /// Flags of Kafka's tools that have no equivalent here, with advice.
-const UNSUPPORTED: [(&str, &str); 9] = [
+const UNSUPPORTED: [(&str, &str); 8] = [
     (
         "--zookeeper --authorizer --authorizer-properties --zk-tls-config-file --zookeeper_connect -z",
         "Klamm has no ZooKeeper; name a broker instead, as in --bootstrap-server localhost:9092",
