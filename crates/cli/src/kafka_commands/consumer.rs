@@ -211,6 +211,6 @@ fn group_config(properties: &mut Properties) -> anyhow::Result<GroupConfig> {
             .unwrap_or(default.max_poll_interval),
         // `Reading` commits records after it has printed them.
         auto_commit_interval: None,
-        group_id: default.group_id,
+        ..default
     })
 }
