@@ -132,7 +132,9 @@ async fn perform(node: &Arc<Node>, running: &Running, turn: Turn, action: Action
         Action::RemoveVoter(id) => change(id, VoterAction::Remove).await,
         Action::ForgetObserver(id) => voters::forget_observer(running, id).await,
         Action::Resign => {
-            hand_over(running).await;
+            if running.leadership().is_some() {
+                hand_over(running).await;
+            }
             Ok(())
         }
     };

@@ -14,6 +14,8 @@ const REPORT_AGE_MAX: Duration = Duration::from_secs(30);
 const FIRST_REPORT_WAIT: Duration = Duration::from_secs(12);
 /// How long a plan waits for a broker that is down before it chooses other targets.
 const RESTART_WAIT: Duration = Duration::from_secs(30);
+/// How long a broker may take to free the space of a replica that it no longer reports.
+const RELEASE_WAIT: Duration = Duration::from_secs(300);
 /// Reported sizes are capped, so that sums do not overflow.
 const DISK_BYTES_MAX: u64 = 1 << 56;
 const REPLICA_BYTES_MAX: u64 = 1 << 46;
@@ -42,7 +44,27 @@ pub(super) struct Usage {
     pub capacity_bytes: u64,
     pub free_bytes: u64,
     pub low_bytes: u64,
+    /// The size of replicas that have left, but whose files have not been deleted yet.
+    pub releasing_bytes: u64,
+    last_release: Moment,
     replicas: BTreeMap<TopicPartition, u64>,
+}
+
+impl Usage {
+    fn track_releases(&mut self, before: &Usage) {
+        let gone = before
+            .replicas
+            .iter()
+            .filter(|(key, _)| !self.replicas.contains_key(key));
+        let released: u64 = gone.map(|(_, bytes)| bytes).sum();
+        if released == 0 {
+            self.last_release = before.last_release;
+        }
+        if self.received.since(self.last_release) < RELEASE_WAIT {
+            let freed = self.free_bytes.saturating_sub(before.free_bytes);
+            self.releasing_bytes = (before.releasing_bytes + released).saturating_sub(freed);
+        }
+    }
 }
 
 /// The self-healing delay. It also caps the other waits.
@@ -59,7 +81,7 @@ impl Brokers {
             };
             Some((key, replica.bytes.min(REPLICA_BYTES_MAX)))
         });
-        let usage = Usage {
+        let mut usage = Usage {
             received: now,
             epoch: BrokerEpoch(report.broker_epoch),
             capacity_bytes: report.capacity_bytes.min(DISK_BYTES_MAX),
@@ -68,12 +90,17 @@ impl Brokers {
                 _ => report.free_bytes.min(DISK_BYTES_MAX),
             },
             low_bytes: report.low_bytes.min(DISK_BYTES_MAX),
+            releasing_bytes: 0,
+            last_release: now,
             replicas: replicas.collect(),
         };
         let id = NodeId(report.broker);
-        if self.usage(id).is_none_or(|known| known.epoch <= usage.epoch) {
-            self.usage.insert(id, usage);
+        match self.usage(id) {
+            Some(known) if known.epoch > usage.epoch => return,
+            Some(known) => usage.track_releases(known),
+            None => {}
         }
+        self.usage.insert(id, usage);
     }
 
     pub fn observe(&mut self, view: &View<'_>) {

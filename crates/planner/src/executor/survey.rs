@@ -101,8 +101,10 @@ fn broker(view: &View<'_>, known: &Brokers, goal: Goal<'_>, id: NodeId) -> Broke
             .max(percent * 100_u64.saturating_sub(config.self_healing_disk_percent));
         let free_wanted = free_min + percent * HYSTERESIS_PERCENT;
         broker.reserved_bytes = free_wanted.saturating_sub(floor);
-        if usage.free_bytes < free_min && !broker.down {
-            broker.excess_bytes = free_wanted - usage.free_bytes;
+        // Space that is about to be freed is no room for new replicas, but it makes further relief unnecessary.
+        let free_soon = usage.free_bytes + usage.releasing_bytes;
+        if free_soon < free_min && !broker.down {
+            broker.excess_bytes = free_wanted - free_soon;
         }
     }
     broker

@@ -295,9 +295,12 @@ fn the_last_eligible_replica_leads_when_it_returns_after_the_delay() {
 }
 
 #[test]
-fn a_nearly_full_disk_is_relieved_once() {
+fn a_nearly_full_disk_is_relieved_once_even_if_deleting_is_slow() {
     let mut world = World::new(4, 3).with_healing();
     world.capacities.insert(1, 10);
+    world.fixed_free.insert(1, 1);
+    world.run(200);
+    world.fixed_free.clear();
     world.run(300);
     assert_eq!((world.replicas()[0], world.plan().id), (8, 1));
     assert_eq!(

@@ -27,6 +27,8 @@ pub struct World {
     pub capacities: BTreeMap<i32, u64>,
     /// These brokers never finish a copy.
     pub slow: BTreeSet<i32>,
+    /// Disks whose free space, in GiB, does not change when replicas leave.
+    pub fixed_free: BTreeMap<i32, u64>,
     now: Moment,
 }
 
@@ -219,7 +221,11 @@ impl World {
                 broker: id.0,
                 broker_epoch: broker.epoch.0,
                 capacity_bytes: capacity * GIB,
-                free_bytes: (capacity - replicas.len() as u64) * GIB,
+                free_bytes: self
+                    .fixed_free
+                    .get(&id.0)
+                    .unwrap_or(&(capacity - replicas.len() as u64))
+                    * GIB,
                 low_bytes: GIB,
                 replicas,
             };
