@@ -223,10 +223,10 @@ fn decision_entry(decision: &PlanDecision) -> Entry {
         reason,
     } = decision.clone();
     let plan = (plan > 0).then_some(plan);
-    let subject = plan.map(|id| format!("plan {id}: ")).unwrap_or_default();
+    let suffix = plan.map(|id| format!(" (plan {id})")).unwrap_or_default();
     Entry {
         at_ms,
-        text: format!("{subject}{action}: {reason}"),
+        text: format!("{action}: {reason}{suffix}"),
         happened: Happened::Decided { plan, action, reason },
     }
 }

@@ -89,7 +89,13 @@ pub fn details(plan: &Plan) -> String {
 
 /// The plan's goal, state and totals, followed by the controller's message and warnings.
 pub fn summary(plan: &Plan) -> String {
-    let Plan { id, goal, state, .. } = plan;
+    let Plan {
+        id,
+        goal,
+        state,
+        message,
+        ..
+    } = plan;
     let rate = match plan.rate {
         Some(rate) => format!("at {}/s per broker", size(rate)),
         None => "without a rate limit".to_owned(),
@@ -99,7 +105,10 @@ pub fn summary(plan: &Plan) -> String {
         if plan.automatic { "self-healing " } else { "" }
     );
     let mut lines = vec![match state {
-        PlanState::Proposed if plan.moves_total == 0 => format!("no partition has to move to {goal}"),
+        PlanState::Proposed if plan.moves_total == 0 && plan.warnings.is_empty() => {
+            format!("no partition has to move to {goal}")
+        }
+        PlanState::Proposed if plan.moves_total == 0 => format!("plan to {goal}: 0 moves"),
         PlanState::Proposed => {
             let time = plan
                 .time_left
@@ -112,15 +121,14 @@ pub fn summary(plan: &Plan) -> String {
             )
         }
         PlanState::Running => format!("{name} is running {rate}: {}", totals(plan)),
-        PlanState::Paused => format!("{name} is paused: {}", totals(plan)),
-        _ => format!(
-            "{name}: {state} after {} and {}",
-            count(plan.moves_done, "move"),
-            size(plan.bytes_done)
-        ),
+        PlanState::Paused => format!("{name} is paused and will resume {rate}: {}", totals(plan)),
+        PlanState::Done => format!("{name} is done: {message}"),
+        PlanState::Cancelled => format!("{name} was cancelled: {message}"),
+        _ => format!("{name} {state}: {message}"),
     }];
-    if !plan.message.is_empty() {
-        lines.push(plan.message.clone());
+    let has_ended = !state.is_active() && *state != PlanState::Proposed;
+    if !has_ended && !message.is_empty() {
+        lines.push(message.clone());
     }
     lines.extend(plan.warnings.iter().map(|warning| format!("warning: {warning}")));
     lines.join("\n")
