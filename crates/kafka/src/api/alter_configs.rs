@@ -95,10 +95,15 @@ fn whole(image: &Image, resource: &alter_configs_request::AlterConfigsResource<'
         (BROKER, "") => image.configs().get(&Resource::ClusterDefaults),
         _ => None,
     };
-    let is_same =
-        |given: &str, name: &str| given == name || broker_setting(given).is_some_and(|known| known.name == name);
-    let is_named = |name: &str| resource.configs.iter().any(|config| is_same(config.name, name));
-    let unnamed = known.iter().flat_map(|set| set.keys()).filter(|name| !is_named(name));
+    let named = resource
+        .configs
+        .iter()
+        .map(|config| broker_setting(config.name).map_or(config.name, |known| known.name));
+    let named: BTreeSet<&str> = named.collect();
+    let unnamed = known
+        .iter()
+        .flat_map(|set| set.keys())
+        .filter(|name| !named.contains(name.as_str()));
     configs.extend(unnamed.map(|name| change(name, AlterOperation::Delete, None)));
     AlterConfigsResource {
         resource_type: i32::from(resource.resource_type),
@@ -244,6 +249,10 @@ fn answer_here(
         (BROKER, "") => set.find_map(|config| needs_restart(node, &config.name)).map(Err),
         (BROKER, _) => {
             let is_local = name.parse() == Ok(client.local_node().node_id().0);
+            if !is_local && let Some(config) = set.clone().find(|config| broker_setting(&config.name).is_none()) {
+                let text = format!("{:.100} cannot be set for a single broker", config.name);
+                return Some(Err(refusal(ErrorCode::InvalidRequest, text)));
+            }
             let directory = node.iter().find(|setting| is_local && setting.name == "log.dirs");
             let directory = directory.and_then(|setting| setting.value.as_deref());
             let refused = |config: &AlterableConfig| {

@@ -378,6 +378,7 @@ async fn what_no_controller_needs_to_decide() {
         (4, "", SET, "node.id", 42, "node.id is read when a node starts"),
         (4, "", SET, "node_id", 42, "node.id is read when a node starts"),
         (4, "1", SET, "node.id", 42, "node.id is read when a node starts"),
+        (4, "2", SET, "no.such", 42, "cannot be set for a single broker"),
         (4, "2", SET, "cordoned.log.dirs", 42, "must be *"),
         (4, "1", SET, "log.retention.ms", 42, "is the same for all brokers"),
         (
