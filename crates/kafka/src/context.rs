@@ -45,6 +45,8 @@ pub(crate) struct Shared {
     pub budget: Budget,
     /// For answering requests that have many entries.
     pub entry_budget: Budget,
+    /// Limits the part of `budget` that throttled connections occupy, so that they cannot stall other clients.
+    pub paused_budget: Budget,
     /// For clients that have not logged in, so that strangers take no memory from others.
     pub login_budget: Budget,
     /// For those of them that show a long token. Each address has only a few permits.
@@ -81,6 +83,7 @@ impl Shared {
             backend,
             budget,
             entry_budget: Budget::new(memory, settings.request_memory_wait_max),
+            paused_budget: Budget::new(memory / 4, Duration::ZERO),
             login_budget: Budget::new(LOGIN_MEMORY_BYTES, settings.request_memory_wait_max),
             token_limit: ConnectionLimit::new(TOKEN_PERMITS, TOKEN_PERMITS_PER_ADDRESS),
             token_keys: settings.tokens.clone().map(|tokens| Arc::new(TokenKeys::new(tokens))),

@@ -32,7 +32,7 @@ use crate::dispatch;
 use crate::quotas::{self, Account};
 
 use super::frame::{Filled, FrameReader, ReadError};
-use super::memory::Exhausted;
+use super::memory::{Exhausted, Hold};
 use super::outgoing::{Outgoing, WriteError};
 use super::request::{Answer, Reply, Request, RequestError, Served, Started};
 use super::transport::{HandshakeError, Transport};
@@ -59,6 +59,8 @@ pub(crate) enum Closed {
     Stopping,
     #[error("the address has exceeded its connection_creation_rate")]
     OverQuota,
+    #[error("throttled connections already hold a quarter of request_memory_bytes_max")]
+    PausedMemory,
     #[error("the client has not logged in within {LOGIN_MAX:?}")]
     NotLoggedIn,
     #[error("the login was refused")]
@@ -107,6 +109,7 @@ pub(crate) struct Connection {
     held: Option<Held>,
     /// The end of the throttle time.
     paused_until: Option<Instant>,
+    paused_memory: Option<Hold>,
     /// Why no more requests are read: the connection closes once everything in flight has been answered.
     ending: Option<Closed>,
     last_active: Instant,
@@ -133,6 +136,7 @@ impl Connection {
             alone: None,
             held: None,
             paused_until: None,
+            paused_memory: None,
             ending: None,
             last_active: Instant::now(),
             login_until,
@@ -156,6 +160,7 @@ impl Connection {
         let mut timer = pin!(tokio::time::sleep_until(self.deadline()));
         loop {
             self.start_what_may_start().await;
+            self.limit_paused_memory();
             // Requests that arrived before the peer closed are performed after the pause.
             let resumes = self.paused_until.is_some() && matches!(self.ending, Some(Closed::ByPeer));
             if self.in_flight.is_empty()
@@ -180,6 +185,22 @@ impl Connection {
                 Event::Timer => self.check_patience(timer.as_mut())?,
                 Event::Stop => return Err(self.stop().await),
             }
+        }
+    }
+
+    /// Ends a paused connection if its buffered requests do not fit into the memory that paused connections may keep.
+    fn limit_paused_memory(&mut self) {
+        self.paused_memory = self.paused_until.and_then(|_| {
+            let held = match &self.held {
+                Some(Held::Turn(request, _) | Held::Memory(request, _)) => request.reserved_bytes(),
+                None => 0,
+            };
+            let bytes = held + self.reader.reserved_bytes();
+            let unchanged = self.paused_memory.take().filter(|hold| hold.bytes() == bytes);
+            unchanged.or_else(|| self.client.shared.paused_budget.try_hold(bytes))
+        });
+        if self.paused_until.is_some() && self.paused_memory.is_none() {
+            self.ending = Some(Closed::PausedMemory);
         }
     }
 

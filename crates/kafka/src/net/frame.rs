@@ -174,6 +174,10 @@ impl FrameReader {
         self.buffer.len()
     }
 
+    pub fn reserved_bytes(&self) -> usize {
+        self.hold.bytes()
+    }
+
     /// Whether part of a frame has arrived and uses memory of the budget.
     pub fn holds_memory(&self) -> bool {
         !self.buffer.is_empty() && !self.hold.is_empty()

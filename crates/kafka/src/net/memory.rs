@@ -99,6 +99,10 @@ impl Hold {
         }
     }
 
+    pub fn bytes(&self) -> usize {
+        self.units() * UNIT_BYTES
+    }
+
     pub fn is_empty(&self) -> bool {
         self.units() == 0
     }

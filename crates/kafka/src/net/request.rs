@@ -177,6 +177,10 @@ impl Request {
         Ok(())
     }
 
+    pub fn reserved_bytes(&self) -> usize {
+        self.hold.bytes()
+    }
+
     /// Charges the whole request to the producer's quota.
     pub fn charge_produce(&self) {
         if let Some(account) = &self.account {

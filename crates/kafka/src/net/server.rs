@@ -360,6 +360,7 @@ impl Acceptor {
                 tracing::debug!(listener = self.listener.name, %peer, reason = %closed, "connection closed");
             }
             Closed::Stalled
+            | Closed::PausedMemory
             | Closed::Read(_)
             | Closed::Request(_)
             | Closed::NotLoggedIn

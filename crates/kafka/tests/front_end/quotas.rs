@@ -40,9 +40,11 @@ async fn front(kind: Kind, value: f64) -> Front {
     let mut world = World::three();
     world.level(OPERATIONS_LEVEL);
     world.topic("t", 1, &[Part::of(&[1])]);
-    // Pauses are longer than this, and must not count as stalls.
     let front = Front::start_with(Fake::new(world), |settings| {
-        settings.stalled_max = Duration::from_millis(300)
+        // Pauses are longer than this, and must not count as stalls.
+        settings.stalled_max = Duration::from_millis(300);
+        settings.request_bytes_max = 1 << 20;
+        settings.request_memory_bytes_max = 2 << 20;
     })
     .await;
     set(&front, kind, Some(value));
@@ -99,6 +101,22 @@ async fn reconnecting_does_not_end_a_pause() {
     produce_throttle(&mut front.client().await, 3000).await;
     produce_throttle(&mut front.client().await, 1).await;
     assert!(began.elapsed() >= Duration::from_millis(500));
+}
+
+#[tokio::test]
+async fn paused_connections_keep_at_most_a_quarter_of_the_request_memory() {
+    let front = front(Kind::ProducerByteRate, 1.0).await;
+    produce_throttle(&mut front.client().await, 1000).await;
+    let mut clients = [front.client().await, front.client().await];
+    for client in &mut clients {
+        client.send(&produce(300_000, 1), 9).await;
+    }
+    // Only one of the two requests fits.
+    let (first, _, mut other) =
+        futures_util::future::select_all(clients.iter_mut().map(|client| Box::pin(client.receive(9)))).await;
+    assert!(first.is_none());
+    set(&front, Kind::ProducerByteRate, None);
+    assert!(other.remove(0).await.is_some());
 }
 
 #[tokio::test]
