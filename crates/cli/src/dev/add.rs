@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow};
 use klamm_client::admin::Voter;
-use klamm_client::{ClientConfig, NodeId};
+use klamm_client::{ClientConfig, ErrorCode, NodeId};
 use klamm_types::DirectoryId;
 use serde_json::json;
 
@@ -64,10 +64,10 @@ async fn add_voter(common: &Common, node: &Node) -> Result<ExitCode, Failure> {
         host: "127.0.0.1".to_owned(),
         port: port_of(&node.grpc)?,
     };
-    kafka::open(config, kafka::security(common)?)
-        .await?
-        .admin()
-        .add_voter(&voter)
-        .await?;
-    Ok(ExitCode::SUCCESS)
+    let admin = kafka::open(config, kafka::security(common)?).await?.admin();
+    match admin.add_voter(&voter).await {
+        // A broker that repeats the request after a controller failover may find the voter already added.
+        Err(error) if error.code() != Some(ErrorCode::DuplicateVoter) => Err(error.into()),
+        _ => Ok(ExitCode::SUCCESS),
+    }
 }
