@@ -75,7 +75,6 @@ def restore(cluster):
     for number, host in ((2, "b.example"), (3, "c.example")):
         cluster.typed(f"klamm quorum add {number} {host}:9190")
     assert cluster.voter_numbers() == [1, 2, 3]
-    cluster.typed("klamm doctor")
     say("three voters again")
 
 
@@ -97,3 +96,4 @@ def what_became(cluster):
     cluster.run("topic", "delete", "short-lived")
     assert "retention.ms" not in cluster.run("topic", "describe", "orders")
     cluster.typed("klamm topic list")
+    cluster.typed("klamm doctor")
