@@ -226,3 +226,13 @@ fn offsets_count_with_their_transaction() {
     let forgotten = offsets.fetched(Offset(0), offsets.due());
     assert_eq!(which(forgotten), Invariant::OffsetsWithTransaction);
 }
+
+#[test]
+fn a_removal_leaves_enough_complete_copies() {
+    let remaining = [(NodeId(1), Offset(9)), (NodeId(2), Offset(8))];
+    assert_eq!(copies_kept(Offset(8), &remaining, 0, 2), Ok(()));
+    assert_eq!(which(copies_kept(Offset(9), &remaining, 0, 2)), Invariant::CopiesKept);
+    assert_eq!(copies_kept(Offset(9), &remaining, 1, 2), Ok(()));
+    assert_eq!(which(copies_kept(Offset(1), &[], 0, 1)), Invariant::CopiesKept);
+    assert_eq!(copies_kept(Offset(0), &[], 0, 1), Ok(()));
+}

@@ -8,6 +8,8 @@
 //! ([`Plan`]). After every step the invariants of `klamm-invariants` must hold, and once all faults have ended
 //! everything must become healthy again.
 //!
+//! In some seeds, partitions also move: by hand, through the planner, and by self-healing after a broker is lost.
+//!
 //! Not simulated: the quorum below the metadata, real sockets and real files. Other tests cover them.
 
 mod broker;

@@ -34,6 +34,9 @@ struct Arguments {
     /// Seeds to run, as A..B; B is excluded.
     #[arg(long, default_value = "0..1000")]
     seeds: String,
+    /// With --seeds: skip the seeds in which no partition moves.
+    #[arg(long)]
+    only_moves: bool,
     /// Run only this seed, and print its whole timeline.
     #[arg(long)]
     seed: Option<u64>,
@@ -119,7 +122,7 @@ fn main() -> anyhow::Result<ExitCode> {
     if from >= to {
         bail!("there is no seed from {from} up to {to}");
     }
-    let summary = run_all(from..to, options, arguments.threads.max(1));
+    let summary = run_all(from..to, options, &arguments);
     say(&summary.to_string());
     let Some(&failed) = summary.failures.keys().next() else {
         return Ok(ExitCode::SUCCESS);
@@ -174,17 +177,20 @@ fn verdict(outcome: &Outcome) -> ExitCode {
     }
 }
 
-fn run_all(seeds: std::ops::Range<u64>, options: Options, threads: usize) -> Summary {
+fn run_all(seeds: std::ops::Range<u64>, options: Options, arguments: &Arguments) -> Summary {
     let next = AtomicU64::new(seeds.start);
     let summary = Mutex::new(Summary::default());
     let began = Instant::now();
     std::thread::scope(|scope| {
-        for _ in 0..threads {
+        for _ in 0..arguments.threads.max(1) {
             scope.spawn(|| {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     if seed >= seeds.end {
                         return;
+                    }
+                    if arguments.only_moves && !Plan::draw(seed, &options).setup.moves {
+                        continue;
                     }
                     let outcome = run(seed, options, Keep::Nothing);
                     if let Some(violation) = &outcome.violation {

@@ -8,7 +8,7 @@ use std::fmt::Write;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use klamm_invariants::Invariant;
-use klamm_sim::{Keep, Options, run};
+use klamm_sim::{Keep, Options, Plan, run};
 use klamm_types::planted::Bug;
 use parking_lot::Mutex;
 
@@ -33,9 +33,20 @@ const fn seeds_for(bug: Bug) -> u64 {
         Bug::LeadOnAfterFailedAppend | Bug::TrustEmptyDirectory | Bug::TrustPageCache => 2 * SEEDS,
         // Shows only if the power fails soon after a half of the journal was used again.
         Bug::OverwriteJournal => 2 * SEEDS,
+        // Shows only if a move is cancelled while a new replica is in the ELR.
+        Bug::KeepRemovedEligible => 4 * SEEDS,
         _ => SEEDS,
     }
 }
+
+/// Seeds without moves cannot catch these bugs, so they are skipped.
+const NEED_MOVES: [Bug; 5] = [
+    Bug::FinishBelowMinimum,
+    Bug::KeepRemovedEligible,
+    Bug::KeepEpochOnRemoval,
+    Bug::HostBeforeRename,
+    Bug::DeleteBeforeMoveEnds,
+];
 const THREADS: usize = 2;
 
 /// The results for one bug. No more seeds are run once enough of them have caught it.
@@ -68,6 +79,9 @@ fn hunt(bug: Bug) -> Caught {
     while caught.seeds < seeds_for(bug) && caught.count() < catches_needed() {
         let seed = caught.seeds;
         caught.seeds += 1;
+        if NEED_MOVES.contains(&bug) && !Plan::draw(seed, &options).setup.moves {
+            continue;
+        }
         if let Some(violation) = run(seed, options, Keep::Nothing).violation {
             *caught.by.entry(violation.broken.invariant).or_default() += 1;
             caught.first.get_or_insert(seed);

@@ -173,7 +173,8 @@ impl World {
                 Durability::Replicated => files.written.max(files.end_before_loss),
             };
             // A leader that has not seen a removal yet may still receive the replica's last acknowledgement.
-            if self.ledgers[here.partition].removals.get(node) > Some(&view.partition_epoch) {
+            let is_removed = self.ledgers[here.partition].removals.get(node) > Some(&view.partition_epoch);
+            if is_removed || self.controller.state(here.partition).is_none() {
                 up_to = up_to.max(files.end_before_release);
             }
             Some(Held {
