@@ -9,6 +9,8 @@ use super::{BrokerIndex, PartitionIndex, Reason};
 
 /// How many replicas are compared on each side of the ideal size.
 const CANDIDATES_MAX: usize = 16;
+/// How many replicas are examined on each side. A wider search follows only if none of them can move.
+const SEARCH_WIDTHS: [usize; 3] = [32, 256, usize::MAX];
 /// Disk usage counts as even if brokers differ by at most this percentage of the average, or by the minimum below.
 const TOLERANCE_PERCENT: u64 = 10;
 const TOLERANCE_BYTES_MIN: u64 = 1 << 20;
@@ -65,7 +67,11 @@ impl Balancer<'_, '_> {
         let mut sources = vec![self.brokers.clone(); self.shares.len()];
         let mut steps = 0;
         while let Some(&to) = targets.iter().min_by_key(|&&broker| self.load(measure, broker)) {
-            let fullest = sources[to].iter().max_by_key(|&&broker| self.load(measure, broker));
+            // Ties go to the target's own rack, where the rack rule excludes no replica.
+            let racks = &self.draft.racks;
+            let fullest = sources[to]
+                .iter()
+                .max_by_key(|&&broker| (self.load(measure, broker), racks[broker] == racks[to]));
             let route = fullest.map(|&from| Route { from, to });
             let Some(route) = route.filter(|&route| self.gap(measure, route) > tolerance) else {
                 targets.retain(|&broker| broker != to);
@@ -146,19 +152,23 @@ impl Balancer<'_, '_> {
         };
         let eligible = |replica: &&Replica| suits(**replica) && draft.can_shift(replica.partition, route);
         let movable = &draft.loads[route.from].movable;
-        let smaller = movable.range(..ideal).rev().filter(eligible).take(CANDIDATES_MAX);
-        let larger = movable.range(ideal..).filter(eligible).take(CANDIDATES_MAX);
-        smaller
-            .chain(larger)
-            .copied()
-            .max_by_key(|&Replica { partition, bytes, .. }| {
-                let topic_gap = draft.topic_replicas(partition, route.from) - draft.topic_replicas(partition, route.to);
-                (
-                    draft.needs_copy(partition, route.from),
-                    topic_gap.clamp(0, 2),
-                    Reverse(bytes.abs_diff(ideal_bytes)),
-                    topic_gap,
-                )
-            })
+        let merit = |&Replica { partition, bytes, .. }: &Replica| {
+            let topic_gap = draft.topic_replicas(partition, route.from) - draft.topic_replicas(partition, route.to);
+            (
+                draft.needs_copy(partition, route.from),
+                topic_gap.clamp(0, 2),
+                Reverse(bytes.abs_diff(ideal_bytes)),
+                topic_gap,
+            )
+        };
+        SEARCH_WIDTHS.into_iter().find_map(|width| {
+            let smaller = movable.range(..ideal).rev().take(width).filter(eligible);
+            let larger = movable.range(ideal..).take(width).filter(eligible);
+            smaller
+                .take(CANDIDATES_MAX)
+                .chain(larger.take(CANDIDATES_MAX))
+                .copied()
+                .max_by_key(merit)
+        })
     }
 }

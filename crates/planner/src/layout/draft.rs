@@ -12,7 +12,7 @@ pub(super) struct Draft<'a> {
     pub reasons: Vec<Option<Reason>>,
     pub loads: Vec<Load>,
     /// For each broker, the first broker of the same rack.
-    racks: Vec<BrokerIndex>,
+    pub racks: Vec<BrokerIndex>,
 }
 
 #[derive(Clone, Default)]
