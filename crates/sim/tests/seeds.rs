@@ -2,8 +2,9 @@
 
 use klamm_sim::{Counts, Keep, Options, Outcome, Plan, run, run_plan};
 
-/// In these seeds, a failing disk keeps a broker from opening one of its logs.
-const RARE_SEEDS: [u64; 2] = [229, 519];
+/// In these seeds, a failing disk keeps a broker from opening one of its logs. To find another one, run
+/// `klamm-sim --seeds A..B` and take the first seed in the row `unopened logs`.
+const RARE_SEEDS: [u64; 2] = [189, 229];
 
 fn outcomes(seeds: impl Iterator<Item = u64>, options: Options) -> Vec<Outcome> {
     seeds.map(|seed| run(seed, options, Keep::Nothing)).collect()
@@ -23,13 +24,21 @@ fn a_set_of_seeds_is_clean_and_stormy() {
     assert!(count(|it| it.released_replicas > 0) * 8 >= outcomes.len());
     assert!(count(|it| it.unopened_logs > 0) >= RARE_SEEDS.len());
     assert!(count(|it| it.lossy_crashes > 0) * 5 >= outcomes.len());
+    assert!(count(|it| it.finished_moves > 0) * 5 >= outcomes.len());
+    assert!(count(|it| it.cancelled_moves > 0 && it.retargeted_moves > 0) > 0);
+    assert!(count(|it| it.finished_plans > 0 && it.factor_changes > 0) > 0);
+    assert!(count(|it| it.removed_brokers > 0) > 0);
+    assert!(count(|it| it.lost_brokers > 0) > 0);
+    assert!(count(|it| it.throttle_waits > 0) > 0);
+    assert!(count(|it| it.redirected_fetches > 0) * 4 >= outcomes.len());
 }
 
 #[test]
 fn a_seed_twice_is_the_same_run() {
-    let [one, other] = [(); 2].map(|()| run(7, Options::default(), Keep::All));
+    let [one, other] = [(); 2].map(|()| run(5, Options::default(), Keep::All));
     assert_eq!(one.lines, other.lines);
     assert_eq!((one.counts, one.digest), (other.counts, other.digest));
+    assert!(one.counts.finished_plans > 0, "the planner must be part of the run");
     let another = run(8, Options::default(), Keep::All);
     assert_ne!(one.digest, another.digest);
 }

@@ -70,12 +70,7 @@ impl World {
                 let paced = Event::CreditPaced { subscription, bytes };
                 self.tell_replica(here.replica_id(), at, AtReplica::Event(Box::new(paced)));
             }
-            Effect::Throttle(throttle, message) => {
-                let id = here.own.named.id;
-                self.update_throttles(here.broker, here.host, |all, now| {
-                    all.handle(now, id, throttle, message)
-                });
-            }
+            Effect::Throttle(throttle, message) => self.use_throttle(here, throttle, message),
             Effect::SetUnflushedMark => {
                 let set = UnflushedMark::set(&self.brokers[here.broker].disk, here.own.log.dir());
                 return Some(set.map_or(Event::DiskFailed, |()| Event::UnflushedMarkSet));
@@ -89,14 +84,10 @@ impl World {
             Effect::AdvanceLogStart { to } => {
                 return advance_log_start(&mut here.own.log, &here.own.named.name, to);
             }
-
             Effect::StoreLogStart { log_start } => {
                 let at = self.now + self.disk_delay(here.broker, 900, 30 * MS);
-                self.tell_replica(
-                    here.replica_id(),
-                    at,
-                    AtReplica::LogStartDone(here.own.opened_at, log_start),
-                );
+                let done = AtReplica::LogStartDone(here.own.opened_at, log_start);
+                self.tell_replica(here.replica_id(), at, done);
             }
 
             Effect::ProduceAccepted(_) => {}
@@ -109,8 +100,7 @@ impl World {
                 }
             }
             Effect::WakeFetch { request } => {
-                let asked = here.own.requests.remove(&request);
-                if let Some(Asked::Fetch(fetch)) = asked {
+                if let Some(Asked::Fetch(fetch)) = here.own.requests.remove(&request) {
                     self.tell_replica(here.replica_id(), self.now, AtReplica::Fetch(fetch));
                 }
             }

@@ -1,14 +1,21 @@
 //! Runs the broker's own replication throttles, and delivers their grants.
 
 use klamm_hosting::Throttles;
-use klamm_replication::Event;
+use klamm_replication::{Event, Throttle, ThrottleUse};
 use klamm_types::Moment;
 
-use super::hosted::{Host, ReplicaId};
+use super::hosted::{Here, Host, ReplicaId};
 use crate::plan::MS;
 use crate::world::{AtProcess, AtReplica, World};
 
 impl World {
+    pub(super) fn use_throttle(&mut self, here: &mut Here<'_>, throttle: Throttle, message: ThrottleUse) {
+        let id = here.own.named.id;
+        self.update_throttles(here.broker, here.host, |throttles, now| {
+            throttles.handle(now, id, throttle, message)
+        });
+    }
+
     /// Applies `change`, sends the grants that are due, and sets the timer for the next grant.
     pub(super) fn update_throttles(
         &mut self,
