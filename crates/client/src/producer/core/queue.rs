@@ -50,6 +50,8 @@ pub(super) enum Content {
 
 /// An unresolved batch with a sequence number.
 pub(super) struct Flight<T> {
+    /// How many batches the queue launched before this one.
+    number: usize,
     pub batch: Batch,
     pub meta: Meta<T>,
     pub state: FlightState,
@@ -76,6 +78,8 @@ pub(super) struct Queue<T> {
     pub leader: Option<NodeId>,
     pub leader_epoch: LeaderEpoch,
     pub flights: VecDeque<Flight<T>>,
+    /// The number of batches launched so far; it may wrap around.
+    launched: usize,
     pub sealed: VecDeque<Sealed<T>>,
     pub open: Option<Open<T>>,
     pub identity: Option<Identity>,
@@ -103,6 +107,7 @@ impl<T> Queue<T> {
             leader: None,
             leader_epoch: LeaderEpoch::NONE,
             flights: VecDeque::new(),
+            launched: 0,
             sealed: VecDeque::new(),
             open: None,
             identity: None,
@@ -132,6 +137,14 @@ impl<T> Queue<T> {
 
     pub fn is_empty(&self) -> bool {
         self.flights.is_empty() && self.sealed.is_empty() && self.open.is_none()
+    }
+
+    /// The number of batches from the oldest unresolved one to the newest, including resolved batches. A broker
+    /// recognises a retry only among a producer's last five batches, so this span is what must stay limited.
+    pub fn window(&self) -> usize {
+        self.flights
+            .front()
+            .map_or(0, |oldest| self.launched.wrapping_sub(oldest.number))
     }
 
     pub fn seal(&mut self) {
@@ -249,12 +262,14 @@ impl<T> Queue<T> {
             self.next_sequence = self.next_sequence.plus(batch.records_count());
         }
         let flight = Flight {
+            number: self.launched,
             batch,
             meta: sealed.meta,
             state: FlightState::Due,
             unknown: false,
             last: None,
         };
+        self.launched = self.launched.wrapping_add(1);
         self.flights.push_back(flight);
         Ok(())
     }

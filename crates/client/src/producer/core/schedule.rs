@@ -182,7 +182,7 @@ impl<T: Clone> Core<T> {
         if queue.flights.iter().any(|flight| flight.state == FlightState::Due) {
             return true;
         }
-        !queue.broken && queue.flights.len() < self.flights_max(queue, now) && self.has_waiting(queue, now)
+        !queue.broken && queue.window() < self.flights_max(queue, now) && self.has_waiting(queue, now)
     }
 
     fn has_waiting(&self, queue: &Queue<T>, now: Moment) -> bool {

@@ -214,6 +214,24 @@ fn five_in_flight_and_in_order_after_the_leader_died() {
     assert_eq!(requests(&story.poll(47)), vec![(11, 2, 6)]);
 }
 
+/// A leader whose epoch changes refuses a batch that it has appended, and then accepts the following batches. Newer
+/// batches used to push the refused one out of the broker's duplicate detection, so that a second retry failed.
+#[test]
+fn no_batch_is_sent_more_than_four_ahead_of_an_unresolved_one() {
+    let mut story = Story::new(Guarantee::Idempotent);
+    for _ in 0..6 {
+        story.append(10);
+    }
+    assert_eq!(requests(&story.poll(10)).len(), 5);
+    story.answer(11, 1, ErrorCode::NotLeaderOrFollower, -1);
+    for (id, offset) in (2..=5).zip(102..) {
+        story.answer(12, id, ErrorCode::None, offset);
+    }
+    assert_eq!(requests(&story.poll(40)), vec![(6, 1, 1)]);
+    assert_eq!(story.answer(41, 6, ErrorCode::None, 101), vec![done(2, 101)]);
+    assert_eq!(requests(&story.poll(41)), vec![(7, 1, 6)]);
+}
+
 /// A new leader may learn of its election after the client does. The first retry comes soon, later ones at growing
 /// intervals.
 #[test]
