@@ -15,7 +15,7 @@ use crate::why;
 
 const THROTTLE: &str = "follower.replication.throttled.rate";
 /// An eighth of the load, so that throttled moves cannot all finish.
-const THROTTLED_BYTES_PER_SECOND: &str = "250000";
+const THROTTLED_BYTES_PER_RECORD: u32 = 128;
 const HEALING: &str = "cluster.self.healing";
 const HEALING_DELAY_MS: &str = "3000";
 
@@ -60,6 +60,7 @@ impl Moves {
     async fn begin(&mut self, scene: Scene<'_>) -> anyhow::Result<()> {
         let (admin, topic) = (scene.client.admin(), ConfigResource::Topic(scene.topic.to_owned()));
         let partitions = scene.partitions().await?;
+        let rate = scene.records_per_second * THROTTLED_BYTES_PER_RECORD;
         let throttled: Vec<_> = partitions
             .iter()
             .map(|one| format!("{}:{FOURTH_BROKER}", one.partition))
@@ -72,11 +73,7 @@ impl Moves {
             )
             .await?;
         scene
-            .configure(
-                &ConfigResource::ClusterDefaults,
-                THROTTLE,
-                Some(THROTTLED_BYTES_PER_SECOND),
-            )
+            .configure(&ConfigResource::ClusterDefaults, THROTTLE, Some(&rate.to_string()))
             .await?;
         for (index, one) in partitions.into_iter().enumerate() {
             // Half of the moves replace the leader, and the other half replace a follower.

@@ -75,6 +75,9 @@ pub struct RunArgs {
     /// afterwards [default: 30]. The run fails if this takes longer than 40 s.
     #[arg(long, value_name = "ACKNOWLEDGEMENTS", value_parser = clap::value_parser!(u64).range(1..=5_000))]
     steady: Option<u64>,
+    /// The load in records per second, for slow machines and debug builds [default: 2000 for most faults].
+    #[arg(long, conflicts_with = "record", value_parser = clap::value_parser!(u32).range(100..=100_000))]
+    rate: Option<u32>,
     /// Fail also if a write gap misses its target, not only if records are wrong.
     #[arg(long)]
     strict: bool,
@@ -323,7 +326,8 @@ impl Runs {
         if let Some(acknowledgements) = self.args.steady {
             ground.steady = acknowledgements;
         }
-        klamm_faults::run(fault, ground, round).await
+        let load = self.args.rate.or(fault.load);
+        klamm_faults::run(&Fault { load, ..*fault }, ground, round).await
     }
 
     async fn new_ground(&self, fault: &Fault, folder: &Path) -> anyhow::Result<Ground> {

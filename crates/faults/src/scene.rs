@@ -22,6 +22,7 @@ pub struct Scene<'a> {
     /// The load's topic.
     pub topic: &'a str,
     pub victims: &'a [i32],
+    pub records_per_second: u32,
 }
 
 impl<'a> Scene<'a> {
@@ -31,6 +32,7 @@ impl<'a> Scene<'a> {
             client: run.client(),
             topic: &run.load().topic,
             victims,
+            records_per_second: run.load().records_per_second,
         }
     }
 
