@@ -412,6 +412,7 @@ mod tests {
             node: NodeId(1),
             bytes_max: 1,
             partition_bytes_max: 1,
+            sends_rack: false,
             parts: vec![asked(0), asked(1), asked(2), asked(3)],
         };
         let of = |number: i32, records, high_watermark: i64| FetchedPart {
