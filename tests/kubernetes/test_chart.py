@@ -156,17 +156,20 @@ def test_the_production_example_runs_as_the_manual_describes(tmp_path: Path) -> 
     (tmp_path / "klamm-users/users").write_text("admin=PASSWORD\n")
     properties = tmp_path / "admin.properties"
     properties.write_text(with_mounts(manual_block("properties"), manifests.one(documents, "StatefulSet"), tmp_path))
-    inside = ["klamm", f"--command-config={properties}"]
+    inside = ["klamm", f"--command-config={properties}", f"--timeout={TIMEOUT_SECONDS}"]
     outside = [*inside, "--bootstrap=klamm-3.kafka.example:9094"]
     with pods(documents, tmp_path):
         check_round_trip(inside, "inside")
         check_round_trip(outside, "outside")
         brokers = json.loads(run(*outside, "--output=json", "cluster", "describe"))["brokers"]
-        expected = [(f"klamm-{ordinal}.kafka.example", f"zone-{ordinal % 3}") for ordinal in range(4)]
-        assert sorted((broker["host"], broker["rack"]) for broker in brokers) == expected
+        expected = [(f"klamm-{ordinal}.kafka.example:9094", f"zone-{ordinal % 3}") for ordinal in range(4)]
+        assert sorted((broker["address"], broker["rack"]) for broker in brokers) == expected
         voters = json.loads(run(*inside, "--output=json", "quorum", "describe"))["voters"]
         assert sorted(voter["node"] for voter in voters) == [0, 1, 2]
         check_monitoring(documents, tmp_path)
+        run(*inside, "cluster", "remove", "3", "--execute")
+        brokers = json.loads(run(*inside, "--output=json", "cluster", "describe"))["brokers"]
+        assert sorted(broker["id"] for broker in brokers) == [0, 1, 2]
 
 
 def check_monitoring(documents: list[Any], directory: Path) -> None:
