@@ -135,7 +135,14 @@ fn operator_elect_one(overlay: &mut Overlay, asked: &OperatorElection) -> Result
     let chosen = if asked.leader >= 0 {
         Some(NodeId(asked.leader)).filter(|broker| state.replicas.contains(broker) && alive(*broker))
     } else {
-        let in_order = || state.replicas.iter().copied().find(|&broker| alive(broker));
+        let in_order = || {
+            state
+                .original()
+                .iter()
+                .copied()
+                .chain(state.adding())
+                .find(|&broker| alive(broker))
+        };
         furthest_log(state, alive).or_else(in_order)
     };
     let chosen = chosen.ok_or_else(|| {

@@ -272,7 +272,8 @@ impl Draft {
             // restored) is only elected by an operator.
             let known = furthest_log(new, |broker| image.may_lead(broker));
             let counts = |broker: &NodeId| new.last_known_elr.iter().all(|known| known.broker != *broker);
-            let mut others = new.replicas.iter().copied();
+            // A replica that a move is adding may still be empty, so it comes last.
+            let mut others = new.original().iter().copied().chain(new.adding());
             let leader = known.or_else(|| others.find(|broker| self.may_lead(image, *broker) && counts(broker)));
             if let Some(leader) = leader {
                 return Elected::WithLoss(leader, Cause::UncleanElection);
