@@ -12,20 +12,22 @@ def run(klamm: str) -> None:
         first, backup = cluster.nodes[1], str(cluster.scratch / "backup")
         for number in OLD:
             start(cluster, number)
-        cluster.run("topic", "create", "orders", "--partitions", "1", "--replication-factor", "3", "--config", "file.delete.delay.ms=0")
+        shape = ["--partitions", "1", "--replication-factor", "3"]
+        cluster.run("topic", "create", "orders", *shape, "--config", "file.delete.delay.ms=0")
         cluster.write("orders", LINES[:500])
         cluster.run("quorum", "backup", "--to", backup, "--http", first.http)
 
         for number in NEW:
             start(cluster, number)
         cluster.run("topic", "move", "orders/0", "--to", "4,5,6")
-        until("the deletion of the old logs", lambda: not any(cluster.folders(number, "orders-0.*") for number in OLD))
+        until("the deletions", lambda: not any(cluster.folders(number, "orders-0.*") for number in OLD))
         cluster.write("orders", LINES[500:])
 
         for number, node in cluster.nodes.items():
             cluster.kill(number)
             shutil.rmtree(node.data / "quorum", ignore_errors=True)
-        cluster.run("quorum", "recover", "--from", backup, "--data-dir", str(first.data), "--node", "1", "--address", first.grpc, bootstrap=first.kafka)
+        controller = ["--data-dir", str(first.data), "--node", "1", "--address", first.grpc]
+        cluster.run("quorum", "recover", "--from", backup, *controller, bootstrap=first.kafka)
         # The brokers that the backup lists return first, without any records.
         for number in OLD + NEW:
             start(cluster, number)

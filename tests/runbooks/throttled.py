@@ -1,4 +1,4 @@
-"""The offsets topic grows from one replica to three under load. Commits must succeed while a throttle holds the copies."""
+"""The offsets topic grows from one replica to three under load. Commits succeed while the copies are throttled."""
 import re
 
 from cluster import Cluster, say, until
@@ -15,8 +15,9 @@ def run(klamm: str) -> None:
         cluster.under_load()
         cluster.run("config", "alter", "--cluster", f"{RATE}=0")
         cluster.run("config", "alter", "--topic", OFFSETS, "follower.replication.throttled.replicas=*")
-        cluster.run("topic", "alter", OFFSETS, "--replication-factor", "3", "--execute", "--detach", "--rate", "unlimited")
-        until("the copies of the empty partitions", lambda: all(len(one["replicas"]) == 3 for one in partitions(cluster)))
+        start = ["--execute", "--detach", "--rate", "unlimited"]
+        cluster.run("topic", "alter", OFFSETS, "--replication-factor", "3", *start)
+        until("the start of all moves", lambda: all(len(one["replicas"]) == 3 for one in partitions(cluster)))
         until("a throttled copy", lambda: total(cluster, "throttled_replicas") >= 2)
         commit(cluster, 2)
         assert total(cluster, "follower_throttled_bytes_total") == 0
