@@ -2,6 +2,7 @@
 import contextlib
 import json
 import os
+import shutil
 import subprocess
 import tempfile
 import time
@@ -13,6 +14,7 @@ from bench.encrypted import Certificates, klamm_nodes
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 PEER = os.path.join(HERE, "..", "kafka-peer", "cluster")
+KAFKA_HOME = os.environ.get("KAFKA_HOME") or os.path.join(tempfile.gettempdir(), "kafka-peer")
 
 # What a measurement tells of one case.
 Report = dict[str, Any]
@@ -37,8 +39,16 @@ class Cluster:
         output = subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout
         return json.loads(output) if output.strip() else None
 
-    def create_topic(self, name: str, partitions: int) -> None:
-        self.run("topic", "create", name, "--partitions", str(partitions), "--replication-factor", "3")
+    def kafka_command(self, name: str, *arguments: str) -> str:
+        """Runs Klamm's version of a Kafka command, because a starting JVM would disturb a measurement."""
+        command = [name, "--bootstrap-server", self.bootstrap, *arguments]
+        if self.certificates:
+            command += ["--command-config", self.certificates.client]
+        return subprocess.run(command, executable=self.klamm, check=True, stdout=subprocess.PIPE, text=True).stdout
+
+    def create_topic(self, name: str, partitions: int, *settings: str) -> None:
+        flags = [f"--config={setting}" for setting in settings]
+        self.run("topic", "create", name, "--partitions", str(partitions), "--replication-factor", "3", *flags)
 
     def wait_for_brokers(self) -> None:
         """Kafka's ports are open before its controller is ready."""
@@ -50,13 +60,14 @@ class Cluster:
 
 @dataclass(frozen=True)
 class System:
-    """What is measured: a binary of Klamm at one durability, or Kafka, which has neither."""
+    """What is measured: a binary of Klamm, or Kafka, at one durability. Kafka gets its durability from the topics."""
 
     name: str
     klamm: str
     program: str | None = None
     durability: str | None = None
     tls: bool = False
+    kafka_settings: tuple[str, ...] = ()
 
     @contextlib.contextmanager
     def start(self) -> Iterator[Cluster]:
@@ -66,26 +77,27 @@ class System:
             with start(folder, certificates) as (bootstrap, pids):
                 cluster = Cluster(self.klamm, bootstrap, pids, folder, certificates)
                 cluster.wait_for_brokers()
-                if self.durability:
+                if self.program and self.durability:
                     # For the log of the transactions, too.
                     cluster.run("config", "alter", "--cluster", f"klamm.durability={self.durability}")
                 yield cluster
 
     @contextlib.contextmanager
     def _start_kafka(self, _: str, certificates: Certificates | None) -> Iterator[tuple[str, list[str]]]:
-        home = os.environ.get("KAFKA_HOME") or os.path.join(tempfile.gettempdir(), "kafka-peer")
         port = int(os.environ.get("KAFKA_PORT", "19092"))
-        environment = {**os.environ, "KAFKA_HOME": home, "KAFKA_PORT": str(port)}
+        environment = {**os.environ, "KAFKA_HOME": KAFKA_HOME, "KAFKA_PORT": str(port)}
         settings = []
         if certificates:
             environment["KAFKA_PROTOCOL"], settings = "SSL", certificates.settings_of_kafka()
         subprocess.run([PEER, "setup"], check=True, env=environment)
         try:
-            subprocess.run([PEER, "start", *settings], check=True, env=environment)
-            pids = [read(os.path.join(home, f"node{node}.pid")) for node in (1, 2, 3)]
+            subprocess.run([PEER, "start", *settings, *self.kafka_settings], check=True, env=environment)
+            pids = [read(os.path.join(KAFKA_HOME, f"node{node}.pid")) for node in (1, 2, 3)]
             yield ",".join(f"127.0.0.1:{port + node}" for node in range(3)), pids
         finally:
             subprocess.run([PEER, "stop"], check=True, env=environment)
+            for node in (1, 2, 3):
+                shutil.rmtree(os.path.join(KAFKA_HOME, f"data{node}"), ignore_errors=True)
 
     @contextlib.contextmanager
     def _start_klamm(self, folder: str, certificates: Certificates | None) -> Iterator[tuple[str, list[str]]]:

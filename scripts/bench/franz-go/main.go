@@ -6,6 +6,7 @@
 //	franz-bench read      fills the new topic with records and reads them from its start, again and again
 //	franz-bench fill      only sends a number of records
 //	franz-bench idle      only watches the processes of the brokers
+//	franz-bench transactions   one producer commits transactions of 100 records, back to back
 //
 // What is not a flag has franz-go's default, such as the 50,000 records that its producer holds at most.
 package main
@@ -30,18 +31,19 @@ import (
 const patience = 60 * time.Second
 
 type options struct {
-	brokers   string
-	topic     string
-	bytes     int
-	rate      float64
-	records   int
-	keys      int
-	linger    time.Duration
-	warmUp    time.Duration
-	time      time.Duration
-	pids      []int
-	tls       *tls.Config
-	latencies string
+	brokers    string
+	topic      string
+	bytes      int
+	rate       float64
+	records    int
+	keys       int
+	linger     time.Duration
+	warmUp     time.Duration
+	warmUpsMax int
+	time       time.Duration
+	pids       []int
+	tls        *tls.Config
+	latencies  string
 }
 
 func parse(arguments []string) (options, error) {
@@ -56,6 +58,7 @@ func parse(arguments []string) (options, error) {
 	flags.IntVar(&o.keys, "keys", 0, "each record gets one of so many keys, at random; 0 is no key")
 	flags.DurationVar(&o.linger, "linger", 5*time.Millisecond, "how long the producer waits for more records of a batch")
 	flags.DurationVar(&o.warmUp, "warm-up", 3*time.Second, "the time under load before the measurement")
+	flags.IntVar(&o.warmUpsMax, "warm-ups-max", 1, "repeats the warm-up until the cluster is steady, at most this many times")
 	flags.DurationVar(&o.time, "time", 15*time.Second, "the time of the measurement; SIGINT ends it earlier")
 	flags.StringVar(&o.latencies, "latencies", "", "for produce: a file that gets the time and latency of each acknowledgement, in µs")
 	flags.StringVar(&pids, "pids", "", "the processes of the brokers, separated by commas")
@@ -113,10 +116,10 @@ func idle(_ context.Context, o options) (report, error) {
 
 func main() {
 	measurements := map[string]func(context.Context, options) (report, error){
-		"produce": produce, "tail": tail, "read": read, "fill": fill, "idle": idle,
+		"produce": produce, "tail": tail, "read": read, "fill": fill, "idle": idle, "transactions": transactions,
 	}
 	if len(os.Args) < 2 || measurements[os.Args[1]] == nil {
-		fmt.Fprintln(os.Stderr, "usage: franz-bench produce|tail|read|fill|idle [-help] [FLAG…]")
+		fmt.Fprintln(os.Stderr, "usage: franz-bench produce|tail|read|fill|idle|transactions [-help] [FLAG…]")
 		os.Exit(2)
 	}
 	o, err := parse(os.Args[2:])

@@ -9,7 +9,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -37,7 +36,6 @@ type producer struct {
 	spare sync.Pool
 	first chan struct{} // closed at the first acknowledgement
 	once  sync.Once
-	acks  atomic.Int64
 	// failed gets the first error.
 	failed chan error
 	stop   chan struct{}
@@ -108,7 +106,7 @@ func (p *producer) acknowledged(record *kgo.Record, err error) {
 		return
 	}
 	p.once.Do(func() { close(p.first) })
-	p.acks.Add(1)
+	p.meter.completed.Add(1)
 	p.meter.count(func() {
 		elapsed := sinceStamp(record.Value)
 		p.meter.acknowledged.add(elapsed)
@@ -135,15 +133,15 @@ func (p *producer) finish() (int, error) {
 		case err := <-p.failed:
 			return 0, err
 		case count := <-flushed:
-			if acks := p.acks.Load(); acks != int64(count) {
+			if acks := p.meter.completed.Load(); acks != int64(count) {
 				return 0, fmt.Errorf("%d of %d records were acknowledged: %w", acks, count, <-p.failed)
 			}
 			return count, nil
 		case <-time.After(patience):
-			if p.acks.Load() == before {
+			if p.meter.completed.Load() == before {
 				return 0, fmt.Errorf("no record was acknowledged within %v, after %d", patience, before)
 			}
-			before = p.acks.Load()
+			before = p.meter.completed.Load()
 		}
 	}
 }

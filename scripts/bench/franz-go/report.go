@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/signal"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -13,6 +14,8 @@ import (
 
 type report struct {
 	Seconds            float64  `json:"seconds"`
+	WarmUpSeconds      float64  `json:"warm_up_seconds,omitempty"`
+	CommitsPerSecond   float64  `json:"commits_per_second,omitempty"`
 	RecordsPerSecond   float64  `json:"records_per_second,omitempty"`
 	MegabytesPerSecond float64  `json:"megabytes_per_second,omitempty"`
 	Latency            *latency `json:"latency_ms,omitempty"`
@@ -73,6 +76,8 @@ type meter struct {
 	acknowledged      histogram
 	received          histogram
 	batches, requests int64
+	// completed counts acknowledgements even while the meter is stopped.
+	completed atomic.Int64
 	// each gets a line for every acknowledgement, if it is set.
 	each *bufio.Writer
 }
@@ -119,7 +124,10 @@ func wait(length time.Duration) {
 
 // measure runs the meter for the time of the measurement, and watches the brokers meanwhile.
 func (m *meter) measure(o options) (report, error) {
-	time.Sleep(o.warmUp)
+	started := time.Now()
+	if err := m.warmUp(o); err != nil {
+		return report{}, err
+	}
 	before, err := watch(o.pids)
 	if err != nil {
 		return report{}, err
@@ -133,6 +141,7 @@ func (m *meter) measure(o options) (report, error) {
 	usage, err := before.until(bytes, m.batches)
 	return report{
 		Seconds:            seconds,
+		WarmUpSeconds:      began.Sub(started).Seconds(),
 		RecordsPerSecond:   float64(m.acknowledged.total) / seconds,
 		MegabytesPerSecond: float64(bytes) / seconds / 1e6,
 		Latency:            m.acknowledged.latency(),

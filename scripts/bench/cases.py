@@ -1,0 +1,57 @@
+"""The workloads of scripts/beside-kafka."""
+
+from dataclasses import dataclass
+from enum import Enum
+
+
+class Question(Enum):
+    """Each question has its own table."""
+
+    THROUGHPUT = "throughput"
+    LATENCY = "latency"
+    TRANSACTIONS = "transactions"
+    IDLE = "idle"
+
+
+# The load of Kafka's kafka-producer-perf-test. Every other load is a command of franz-bench.
+PERF_TEST = "perf-test"
+
+
+@dataclass(frozen=True)
+class Case:
+    name: str
+    title: str
+    question: Question
+    load: str = "produce"
+    partitions: int = 6
+    size: int = 1024
+    rate: int = 0
+    linger: str = "5ms"
+    # Whether the case also runs on Kafka with fsync and on Klamm without fsync.
+    compares_durability: bool = False
+
+
+THROUGHPUT, LATENCY, TRANSACTIONS, IDLE = Question
+CASES = [
+    Case("full-6", "1 KiB, 6 partitions", THROUGHPUT, compares_durability=True),
+    Case("small-6", "100 B, 6 partitions", THROUGHPUT, size=100),
+    Case("java-6", "Java, 1 KiB, 6 partitions", THROUGHPUT, PERF_TEST),
+    Case("rate-20000", "20,000/s, 6 partitions", LATENCY, rate=20_000, compares_durability=True),
+    Case("rate-20000-100", "20,000/s, 100 partitions", LATENCY, partitions=100, rate=20_000),
+    Case("rate-1000", "1,000/s, 6 partitions", LATENCY, rate=1000, linger="1ms"),
+    Case("tail-20000", "end to end, 20,000/s, 6 partitions", LATENCY, "tail", rate=20_000),
+    Case("tail-1000", "end to end, 1,000/s, 6 partitions", LATENCY, "tail", rate=1000, linger="1ms"),
+    Case("transactions", "100 records of 100 B each", TRANSACTIONS, "transactions", size=100),
+    Case("java-transactions", "Java, 1 KiB, a commit every 100 ms", TRANSACTIONS, PERF_TEST),
+    Case("full-30", "1 KiB, 30 partitions", THROUGHPUT, partitions=30),
+    Case("full-300", "1 KiB, 300 partitions", THROUGHPUT, partitions=300),
+    Case("full-1000", "1 KiB, 1,000 partitions", THROUGHPUT, partitions=1000),
+    Case("read", "consume from the page cache", THROUGHPUT, "read"),
+    Case("idle", "no topics", IDLE, "idle", 0),
+    Case("active-1000", "1,000 partitions, 1 record/s each", IDLE, partitions=1000, rate=1000),
+    Case("idle-4000", "4,000 idle partitions", IDLE, "idle", 4000),
+    Case("idle-10000", "10,000 idle partitions", IDLE, "idle", 10_000),
+]
+SUITES = {question.value: [case for case in CASES if case.question is question] for question in Question}
+SUITES["records"] = SUITES["throughput"] + SUITES["latency"]
+SUITES["franz"] = [case for case in CASES if case.load != PERF_TEST]

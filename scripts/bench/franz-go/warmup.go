@@ -1,0 +1,34 @@
+package main
+
+import "time"
+
+// improvementMin separates a cluster that is still warming up from noise.
+const improvementMin = 1.05
+
+// warmUp waits under load until a window beats no earlier one, either in its rate or in the records per second of the
+// brokers' CPU time. At a fixed rate, only the CPU time shows that a JIT compiler is still at work.
+func (m *meter) warmUp(o options) error {
+	var bestRate, bestEfficiency float64
+	for range o.warmUpsMax {
+		before, err := watch(o.pids)
+		if err != nil {
+			return err
+		}
+		first := m.completed.Load()
+		time.Sleep(o.warmUp)
+		rate := float64(m.completed.Load() - first)
+		used, err := before.until(0, 0)
+		if err != nil {
+			return err
+		}
+		efficiency := rate
+		if used != nil {
+			efficiency /= used.CPUSeconds
+		}
+		if rate < bestRate*improvementMin && efficiency < bestEfficiency*improvementMin {
+			break
+		}
+		bestRate, bestEfficiency = max(rate, bestRate), max(efficiency, bestEfficiency)
+	}
+	return nil
+}

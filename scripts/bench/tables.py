@@ -1,0 +1,71 @@
+"""Turns the reports of several rounds into one Markdown table for each question."""
+
+import statistics
+from collections.abc import Callable, Iterator
+
+from bench.cases import CASES, Question
+from bench.clusters import Report
+from bench.machine import REPLICAS
+
+# A column's value in one report, or None if the case has no such value.
+Columns = dict[str, Callable[[Report], float | None]]
+
+
+def spread(values: list[float]) -> str:
+    """The median, and the range if the values differ."""
+    low, middle, high = (_number(value) for value in (min(values), statistics.median(values), max(values)))
+    return middle if low == high else f"{middle} ({low}–{high})"
+
+
+def _number(value: float) -> str:
+    return f"{value:.1f}" if value < 9.95 else f"{value:,.0f}"
+
+
+def _latency(report: Report) -> dict[str, float]:
+    return report.get("end_to_end_ms") or report.get("latency_ms") or {}
+
+
+def _disk_percent(report: Report) -> float | None:
+    written = REPLICAS * report["megabytes_per_second"]
+    return None if report["case"] == "read" else float(100 * written / report["disk_megabytes_per_second"])
+
+
+RATE: Columns = {"MB/s": lambda report: report["megabytes_per_second"]}
+PERCENTILES: Columns = {
+    "p50 ms": lambda report: _latency(report).get("p50"),
+    "p99 ms": lambda report: _latency(report).get("p99"),
+}
+CPU: Columns = {"CPU s/GB": lambda report: report["brokers"]["cpu_seconds_per_gigabyte"]}
+MEMORY: Columns = {"MiB per broker": lambda report: max(report["brokers"]["rss_mib"])}
+COLUMNS: dict[Question, Columns] = {
+    Question.THROUGHPUT: {**RATE, "% of disk": _disk_percent, **CPU, **MEMORY},
+    Question.LATENCY: {**PERCENTILES, **CPU, **MEMORY},
+    Question.TRANSACTIONS: {"commits/s": lambda report: report.get("commits_per_second"), **PERCENTILES, **RATE},
+    Question.IDLE: {"% of a core": lambda report: statistics.mean(report["brokers"]["cpu_percent"]), **MEMORY},
+}
+
+
+def lines(reports: list[Report]) -> Iterator[str]:
+    for question, columns in COLUMNS.items():
+        if rows := list(_rows(question, reports)):
+            head = [[question.value, "system", *columns], ["---", "---", *["--:"] * len(columns)]]
+            yield from (f"| {' | '.join(row)} |" for row in head + rows)
+            yield ""
+    if reports:
+        disk = spread(list({report["disk_megabytes_per_second"] for report in reports}))
+        steal = spread([report["steal_percent"] for report in reports])
+        yield f"The disk alone wrote {disk} MB/s. The steal time was {steal} %."
+
+
+def _rows(question: Question, reports: list[Report]) -> Iterator[list[str]]:
+    for case in CASES:
+        by_system: dict[str, list[Report]] = {}
+        for report in reports:
+            if case.question is question and report["case"] == case.name:
+                by_system.setdefault(report["system"], []).append(report)
+        for number, (system, runs) in enumerate(by_system.items()):
+            row = [case.title if number == 0 else "", system]
+            for read in COLUMNS[question].values():
+                values = [value for value in map(read, runs) if value is not None]
+                row.append(spread(values) if values else "")
+            yield row
