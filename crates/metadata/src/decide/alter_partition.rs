@@ -75,7 +75,6 @@ fn alter(overlay: &mut Overlay, leader: NodeId, key: TopicPartition, asked: &Alt
             "no other member of the new ISR may lead",
         ));
     }
-    let leader_epoch = state.leader_epoch;
     let mut draft = Draft::new(state);
     draft.isr = new_isr;
     // If a leader does not know the outcome of an earlier request, it asks for the committed ISR again. As this raises
@@ -102,10 +101,6 @@ fn alter(overlay: &mut Overlay, leader: NodeId, key: TopicPartition, asked: &Alt
         Some(state) if state.leader != Some(leader) => Err(Refusal::new(
             ErrorCode::NewLeaderElected,
             "the ISR was changed, and another broker leads now",
-        )),
-        Some(state) if state.leader_epoch != leader_epoch => Err(Refusal::new(
-            ErrorCode::NewLeaderElected,
-            "the ISR change finished a move, and a new leader epoch has begun",
         )),
         _ => Ok(()),
     }

@@ -29,13 +29,13 @@ use deletions::Deletion;
 use isr::Proposal;
 use pace::Paces;
 use peer::{LagMarks, Peer};
-use produce::{AckCondition, Waiting};
+use produce::AckCondition;
 use subscriptions::refuse_subscription;
 use verification::Verifications;
 use window::Window;
 
 pub(crate) use isr::StepDown;
-pub(crate) use produce::{RefusedBatches, refusal};
+pub(crate) use produce::{RefusedBatches, Waiting, refusal};
 pub(crate) use subscriptions::{Subscribed, answer_subscribe};
 
 #[derive(Debug)]
@@ -57,7 +57,7 @@ pub(crate) struct Leader {
     marks: LagMarks,
     paces: Paces,
     window: Window,
-    waiting: Waiting,
+    pub waiting: Waiting,
     verifications: Verifications,
     deletions: Vec<Deletion>,
     /// When this leader last asked to be replaced.

@@ -204,8 +204,8 @@ struct Entry {
     produced: Produced,
 }
 
-/// The requests that wait. They belong to one leader epoch: when it ends, all of them fail before anything else happens
-/// to the log.
+/// The requests that wait. When the leader epoch ends, all of them fail before anything else happens to the log, unless
+/// the leader stays after a move (`replica::renewal`).
 #[derive(Debug, Default)]
 pub(crate) struct Waiting {
     entries: BTreeMap<Key, Entry>,

@@ -14,6 +14,7 @@
 
 mod parked;
 mod queries;
+mod renewal;
 mod roles;
 #[cfg(test)]
 mod tests;
@@ -212,7 +213,7 @@ impl Replica {
 
             Event::Subscribe(subscribe) => self.subscribe(now, subscribe, effects),
             Event::Unsubscribe(ended) => {
-                self.heard_of(ended.leader_epoch);
+                self.heard_from_follower(ended.leader_epoch);
                 self.subscription_ended(now, (ended.follower, ended.subscription), None, effects);
             }
             Event::FollowerStreamEnded(ended) => {
@@ -255,7 +256,11 @@ impl Replica {
         {
             leader.view_changed(&mut context!(self, now, effects), view.clone());
         }
+        let is_renewed = self.is_renewed_by(&view);
         self.view = Some(view);
+        if is_renewed {
+            self.renew_leadership(now, effects);
+        }
         self.end_stale_role(now, effects);
     }
 

@@ -84,7 +84,7 @@ impl Replica {
 
     /// Passes a subscription to the leader. Outdated ones are refused, and ones newer than the metadata are parked.
     pub(super) fn subscribe(&mut self, now: Now, subscribe: Subscribe, effects: &mut Vec<Effect>) {
-        self.heard_of(subscribe.leader_epoch);
+        self.heard_from_follower(subscribe.leader_epoch);
         self.end_stale_role(now, effects);
         if subscribe.leader_epoch < self.newest_epoch || self.disk_failed {
             let answer = SubscribeAnswer::Refused {
@@ -110,6 +110,7 @@ impl Replica {
             return;
         }
         if let RoleState::Leader(leader) = &mut self.role
+            && leader.epoch == subscribe.leader_epoch
             && leader.subscribe(&mut context!(self, now, effects), subscribe) == Subscribed::Answered
         {
             return;
@@ -160,8 +161,9 @@ impl Replica {
         }
         if let RoleState::Leader(leader) = &mut self.role {
             let mut ctx = context!(self, now, effects);
-            self.parked_subscriptions
-                .retain(|parked| leader.subscribe(&mut ctx, *parked) == Subscribed::Park);
+            self.parked_subscriptions.retain(|parked| {
+                parked.leader_epoch > leader.epoch || leader.subscribe(&mut ctx, *parked) == Subscribed::Park
+            });
         }
     }
 }

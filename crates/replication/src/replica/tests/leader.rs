@@ -250,6 +250,32 @@ fn a_newer_epoch_from_anyone_ends_the_leadership_at_once() {
 }
 
 #[test]
+fn producers_keep_waiting_if_the_leader_stays_after_a_move() {
+    for (leader, epoch) in [(1, 6), (1, 7), (2, 6)] {
+        let mut stage = Stage::with_followers();
+        stage.image(|view| view.replication_factor = 2);
+        stage.produce(1, plain(1), Acks::All);
+        stage.written_and_pushed(1, 1);
+        stage.flushed(1, 1);
+        stage.acknowledge(2, 1, 1, 1);
+        let mut early = stage.subscription(2, 2, 1, 5);
+        early.leader_epoch = LeaderEpoch(6);
+        assert_eq!(stage.step(Event::Subscribe(early)), []);
+        let answers = completions(&stage.image(|view| {
+            (view.leader, view.leader_epoch) = (Some(NodeId(leader)), LeaderEpoch(epoch));
+            view.replicas.retain(|&node| node != NodeId(3));
+            view.isr.remove(&NodeId(3));
+        }));
+        if (leader, epoch) == (1, 6) {
+            assert_eq!(answers, [], "the old epoch's acknowledgement does not count");
+            assert_eq!(completions(&stage.acknowledge(2, 2, 1, 1)), [completed(1, 0, 1, 5)]);
+        } else {
+            assert_eq!(answers, [failed(1, ErrorCode::NotLeaderOrFollower, -1, -1)]);
+        }
+    }
+}
+
+#[test]
 fn a_role_waits_for_appends_under_way() {
     let mut stage = Stage::leading();
     stage.produce(1, plain(1), Acks::All);
