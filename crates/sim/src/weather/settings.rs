@@ -70,6 +70,7 @@ impl World {
     /// Sets values with which everything can become healthy at the end.
     pub fn settle_settings(&mut self) {
         self.raise_throttles();
+        self.replace_indispensable_broker();
         self.unblock_moves();
         if self.plan.setup.changes.contains(&Change::Minimum) {
             self.set_topic("min.insync.replicas", "2");
