@@ -58,12 +58,12 @@ const ALLOWED: &[(&str, &str)] = &[
     ),
     (
         "klamm-sim",
-        "types record wire metadata-records metadata replication hosting coordinator log partition invariants",
+        "types record wire metadata-records metadata planner replication hosting coordinator log partition invariants",
     ),
     ("klamm-faults", "client http-client verify invariants types"),
     (
         "klamm",
-        "types record wire metadata-records text security proto trace metadata replication hosting coordinator log \
+        "types record wire metadata-records text security proto trace metadata planner replication hosting coordinator log \
          kafka-settings partition controller broker kafka node http serdes client registry console http-client allocator verify faults testkit",
     ),
     ("klamm-tests", ""),

@@ -43,6 +43,7 @@ pub fn view() -> PartitionView {
     };
     PartitionView {
         replicas: nodes.to_vec(),
+        replication_factor: nodes.len(),
         isr: nodes.into_iter().collect(),
         brokers: nodes
             .into_iter()
