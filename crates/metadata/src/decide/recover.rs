@@ -37,13 +37,15 @@ pub fn recover_quorum(overlay: &mut Overlay, raise_by: u16, basis: Basis) {
         // Replicas on unregistered brokers are not waited for.
         let registered = |replica: &NodeId| overlay.image().broker(*replica).is_some();
         let replicas = state.replicas.iter().copied().filter(registered).collect();
+        // The move may have finished unseen, and then only its targets have the newest records.
+        let is_copying = state.adding().next().is_some();
         overlay.change(key, why, |draft| {
             // All members leave the ISR at once, so that all are equally eligible.
             draft.isr.clear();
             draft.depose = true;
             draft.forget_former = true;
             draft.epoch_floor = floor;
-            if basis == Basis::Logs {
+            if basis == Basis::Logs || is_copying {
                 draft.recalled = replicas;
             }
         });

@@ -285,8 +285,7 @@ fn settle_partitions(
         else {
             continue;
         };
-        let by_log =
-            basis.is_some_and(|basis| basis == Basis::Logs || recovered::contradicts_members(report, key, state));
+        let by_log = basis.is_some_and(|basis| basis == Basis::Logs || recovered::may_have_moved(report, key, state));
         let (mut draft, why) = match by_log {
             true => recovered::settle_by_log(report, key, state),
             false => settle_partition(report, key, state, (level, last_unfenced_epoch)),

@@ -16,16 +16,9 @@ use crate::decide::overlay::{Overlay, Why};
 use crate::feature::{METADATA_LEVEL, OPERATIONS_LEVEL, knows};
 use crate::image::{Image, LogEnd, PartitionState, Reassignment};
 
-/// Whether the broker's log shows that the ISR in nearly current metadata may be out of date.
-pub(super) fn contradicts_members(report: &Report, key: TopicPartition, state: &PartitionState) -> bool {
-    let Some(log) = report.logs.get(&key) else {
-        return true;
-    };
-    let is_overtaken = state
-        .adding()
-        .any(|broker| state.last_known_end(broker) > Some(log.end));
-    let is_unproven = state.is_adding(report.broker) && !state.elr.contains(&report.broker);
-    state.isr.is_empty() && (is_overtaken || is_unproven)
+/// Whether a move may have outdated the ISR, even though the recovered metadata are nearly current.
+pub(super) fn may_have_moved(report: &Report, key: TopicPartition, state: &PartitionState) -> bool {
+    !report.logs.contains_key(&key) || (state.isr.is_empty() && state.adding().next().is_some())
 }
 
 /// Only the replica's log end counts: directories may have been replaced, and ISR members may have fallen behind.
