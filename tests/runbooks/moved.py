@@ -60,3 +60,5 @@ def recover(cluster: Cluster, source: str) -> None:
         start(cluster, number)
     until("the return to brokers 4, 5 and 6", lambda: replicas(cluster) == [4, 5, 6])
     assert cluster.read("orders") == LINES
+    cluster.write("orders", ["after the recovery"])
+    assert not any(cluster.folders(new, "orders-0.+") for new in (4, 5, 6))
