@@ -159,3 +159,71 @@ fn members_commit_without_a_line() {
     (asked.member_id, asked.generation_id_or_member_epoch) = ("a", 3);
     assert!(changes(9, &asked, &answered).is_empty());
 }
+
+#[test]
+fn a_plan_is_audited_but_its_preview_is_not() {
+    let removal = |action| klamm_wire::ManagePlanRequest {
+        action,
+        goal: 2,
+        broker_id: 4,
+        ..Default::default()
+    };
+    let answered = klamm_wire::ManagePlanResponse::default();
+    assert!(changes(0, &removal(1), &answered).is_empty());
+    assert_eq!(
+        changes(0, &removal(2), &answered),
+        [format!("start plan {} (remove broker 4): done", cluster())]
+    );
+}
+
+#[test]
+fn a_reassignment_that_timed_out_is_audited() {
+    use klamm_wire::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+    let partitions = [(0, Some(vec![2, 3])), (1, None)].map(|(partition_index, replicas)| ReassignablePartition {
+        partition_index,
+        replicas,
+    });
+    let asked = klamm_wire::AlterPartitionReassignmentsRequest {
+        topics: vec![ReassignableTopic {
+            name: "orders",
+            partitions: partitions.into(),
+        }],
+        ..Default::default()
+    };
+    let answered = klamm_wire::AlterPartitionReassignmentsResponse {
+        error_code: TIMED_OUT,
+        ..Default::default()
+    };
+    assert_eq!(
+        changes(1, &asked, &answered),
+        ["reassign partitions Topic:orders (0 to [2, 3], 1 cancelled): unknown"]
+    );
+}
+
+#[test]
+fn a_quota_change_names_its_entity() {
+    use klamm_wire::alter_client_quotas_request::{EntityData, EntryData, OpData};
+    let entry = EntryData {
+        entity: vec![EntityData {
+            entity_type: "user",
+            entity_name: None,
+        }],
+        ops: vec![OpData {
+            key: "producer_byte_rate",
+            remove: true,
+            ..Default::default()
+        }],
+    };
+    let asked = klamm_wire::AlterClientQuotasRequest {
+        entries: vec![entry],
+        validate_only: false,
+    };
+    let answered = klamm_wire::AlterClientQuotasResponse {
+        entries: vec![Default::default()],
+        ..Default::default()
+    };
+    assert_eq!(
+        changes(1, &asked, &answered),
+        ["change quotas Quota:user=<default> (delete producer_byte_rate): done"]
+    );
+}

@@ -11,7 +11,7 @@ use klamm_wire::list_partition_reassignments_request::ListPartitionReassignments
 use klamm_wire::list_partition_reassignments_response::{OngoingPartitionReassignment, OngoingTopicReassignment};
 use klamm_wire::{
     AlterPartitionReassignmentsRequest as Alter, AlterReplicaLogDirsRequest, DescribeLogDirsRequest, ELEMENTS_MAX,
-    ListPartitionReassignmentsRequest as List,
+    ListPartitionReassignmentsRequest as List, ManagePlanRequest,
 };
 
 use crate::client::Front;
@@ -158,5 +158,27 @@ async fn replicas_can_only_be_assigned_to_the_one_data_directory() {
             answer.read::<DescribeLogDirsRequest<'_>>().results[0].is_cordoned,
             is_cordoned
         );
+    }
+}
+
+#[tokio::test]
+async fn invalid_plans_and_plans_before_the_upgrade_do_not_reach_the_controller() {
+    let long = "x".repeat(250);
+    for (world, action, rate, topic, expected) in [
+        (world(), 99, 0, "t", ErrorCode::InvalidRequest),
+        (world(), 2, -2, "t", ErrorCode::InvalidRequest),
+        (world(), 2, 0, long.as_str(), ErrorCode::InvalidRequest),
+        (World::three(), 2, 0, "t", ErrorCode::UnsupportedVersion),
+    ] {
+        let front = Front::start(Fake::new(world)).await;
+        let asked = ManagePlanRequest {
+            action,
+            rate,
+            topic,
+            ..Default::default()
+        };
+        let answer = front.call(&asked, 0).await;
+        assert_eq!(answer.read::<ManagePlanRequest<'_>>().error_code, expected.code());
+        assert!(front.fake.with(|state| state.submitted.is_empty()));
     }
 }

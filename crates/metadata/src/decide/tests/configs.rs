@@ -308,6 +308,11 @@ fn a_broker_overrides_the_cluster_until_it_is_unregistered() {
         ("cordoned.log.dirs", APPEND, Some("*")),
     ];
     assert_eq!(alter(&mut world, BROKER, &own), "NONE");
+    let long = "/x".repeat(2049);
+    assert_eq!(
+        alter(&mut world, BROKER, &[("cordoned.log.dirs", SET, Some(&long))]),
+        "INVALID_REQUEST"
+    );
     let effective = |world: &World, id| {
         let (image, id) = (&world.image, NodeId(id));
         (
