@@ -8,6 +8,7 @@ use klamm_hosting::{Convergence, directory_name};
 
 use crate::api::{PartitionRole, PartitionStatus};
 use crate::partitions::state::shared::Shared;
+use crate::space::Level;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -26,9 +27,10 @@ pub(crate) async fn watch(shared: Weak<Shared>) {
         measure_lags(&shared, &statuses, &mut convergence);
 
         let state = shared.throttling.lock();
-        let (waiting, paused) = (state.throttles.waiting(), state.throttles.waiting_for_space());
+        let throttled = state.throttles.waiting() - state.throttles.waiting_for_space();
         drop(state);
-        shared.metrics.throttled_replicas.set((waiting - paused) as u64);
+        shared.metrics.throttled_replicas.set(throttled as u64);
+        let paused = waiting_for_space(&shared, &statuses);
         shared.metrics.reassignments_waiting_for_space.set(paused as u64);
         if paused > 0 && !was_paused {
             tracing::warn!(
@@ -38,6 +40,20 @@ pub(crate) async fn watch(shared: Weak<Shared>) {
         }
         was_paused = paused > 0;
     }
+}
+
+/// The throttles cannot count these replicas: on a read-only disk, a replica does not even subscribe.
+fn waiting_for_space(shared: &Shared, statuses: &[PartitionStatus]) -> usize {
+    if shared.space.level() == Level::Ample {
+        return 0;
+    }
+    let (image, node) = (shared.hosting.image.load(), shared.config.node);
+    let states = statuses
+        .iter()
+        .filter_map(|status| image.partition(status.partition.topic, status.partition.partition));
+    states
+        .filter(|state| state.is_adding(node) && !state.isr.contains(&node))
+        .count()
 }
 
 fn measure_lags(shared: &Shared, statuses: &[PartitionStatus], convergence: &mut Convergence) {
