@@ -38,14 +38,14 @@ pub fn recover_quorum(overlay: &mut Overlay, raise_by: u16, basis: Basis) {
         let registered = |replica: &NodeId| overlay.image().broker(*replica).is_some();
         let replicas = state.replicas.iter().copied().filter(registered).collect();
         // The move may have finished unseen, and then only its targets have the newest records.
-        let is_copying = state.adding().next().is_some();
+        let is_moving = state.is_moving();
         overlay.change(key, why, |draft| {
             // All members leave the ISR at once, so that all are equally eligible.
             draft.isr.clear();
             draft.depose = true;
             draft.forget_former = true;
             draft.epoch_floor = floor;
-            if basis == Basis::Logs || is_copying {
+            if basis == Basis::Logs || is_moving {
                 draft.recalled = replicas;
             }
         });

@@ -18,7 +18,7 @@ use crate::image::{Image, LogEnd, PartitionState, Reassignment};
 
 /// Whether a move may have outdated the ISR, even though the recovered metadata are nearly current.
 pub(super) fn may_have_moved(report: &Report, key: TopicPartition, state: &PartitionState) -> bool {
-    !report.logs.contains_key(&key) || (state.isr.is_empty() && state.adding().next().is_some())
+    !report.logs.contains_key(&key) || (state.isr.is_empty() && state.is_moving())
 }
 
 /// Only the replica's log end counts: directories may have been replaced, and ISR members may have fallen behind.
