@@ -98,4 +98,6 @@ def with_many_entries(count: int) -> dict[str, bytes]:
         "DescribeGroups": header(15, 0) + names,
         "CreateTopics": create_topics({f"{number:x}": 1 for number in range(count)}),
         "DeleteRecords": header(21, 0) + partitions(pack(">q", 0)) + pack(">i", 30_000),
+        "AlterReplicaLogDirs": header(34, 1) + array([string("/") + partitions(b"")]),
+        "AlterClientQuotas": header(49, 0) + array([array([]) + array([])] * count) + b"\0",
     }
