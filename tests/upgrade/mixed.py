@@ -12,6 +12,7 @@ import time
 
 import operations
 import secure
+import wire
 from cluster import HOSTS, PATIENCE, Cluster, say, until
 
 LINES = [f"line {number}" for number in range(300)]
@@ -94,6 +95,8 @@ class Upgrade:
             led = [one for one in topic["partitions"] if self.runs.get(one["leader"]) == version]
             return led and all(len(one["isr"]) == 3 for one in led)
 
+        with wire.Connection(self.cluster.nodes[2].kafka) as connection:
+            connection.elect_preferred_leaders()
         for version in self.programs:
             until(f"a partition led by {version}", lambda: mixed(version))
         elected = set()

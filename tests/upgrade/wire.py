@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 # API keys and versions: in each case the last version without compact encodings.
 PRODUCE, FETCH, LIST_OFFSETS, END_OF_EPOCH = (0, 8), (1, 11), (2, 4), (23, 3)
+ELECT_LEADERS = (43, 1)
 CODECS = {0: "none", 1: "gzip", 2: "snappy", 3: "lz4", 4: "zstd"}
 HEADER = struct.Struct(">qiibIhiqqqhii")
 
@@ -127,6 +128,10 @@ class Connection:
             assert part, "the broker has closed the connection"
             data += part
         return data
+
+    def elect_preferred_leaders(self):
+        _, error = self.call(ELECT_LEADERS, struct.pack(">bii", 0, -1, 30_000)).take("ih")
+        assert error == 0, f"the election was answered with error {error}"
 
     def fetch(self, topic, partition, offset):
         """The log start offset, the high watermark, and the batches from an offset on."""
