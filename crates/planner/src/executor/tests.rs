@@ -108,7 +108,10 @@ fn the_active_controller_is_removed_while_topics_are_created() {
             .contains("no other controller can take its seat")
     );
     world.quorum.observers = (4..=5).map(NodeId).collect();
+    // The observers have just joined, and have not answered a heartbeat yet.
+    world.quorum.alive = (1..=3).map(NodeId).collect();
     world.ask(Execute, remove(1)).unwrap();
+    world.quorum.alive = (1..=5).map(NodeId).collect();
     for number in 0..20 {
         world.create(&format!("new-{number}"), 3, 2);
         world.run(1);

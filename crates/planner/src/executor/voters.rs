@@ -39,7 +39,9 @@ pub(super) fn next_change(view: &View<'_>, id: NodeId, seats: usize) -> Result<O
         .filter(|&&other| other != id)
         .count();
     if quorum.voters.len() <= seats {
-        let mut spares = quorum.observers.intersection(&quorum.alive);
+        // A new node is ready as a broker before it has answered its first Raft heartbeat.
+        let is_up = |other: &&NodeId| quorum.alive.contains(other) || view.image.is_alive(**other);
+        let mut spares = quorum.observers.iter().filter(is_up);
         if let Some(&successor) = spares.find(|&&other| !was_removed(view.image, other)) {
             return Ok(Some(Action::AddVoter(successor)));
         }
