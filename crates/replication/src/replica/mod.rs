@@ -243,8 +243,9 @@ impl Replica {
     }
 
     fn metadata_changed(&mut self, now: Now, view: PartitionView, effects: &mut Vec<Effect>) {
+        // A quorum recovery raises the leader epoch, but the partition epoch may go back.
         if let Some(known) = &self.view
-            && (view.leader_epoch < known.leader_epoch || view.partition_epoch < known.partition_epoch)
+            && (view.leader_epoch, view.partition_epoch) < (known.leader_epoch, known.partition_epoch)
         {
             return;
         }

@@ -296,6 +296,17 @@ fn a_role_waits_for_appends_under_way() {
 }
 
 #[test]
+fn a_recovered_quorum_may_have_an_older_partition_epoch() {
+    let mut stage = Stage::leading();
+    let (mut view, leader_epoch) = (stage.view.clone(), LeaderEpoch(1005));
+    stage.follow(2, 6);
+    view.leader_epoch = leader_epoch;
+    assert!(view.partition_epoch < stage.view.partition_epoch);
+    stage.step(Event::MetadataChanged(Box::new(view)));
+    assert_eq!(stage.replica.role(), Role::Leader { leader_epoch });
+}
+
+#[test]
 fn a_leader_epoch_is_led_once() {
     let mut stage = Stage::leading();
     // Another process was registered under this id. Then an image shows this process again, with its old leadership.
