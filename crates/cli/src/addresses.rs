@@ -42,17 +42,21 @@ pub fn explain<'a>(error: anyhow::Error, addresses: impl IntoIterator<Item = &'a
     if !error.chain().any(in_use) {
         return error;
     }
-    let mut seen = BTreeSet::new();
+    let (mut seen, mut repeated) = (BTreeSet::new(), None);
     // Port 0 picks any free port, so several settings may have it.
     for port in addresses.into_iter().filter_map(port_of).filter(|&port| port != 0) {
         if !seen.insert(port) {
-            return error.context(format!("two settings of this node name port {port}"));
+            // A listener may have the same port for IPv4 and IPv6, so another process is the more certain cause.
+            repeated = Some(port);
         }
         if let Some(holder) = holder(port).filter(|holder| holder.process != std::process::id()) {
             return error.context(format!("port {port} is taken by {holder}"));
         }
     }
-    error
+    match repeated {
+        Some(port) => error.context(format!("two settings of this node name port {port}")),
+        None => error,
+    }
 }
 
 fn port_of(address: &str) -> Option<u16> {

@@ -97,12 +97,23 @@ fn bind(port: Option<u16>, cluster: &Cluster) -> anyhow::Result<TcpListener> {
     let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
     // A node may not have bound its port yet.
     let is_nodes = |port: u16| {
-        cluster
+        let mut addresses = cluster
             .nodes
             .iter()
-            .any(|node| node.http.ends_with(&format!(":{port}")))
+            .flat_map(|node| [&node.kafka, &node.grpc, &node.http]);
+        addresses.any(|address| address.ends_with(&format!(":{port}")))
+    };
+    let bind_any = || -> anyhow::Result<TcpListener> {
+        for _ in 0..PORTS {
+            let listener = bind(0).context("finding a free port for the console")?;
+            if !is_nodes(listener.local_addr()?.port()) {
+                return Ok(listener);
+            }
+        }
+        anyhow::bail!("finding a free port for the console: the system offers only the nodes' ports")
     };
     let listener = match port {
+        Some(0) => bind_any()?,
         Some(port) => bind(port).map_err(|error| {
             let taken = taken(&format!("127.0.0.1:{port}"));
             anyhow::anyhow!(taken.unwrap_or_else(|| error.to_string())).context("binding --console-port")
@@ -110,8 +121,7 @@ fn bind(port: Option<u16>, cluster: &Cluster) -> anyhow::Result<TcpListener> {
         None => {
             let ports = (FIRST_PORT..FIRST_PORT + PORTS).filter(|port| !is_nodes(*port));
             let free = ports.filter_map(|port| bind(port).ok()).next();
-            free.map_or_else(|| bind(0), Ok)
-                .context("finding a free port for the console")?
+            free.map_or_else(bind_any, Ok)?
         }
     };
     listener.set_nonblocking(true)?;
