@@ -14,7 +14,7 @@ use klamm_metadata::Image;
 use klamm_record::{BatchBuilder, BatchOptions};
 use klamm_types::{ErrorCode, LeaderEpoch, PartitionId, Timestamp};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::load::{LoadError, Source};
@@ -26,6 +26,8 @@ pub(super) const QUEUE_MAX: usize = 4096;
 /// Entries that may wait for a partition that another broker leads.
 const WAITING_MAX: usize = 4096;
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
+/// A role can change before the image that has the topic is published, so waiting entries also need a timer.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(600);
 /// The most entries deleted in one sweep of one partition.
 const SWEEP_MAX: usize = 10_000;
@@ -79,6 +81,7 @@ impl Historian {
                     }
                     false
                 }
+                () = sleep(RETRY_INTERVAL), if !self.waiting.is_empty() => false,
                 _ = sweep.tick() => true,
             };
             self.waiting.extend(batch.drain(..));
@@ -110,7 +113,11 @@ impl Historian {
         self.waiting = left;
         for (partition, entries) in by_partition {
             let count = entries.len() as u64;
-            if self.append(inner, &image, partition, &entries).await.is_some() {
+            let Some((source, records)) = self.prepare(inner, &image, partition, &entries).await else {
+                self.waiting.extend(entries);
+                continue;
+            };
+            if write_records(&source, &records).await.is_some() {
                 inner.metrics.history_entries.add(count);
             } else {
                 self.loaded.remove(&partition);
@@ -122,7 +129,14 @@ impl Historian {
         inner.metrics.history_lost.add(surplus as u64);
     }
 
-    async fn append(&mut self, inner: &Inner, image: &Image, partition: PartitionId, entries: &[Entry]) -> Option<()> {
+    /// Turns entries into records. `None` if the partition cannot be read yet.
+    async fn prepare(
+        &mut self,
+        inner: &Inner,
+        image: &Image,
+        partition: PartitionId,
+        entries: &[Entry],
+    ) -> Option<(Source, Vec<KeyValue>)> {
         let source = source(inner, image, partition)?;
         let history = self.history(inner, partition, &source).await?;
         let records = entries.iter().map(|entry| {
@@ -130,7 +144,7 @@ impl Historian {
             (key, Some(value))
         });
         let records: Vec<KeyValue> = records.collect();
-        write_records(&source, &records).await
+        Some((source, records))
     }
 
     /// Deletes expired entries.
