@@ -34,7 +34,7 @@ pub(crate) async fn answer(client: &Client, request: &Request) -> Answer {
     let timeout = Duration::from_millis(u64::try_from(asked.timeout_ms).unwrap_or(0)).min(WAIT_MAX);
     // As in Kafka, a partition that is named more than once has one result, for its last offset.
     let mut topics: BTreeMap<&str, BTreeMap<i32, i64>> = BTreeMap::new();
-    for topic in &asked.topics {
+    for topic in asked.topics.iter().filter(|topic| !topic.partitions.is_empty()) {
         let offsets = topics.entry(topic.name).or_default();
         offsets.extend(topic.partitions.iter().map(|one| (one.partition_index, one.offset)));
     }
