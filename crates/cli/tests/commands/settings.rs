@@ -157,6 +157,8 @@ fn a_node_starts_from_kafkas_properties_and_variables() {
     let command = |line: &str| {
         let mut command = Command::new(program());
         command.args(line.split(' ')).current_dir(&folder);
+        // The node would also translate the caller's variables, such as KAFKA_HOME.
+        command.env_clear();
         command.env("KAFKA_CREATE_TOPICS", "prices:2:1:compact");
         command.env("KLAMM_HTTP_BIND", ports.http(1).unwrap());
         command
