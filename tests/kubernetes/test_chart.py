@@ -149,7 +149,8 @@ def test_a_single_node_runs(tmp_path: Path) -> None:
 
 
 def test_the_production_example_runs_as_the_manual_describes(tmp_path: Path) -> None:
-    documents = render(PRODUCTION)
+    # With the example's threshold, moves would wait unless this machine had that much free space.
+    documents = render(PRODUCTION, "--set=settings.disk_low_bytes=1073741824")
     run("bash", "-ec", manual_block("sh"), cwd=tmp_path)
     (tmp_path / "tls").rename(tmp_path / "klamm-tls")
     (tmp_path / "klamm-users").mkdir()
