@@ -83,7 +83,7 @@ const BEGINNINGS = [
   ["before-offset", "Offset, backwards"],
 ] as const;
 
-/** Where to begin, which partitions, and which formats. */
+/** Where to begin, which partitions, and which formats. The text fields are uncontrolled, or arriving records would undo typing. */
 function Places({ wish, change, partitions }: ChoiceProps): JSX.Element {
   const [kind = "newest", place = ""] = wish.from.split(":");
   const begin = (kind: string): void => {
@@ -101,7 +101,8 @@ function Places({ wish, change, partitions }: ChoiceProps): JSX.Element {
           <input
             class="short"
             inputMode="numeric"
-            value={place}
+            key={place}
+            defaultValue={place}
             onChange={(event) => change({ from: `${kind}:${event.currentTarget.value.trim()}` })}
           />
         </label>
@@ -111,7 +112,8 @@ function Places({ wish, change, partitions }: ChoiceProps): JSX.Element {
         <input
           class="short"
           placeholder={partitions === undefined || partitions < 2 ? "all" : `all, 0-${partitions - 1}`}
-          value={wish.partitions}
+          key={wish.partitions}
+          defaultValue={wish.partitions}
           onChange={(event) => change({ partitions: event.currentTarget.value.trim() })}
         />
       </label>
@@ -123,7 +125,8 @@ function Places({ wish, change, partitions }: ChoiceProps): JSX.Element {
           placeholder="value.city, key.id"
           title="Fields to show and export as columns: value.items[0].sku, key.id, header.trace"
           spellcheck={false}
-          value={columns()}
+          key={columns()}
+          defaultValue={columns()}
           onChange={(event) => setQuery(query({ ...wishQuery(wish), columns: event.currentTarget.value.trim() }))}
         />
       </label>
