@@ -168,6 +168,7 @@ impl Broker {
                 partition,
                 Files {
                     end_before_loss,
+                    end_before_release: files.end_before_release,
                     ..Files::default()
                 },
             )

@@ -63,16 +63,7 @@ impl World {
 
     fn switch_off(&mut self, broker: usize) {
         self.end_process(broker, End::Killed);
-        let before = std::mem::take(&mut self.brokers[broker].files);
         self.brokers[broker].replace_disk(DirectoryId::default());
-        // A paused leader may still receive the last acknowledgement of a released replica.
-        for (partition, files) in before {
-            self.brokers[broker]
-                .files
-                .entry(partition)
-                .or_default()
-                .end_before_release = files.end_before_release;
-        }
         self.brokers[broker].is_gone = true;
         self.say_of(broker, format_args!("is gone for good"));
     }
