@@ -117,6 +117,16 @@ bugs! {
     TrustAcceptedMarker "trust-accepted-marker";
     /// Replication: a producer that was fenced may go on.
     AcceptZombie "accept-zombie";
+    /// Mirroring: the source's producers stay in the producer table after a promotion.
+    KeepSourceProducers "keep-source-producers";
+    /// Mirroring: copied batches keep the source's leader epochs.
+    KeepSourceEpochs "keep-source-epochs";
+    /// Mirroring: a leader appends a late response from the source although the partition is sealed.
+    AcceptLateCopy "accept-late-copy";
+    /// Mirroring: a promotion does not wait until the source's end offsets have stopped moving.
+    PromoteAtZeroLag "promote-at-zero-lag";
+    /// Mirroring: copying resumes without a check that the source's log is unchanged.
+    TrustSourceLog "trust-source-log";
 }
 
 /// Whether the current thread should behave as if it had this bug.
