@@ -14,6 +14,7 @@ mod check;
 mod history;
 mod judge;
 mod mark;
+pub mod mirror;
 mod monitor;
 mod outage;
 mod report;

@@ -29,6 +29,7 @@ macro_rules! states {
 }
 
 mod access;
+mod batches;
 mod cluster;
 mod configs;
 mod eligible_leaders;
@@ -52,6 +53,8 @@ use klamm_wire::{ApiKey, DecodeError, Request};
 use tokio::time::{Instant, sleep};
 
 pub use access::{AccessRule, AccessRuleFilter, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
+#[doc(hidden)]
+pub use batches::FetchedBatches;
 pub use cluster::{
     ApiVersions, ClusterBroker, ClusterDescription, LogDirDescription, LogDirReplica, QuorumDescription, QuorumNode,
     QuorumReplica, Voter,
