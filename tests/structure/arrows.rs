@@ -22,6 +22,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("klamm-replication", "types record invariants"),
     ("klamm-hosting", "types metadata-records metadata replication"),
     ("klamm-coordinator", "types record wire metadata-records metadata"),
+    ("klamm-mirroring", "types record metadata-records metadata"),
     ("klamm-kafka-settings", "text metadata"),
     ("klamm-log", "types record"),
     ("klamm-partition", "types record log replication hosting"),
@@ -43,28 +44,33 @@ const ALLOWED: &[(&str, &str)] = &[
     ),
     ("klamm-serdes", ""),
     ("klamm-client", "types record wire http-client text security serdes"),
+    (
+        "klamm-mirror",
+        "types record wire text metadata-records metadata coordinator mirroring broker client",
+    ),
     ("klamm-registry", "types client serdes"),
     ("klamm-console", "types client serdes registry"),
     (
         "klamm-http",
-        "types security metadata broker kafka node client registry console",
+        "types security metadata broker kafka node client mirror registry console",
     ),
     ("klamm-allocator", ""),
     ("klamm-verify", "client invariants types"),
     ("klamm-beside-kafka", "types record wire"),
     (
         "klamm-testkit",
-        "metadata-records security metadata broker kafka node client",
+        "metadata-records security metadata broker kafka node client mirror",
     ),
     (
         "klamm-sim",
-        "types record wire metadata-records metadata planner replication hosting coordinator log partition invariants",
+        "types record wire metadata-records metadata planner replication hosting coordinator mirroring log partition invariants",
     ),
     ("klamm-faults", "client http-client verify invariants types"),
     (
         "klamm",
         "types record wire metadata-records text security proto trace metadata planner replication hosting coordinator log \
-         kafka-settings partition controller broker kafka node http serdes client registry console http-client allocator verify faults testkit",
+         mirroring kafka-settings partition controller broker kafka node http serdes client mirror \
+         registry console http-client allocator verify faults testkit",
     ),
     ("klamm-tests", ""),
     // Takes the place of a dependency of openraft.
@@ -99,6 +105,7 @@ const PURE: &[&str] = &[
     "klamm-replication",
     "klamm-hosting",
     "klamm-planner",
+    "klamm-mirroring",
     "klamm-coordinator",
     "klamm-kafka-settings",
     "klamm-invariants",

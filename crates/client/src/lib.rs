@@ -31,6 +31,7 @@ mod metadata;
 mod net;
 mod other_ports;
 mod producer;
+mod raw;
 #[cfg(feature = "schemas")]
 pub mod schemas;
 mod security;
@@ -61,6 +62,8 @@ pub use metadata::{Broker, Cluster, Partition, Topic};
 #[doc(hidden)]
 pub use net::connector::{ByteStream, Connecting, Connector};
 pub use producer::*;
+#[doc(hidden)]
+pub use raw::{RawConnection, RawReply};
 pub use security::{PropertiesError, Security, TokenEndpoint, TokenSource};
 
 // A program may catch panics while it uses these. The locks inside do not promise it by themselves, but a panic

@@ -8,7 +8,7 @@ use klamm_wire::metadata_request::MetadataRequestTopic;
 use klamm_wire::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use klamm_wire::{MetadataRequest, MetadataResponse};
 
-use super::{Broker, ClusterUpdate, Partition, Topic, node};
+use super::{Broker, Cluster, ClusterUpdate, Partition, Topic, node};
 use crate::error::{RequestError, code_from_wire};
 use crate::net::race::{BROKER_PATIENCE, ask_in_turn};
 use crate::net::{Connection, HostPort, Pool};
@@ -62,6 +62,22 @@ async fn ask(pool: &Pool, address: HostPort, query: &MetadataQuery) -> Result<(H
     let update = fetch(&connection, query).await?;
     guard.0 = None;
     Ok((address, update))
+}
+
+/// One broker's view of these topics, which is not merged with earlier responses. Creates no topic.
+pub(crate) async fn uncached(
+    connection: &Connection,
+    topics: &[String],
+    timeout: Duration,
+) -> Result<Cluster, RequestError> {
+    let query = MetadataQuery {
+        topics: topics.iter().map(|name| Arc::from(name.as_str())).collect(),
+        create_topics: false,
+        timeout,
+    };
+    let mut cluster = Cluster::default();
+    cluster.apply(fetch(connection, &query).await?);
+    Ok(cluster)
 }
 
 async fn fetch(connection: &Connection, query: &MetadataQuery) -> Result<ClusterUpdate, RequestError> {

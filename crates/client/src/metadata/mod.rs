@@ -14,6 +14,7 @@ use klamm_types::{ErrorCode, LeaderEpoch, NodeId, PartitionId, TopicId};
 
 use crate::net::HostPort;
 
+pub(crate) use fetch::uncached;
 pub(crate) use keeper::Keeper;
 
 /// A broker and the address for clients.
