@@ -6,7 +6,7 @@ use std::time::Duration;
 use klamm_metadata::Image;
 use klamm_metadata::config::TopicConfig;
 use klamm_metadata::image::PartitionState;
-use klamm_replication::{BrokerState, BrokerView, PRODUCER_ID_EXPIRATION, PartitionView, Settings};
+use klamm_replication::{Access, BrokerState, BrokerView, PRODUCER_ID_EXPIRATION, PartitionView, Settings};
 
 /// The replication settings of a topic with this configuration.
 pub fn replication_settings(image: &Image, topic: &TopicConfig) -> Settings {
@@ -19,7 +19,7 @@ pub fn replication_settings(image: &Image, topic: &TopicConfig) -> Settings {
     }
 }
 
-/// One partition of an image, without throttles.
+/// One partition of an image, without throttles and mirror state.
 pub fn view_of(image: &Image, state: &PartitionState, settings: Settings) -> PartitionView {
     let brokers = state.replicas.iter().filter_map(|&node| {
         let broker = image.broker(node)?;
@@ -43,6 +43,7 @@ pub fn view_of(image: &Image, state: &PartitionState, settings: Settings) -> Par
         brokers: brokers.collect(),
         full: full.collect(),
         throttles: BTreeMap::new(),
+        access: Access::Writable,
         settings: Settings {
             min_insync_replicas,
             ..settings

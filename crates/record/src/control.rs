@@ -5,11 +5,19 @@ use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Time
 use crate::batch::Batch;
 use crate::builder::{BatchBuilder, BatchOptions};
 use crate::error::BuildError;
+use crate::header::BatchHeader;
 use crate::record::Record;
 use crate::rewrite::ProducerStamp;
 
 const KEY_VERSION: i16 = 0;
 const MARKER_VERSION: i16 = 0;
+
+/// Identifies a producer reset. Other markers have no sequence, so WriteTxnMarkers cannot forge a reset.
+const RESET_STAMP: ProducerStamp = ProducerStamp {
+    producer_id: ProducerId(i64::MAX),
+    producer_epoch: ProducerEpoch(0),
+    base_sequence: Sequence(0),
+};
 
 /// The outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,5 +120,38 @@ impl MarkerBatch {
         });
         builder.append(self.timestamp, Some(&key), Some(&value), &[])?;
         builder.build()
+    }
+}
+
+impl Batch {
+    /// The batch that ends the copied part of a mirrored log. Replicas forget all earlier producers when they replay it,
+    /// because another cluster assigned those ids.
+    ///
+    /// Clients see the commit marker of an empty transaction, and skip it like any other marker.
+    pub fn producer_reset(base_offset: Offset, leader_epoch: LeaderEpoch, timestamp: Timestamp) -> Batch {
+        let marker = MarkerBatch {
+            marker: EndTxnMarker {
+                result: TxnResult::Commit,
+                coordinator_epoch: 0,
+            },
+            producer_id: RESET_STAMP.producer_id,
+            producer_epoch: RESET_STAMP.producer_epoch,
+            timestamp,
+            base_offset,
+            leader_epoch,
+        };
+        marker
+            .build()
+            .expect("a marker is small and uncompressed")
+            .with_producer(RESET_STAMP)
+    }
+}
+
+impl BatchHeader {
+    /// Whether the batch is a [`Batch::producer_reset`].
+    pub fn is_producer_reset(&self) -> bool {
+        self.attributes.is_control()
+            && self.producer_id == RESET_STAMP.producer_id
+            && self.base_sequence == RESET_STAMP.base_sequence
     }
 }

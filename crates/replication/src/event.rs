@@ -13,6 +13,7 @@ use klamm_types::{
 };
 
 use crate::effect::Lane;
+use crate::mirror::MirrorWrite;
 use crate::producers::ProducerTable;
 use crate::throttle::ThrottleGrant;
 use crate::view::PartitionView;
@@ -358,6 +359,7 @@ pub enum Event {
 
     /// A batch to append.
     Produce(Box<Produce>),
+    Mirror(Box<MirrorWrite>),
     TransactionVerified(TransactionVerified),
     /// Answered by [`crate::Effect::CompleteDeleteRecords`].
     DeleteRecords(DeleteRecords),

@@ -18,6 +18,7 @@ pub mod event;
 mod follower;
 mod leader;
 mod log_state;
+mod mirror;
 pub mod producers;
 mod promises;
 mod replica;
@@ -34,6 +35,7 @@ pub use event::{
     Produce, PushFailure, ReplicaBatches, RequestId, Subscribe, SubscribeAnswer, SubscriptionNumber,
     VerificationAttempt,
 };
+pub use mirror::{Access, MirrorAction, MirrorPosition, MirrorWrite, SourceBatches, is_source_fault, source_fault};
 pub use producers::{ProducerTable, SnapshotError};
 pub use replica::{LatestOffset, ReadFrom, Replica};
 pub use stalls::{Judge, Looks, isr_without};

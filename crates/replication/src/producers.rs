@@ -2,7 +2,8 @@
 //!
 //! The table depends only on the log. Leaders and followers add every batch in order; recovery and truncation rebuild
 //! the table from a snapshot and the batches after it. Only the leader uses it to decide whether a batch or a marker may
-//! be appended. The table also knows the open transactions. Their producers are never forgotten.
+//! be appended. The table also knows the open transactions. Their producers are never forgotten, except by the
+//! producer reset that ends a mirrored log.
 
 mod snapshot;
 #[cfg(test)]
@@ -249,6 +250,12 @@ impl ProducerTable {
         }
         self.end = header.next_offset();
         if !header.has_producer_id() {
+            return None;
+        }
+        if header.is_producer_reset() {
+            self.producers.clear();
+            self.by_last_seen.clear();
+            self.transactions.forget_open();
             return None;
         }
         let taken = self.take(header.producer_id);

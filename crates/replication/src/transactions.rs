@@ -37,6 +37,11 @@ impl Transactions {
         self.open.remove(&(first, producer));
     }
 
+    /// Ended transactions stay, because their markers may still be truncated.
+    pub fn forget_open(&mut self) {
+        self.open.clear();
+    }
+
     /// A transaction that is no longer open has ended with the marker at this offset.
     pub fn end(&mut self, ended: Ended) {
         while self.ended.back().is_some_and(|last| last.first >= ended.first) {

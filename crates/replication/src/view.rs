@@ -10,6 +10,7 @@ use klamm_types::{
     BrokerEpoch, EpochStarts, HighWatermark, LeaderEpoch, LogStartOffset, NodeId, Offset, PartitionEpoch,
 };
 
+use crate::mirror::Access;
 use crate::producers::ProducerTable;
 use crate::stalls::isr_without;
 use crate::throttle::Throttle;
@@ -62,6 +63,7 @@ pub struct PartitionView {
     /// The throttles that this broker enforces, by follower. ISR members are never throttled.
     pub throttles: BTreeMap<NodeId, Throttle>,
     pub settings: Settings,
+    pub access: Access,
 }
 
 /// One broker's registration as the image shows it.

@@ -58,7 +58,8 @@ impl Judge<'_> {
             return Ok(Left::Batch(batch.clone()));
         }
         if attributes.is_control() {
-            return match attributes.is_transactional() {
+            // A follower needs the producer reset however long it was away.
+            return match attributes.is_transactional() && !batch.header().is_producer_reset() {
                 true => self.judge_marker(batch),
                 false => Ok(Left::Batch(batch.clone())),
             };

@@ -30,7 +30,7 @@ impl Leader {
         } else {
             None
         };
-        if let Some(code) = refused {
+        if let Some(code) = self.view.access.refusal().or(refused) {
             complete(ctx, asked.request, Err(code));
             return;
         }

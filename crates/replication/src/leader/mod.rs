@@ -7,6 +7,7 @@
 
 mod deletions;
 mod isr;
+mod mirroring;
 pub(crate) mod pace;
 mod peer;
 mod produce;
@@ -27,6 +28,7 @@ use crate::replica::Context;
 use crate::view::{Durability, PartitionView};
 use deletions::Deletion;
 use isr::Proposal;
+use mirroring::SourceStart;
 use pace::Paces;
 use peer::{LagMarks, Peer};
 use produce::AckCondition;
@@ -60,6 +62,7 @@ pub(crate) struct Leader {
     pub waiting: Waiting,
     verifications: Verifications,
     deletions: Vec<Deletion>,
+    source_start: SourceStart,
     /// When this leader last asked to be replaced.
     replace_asked: Option<Moment>,
 }
@@ -89,6 +92,7 @@ impl Leader {
             waiting: Waiting::default(),
             verifications: Verifications::default(),
             deletions: Vec::new(),
+            source_start: SourceStart::default(),
             replace_asked: None,
         }
     }
@@ -218,6 +222,7 @@ impl Leader {
         self.waiting
             .complete(AckCondition::HighWatermark, ctx.log.high_watermark.into(), ctx.effects);
         self.answer_deletions(ctx);
+        self.follow_source_start(ctx);
         self.propose(ctx);
         self.feed_followers(ctx);
     }

@@ -16,7 +16,9 @@ use crate::replica::Context;
 
 impl Leader {
     pub fn on_produce(&mut self, ctx: &mut Context<'_>, produce: Produce) {
-        if let Some(produce) = self.hold_unverified(ctx, produce) {
+        if let Some(code) = self.view.access.refusal() {
+            self.refuse(ctx, &produce, code);
+        } else if let Some(produce) = self.hold_unverified(ctx, produce) {
             self.append(ctx, produce);
         }
     }
@@ -90,14 +92,17 @@ impl Leader {
         if produce.disk_full {
             return Err(refusal(ErrorCode::KafkaStorageError, ctx.log.log_start));
         }
-        let too_few = self.view.isr.len() < self.view.min_insync_effective();
-        if produce.acks == Acks::All && too_few {
+        if produce.acks == Acks::All && !self.has_min_isr() {
             return Err(refusal(ErrorCode::NotEnoughReplicas, ctx.log.log_start));
         }
         if self.waiting_count() >= ctx.limits.waiting_produces_max {
             return Err(refusal(ErrorCode::ThrottlingQuotaExceeded, LogStartOffset(-1)));
         }
         Ok(())
+    }
+
+    pub(super) fn has_min_isr(&self) -> bool {
+        self.view.isr.len() >= self.view.min_insync_effective()
     }
 
     pub(super) fn verdict(&self, ctx: &Context<'_>, produce: &Produce) -> Verdict {

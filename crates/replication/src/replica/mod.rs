@@ -12,6 +12,7 @@
 //! A role never changes directly into another one. It passes through `None`, so that the old role has ended, and
 //! pending appends and truncations have finished, before the new role begins.
 
+mod mirroring;
 mod parked;
 mod queries;
 mod renewal;
@@ -182,6 +183,7 @@ impl Replica {
             Event::DamageReported => self.damage_reported = true,
 
             Event::Produce(produce) => self.produce(now, *produce, effects),
+            Event::Mirror(write) => self.mirror(now, *write, effects),
             Event::TransactionVerified(answer) => {
                 self.leading(now, effects, |to, ctx| to.transaction_verified(ctx, answer));
             }

@@ -1,0 +1,127 @@
+//! The leader of a mirrored partition: appends the source's batches, follows its log start, and seals the log.
+
+use std::time::Duration;
+
+use klamm_record::{Batch, EndTxnMarker, MarkerBatch, TxnResult};
+use klamm_types::{ErrorCode, LeaderEpoch, LogStartOffset, Offset, Timestamp};
+
+use super::Leader;
+use super::produce::AckCondition;
+use crate::effect::{Effect, Produced};
+use crate::log_state::LogState;
+use crate::mirror::{Access, MirrorAction, MirrorPosition, MirrorWrite};
+use crate::replica::Context;
+
+/// The source's log start, and the last log start that the shell was asked to adopt.
+#[derive(Debug, Default)]
+pub(super) struct SourceStart {
+    reported: LogStartOffset,
+    asked: LogStartOffset,
+}
+
+impl Leader {
+    /// Carries out a mirror's write. After an error the log is unchanged.
+    pub fn on_mirror(&mut self, ctx: &mut Context<'_>, write: MirrorWrite) -> Result<(), ErrorCode> {
+        if write.leader_epoch != self.epoch {
+            return Err(ErrorCode::FencedLeaderEpoch);
+        }
+        let log_end = ctx.log.accepted;
+        let (batches, base_offset, condition, timeout) = match (write.action, self.view.access) {
+            (MirrorAction::Append(source), Access::Mirrored) => {
+                if source.log_end != log_end {
+                    return Err(ErrorCode::OffsetNotAvailable);
+                }
+                let log_start = source.log_start;
+                let batches = source.into_local(self.epoch, &ctx.log.producers)?;
+                // The log start moves even if the batches are refused below, because that frees disk space.
+                self.source_start.reported = log_start;
+                (batches, log_end, AckCondition::Written, Duration::ZERO)
+            }
+            (MirrorAction::Seal { timeout }, Access::Sealing { since }) if since <= self.epoch => (
+                self.seal_batches(ctx),
+                copied_end(ctx.log, since),
+                AckCondition::HighWatermark,
+                timeout,
+            ),
+            _ => return Err(ErrorCode::FencedLeaderEpoch),
+        };
+        if !batches.is_empty() {
+            if write.disk_full {
+                return Err(ErrorCode::KafkaStorageError);
+            }
+            if !self.has_min_isr() {
+                return Err(ErrorCode::NotEnoughReplicas);
+            }
+            ctx.log.append(batches, (ctx.now.moment, ctx.now.wall), ctx.effects);
+        }
+        let produced = Produced {
+            base_offset,
+            next_offset: ctx.log.accepted,
+            leader_epoch: self.epoch,
+            log_append_time: Timestamp::NONE,
+            log_start: ctx.log.log_start,
+        };
+        self.waiting
+            .insert(condition, write.request, ctx.now.moment + timeout, produced);
+        Ok(())
+    }
+
+    pub fn mirror_position(&self, log: &LogState) -> MirrorPosition {
+        MirrorPosition {
+            leader_epoch: self.epoch,
+            log_start: log.log_start,
+            log_end: log.accepted,
+            high_watermark: log.high_watermark,
+            last_stable_offset: log.last_stable_offset(),
+            has_min_isr: self.has_min_isr(),
+        }
+    }
+
+    /// Moves the log start towards the source's. Only committed records may be deleted.
+    pub(super) fn follow_source_start(&mut self, ctx: &mut Context<'_>) {
+        let to = self.source_start.reported.min(LogStartOffset(ctx.log.high_watermark.0));
+        if to > ctx.log.log_start && to > self.source_start.asked {
+            self.source_start.asked = to;
+            ctx.effects.push(Effect::AdvanceLogStart { to });
+        }
+    }
+
+    /// An abort marker for each open transaction, then the producer reset. Each leader appends these batches once, since
+    /// it may hold only a part of its predecessor's.
+    fn seal_batches(&self, ctx: &Context<'_>) -> Vec<Batch> {
+        let (mut batches, mut next) = (Vec::new(), ctx.log.accepted);
+        // Sealing begins with a new epoch, and nothing else is appended until the promotion.
+        if next > self.epoch_start {
+            return batches;
+        }
+        for (producer_id, entry) in ctx
+            .log
+            .producers
+            .iter()
+            .filter(|(_, entry)| entry.transaction_start.is_some())
+        {
+            let abort = MarkerBatch {
+                marker: EndTxnMarker {
+                    result: TxnResult::Abort,
+                    coordinator_epoch: entry.coordinator_epoch.max(0),
+                },
+                producer_id,
+                producer_epoch: entry.epoch,
+                timestamp: ctx.now.wall,
+                base_offset: next,
+                leader_epoch: self.epoch,
+            };
+            let batch = abort.build().expect("a marker is small and uncompressed");
+            next = batch.next_offset();
+            batches.push(batch);
+        }
+        batches.push(Batch::producer_reset(next, self.epoch, ctx.now.wall));
+        batches
+    }
+}
+
+/// The end of the batches from before the epoch in which sealing began.
+fn copied_end(log: &LogState, since: LeaderEpoch) -> Offset {
+    let first = log.epochs.entries().iter().find(|entry| entry.epoch >= since);
+    first.map_or(log.accepted, |entry| entry.start)
+}
