@@ -8,6 +8,7 @@
 
 mod groups;
 mod logs;
+mod mirrors;
 mod records;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,7 @@ pub use logs::{
     FrontKept, Held, HighWatermarkMonotonic, LeaderCompleteness, LogMatching, OneBatchPerPlace, Seen,
     SingleLeaderPerEpoch, copies_kept, isr_superset,
 };
+pub use mirrors::{Author, SameOffsets, SealSeparates};
 pub use records::{NoDuplicate, Order, Stamp, no_acknowledged_loss, read_consistency};
 pub use transactions::{Ending, OffsetsWithTransaction, OpenTransactions, TransactionWhole};
 
@@ -81,6 +83,9 @@ invariants! {
     21 StableOffset "stable-offset" "The last stable offset never advances past an open transaction."
     22 OffsetsWithTransaction "offsets-with-transaction" "Offsets sent in a transaction take effect if and only if the transaction commits."
     23 CopiesKept "copies-kept" "A replica is removed or deleted only if at least the minimum number of other replicas have every committed record."
+    24 SameOffsets "same-offsets" "A mirror has the source's records at the source's offsets, and never mixes two histories of the source's log."
+    25 PromotionComplete "promotion-complete" "A promotion, unlike a failover, loses no record of the source and aborts none of its transactions."
+    26 SealSeparates "seal-separates" "No source batch is committed after a mirror's seal, and no local batch before it."
 }
 
 impl fmt::Display for Invariant {

@@ -236,3 +236,54 @@ fn a_removal_leaves_enough_complete_copies() {
     assert_eq!(which(copies_kept(Offset(1), &[], 0, 1)), Invariant::CopiesKept);
     assert_eq!(copies_kept(Offset(0), &[], 0, 1), Ok(()));
 }
+
+/// A source with four records, whose digests equal their offsets.
+fn mirror_source() -> SameOffsets {
+    let mut source = SameOffsets::default();
+    (0..4).for_each(|offset| source.written(Offset(offset), offset as u64));
+    source
+}
+
+fn copy(mirror: &mut SameOffsets, offset: i64, digest: u64) -> Result<(), Broken> {
+    mirror.copied(&[(Offset(offset), digest)], Offset(offset + 1))
+}
+
+#[test]
+fn a_mirror_lacks_only_compacted_records_and_a_deleted_prefix() {
+    assert_eq!(which(copy(&mut mirror_source(), 0, 9)), Invariant::SameOffsets);
+    assert_eq!(which(copy(&mut mirror_source(), 1, 1)), Invariant::SameOffsets);
+    let mut mirror = mirror_source();
+    mirror.deleted(Offset(1));
+    assert_eq!(copy(&mut mirror, 1, 1), Ok(()));
+    assert_eq!(which(mirror.promoted()), Invariant::PromotionComplete);
+    let mut overtaken = mirror.clone();
+    overtaken.deleted(Offset(3));
+    assert_eq!(which(copy(&mut overtaken, 3, 3)), Invariant::SameOffsets);
+    mirror.compacted(Offset(2));
+    assert_eq!(copy(&mut mirror, 3, 3), Ok(()));
+    assert_eq!(mirror.promoted(), Ok(()));
+}
+
+#[test]
+fn a_mirror_follows_one_history_of_its_source() {
+    let mut mirror = mirror_source();
+    mirror.truncated(Offset(0));
+    mirror.written(Offset(0), 10);
+    assert_eq!(copy(&mut mirror, 0, 0), Ok(()));
+    assert_eq!(which(mirror.promoted()), Invariant::PromotionComplete);
+    mirror.written(Offset(1), 11);
+    assert_eq!(which(copy(&mut mirror, 1, 11)), Invariant::SameOffsets);
+}
+
+#[test]
+fn the_seal_separates_source_batches_from_local_batches() {
+    use Author::{Abort, Local, Seal, Source};
+    let check = |authors: &[Author]| {
+        let mut seal = SealSeparates::default();
+        authors.iter().try_for_each(|author| seal.committed(*author, Offset(0)))
+    };
+    assert_eq!(check(&[Source, Abort, Seal, Seal, Local]), Ok(()));
+    for wrong in [&[Source, Local][..], &[Seal, Source], &[Seal, Local, Seal]] {
+        assert_eq!(which(check(wrong)), Invariant::SealSeparates);
+    }
+}
