@@ -217,6 +217,15 @@ pub struct DeleteRecordsRequest {
     pub timeout: Duration,
 }
 
+/// A mirrored partition that is ready for local producers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sealed {
+    /// The end of the copied records. The markers of sealing begin here.
+    pub copied_end: Offset,
+    /// The transactions that were still open at `copied_end`.
+    pub aborted: Vec<AbortedTransaction>,
+}
+
 /// The status of one replica on this broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionStatus {

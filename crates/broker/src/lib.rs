@@ -14,6 +14,7 @@ pub mod data_threads;
 pub mod disk_threads;
 pub mod grpc;
 pub mod metrics;
+pub mod mirror_port;
 pub mod pace;
 pub mod partitions;
 pub mod producer_ids;

@@ -43,6 +43,7 @@ use klamm_broker::backend::Backend;
 use klamm_broker::controllers::Controllers;
 use klamm_broker::data_threads::DataThreads;
 use klamm_broker::grpc::NodeTls;
+use klamm_broker::mirror_port::MirrorPort;
 use klamm_broker::partitions::{Partitions, Stopped};
 use klamm_broker::published_image::PublishedImage;
 use klamm_broker::space::Space;
@@ -138,6 +139,12 @@ impl Node {
         self.broker
             .as_ref()
             .map(|broker| broker.backend.clone() as Arc<dyn Backend>)
+    }
+
+    /// The interface for a mirror; `None` without the broker role.
+    pub fn mirror_port(&self) -> Option<MirrorPort> {
+        let backend = &self.broker.as_ref()?.backend;
+        Some(MirrorPort::new(backend.partitions.clone(), backend.clone()))
     }
 
     /// The metadata that this node has published. On a broker it is that of [`Node::backend`].

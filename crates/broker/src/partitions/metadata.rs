@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use klamm_hosting::{Changes, ImageSource, Order};
 use klamm_metadata::Image;
+use klamm_replication::PartitionView;
 
 use crate::partitions::replicate::throttle;
 use crate::partitions::state::command::{Applying, Command, Host, Release, ViewChange};
@@ -52,13 +53,13 @@ pub(crate) fn released(shared: &Shared, name: &str) {
 
 fn send(shared: &Shared, order: Order, applying: Option<Applying>) {
     let id = order.partition();
-    let change = |view, applying| {
+    let change = |view: Box<PartitionView>, applying| {
         let settings = shared.hosting.topic_settings(id.topic);
         let settings = settings.expect("the roster reports a topic as configured before it hosts a replica");
         Box::new(ViewChange {
             partition: id,
+            log_config: settings.log_for(view.access),
             view,
-            log_config: settings.log.clone(),
             applying,
         })
     };

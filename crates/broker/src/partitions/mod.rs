@@ -37,7 +37,7 @@ use klamm_partition::chain;
 use klamm_proto::replica::v1::replica_server::ReplicaServer;
 use klamm_replication::event::TransactionVerified;
 use klamm_replication::{AlterPartition, Event, VerificationAttempt};
-use klamm_types::{BrokerEpoch, ClusterId, ErrorCode, LeaderEpoch, TopicPartition};
+use klamm_types::{BrokerEpoch, ClusterId, ErrorCode, LeaderEpoch, NodeId, TopicPartition};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
@@ -131,6 +131,10 @@ impl Partitions {
     /// [`crate::replica`], and run on the data runtime.
     pub fn replica_service(&self) -> ReplicaServer<ReplicaService<Shared>> {
         ReplicaService::server(Arc::clone(&self.shared))
+    }
+
+    pub(crate) fn node(&self) -> NodeId {
+        self.shared.config.node
     }
 
     /// Connects to other brokers.

@@ -3,5 +3,6 @@
 mod checking;
 pub(crate) mod delete;
 pub(crate) mod fetch;
+mod mirror;
 pub(crate) mod produce;
 pub(crate) mod queries;

@@ -10,8 +10,8 @@ use klamm_log::{BatchBytes, CompactedTo, Journal, Log, LogConfig, ReadError};
 use klamm_partition::{CutError, DiskResult, Opened};
 use klamm_record::Batch;
 use klamm_replication::effect::Push;
-use klamm_replication::{Acks, Event, Origin, PartitionView, RequestId};
-use klamm_types::{BrokerEpoch, LogStartOffset, Offset, Timestamp, TopicPartition};
+use klamm_replication::{Acks, Event, MirrorAction, MirrorPosition, Origin, PartitionView, RequestId};
+use klamm_types::{BrokerEpoch, LeaderEpoch, LogStartOffset, Offset, Timestamp, TopicPartition};
 use tokio::sync::oneshot;
 
 use crate::api::{
@@ -63,6 +63,11 @@ pub(crate) enum Command {
     /// Events from replica streams, and answers to the partitions' requests.
     Events(Box<Events>),
     Produce(Box<ProduceCommand>),
+    Mirror(Box<MirrorCommand>),
+    MirrorPosition {
+        partition: TopicPartition,
+        reply: oneshot::Sender<Result<MirrorPosition, PartitionError>>,
+    },
     Fetch(Box<Fetch>),
     /// A fetch must stop waiting here, because another worker has replied to it or its caller is gone.
     EndWait(RequestId),
@@ -180,6 +185,13 @@ pub struct AcceptedAt {
     pub base_offset: Offset,
     /// Exclusive.
     pub next_offset: Offset,
+}
+
+pub(crate) struct MirrorCommand {
+    pub partition: TopicPartition,
+    pub leader_epoch: LeaderEpoch,
+    pub action: MirrorAction,
+    pub done: oneshot::Sender<Result<Produced, ProduceError>>,
 }
 
 pub(crate) struct ListOffsetCommand {

@@ -11,12 +11,14 @@ use klamm_hosting::NamedPartition;
 use klamm_log::{DiskError, Log, LogConfig};
 use klamm_partition::{Cut, Logs, Marks};
 use klamm_replication::event::ReplicaBatches;
-use klamm_replication::{Isolation, PartitionView, ReadFrom, Replica, RequestId, SubscriptionNumber};
+use klamm_replication::{Isolation, MirrorAction, PartitionView, ReadFrom, Replica, RequestId, SubscriptionNumber};
 use klamm_types::{ErrorCode, LeaderEpoch, Moment, NodeId, Offset, Timestamp, TopicPartition};
 use parking_lot::Mutex;
 
 use crate::api::{LeaderHint, PartitionError, PartitionRole, PartitionStatus};
-use crate::partitions::state::command::{Command, DeleteRecordsReply, ProduceCommand, ProduceReply, Release};
+use crate::partitions::state::command::{
+    Command, DeleteRecordsReply, MirrorCommand, ProduceCommand, ProduceReply, Release,
+};
 use crate::partitions::state::produce_trace::ProduceTrace;
 use crate::replica::convert::SubscriptionKey;
 use crate::replica::followers::FollowerPair;
@@ -76,9 +78,10 @@ pub(crate) struct Waiting {
     pub release: Option<Box<Release>>,
 }
 
-/// Batches from a producer or from the leader.
+/// Batches from a producer, a mirror or the leader.
 pub(crate) enum Incoming {
     Produced(Box<ProduceCommand>),
+    Mirrored(Box<MirrorCommand>),
     Replicated(ReplicaBatches),
 }
 
@@ -86,6 +89,10 @@ impl Incoming {
     pub fn size(&self) -> usize {
         match self {
             Incoming::Produced(produce) => produce.batch.size(),
+            Incoming::Mirrored(command) => match &command.action {
+                MirrorAction::Append(source) => source.size(),
+                MirrorAction::Seal { .. } => 0,
+            },
             Incoming::Replicated(message) => message.batches.iter().map(|batch| batch.size()).sum(),
         }
     }

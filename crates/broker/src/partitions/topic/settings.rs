@@ -4,6 +4,7 @@ use klamm_log::{CompactionRules, LogConfig};
 use klamm_metadata::Image;
 use klamm_metadata::config::{Compression as TopicCodec, TimestampType as TopicTimestamps, TopicConfig};
 use klamm_record::{Compression, CompressionLevel, TimestampType};
+use klamm_replication::Access;
 
 use crate::partitions::topic::check::{ProduceRules, TopicCompression, TopicKeys};
 
@@ -22,6 +23,16 @@ impl TopicSettings {
             produce: produce_rules(&topic),
             log: log_config(&topic, tail_bytes_max),
         }
+    }
+
+    /// The log settings of one partition. A mirror follows its source's log start and has no retention of its own: its
+    /// segments end at other offsets, so it could delete records that the source still serves.
+    pub(crate) fn log_for(&self, access: Access) -> LogConfig {
+        let mut log = self.log.clone();
+        if access != Access::Writable {
+            (log.retention_ms, log.retention_bytes) = (None, None);
+        }
+        log
     }
 }
 

@@ -74,6 +74,7 @@ impl Worker {
     fn append(&mut self, partition: TopicPartition, incoming: Incoming) {
         match incoming {
             Incoming::Produced(produce) => self.produce(produce),
+            Incoming::Mirrored(command) => self.mirror(*command),
             Incoming::Replicated(batches) => self.feed(partition, Event::ReplicaBatches(batches)),
         }
     }

@@ -10,6 +10,7 @@ mod effects;
 mod fetch;
 mod flushes;
 mod hosting;
+mod mirror;
 pub(super) mod retiring;
 
 use std::collections::VecDeque;
@@ -167,6 +168,10 @@ impl Worker {
                 Origin::Client | Origin::Transaction(_) => self.receive(produce.partition, Incoming::Produced(produce)),
                 Origin::Marker { .. } | Origin::Coordinator { .. } => self.produce(produce),
             },
+            Command::Mirror(command) => self.receive(command.partition, Incoming::Mirrored(command)),
+            Command::MirrorPosition { partition, reply } => {
+                let _ = reply.send(self.mirror_position(partition));
+            }
             Command::Fetch(fetch) => self.fetch(fetch),
             Command::EndWait(request) => self.ctx.fetches.end(request),
             Command::ListOffset(command) => offsets::list_offset(&mut self.slots, &mut self.ctx, *command),
