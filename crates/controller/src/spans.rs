@@ -33,6 +33,9 @@ pub fn request_name(request: &Request) -> &'static str {
         Request::UpdatePlan(_) => "UpdatePlan",
         Request::AlterReassignments(_) => "AlterReassignments",
         Request::ReportDiskFull(_) => "ReportDiskFull",
+        Request::AlterMirror(_) => "AlterMirror",
+        Request::UpdateMirror(_) => "UpdateMirror",
+        Request::ReportMirror(_) => "ReportMirror",
         Request::SetUp(_) => "SetUp",
     }
 }

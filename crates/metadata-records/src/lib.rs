@@ -56,6 +56,7 @@ impl Request {
             Request::AlterReassignments(request) => request.again = true,
             Request::CreatePartitions(request) => request.again = true,
             Request::AlterUserScramCredentials(request) => request.again = true,
+            Request::AlterMirror(request) => request.again = true,
             _ => {}
         }
     }

@@ -27,6 +27,9 @@ pub const SETUP_LEVEL: u32 = 5;
 /// From this level on, partitions can move between brokers, and the cluster can have quotas and per-broker settings.
 pub const OPERATIONS_LEVEL: u32 = 6;
 
+/// From this level on, the cluster can mirror topics of other clusters.
+pub const MIRROR_LEVEL: u32 = 7;
+
 /// A metadata level, and what it adds to the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Level {
@@ -68,6 +71,10 @@ pub const LEVELS: &[Level] = &[
     Level {
         number: OPERATIONS_LEVEL,
         adds: "partition reassignment, cordons, self-healing, broker settings at run time, and quotas",
+    },
+    Level {
+        number: MIRROR_LEVEL,
+        adds: "mirrors of other clusters",
     },
 ];
 
@@ -179,10 +186,19 @@ impl Image {
 
     /// Why a feature of [`OPERATIONS_LEVEL`] is not available yet, and what to do. `subject` is a plural: "quotas".
     pub fn lacks_operations(&self, subject: &str) -> Option<String> {
+        self.lacks_level(OPERATIONS_LEVEL, subject)
+    }
+
+    /// Why the cluster cannot have mirrors yet, and what to do.
+    pub fn lacks_mirroring(&self) -> Option<String> {
+        self.lacks_level(MIRROR_LEVEL, "mirrors")
+    }
+
+    fn lacks_level(&self, level: u32, subject: &str) -> Option<String> {
         let now = self.metadata_level();
-        (now < OPERATIONS_LEVEL).then(|| {
+        (now < level).then(|| {
             format!(
-                "{subject} need metadata level {OPERATIONS_LEVEL}, and the cluster is at level {now}; once every node \
+                "{subject} need metadata level {level}, and the cluster is at level {now}; once every node \
                  runs a version that knows it, run `klamm cluster upgrade`"
             )
         })

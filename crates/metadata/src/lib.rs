@@ -10,6 +10,7 @@
 //! * [`feature`]: versions of records and features;
 //! * [`access`]: users and access rules;
 //! * [`quota`]: client quotas;
+//! * [`mirror`]: links to other clusters, and their topics;
 //! * [`decide`]: turns a request and the image into records and a reply;
 //! * [`core`]: the controller as one `step` function: sessions, probes, and one proposal at a time.
 
@@ -20,6 +21,7 @@ pub mod decide;
 pub mod feature;
 pub mod history;
 pub mod image;
+pub mod mirror;
 pub mod quota;
 
 pub use image::Image;

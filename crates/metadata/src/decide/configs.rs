@@ -8,13 +8,13 @@ use klamm_metadata_records::metadata::Cause;
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::requests::{
     AlterConfigsResource, AlterConfigsResourceResult, AlterOperation, AlterableConfig, IncrementalAlterConfigsReply,
-    IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsRequest, TopicSetting,
 };
 use klamm_types::{ErrorCode, NodeId, TopicId, validate_topic_name};
 
-use super::broker_configs;
 use super::overlay::{Overlay, Refusal, Why, error_fields, repeated};
 use super::topics::check_unprotected;
+use super::{broker_configs, mirrors};
 use crate::config::{
     HIGHEST_SCHEMA_ID, Kind, SCHEMAS_TOPIC, SettingError, broker_setting, check_group_setting, check_group_settings,
     check_topic_setting, check_topic_settings, cluster_setting, group_setting, topic_setting,
@@ -78,6 +78,11 @@ fn alter(overlay: &mut Overlay, asked: &AlterConfigsResource, replace: bool) -> 
     // An invalid value is reported even if the topic does not exist.
     must_exist(overlay.image(), &resource)?;
     check_schemas_stay_compacted(overlay.image(), &resource, &changes)?;
+    if let Resource::Topic(topic) = &resource {
+        changes
+            .keys()
+            .try_for_each(|name| mirrors::check_setting(overlay.image(), topic, name))?;
+    }
     if !changes.is_empty() {
         check_room_for_group(overlay.image(), &resource)?;
     }
@@ -90,6 +95,25 @@ fn alter(overlay: &mut Overlay, asked: &AlterConfigsResource, replace: bool) -> 
     }
     if let Some(before) = before {
         settle_partitions(overlay, &before);
+    }
+    Ok(())
+}
+
+/// Changes a mirrored topic's settings to the source's values. Either all of them change, or none.
+pub(super) fn follow_source(overlay: &mut Overlay, topic: &str, settings: &[TopicSetting]) -> Result<(), Refusal> {
+    let resource = Resource::Topic(topic.into());
+    let mut changes = BTreeMap::new();
+    for TopicSetting { name, value } in settings {
+        let new = value.as_ref().map(|value| check_topic_setting(name, value));
+        let new = new.transpose().map_err(invalid_config)?;
+        if new.as_deref() != overlay.image().config(&resource, name) {
+            changes.insert(name.clone(), new);
+        }
+    }
+    check_together(overlay.image(), &resource, &changes)?;
+    check_schemas_stay_compacted(overlay.image(), &resource, &changes)?;
+    for (name, value) in changes {
+        overlay.write(Record::Config(config_message(&resource, &name, value)));
     }
     Ok(())
 }

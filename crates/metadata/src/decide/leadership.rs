@@ -46,6 +46,8 @@ pub(super) struct Draft {
     pub empty_elr: bool,
     /// The new leader epoch must be higher than this one. Logs may hold epochs that restored metadata do not know.
     pub epoch_floor: LeaderEpoch,
+    /// Raises the leader epoch even if the leader stays.
+    pub new_epoch: bool,
     /// The new replicas, and the move that remains in progress.
     pub assignment: Option<(Vec<NodeId>, Option<Reassignment>)>,
     /// One per replica of the new assignment.
@@ -87,6 +89,7 @@ impl Draft {
             force: None,
             empty_elr: false,
             epoch_floor: LeaderEpoch::NONE,
+            new_epoch: false,
             directories: old.directories.clone(),
             assignment: None,
             forget_former: false,
@@ -135,7 +138,7 @@ impl Draft {
         let removes = old.replicas.iter().any(|broker| !new.replicas.contains(broker));
         let changes_minimum = self.assignment.is_some() && min_isr != image.effective_min_isr(topic, old);
         let resets_leader = (removes && !is_planted(Bug::KeepEpochOnRemoval)) || changes_minimum;
-        if new.leader != old.leader || resets_leader || (self.depose && old.leader.is_some()) {
+        if new.leader != old.leader || resets_leader || self.new_epoch || (self.depose && old.leader.is_some()) {
             new.leader_epoch = old.leader_epoch.next();
         }
         if self.epoch_floor > old.leader_epoch {

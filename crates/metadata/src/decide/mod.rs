@@ -13,6 +13,7 @@ mod cluster;
 mod configs;
 mod elections;
 mod leadership;
+mod mirrors;
 mod moves;
 mod overlay;
 mod placement;
@@ -33,6 +34,7 @@ pub use brokers::{Fence, fence, unfence};
 pub use cluster::{Elected, Ended, announce, bootstrap};
 pub use elections::{Balance, balance_leaders};
 pub use overlay::Overlay;
+pub(crate) use overlay::mix;
 pub use recover::{Basis, recover_quorum};
 pub use registration::Claim;
 
@@ -72,6 +74,9 @@ pub fn decide(overlay: &mut Overlay, request: &Request, claim: Claim) -> Reply {
         Request::ReportUsage(_) => Reply::ReportUsage(Default::default()),
         Request::AlterReassignments(request) => Reply::AlterReassignments(moves::alter_reassignments(overlay, request)),
         Request::ReportDiskFull(request) => Reply::ReportDiskFull(brokers::report_disk_full(overlay, request)),
+        Request::AlterMirror(request) => Reply::AlterMirror(mirrors::alter(overlay, request)),
+        Request::UpdateMirror(request) => Reply::UpdateMirror(mirrors::update(overlay, request)),
+        Request::ReportMirror(request) => Reply::ReportMirror(mirrors::report(overlay, request)),
         Request::SetUp(request) => Reply::SetUp(setup::set_up(overlay, request)),
     }
 }

@@ -79,14 +79,9 @@ impl Overlay {
     }
 
     pub(crate) fn decision(&self, why: Why<'_>) -> Decision {
-        let evidence = why.evidence;
-        let mut end = evidence.len().min(EVIDENCE_BYTES_MAX);
-        while !evidence.is_char_boundary(end) {
-            end -= 1;
-        }
         Decision {
             cause: why.cause.into(),
-            evidence: evidence[..end].to_string(),
+            evidence: truncated(why.evidence, EVIDENCE_BYTES_MAX),
             decided_at_ms: self.now.0,
             broker: why.broker.map(|broker| broker.0),
             last_contact_at_ms: why.last_contact.map(|at| at.0),
@@ -96,10 +91,7 @@ impl Overlay {
     /// The next random number (splitmix64, seeded when the overlay was created).
     pub(crate) fn random(&mut self) -> u64 {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.random;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        mix(self.random)
     }
 
     pub(crate) fn random_u128(&mut self) -> u128 {
@@ -117,6 +109,22 @@ impl Overlay {
             Some(_) => Ok(()),
         }
     }
+}
+
+/// The output function of splitmix64.
+pub(crate) fn mix(mut mixed: u64) -> u64 {
+    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    mixed ^ (mixed >> 31)
+}
+
+/// The longest prefix with at most `bytes_max` bytes.
+pub(super) fn truncated(text: &str, bytes_max: usize) -> String {
+    let mut end = text.len().min(bytes_max);
+    while !text.is_char_boundary(end) {
+        end -= 1;
+    }
+    text[..end].to_owned()
 }
 
 /// The reason for a decision.

@@ -28,6 +28,7 @@ pub enum Basis {
 pub fn recover_quorum(overlay: &mut Overlay, raise_by: u16, basis: Basis) {
     forget_processes(overlay, basis);
     super::plans::pause_after_recovery(overlay);
+    super::mirrors::pause_after_recovery(overlay);
     let why = Why::new(Cause::QuorumRecovered, evidence(basis));
     for key in overlay.partitions_where(|_, _| true) {
         let Some(state) = overlay.image().partition(key.topic, key.partition) else {

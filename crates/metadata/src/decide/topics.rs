@@ -17,6 +17,7 @@ use klamm_metadata_records::requests::{
 use klamm_metadata_records::{id_bytes, node_ids, uuid};
 use klamm_types::{ErrorCode, NodeId, TopicId, TopicNameError, Uuid, names_collide, validate_topic_name};
 
+use super::mirrors;
 use super::moves::join_offsets;
 use super::overlay::{Overlay, Refusal, Why, error_fields, repeated};
 use super::placement::{Wanted, check_assignment, new_partition, place};
@@ -24,12 +25,12 @@ use crate::config::{
     HISTORY_TOPIC, OFFSETS_TOPIC, SCHEMAS_TOPIC, SettingError, check_topic_setting, check_topic_settings,
 };
 use crate::image::{Image, PartitionState, Resource, config_message, partition_message};
-use room::Room;
+pub(super) use room::Room;
 
 /// The error message for a request that names a topic twice.
 const TWICE: &str = "Duplicate topic name.";
 /// How many partitions one request may create.
-const PARTITIONS_PER_REQUEST_MAX: i32 = 10_000;
+pub(super) const PARTITIONS_PER_REQUEST_MAX: i32 = 10_000;
 /// Kafka reserves this name for its own metadata log.
 const RESERVED: &str = "__cluster_metadata";
 
@@ -78,7 +79,7 @@ fn too_many_partitions(image: &Image, request: &CreateTopicsRequest) -> bool {
     counts.sum::<i64>() > i64::from(PARTITIONS_PER_REQUEST_MAX)
 }
 
-fn create(overlay: &mut Overlay, asked: &CreatableTopic, room: &mut Room) -> Result<TopicId, Refusal> {
+pub(super) fn create(overlay: &mut Overlay, asked: &CreatableTopic, room: &mut Room) -> Result<TopicId, Refusal> {
     let wanted = TopicId::from_slice(&asked.topic_id).filter(|id| *id != TopicId::ZERO);
     let holder = wanted.and_then(|id| overlay.image().topic(id));
     if let (Some(id), Some(topic)) = (wanted, holder)
@@ -294,7 +295,8 @@ pub(super) fn create_partitions(overlay: &mut Overlay, request: &CreatePartition
         let outcome = if is_repeated {
             Err(Refusal::new(ErrorCode::InvalidRequest, TWICE))
         } else {
-            add_partitions(overlay, topic, &mut left, &mut room, request.again)
+            mirrors::check_writable(overlay.image(), &topic.name)
+                .and_then(|()| add_partitions(overlay, topic, &mut left, &mut room, request.again))
         };
         let (error_code, error_message) = error_fields(&outcome);
         results.push(CreatePartitionsTopicResult {
@@ -307,7 +309,7 @@ pub(super) fn create_partitions(overlay: &mut Overlay, request: &CreatePartition
 }
 
 /// Existing partitions do not change.
-fn add_partitions(
+pub(super) fn add_partitions(
     overlay: &mut Overlay,
     asked: &CreatePartitionsTopic,
     left: &mut i32,
@@ -379,7 +381,6 @@ const BOTH: &str = "You may not specify both topic name and topic id.";
 const NAMED_AND_BY_ID: &str = "The provided topic name maps to an ID that was already supplied.";
 
 pub(super) fn delete_topics(overlay: &mut Overlay, request: &DeleteTopicsRequest) -> DeleteTopicsReply {
-    let enabled = overlay.image().cluster_config().delete_topic_enable;
     let found: Vec<Result<TopicId, Refusal>> = request
         .topics
         .iter()
@@ -399,12 +400,8 @@ pub(super) fn delete_topics(overlay: &mut Overlay, request: &DeleteTopicsRequest
             if twice.contains(&id) {
                 return Err(Refusal::new(ErrorCode::InvalidRequest, NAMED_AND_BY_ID));
             }
-            if !enabled {
-                let text = "Topic deletion is disabled. The setting delete.topic.enable of the cluster allows it.";
-                return Err(Refusal::new(ErrorCode::TopicDeletionDisabled, text));
-            }
-            let name = topic.as_ref().map_or("", |topic| &topic.name);
-            check_unprotected(overlay.image(), name, "Records can't be decoded without their schemas")?;
+            check_deletable(overlay.image(), topic.as_ref().map_or("", |topic| &topic.name))?;
+            mirrors::exclude(overlay, id)?;
             let topic_id = id_bytes(id.as_bytes());
             overlay.write(Record::RemoveTopic(RemoveTopic { topic_id }));
             Ok(())
@@ -431,7 +428,16 @@ pub(super) fn delete_topics(overlay: &mut Overlay, request: &DeleteTopicsRequest
             error_message,
         });
     }
+    mirrors::close_finished(overlay);
     DeleteTopicsReply { topics }
+}
+
+pub(super) fn check_deletable(image: &Image, topic: &str) -> Result<(), Refusal> {
+    if !image.cluster_config().delete_topic_enable {
+        let text = "Topic deletion is disabled. The setting delete.topic.enable of the cluster allows it.";
+        return Err(Refusal::new(ErrorCode::TopicDeletionDisabled, text));
+    }
+    check_unprotected(image, topic, "Records can't be decoded without their schemas")
 }
 
 /// Refuses a destructive change to the schema registry's topic. `harm` is a sentence that gives the reason.

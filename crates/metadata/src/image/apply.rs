@@ -3,6 +3,7 @@
 //! Every record is checked against the image. If one does not fit, two nodes disagree about the same log, and the node
 //! must stop. Nothing is decided here.
 
+mod mirrors;
 mod partitions;
 mod parts;
 
@@ -137,6 +138,11 @@ impl Image {
             Record::Plan(plan) => self.plans_mut().map(|plans| plans.set_plan(plan)),
             Record::PlanDecision(decision) => self.plans_mut().map(|plans| plans.add_decision(decision)),
             Record::RemovedBroker(broker) => self.plans_mut().map(|plans| plans.add_removed(broker)),
+            Record::MirrorLink(link) => self.apply_mirror_link(link),
+            Record::RemoveMirrorLink(link) => self.apply_remove_mirror_link(link),
+            Record::MirrorExclusion(exclusion) => self.apply_mirror_exclusion(exclusion),
+            Record::MirrorTopic(topic) => self.apply_mirror_topic(topic),
+            Record::MirrorPartition(partition) => self.apply_mirror_partition(partition),
             history => self.apply_history(history),
         }
     }
@@ -311,6 +317,9 @@ impl Image {
         let resource = Resource::Topic(Arc::clone(&topic.name));
         if self.configs.contains_key(&resource) {
             Arc::make_mut(&mut self.configs).remove(&resource);
+        }
+        if self.mirrors.topics.contains_key(&id) {
+            Arc::make_mut(&mut self.mirrors).topics.remove(&id);
         }
         Arc::make_mut(&mut self.history).topic_removed(id);
         Ok(())

@@ -24,6 +24,10 @@ pub struct Delta {
     pub users_changed: bool,
     pub access_changed: bool,
     pub plan_changed: bool,
+    /// A link, a mirrored topic or one of its partitions has a different mirror state.
+    pub mirrors_changed: bool,
+    /// The topics that exist in both images, with different mirror phases.
+    pub mirror_phases: Vec<TopicId>,
     pub features_changed: bool,
     pub cluster_id_changed: bool,
 }
@@ -81,6 +85,16 @@ impl Image {
                 .into_iter()
                 .map(|(resource, _, _)| resource)
                 .collect();
+        }
+        if !Arc::ptr_eq(&self.mirrors, &old.mirrors) {
+            let topics = differences(&old.mirrors.topics, &self.mirrors.topics);
+            delta.mirrors_changed = !topics.is_empty() || self.mirrors.links != old.mirrors.links;
+            for (id, _, _) in topics {
+                let is_in_both = old.topic(id).is_some() && self.topic(id).is_some();
+                if is_in_both && old.mirror_phase(id) != self.mirror_phase(id) {
+                    delta.mirror_phases.push(id);
+                }
+            }
         }
         if self.setup.defaults != old.setup.defaults {
             delta.configs.insert(Resource::ClusterDefaults);

@@ -8,6 +8,7 @@ mod apply;
 mod assignment;
 mod content;
 mod delta;
+mod mirrors;
 mod plans;
 mod setup;
 mod snapshot;
@@ -57,6 +58,7 @@ pub struct Image {
     quotas: Arc<Quotas>,
     setup: Arc<setup::Setup>,
     plans: Arc<plans::Plans>,
+    mirrors: Arc<mirrors::Mirrors>,
     history: Arc<History>,
     /// The first parts of a batch that spans several entries.
     parts: Vec<BatchPart>,

@@ -106,6 +106,7 @@ impl Image {
         records.extend(self.quotas.to_records().map(Record::ClientQuota).map(record));
         records.extend(self.setup.to_records().map(record));
         records.extend(self.plans.to_records().map(record));
+        records.extend(self.mirrors.to_records().into_iter().map(record));
         // These come late, because they replace the history entries that the records above produce when they are
         // applied.
         if self.keeps_history() {

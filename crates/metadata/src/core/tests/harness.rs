@@ -377,6 +377,11 @@ impl Shell {
             Record::ClientQuota(quota) => format!("quota {}", quota.key),
             Record::BatchPart(part) => format!("part {}", part.number),
             Record::Plan(_) | Record::PlanDecision(_) | Record::RemovedBroker(_) => "plan".into(),
+            Record::MirrorLink(_)
+            | Record::RemoveMirrorLink(_)
+            | Record::MirrorExclusion(_)
+            | Record::MirrorTopic(_)
+            | Record::MirrorPartition(_) => "mirror".into(),
             Record::InitialItemCreated(item) => format!("created {}", item.key),
             Record::RemoveAccessRule(rule) => format!("no rule about {}", rule.resource_name),
         }

@@ -7,7 +7,7 @@ use crate::decide::overlay::Refusal;
 use crate::image::Image;
 
 /// The running totals of one request.
-pub(super) struct Room {
+pub(in crate::decide) struct Room {
     config: ClusterConfig,
     topics: usize,
     partitions: usize,

@@ -36,6 +36,7 @@ pub(crate) fn outcome(reply: &Reply) -> Vec<String> {
             std::iter::once(reply.error_code).chain(partitions).collect()
         }
         Reply::ReportDiskFull(reply) => vec![reply.error_code],
+        Reply::AlterMirror(_) | Reply::UpdateMirror(_) | Reply::ReportMirror(_) => panic!("scripts have no mirrors"),
         Reply::ManagePlan(_) | Reply::ReportUsage(_) | Reply::UpdatePlan(_) => panic!("scripts have no plans"),
         Reply::SetUp(reply) => vec![reply.error_code],
         Reply::ReportDamage(reply) => vec![reply.error_code],

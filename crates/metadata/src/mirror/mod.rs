@@ -1,0 +1,239 @@
+//! Links to source clusters, and the state of mirrored topics. The metadata holds no credentials for a source.
+//!
+//! ```text
+//!   from                 to          by
+//!   copying              promoting   the operator's promote
+//!   promoting            copying     the link's task refuses, a partition fails, or the link is paused
+//!   promoting            sealing     the link's task finds that nothing is missing
+//!   copying, promoting   sealing     the operator's failover
+//!   sealing              promoted    the last leader reports its seal
+//! ```
+
+mod pattern;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::metadata as schema;
+use klamm_types::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicPartition};
+
+use crate::config::is_internal_topic;
+
+pub use pattern::{PATTERN_BYTES_MAX, PatternError, TopicPattern};
+pub use schema::{AbortedSourceTransaction, MirrorPhase as Phase, MirrorSeal as Seal, SourceEpoch};
+
+pub const LINKS_MAX: usize = 32;
+/// The limit for each of a link's bootstrap servers list, config path and source cluster id.
+pub const LINK_TEXT_BYTES_MAX: usize = 4096;
+/// How many deleted topics a link remembers.
+pub const EXCLUSIONS_MAX: usize = 10_000;
+/// A partition drops older source epochs.
+pub const SOURCE_EPOCHS_MAX: usize = 32;
+/// A seal only counts further aborted transactions.
+pub const ABORTED_LISTED_MAX: usize = 16;
+/// Longer failures and refusals are truncated.
+pub const MESSAGE_BYTES_MAX: usize = 400;
+
+/// The topic settings that follow the source. Users cannot change them before the promotion.
+pub const COPIED_SETTINGS: &[&str] = &[
+    "cleanup.policy",
+    "compression.type",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.type",
+    "min.cleanable.dirty.ratio",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+    "segment.bytes",
+    "segment.ms",
+];
+
+/// A link to a source cluster. Users call it a mirror.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Link {
+    pub name: String,
+    /// Distinguishes the link from earlier links with the same name.
+    pub id: u64,
+    /// host:port, separated by commas.
+    pub bootstrap_servers: String,
+    /// A client properties file on every broker; empty if there is none.
+    pub config_path: String,
+    pub pattern: TopicPattern,
+    pub copy_acls: bool,
+    /// Bytes per second for the whole link. 0 means no limit.
+    pub rate: u64,
+    pub paused: bool,
+    pub source_cluster_id: String,
+    pub created_at_ms: i64,
+    /// A promotion of all topics is in progress.
+    pub closing: bool,
+    /// The whole link was promoted or failed over, and takes no new topics.
+    pub closed: bool,
+    /// The topics that were deleted here.
+    pub excluded: BTreeSet<Arc<str>>,
+}
+
+/// The mirror state of a topic. A promoted topic keeps its state until the link is deleted.
+#[derive(Clone, Debug, PartialEq)]
+pub struct MirroredTopic {
+    pub id: TopicId,
+    pub name: Arc<str>,
+    pub link: String,
+    /// `None` if the source has no topic ids.
+    pub source_topic_id: Option<TopicId>,
+    pub phase: Phase,
+    /// Increases with every change of the phase or of the number of partitions.
+    pub revision: u64,
+    /// When the phase began.
+    pub changed_at: Timestamp,
+    /// Why the last promotion was refused; otherwise empty.
+    pub message: String,
+    pub failed_over: bool,
+    /// Only the partitions with a report.
+    pub(crate) partitions: BTreeMap<PartitionId, Arc<MirroredPartition>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct MirroredPartition {
+    /// The latest epochs, by increasing start offset.
+    pub source_epochs: Vec<SourceEpoch>,
+    /// When the partition last held all of the source's records. Leaders report the time only occasionally.
+    pub caught_up_at: Option<Timestamp>,
+    /// The source's end offset in the latest report.
+    pub source_end: Option<Offset>,
+    /// Why copying has stopped for good.
+    pub failure: Option<String>,
+    /// The local leader epoch in which sealing began. All copied batches have lower epochs.
+    pub sealing_epoch: Option<LeaderEpoch>,
+    pub seal: Option<Seal>,
+}
+
+static UNREPORTED: MirroredPartition = MirroredPartition {
+    source_epochs: Vec::new(),
+    caught_up_at: None,
+    source_end: None,
+    failure: None,
+    sealing_epoch: None,
+    seal: None,
+};
+
+/// The state that users see: the phase, combined with pauses and failures. The ManageMirror API uses these numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    Copying = 0,
+    Promoting = 1,
+    Sealing = 2,
+    Promoted = 3,
+    Paused = 4,
+    Failed = 5,
+}
+
+/// Whether a topic can be mirrored at all. The coordinators' topics belong to their own cluster.
+pub fn is_mirrorable(topic: &str) -> bool {
+    let kafka_internal = ["__cluster_metadata", "__remote_log_metadata", "__share_group_state"];
+    !is_internal_topic(topic) && !kafka_internal.contains(&topic)
+}
+
+impl Link {
+    /// Whether the link would start to mirror a source topic with this name.
+    pub fn wants(&self, topic: &str) -> bool {
+        !self.closed && is_mirrorable(topic) && !self.excluded.contains(topic) && self.pattern.matches(topic)
+    }
+
+    /// The link has no exclusions, which are separate records.
+    pub fn from_message(message: &schema::MirrorLink) -> Link {
+        Link {
+            name: message.name.clone(),
+            id: message.id,
+            bootstrap_servers: message.bootstrap_servers.clone(),
+            config_path: message.config_path.clone(),
+            pattern: TopicPattern::stored(&message.topic_pattern),
+            copy_acls: message.copy_acls,
+            rate: message.rate,
+            paused: message.paused,
+            source_cluster_id: message.source_cluster_id.clone(),
+            created_at_ms: message.created_at_ms,
+            closing: message.closing,
+            closed: message.closed,
+            excluded: BTreeSet::new(),
+        }
+    }
+
+    pub fn to_message(&self) -> schema::MirrorLink {
+        schema::MirrorLink {
+            name: self.name.clone(),
+            id: self.id,
+            bootstrap_servers: self.bootstrap_servers.clone(),
+            config_path: self.config_path.clone(),
+            topic_pattern: self.pattern.as_str().to_owned(),
+            copy_acls: self.copy_acls,
+            rate: self.rate,
+            paused: self.paused,
+            source_cluster_id: self.source_cluster_id.clone(),
+            created_at_ms: self.created_at_ms,
+            closing: self.closing,
+            closed: self.closed,
+        }
+    }
+}
+
+impl MirroredTopic {
+    /// The state is empty before the partition's first report.
+    pub fn partition(&self, partition: PartitionId) -> &MirroredPartition {
+        self.partitions.get(&partition).map_or(&UNREPORTED, Arc::as_ref)
+    }
+
+    /// Whether sealing has not begun.
+    pub fn follows_source(&self) -> bool {
+        matches!(self.phase, Phase::Copying | Phase::Promoting)
+    }
+
+    /// The cause of the first failed partition.
+    pub fn failure(&self) -> Option<&str> {
+        self.partitions.values().find_map(|state| state.failure.as_deref())
+    }
+
+    pub(crate) fn to_message(&self) -> schema::MirrorTopic {
+        schema::MirrorTopic {
+            topic_id: id_bytes(self.id.as_bytes()),
+            link: self.link.clone(),
+            source_topic_id: id_bytes(self.source_topic_id.unwrap_or(TopicId::ZERO).as_bytes()),
+            phase: self.phase.into(),
+            revision: self.revision,
+            changed_at_ms: self.changed_at.0,
+            message: self.message.clone(),
+            failed_over: self.failed_over,
+        }
+    }
+}
+
+impl MirroredPartition {
+    pub(crate) fn from_message(message: &schema::MirrorPartition) -> MirroredPartition {
+        MirroredPartition {
+            source_epochs: message.source_epochs.clone(),
+            caught_up_at: message.caught_up_at_ms.map(Timestamp),
+            source_end: message.source_end_offset.map(Offset),
+            failure: message.failure.clone(),
+            sealing_epoch: message.sealing_epoch.map(LeaderEpoch),
+            seal: message.seal.clone(),
+        }
+    }
+
+    pub(crate) fn to_message(&self, key: TopicPartition) -> schema::MirrorPartition {
+        schema::MirrorPartition {
+            topic_id: id_bytes(key.topic.as_bytes()),
+            partition: key.partition.0,
+            source_epochs: self.source_epochs.clone(),
+            caught_up_at_ms: self.caught_up_at.map(|at| at.0),
+            source_end_offset: self.source_end.map(|end| end.0),
+            failure: self.failure.clone(),
+            sealing_epoch: self.sealing_epoch.map(|epoch| epoch.0),
+            seal: self.seal.clone(),
+        }
+    }
+}
