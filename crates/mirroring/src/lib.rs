@@ -1,3 +1,6 @@
 //! The decisions of mirroring: what to copy from another cluster, when a copy can't be trusted, and when to promote.
 //!
 //! This crate does no I/O. `klamm-mirror` and the simulation carry the decisions out.
+
+pub mod promotion;
+pub mod settings;

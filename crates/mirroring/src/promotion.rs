@@ -1,0 +1,227 @@
+//! Decides when topics can be promoted without losing a record or a committed offset.
+//!
+//! A lag of zero proves nothing while producers write. The source's end offsets must stand still for a quiet period,
+//! and must still be the same after the last copy of the group offsets. A promotion can't be undone, so one busy
+//! partition refuses all topics of the request.
+//!
+//! Nothing here is stored. A new link task starts the checks again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use klamm_metadata::Image;
+use klamm_metadata::mirror::{Link, Phase, SourceEpoch};
+use klamm_types::{LeaderEpoch, Moment, Offset, PartitionId, TopicId};
+
+/// The checks for one set of [`Candidates`].
+#[derive(Clone, Debug)]
+pub struct Promotion {
+    waits: Waits,
+    /// The first end offset that each source partition showed.
+    ends: BTreeMap<(Arc<str>, PartitionId), Offset>,
+    quiet_since: Option<Moment>,
+    blocked_since: Option<Moment>,
+    is_synced: bool,
+}
+
+/// Topics that are promoted together, with the revisions for the controller.
+pub type Candidates = Vec<(TopicId, u64)>;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Waits {
+    /// How long the source's end offsets must stand still.
+    pub quiet: Duration,
+    /// How long the checks may keep failing. Waiting for the copy to catch up has no limit.
+    pub blocked_max: Duration,
+}
+
+/// One partition on both clusters. The caller has checked the source's cluster id and topic id.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Observed {
+    pub topic: Arc<str>,
+    pub partition: PartitionId,
+    /// The local high watermark.
+    pub copied: Offset,
+    /// The source's high watermark.
+    pub source_end: Offset,
+    /// The source's last stable offset.
+    pub source_stable: Offset,
+    /// The source's OffsetForLeaderEpoch response for [`last_copied_epoch`]. `None` if there is no such epoch.
+    pub epoch_end: Option<Offset>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Observe again after a pause.
+    Wait,
+    /// Copy partition counts, settings and group offsets, then call [`Promotion::synced`] or [`Promotion::blocked`].
+    Sync,
+    Seal,
+    Refuse(String),
+}
+
+/// The link's running promotions. The topics of one request entered the phase at the same time.
+pub fn candidates(image: &Image, link: &Link) -> Vec<Candidates> {
+    let mut requests = BTreeMap::<_, Candidates>::new();
+    for topic in image.topics_of_mirror(&link.name) {
+        if topic.phase == Phase::Promoting {
+            let request = (!link.closing).then_some(topic.changed_at);
+            requests.entry(request).or_default().push((topic.id, topic.revision));
+        }
+    }
+    requests.into_values().collect()
+}
+
+/// The source epoch of the last batch below `copied`. Recorded epochs may start beyond the local log.
+pub fn last_copied_epoch(epochs: &[SourceEpoch], copied: Offset) -> Option<LeaderEpoch> {
+    let last = epochs.iter().rfind(|epoch| epoch.start_offset < copied.0)?;
+    (last.epoch >= 0).then_some(LeaderEpoch(last.epoch))
+}
+
+impl Promotion {
+    pub fn new(waits: Waits) -> Promotion {
+        Promotion {
+            waits,
+            ends: BTreeMap::new(),
+            quiet_since: None,
+            blocked_since: None,
+            is_synced: false,
+        }
+    }
+
+    /// Takes a fresh observation of all partitions.
+    pub fn observe(&mut self, now: Moment, partitions: &[Observed]) -> Step {
+        let was_synced = std::mem::take(&mut self.is_synced);
+        for seen in partitions {
+            let key = (Arc::clone(&seen.topic), seen.partition);
+            let first = *self.ends.entry(key).or_insert(seen.source_end);
+            if seen.source_end > first {
+                return Step::Refuse(format!(
+                    "Producers still write to {}-{} at the source: its end offset moved from {first} to {}. Stop them \
+                     and promote again.",
+                    seen.topic, seen.partition, seen.source_end
+                ));
+            }
+        }
+        if let Some(seen) = partitions.iter().find(|seen| self.may_have_diverged(seen)) {
+            self.quiet_since = None;
+            let cause = format!("the source's log of {}-{} was truncated", seen.topic, seen.partition);
+            return self.blocked(now, &cause);
+        }
+        if now.since(*self.quiet_since.get_or_insert(now)) < self.waits.quiet {
+            return Step::Wait;
+        }
+        if let Some(seen) = partitions.iter().find(|seen| seen.source_stable < seen.source_end) {
+            return Step::Refuse(format!(
+                "A transaction is open in {}-{} at the source, from offset {}. Promote again after it has ended or \
+                 timed out.",
+                seen.topic, seen.partition, seen.source_stable
+            ));
+        }
+        if partitions.iter().any(|seen| seen.copied < seen.source_end) {
+            self.blocked_since = None;
+            return Step::Wait;
+        }
+        if was_synced { Step::Seal } else { Step::Sync }
+    }
+
+    /// [`Step::Sync`] has succeeded. The next observation must start after this call.
+    pub fn synced(&mut self) {
+        self.is_synced = true;
+    }
+
+    /// An observation or a step has failed.
+    pub fn blocked(&mut self, now: Moment, cause: &str) -> Step {
+        self.is_synced = false;
+        if now.since(*self.blocked_since.get_or_insert(now)) < self.waits.blocked_max {
+            return Step::Wait;
+        }
+        Step::Refuse(format!(
+            "The mirror could not confirm that nothing is missing (`klamm mirror failover` skips this check): {cause}"
+        ))
+    }
+
+    /// A new source leader may briefly look like this, too. The partition's copier decides whether the copy has failed.
+    fn may_have_diverged(&self, seen: &Observed) -> bool {
+        let first = self.ends.get(&(Arc::clone(&seen.topic), seen.partition));
+        first.is_some_and(|&first| seen.source_end < first)
+            || seen.source_end < seen.copied
+            || seen.epoch_end.is_some_and(|end| end < seen.copied)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn promotion() -> Promotion {
+        Promotion::new(Waits {
+            quiet: Duration::from_micros(10),
+            blocked_max: Duration::from_micros(100),
+        })
+    }
+
+    fn seen(copied: i64, end: i64) -> [Observed; 1] {
+        [Observed {
+            topic: "orders".into(),
+            partition: PartitionId(0),
+            copied: Offset(copied),
+            source_end: Offset(end),
+            source_stable: Offset(end),
+            epoch_end: Some(Offset(end)),
+        }]
+    }
+
+    fn assert_refused(step: &Step, reason: &str) {
+        assert!(matches!(step, Step::Refuse(text) if text.contains(reason)), "{step:?}");
+    }
+
+    #[test]
+    fn sealing_needs_a_quiet_source_before_and_after_the_last_sync() {
+        let mut promotion = promotion();
+        assert_eq!(promotion.observe(Moment(0), &seen(7, 7)), Step::Wait);
+        assert_eq!(promotion.observe(Moment(9), &seen(7, 7)), Step::Wait);
+        assert_eq!(promotion.observe(Moment(10), &seen(7, 7)), Step::Sync);
+        promotion.synced();
+        assert_refused(&promotion.clone().observe(Moment(11), &seen(8, 8)), "from 7 to 8");
+        assert_eq!(promotion.clone().observe(Moment(11), &seen(7, 7)), Step::Seal);
+        // The group offsets may be outdated after an interruption.
+        assert_eq!(promotion.blocked(Moment(11), "no leader"), Step::Wait);
+        assert_eq!(promotion.observe(Moment(50), &seen(7, 7)), Step::Sync);
+        assert_refused(&promotion.blocked(Moment(111), "no coordinator"), "no coordinator");
+    }
+
+    #[test]
+    fn a_lagging_copy_may_take_any_time() {
+        let mut promotion = promotion();
+        for now in [0, 50, 5000] {
+            assert_eq!(promotion.observe(Moment(now), &seen(3, 7)), Step::Wait);
+            assert_eq!(promotion.blocked(Moment(now), "no leader"), Step::Wait);
+        }
+        assert_eq!(promotion.observe(Moment(5001), &seen(7, 7)), Step::Sync);
+    }
+
+    #[test]
+    fn an_open_transaction_or_a_truncated_source_refuses() {
+        let (mut open, mut rewritten) = (seen(7, 7), seen(7, 7));
+        open[0].source_stable = Offset(5);
+        rewritten[0].epoch_end = Some(Offset(5));
+        for (observed, reason) in [
+            (open, "from offset 5"),
+            (rewritten, "truncated"),
+            (seen(7, 6), "truncated"),
+        ] {
+            let mut promotion = promotion();
+            assert_eq!(promotion.observe(Moment(0), &observed), Step::Wait);
+            assert_refused(&promotion.observe(Moment(100), &observed), reason);
+        }
+    }
+
+    #[test]
+    fn epochs_without_copied_batches_do_not_count() {
+        let epochs = [(-1, 0), (4, 5), (6, 9)].map(|(epoch, start_offset)| SourceEpoch { epoch, start_offset });
+        let last = [0, 5, 9, 10].map(|copied| last_copied_epoch(&epochs, Offset(copied)));
+        assert_eq!(last, [None, None, Some(LeaderEpoch(4)), Some(LeaderEpoch(6))]);
+    }
+}
