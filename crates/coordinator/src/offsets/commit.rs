@@ -19,6 +19,10 @@ use crate::settings::Settings;
 use crate::topics::Topics;
 use crate::transactions::Generation;
 
+/// The leader epoch with which a mirror commits the offsets of another cluster, whose epochs mean nothing here. Clients
+/// read it as -1. The stored value distinguishes mirrored offsets from local commits.
+pub const MIRRORED_EPOCH: i32 = i32::MIN;
+
 /// The `retention_time_ms` of a client that leaves expiry to the coordinator.
 const RETENTION_BY_RULE: i64 = -1;
 /// Limit for the names in all records of one commit.
@@ -95,7 +99,10 @@ fn decide(
     {
         let validated = check_size(call).and_then(|()| validate(draft, offsets, call, &answer));
         match validated.and_then(|()| check_room(draft)) {
-            Ok(()) => records = accepted(draft, call, &answer),
+            Ok(()) => {
+                protect_local_progress(draft, offsets, call, &mut answer);
+                records = accepted(draft, call, &answer);
+            }
             Err(refused) => {
                 let partitions = answer.iter_mut().flat_map(|topic| &mut topic.partitions);
                 for (_, error) in partitions.filter(|(_, error)| reaches(*error)) {
@@ -106,6 +113,31 @@ fn decide(
     }
     draft.reply(id, Reply::CommitOffsets(answer));
     records
+}
+
+/// A mirror must not rewind consumers that have moved here. Its commits get UNKNOWN_MEMBER_ID if the group has had
+/// members, and ILLEGAL_GENERATION for each partition with a local commit.
+fn protect_local_progress(
+    draft: &mut Draft<'_>,
+    offsets: &Offsets,
+    call: &CommitOffsets,
+    answer: &mut [CommittedTopic],
+) {
+    for (topic, answered) in call.topics.iter().zip(answer) {
+        for (partition, (index, error)) in topic.partitions.iter().zip(&mut answered.partitions) {
+            if partition.leader_epoch != MIRRORED_EPOCH {
+                continue;
+            }
+            let stored = offsets.get(&call.group, &topic.name, *index);
+            if draft.group().is_some() {
+                *error = ErrorCode::UnknownMemberId;
+            } else if stored.is_some_and(|stored| stored.leader_epoch != MIRRORED_EPOCH)
+                || offsets.staged().contains(&call.group, &topic.name, *index)
+            {
+                *error = ErrorCode::IllegalGeneration;
+            }
+        }
+    }
 }
 
 /// A commit from a client that is not a member creates its group.

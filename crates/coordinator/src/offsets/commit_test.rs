@@ -231,3 +231,25 @@ fn a_full_shard_accepts_commits_only_for_its_groups() {
     served.answer(Call::DeleteGroup { group: "second".into() });
     assert_eq!(served.commit_code(commit("third")), ErrorCode::None);
 }
+
+#[test]
+fn a_mirror_never_overwrites_the_progress_of_local_consumers() {
+    let mirrored = |offset| {
+        simple(vec![CommitPartition {
+            leader_epoch: super::MIRRORED_EPOCH,
+            ..partition(0, offset)
+        }])
+    };
+    let mut served = orders(&[]);
+    assert_eq!(served.commit_code(mirrored(7)), ErrorCode::None);
+    served.reload();
+    assert_eq!(served.commit_code(mirrored(5)), ErrorCode::None);
+    assert_eq!(served.commit_code(simple(vec![partition(0, 9)])), ErrorCode::None);
+    served.reload();
+    assert_eq!(served.commit_code(mirrored(5)), ErrorCode::IllegalGeneration);
+    assert_eq!(served.offsets("g"), [("orders".to_owned(), 0, 9)]);
+    for members in [&[][..], &["a"]] {
+        let mut served = orders(&[classic("consumer", members)]);
+        assert_eq!(served.commit_code(mirrored(5)), ErrorCode::UnknownMemberId);
+    }
+}

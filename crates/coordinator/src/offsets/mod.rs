@@ -34,7 +34,7 @@ use crate::group::Change;
 use crate::record::{Committed, Record};
 use crate::topics::Topics;
 
-pub use commit::{commit, commit_in_transaction, end_transaction};
+pub use commit::{MIRRORED_EPOCH, commit, commit_in_transaction, end_transaction};
 pub use queries::{describe_group, fetch, list_groups};
 pub use removal::{delete, delete_group, expire, forget_deleted_topics};
 pub use staged::Staged;

@@ -92,10 +92,11 @@ fn unstable(partition: i32) -> FetchedPartition {
 }
 
 fn answer(partition: i32, found: Option<&Committed>) -> FetchedPartition {
+    let epoch = found.map(|committed| committed.leader_epoch);
     FetchedPartition {
         partition,
         offset: found.map_or(-1, |committed| committed.offset),
-        leader_epoch: found.map_or(-1, |committed| committed.leader_epoch),
+        leader_epoch: epoch.filter(|&epoch| epoch != super::MIRRORED_EPOCH).unwrap_or(-1),
         metadata: found.map_or_else(String::new, |committed| committed.metadata.clone()),
         error: ErrorCode::None,
     }
