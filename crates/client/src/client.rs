@@ -376,7 +376,10 @@ impl Client {
 
     /// The shared connection to the broker at this address.
     #[inline(never)]
-    fn connection_at<'a>(&'a self, address: &'a HostPort) -> BoxFuture<'a, Result<Connection, RequestError>> {
+    pub(crate) fn connection_at<'a>(
+        &'a self,
+        address: &'a HostPort,
+    ) -> BoxFuture<'a, Result<Connection, RequestError>> {
         Box::pin(async move { self.inner.pool.get(address).await.map_err(RequestError::Connect) })
     }
 

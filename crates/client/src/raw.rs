@@ -10,7 +10,7 @@ use crate::error::RequestError;
 use crate::metadata::{self, Broker, Cluster};
 use crate::net::{Connection, Reply};
 
-/// A connection that only its clones share, so a waiting fetch delays no other user of the client.
+/// A connection to one broker.
 #[derive(Clone)]
 pub struct RawConnection {
     connection: Connection,
@@ -21,7 +21,7 @@ pub struct RawConnection {
 pub struct RawReply(Reply);
 
 impl Client {
-    /// Opens a new connection with this client's security settings.
+    /// Opens a new connection with this client's security settings, so that a waiting fetch delays no other request.
     #[doc(hidden)]
     #[inline(never)]
     pub fn dial_raw<'a>(&'a self, broker: &'a Broker) -> BoxFuture<'a, Result<RawConnection, RequestError>> {
@@ -31,6 +31,15 @@ impl Client {
                 connection: connection.map_err(RequestError::Connect)?,
                 timeout: self.config().request_timeout,
             })
+        })
+    }
+
+    /// The client's shared connection to the broker.
+    #[doc(hidden)]
+    pub async fn shared_raw(&self, broker: &Broker) -> Result<RawConnection, RequestError> {
+        Ok(RawConnection {
+            connection: self.connection_at(&broker.address()).await?,
+            timeout: self.config().request_timeout,
         })
     }
 

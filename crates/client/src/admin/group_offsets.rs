@@ -23,6 +23,10 @@ fn nobody() -> Identity {
     }
 }
 
+fn unreadable(group_id: &str, code: ErrorCode) -> AdminError {
+    refused(&format!("reading the offsets of group {group_id}"), code, None)
+}
+
 impl Admin {
     /// All committed offsets of a group. Empty if the group does not exist.
     ///
@@ -70,30 +74,38 @@ impl Admin {
         self.retry(Kind::Read, || self.list_offsets_once(group_id)).await
     }
 
+    /// Reads a group's offsets once, with an error for each partition that has one. An open transaction therefore
+    /// hides only its own partitions.
+    #[doc(hidden)]
     #[inline(never)]
-    fn list_offsets_once<'a>(
-        &'a self,
-        group_id: &'a str,
-    ) -> BoxFuture<'a, Result<BTreeMap<TopicPartition, CommittedOffset>, AdminError>> {
+    pub fn try_group_offsets<'a>(&'a self, group_id: &'a str) -> BoxFuture<'a, Result<(Offsets, Codes), AdminError>> {
         Box::pin(async move {
-            let what = format!("reading the offsets of group {group_id}");
             let connection = self.coordinator(group_id).await?;
             let timeout = self.client.config().request_timeout;
             let found = committed(&connection, group_id, &nobody(), None, timeout)
                 .await
                 .map_err(failed(ApiKey::OffsetFetch))?;
-            let codes = std::iter::once(found.code).chain(found.parts.iter().map(|(_, code, _)| *code));
-            for code in codes {
+            if found.code.is_error() {
+                return Err(unreadable(group_id, found.code));
+            }
+            let (mut offsets, mut codes) = (Offsets::new(), Codes::new());
+            for (key, code, offset) in found.parts {
                 if code.is_error() {
-                    return Err(refused(&what, code, None));
+                    codes.insert(key, code);
+                } else if let Some(offset) = offset {
+                    offsets.insert(key, offset);
                 }
             }
-            let offsets = found
-                .parts
-                .into_iter()
-                .filter_map(|(key, _, offset)| Some((key, offset?)));
-            Ok(offsets.collect())
+            Ok((offsets, codes))
         })
+    }
+
+    async fn list_offsets_once(&self, group_id: &str) -> Result<Offsets, AdminError> {
+        let (offsets, codes) = self.try_group_offsets(group_id).await?;
+        match codes.into_values().next() {
+            Some(code) => Err(unreadable(group_id, code)),
+            None => Ok(offsets),
+        }
     }
 
     /// Sets offsets of a group without active members. Creates the group if it does not exist. Returns the partitions
