@@ -14,4 +14,4 @@ pub use convergence::Convergence;
 pub use rates::Rates;
 pub use roster::{Changes, Disposal, ImageSource, LeaderCounts, NamedPartition, Order, Roster, directory_name};
 pub use throttles::Throttles;
-pub use view::{replication_settings, view_of};
+pub use view::{access_of, replication_settings, view_of};

@@ -21,7 +21,7 @@ use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{BrokerEpoch, NodeId, PartitionId, TopicId, TopicPartition};
 
 use crate::rates::{Rates, ThrottleRules};
-use crate::view::{replication_settings, view_of};
+use crate::view::{access_of, replication_settings, view_of};
 
 /// A partition and the name of its directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -232,7 +232,8 @@ impl Roster {
                 self.compare(&mut pass, topic, change.partition, &change.after);
             }
         }
-        for topic in &configured {
+        let in_new_phase = delta.mirror_phases.iter().filter_map(|&id| image.topic(id));
+        for topic in configured.iter().chain(in_new_phase) {
             self.compare_topic(&mut pass, topic);
         }
         if delta.plan_changed {
@@ -358,6 +359,7 @@ impl Roster {
         };
         let view = PartitionView {
             throttles: rules.throttles(id, state),
+            access: access_of(pass.image, id),
             ..view_of(pass.image, state, configured.settings)
         };
         let entry = self.replicas.get_mut(&id);

@@ -6,7 +6,9 @@ use std::time::Duration;
 use klamm_metadata::Image;
 use klamm_metadata::config::TopicConfig;
 use klamm_metadata::image::PartitionState;
+use klamm_metadata::mirror::Phase;
 use klamm_replication::{Access, BrokerState, BrokerView, PRODUCER_ID_EXPIRATION, PartitionView, Settings};
+use klamm_types::TopicPartition;
 
 /// The replication settings of a topic with this configuration.
 pub fn replication_settings(image: &Image, topic: &TopicConfig) -> Settings {
@@ -16,6 +18,18 @@ pub fn replication_settings(image: &Image, topic: &TopicConfig) -> Settings {
         durability: topic.durability,
         lag_time_max: Duration::from_millis(u64::try_from(lag).unwrap_or(0)),
         producer_id_expiration: PRODUCER_ID_EXPIRATION,
+    }
+}
+
+/// Who may write to a partition.
+pub fn access_of(image: &Image, id: TopicPartition) -> Access {
+    let Some(topic) = image.mirrored_topic(id.topic) else {
+        return Access::Writable;
+    };
+    match (topic.phase, topic.partition(id.partition).sealing_epoch) {
+        (Phase::Promoted, _) => Access::Writable,
+        (Phase::Sealing, Some(since)) => Access::Sealing { since },
+        (Phase::Copying | Phase::Promoting | Phase::Sealing, _) => Access::Mirrored,
     }
 }
 

@@ -209,3 +209,30 @@ fn compacted_transactions_have_ended_after_a_restart() {
         assert!(matches!(repeated, Verdict::Duplicate(_)), "{repeated:?}");
     }
 }
+
+#[test]
+fn a_producer_reset_holds_after_a_restart_until_it_is_truncated() {
+    let disk = SimDisk::new();
+    let (mut log, before, _) = fill(&disk);
+    log.write_producer_snapshot(Offset(3), &before.encode()).unwrap();
+    let seal = [abort(8, 3), Batch::producer_reset(Offset(4), LeaderEpoch(1), NOW)];
+    let mut after = before.clone();
+    let aborted: Vec<_> = seal.iter().filter_map(|batch| after.replay(batch, NOW)).collect();
+    assert!(after.is_empty());
+    append(&mut log, (&seal, &aborted), NOW, |_| ()).unwrap();
+    log.flush().unwrap();
+    drop(log);
+
+    let (mut log, opened) = restart(&disk, 5);
+    assert_eq!(opened.producers, after, "from an older snapshot");
+    log.write_producer_snapshot(Offset(5), &after.encode()).unwrap();
+    drop(log);
+    let (mut log, opened) = restart(&disk, 5);
+    assert_eq!(opened.producers, after, "from a newer snapshot");
+
+    let events = cut(&mut log, NAME, Cut::To(Offset(3)), NOW, |_| Ok(())).unwrap();
+    assert!(
+        matches!(&events[..], [klamm_replication::Event::Truncated(cut)] if *cut.producers == before),
+        "{events:?}"
+    );
+}

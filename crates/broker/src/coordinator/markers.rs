@@ -15,7 +15,7 @@ use klamm_types::{ErrorCode, NodeId, PartitionId, TopicPartition};
 use tokio::sync::mpsc;
 
 use super::load::Source;
-use super::{Inner, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use super::{Inner, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, topics};
 use crate::api::{Acks, ProduceRequest, topic_partition};
 
 /// How long a leader may take to commit a marker. Afterwards it is asked for again.
@@ -88,7 +88,7 @@ fn sort(image: &Image, source: &Source, partitions: &Partitions) -> (BTreeMap<No
     };
     let (mut by_leader, mut at_once) = (BTreeMap::<NodeId, Vec<Named>>::new(), Vec::new());
     for (name, numbers) in partitions {
-        let topic = image.topic_by_name(name);
+        let topic = topics::for_transactions(image, name);
         for &number in numbers {
             let found = topic.and_then(|topic| Some((topic.id, topic.partition(PartitionId(number))?)));
             match found.map(|(id, state)| (id, state.leader)) {

@@ -299,3 +299,18 @@ async fn a_transaction_outlives_the_leader_of_its_partition() {
     assert_eq!(bench.committed(0, State::CompleteCommit).await, ["one", "two"]);
     bench.stop().await;
 }
+
+/// The mirror's leader would refuse the marker until the promotion.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_ends_although_a_mirror_has_replaced_its_topic() {
+    let (bench, producer) = Bench::with_open_transaction().await;
+    let replace = |meta: &mut Meta| {
+        meta.remove_topic(ORDERS);
+        meta.create_topic(9, "orders", &[1, 0], &[]);
+        meta.start_mirroring(partition(9, 0));
+    };
+    bench.change(replace).await;
+    bench.end(producer, Outcome::Abort, 5).await;
+    bench.ended(State::CompleteAbort).await;
+    bench.stop().await;
+}

@@ -13,7 +13,7 @@ use klamm_types::{ErrorCode, PartitionId, TopicPartition};
 use tokio::time::Instant;
 
 use super::shards::leader_of;
-use super::{Inner, TRANSACTIONS_TOPIC};
+use super::{Inner, TRANSACTIONS_TOPIC, topics};
 use crate::partitions::Unverified;
 
 /// How long a coordinator is looked for. The partitions wait a little longer.
@@ -130,7 +130,7 @@ pub(super) async fn ask_here(inner: &Inner, question: &Question) -> Result<(), E
     // A transaction gets only partitions that its coordinator knows. So a partition that is missing later was deleted.
     let image = inner.published.image();
     if !question.partitions.iter().all(|(topic, numbers)| {
-        let topic = image.topic_by_name(topic);
+        let topic = topics::for_transactions(&image, topic);
         topic.is_some_and(|topic| {
             numbers
                 .iter()

@@ -172,6 +172,11 @@ fn refused(client: &Client, version: i16, asked: &AddPartitionsToTxnTransaction<
                 .topic_by_name(topic.name)
                 .ok_or(ErrorCode::UnknownTopicOrPartition),
         };
+        // A topic that is being sealed may be added: the client may have learned of the promotion before this broker.
+        let found = found.and_then(|found| match image.mirrored_topic(found.id) {
+            Some(mirrored) if mirrored.follows_source() => Err(ErrorCode::PolicyViolation),
+            _ => Ok(found),
+        });
         for &number in &topic.partitions {
             let refusal = found.and_then(|found| topics::partition(found, number)).err();
             any_refused |= refusal.is_some();

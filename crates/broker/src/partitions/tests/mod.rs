@@ -7,6 +7,7 @@ mod fetches;
 mod full;
 pub(crate) mod harness;
 mod marks;
+mod mirroring;
 mod moves;
 mod orders;
 mod overload;

@@ -164,6 +164,9 @@ fn complete_produce(ctx: &Context, hosted: &mut Hosted, request: RequestId, resu
                 told.message =
                     Some("the disk is full; retry until the partition has another leader or space is free".to_owned());
             }
+            if error.code == ErrorCode::PolicyViolation {
+                told.message = ctx.shared.hosting.image.load().mirror_write_refusal(hosted.id.topic);
+            }
             Err(ProduceError {
                 error: told,
                 base_offset: error.base_offset,

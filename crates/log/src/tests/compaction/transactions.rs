@@ -218,3 +218,15 @@ fn the_last_batch_of_a_transaction_stays_without_records() {
     assert!(!header.attributes.is_transactional());
     assert_eq!(markers(&log), [1]);
 }
+
+#[test]
+fn a_producer_reset_is_never_removed() {
+    let mut log = open_compacted(&SimDisk::new());
+    let resets = [0, 1].map(|offset| Batch::producer_reset(Offset(offset), LeaderEpoch(1), NOW));
+    log.append(&resets, NOW).unwrap();
+    for week in 0..3 {
+        fill(&mut log);
+        compact_at(&mut log, 1000 + week * 7 * 24 * 3600 * 1000);
+    }
+    assert_eq!(read_all(&log, 0, 700)[..2], resets);
+}

@@ -6,6 +6,7 @@ mod disk;
 mod follower;
 mod isr;
 mod leader;
+mod mirroring;
 mod nearest;
 mod overload;
 mod random;
