@@ -2,5 +2,7 @@
 //!
 //! This crate does no I/O. `klamm-mirror` and the simulation carry the decisions out.
 
+pub mod copier;
+pub mod pacer;
 pub mod promotion;
 pub mod settings;
