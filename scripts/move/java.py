@@ -1,0 +1,67 @@
+"""Runs Kafka's Java programs: the clients in Driver.java, and MirrorMaker 2."""
+
+import contextlib
+import select
+import subprocess
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from bench.clusters import KAFKA_HOME, PEER
+
+from move.clusters import QUICK_JVM, TIMEOUT_SECONDS, Cluster
+
+# These settings shorten MirrorMaker's start: it does not scan the jars, and runs no worker for the reverse direction.
+MIRROR_MAKER_START = """
+emit.heartbeats.enabled=false
+plugin.discovery=service_load
+offset.storage.partitions=1
+status.storage.partitions=1
+"""
+
+
+@dataclass
+class Driver:
+    process: subprocess.Popen[str]
+
+    def ask(self, command: str, cluster: Cluster, *arguments: object) -> str:
+        """Returns the command's result, or the exception that it threw."""
+        assert self.process.stdout
+        print(command, cluster.bootstrap, *arguments, file=self.process.stdin, flush=True)
+        assert select.select([self.process.stdout], [], [], 2 * TIMEOUT_SECONDS)[0], f"Java's {command} is stuck"
+        return str(self.process.stdout.readline()).strip()
+
+    def do(self, command: str, cluster: Cluster, *arguments: object) -> None:
+        answer = self.ask(command, cluster, *arguments)
+        assert answer == "done", f"Java's {command} failed: {answer}"
+
+
+@contextlib.contextmanager
+def start_driver(folder: Path) -> Iterator[Driver]:
+    command = _java(QUICK_JVM, "-XX:+UseSerialGC", str(Path(__file__).with_name("Driver.java")))
+    with (
+        (folder / "java.log").open("w") as log,
+        subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True) as process,
+    ):
+        try:
+            yield Driver(process)
+        finally:
+            process.kill()
+
+
+@contextlib.contextmanager
+def start_mirror_maker(folder: Path, properties: str, *jvm_options: str) -> Iterator[subprocess.Popen[bytes]]:
+    file = folder / "mirror-maker.properties"
+    file.write_text(MIRROR_MAKER_START + properties)
+    command = _java(*jvm_options, "org.apache.kafka.connect.mirror.MirrorMaker", str(file))
+    with file.with_suffix(".log").open("w") as log, subprocess.Popen(command, stdout=log, stderr=log) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def _java(*arguments: str) -> list[str]:
+    subprocess.run([PEER, "setup"], check=True)
+    logging = f"-Dlog4j.configurationFile={KAFKA_HOME}/log4j2.properties"
+    return ["java", logging, "-cp", f"{KAFKA_HOME}/lib/*", *arguments]
