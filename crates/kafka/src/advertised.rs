@@ -65,6 +65,7 @@ pub const ADVERTISED: &[ApiKey] = &[
     ApiKey::AddRaftVoter,
     ApiKey::RemoveRaftVoter,
     ApiKey::ManagePlan,
+    ApiKey::ManageMirror,
 ];
 
 /// One row of the table of versions.
@@ -128,7 +129,9 @@ fn range(versions: VersionRange) -> String {
 fn remark(key: ApiKey) -> Option<&'static str> {
     match key {
         ApiKey::Produce => Some("as in Kafka (old librdkafka switches compression off otherwise)"),
-        ApiKey::ManagePlan => Some("specific to Klamm, and listed only for clients with the software name `klamm`"),
+        ApiKey::ManagePlan | ApiKey::ManageMirror => {
+            Some("specific to Klamm, and listed only for clients with the software name `klamm`")
+        }
         _ => None,
     }
 }
@@ -211,6 +214,7 @@ mod tests {
             (80, 0, 1, 0),
             (81, 0, 0, 0),
             (20000, 0, 0, 0),
+            (20001, 0, 0, 0),
         ];
         assert_eq!(rows, expected);
     }

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use klamm_broker::backend::{Backend, Groups, LocalNode, Metadata, Producers, Quorum, Records, Transactions};
+use klamm_broker::backend::{Backend, Groups, LocalNode, Metadata, Mirrors, Producers, Quorum, Records, Transactions};
 use klamm_broker::connection_limit::ConnectionLimit;
 use klamm_metadata::Image;
 use klamm_metadata::config::BrokerOverrides;
@@ -183,6 +183,10 @@ impl Client {
 
     pub fn transactions(&self) -> &dyn Transactions {
         self.shared.backend.as_ref()
+    }
+
+    pub fn mirrors(&self) -> Option<Arc<dyn Mirrors>> {
+        self.shared.backend.mirrors().get()
     }
 
     pub fn quorum(&self) -> &dyn Quorum {

@@ -120,6 +120,7 @@ async fn handle(client: &Client, request: &Request, served: Served) -> Answer {
         ApiKey::DescribeQuorum => api::quorum::describe(client, request).await,
         ApiKey::UpdateFeatures => api::features::update(client, request).await,
         ApiKey::ManagePlan => api::plans::manage(client, request).await,
+        ApiKey::ManageMirror => api::mirrors::manage(client, request).await,
         ApiKey::AddRaftVoter => api::quorum::add_voter(client, request).await,
         ApiKey::RemoveRaftVoter => api::quorum::remove_voter(client, request).await,
         key => Err(RequestError::NotServed(key)),

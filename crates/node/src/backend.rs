@@ -10,7 +10,7 @@ use klamm_broker::api::{
     ListedOffset, PartitionError, ProduceRequest,
 };
 use klamm_broker::backend::{
-    Backend, DataDirectory, Groups, LocalNode, Metadata, NodeSetting, ProduceTicket, Producers, Quorum,
+    Backend, DataDirectory, Groups, LocalNode, Metadata, MirrorSlot, NodeSetting, ProduceTicket, Producers, Quorum,
     QuorumDescription, Records, RequestError, SettingKind, StoredReplica, TransactionalOffsets, Transactions,
     VoterChange,
 };
@@ -43,6 +43,7 @@ pub(crate) struct NodeBackend {
     pub published: PublishedImage,
     pub producer_ids: ProducerIds,
     pub coordinators: Coordinators,
+    pub mirrors: MirrorSlot,
     pub tracer: Tracer,
 }
 
@@ -68,7 +69,11 @@ impl NodeBackend {
     }
 }
 
-impl Backend for NodeBackend {}
+impl Backend for NodeBackend {
+    fn mirrors(&self) -> &MirrorSlot {
+        &self.mirrors
+    }
+}
 
 impl LocalNode for NodeBackend {
     fn node_id(&self) -> NodeId {

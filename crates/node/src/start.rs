@@ -405,6 +405,7 @@ impl Starting {
         let coordinators = self.start_coordinators(&partitions, &parts, &producer_ids);
         tokio::spawn(suspects::carry(partitions.clone(), parts.client.clone()));
         let backend = NodeBackend {
+            mirrors: Default::default(),
             identity: self.identity.clone(),
             cluster_name: self.cluster_name.clone(),
             config: self.config.clone(),

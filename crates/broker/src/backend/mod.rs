@@ -7,6 +7,7 @@
 mod groups;
 mod local_node;
 mod metadata;
+mod mirrors;
 mod producers;
 mod quorum;
 mod records;
@@ -17,13 +18,18 @@ use klamm_types::ErrorCode;
 pub use groups::Groups;
 pub use local_node::{DataDirectory, LocalNode, NodeSetting, SettingKind, StoredReplica};
 pub use metadata::Metadata;
+pub use mirrors::{
+    MirrorPartitionStatus, MirrorPreview, MirrorScope, MirrorSlot, MirrorStatus, Mirrors, NotCopied, PreviewTopic,
+};
 pub use producers::Producers;
 pub use quorum::{Endpoint, Quorum, QuorumDescription, QuorumNode, QuorumReplica, VoterChange};
 pub use records::{ProduceTicket, Records};
 pub use transactions::{TransactionalOffsets, Transactions};
 
 /// Everything that a front end needs from a broker. A request handler uses only the traits for its purpose.
-pub trait Backend: LocalNode + Metadata + Records + Producers + Groups + Transactions + Quorum + 'static {}
+pub trait Backend: LocalNode + Metadata + Records + Producers + Groups + Transactions + Quorum + 'static {
+    fn mirrors(&self) -> &MirrorSlot;
+}
 
 /// Why a whole request failed, or why its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

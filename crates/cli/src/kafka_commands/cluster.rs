@@ -122,7 +122,9 @@ fn version_list(versions: &[ApiVersions]) -> String {
         min,
         max,
         used,
-    } in versions.iter().filter(|api| api.name != Some("ManagePlan"))
+    } in versions
+        .iter()
+        .filter(|api| !matches!(api.name, Some("ManagePlan" | "ManageMirror")))
     {
         let range = if min == max {
             min.to_string()

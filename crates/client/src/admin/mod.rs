@@ -36,6 +36,7 @@ mod eligible_leaders;
 mod features;
 mod group_offsets;
 mod groups;
+mod mirrors;
 mod offsets;
 mod plans;
 mod quotas;
@@ -63,6 +64,9 @@ pub use configs::{AlterConfig, ConfigEntry, ConfigResource, ConfigSource, Config
 pub use eligible_leaders::EligibleLeaders;
 pub use features::{FeatureDescription, FeatureUpdate, LevelChange};
 pub use groups::{GroupDescription, GroupListing, GroupMember, GroupState, GroupType};
+pub use mirrors::{
+    Mirror, MirrorPartition, MirrorPreview, MirrorPreviewTopic, MirrorState, MirrorTopic, NewMirror, NotCopied,
+};
 pub use offsets::{EpochEnd, ListedOffset, OffsetSpec};
 pub use plans::{BrokerLoad, Plan, PlanBroker, PlanDecision, PlanGoal, PlanMove, PlanRate, PlanState};
 pub use quotas::{QuotaDescription, QuotaEntity, QuotaName};

@@ -38,9 +38,9 @@ pub(crate) fn answer(client: &Client, request: &Request, served: Served) -> Answ
     }
     let image = client.image();
     let mut response = response(&image, request.version);
-    // Other clients have no use for Klamm's own API, and might reject a key that Kafka does not have.
+    // Other clients have no use for Klamm's own APIs, and might reject a key that Kafka does not have.
     if asked.client_software_name != OWN_CLIENT {
-        response.api_keys.retain(|api| api.api_key != ApiKey::ManagePlan.code());
+        response.api_keys.retain(|api| api.api_key < ApiKey::ManagePlan.code());
     }
     request.answer(&response)
 }

@@ -62,6 +62,7 @@ decided! {
     UnregisterBroker: UnregisterBrokerRequest, UnregisterBrokerReply;
     OperatorElect: OperatorElectRequest, OperatorElectReply;
     ManagePlan: ManagePlanRequest, ManagePlanReply;
+    AlterMirror: AlterMirrorRequest, AlterMirrorReply;
     UpdateFeatures: UpdateFeaturesRequest, UpdateFeaturesReply;
     AlterUserScramCredentials: AlterUserScramCredentialsRequest, AlterUserScramCredentialsReply;
     AlterClientQuotas: AlterClientQuotasRequest, AlterClientQuotasReply;

@@ -270,6 +270,12 @@ impl AutoCreate {
     /// Starts creating the topics that are not in creation yet. The names must be valid and unused.
     pub fn begin(&self, client: &Client, names: &[&str]) {
         let mut begun = Vec::new();
+        let image = client.image();
+        // A local topic would take the name from the mirror, and accept writes that belong at the source.
+        let names: Vec<_> = names
+            .iter()
+            .filter(|name| image.mirror_claiming(name).is_none())
+            .collect();
         {
             let mut under_way = self.under_way.lock();
             for &name in names {

@@ -19,6 +19,7 @@ pub(crate) mod group_offsets;
 pub(crate) mod groups;
 mod limits;
 pub(crate) mod metadata;
+pub(crate) mod mirrors;
 pub(crate) mod offsets;
 pub(crate) mod plans;
 pub(crate) mod produce;

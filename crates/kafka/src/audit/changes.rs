@@ -1,5 +1,6 @@
 //! What a request has changed, from the request and its response. No I/O.
 
+mod mirrors;
 mod plans;
 mod quotas;
 mod replicas;
@@ -74,6 +75,7 @@ pub(super) fn reader(key: ApiKey) -> Option<fn(&Exchange) -> Changes> {
         ApiKey::CreateAcls => create_rules,
         ApiKey::DeleteAcls => delete_rules,
         ApiKey::UpdateFeatures => change_features,
+        ApiKey::ManageMirror => mirrors::manage_mirror,
         ApiKey::ManagePlan => plans::manage_plan,
         ApiKey::AddRaftVoter => add_voter,
         ApiKey::RemoveRaftVoter => remove_voter,

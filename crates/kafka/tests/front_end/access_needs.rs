@@ -290,6 +290,10 @@ fn of_the_cluster() -> Vec<Case> {
         RemoveRaftVoterRequest { voter_id: 1 } 0 needs Alter Cluster;
         ManagePlanRequest { action: 1 } 0 needs Describe Cluster;
         ManagePlanRequest { action: 2 } 0 needs Alter Cluster;
+        ManageMirrorRequest { action: 2 } 0 needs Describe Cluster;
+        ManageMirrorRequest { action: 4 } 0 needs Alter Cluster;
+        ManageMirrorRequest { action: 5 } 0 needs Alter Cluster;
+        ManageMirrorRequest { action: 11 } 0 needs Alter Cluster;
         DescribeQuorumRequest { topics: vec![] } 2 needs Describe Cluster;
         DescribeLogDirsRequest { topics: None } 4 needs Describe Cluster;
         ListConfigResourcesRequest { resource_types: vec![] } 1 needs DescribeConfigs Cluster;

@@ -36,7 +36,12 @@ fn finalized(name: &'static str, level: i16) -> FinalizedFeatureKey<'static> {
 async fn every_version_lists_what_is_served() {
     let front = Front::start(Fake::new(World::three())).await;
     let api_keys: Vec<_> = advertised::table()
-        .filter(|row| row.key != klamm_wire::ApiKey::ManagePlan)
+        .filter(|row| {
+            !matches!(
+                row.key,
+                klamm_wire::ApiKey::ManagePlan | klamm_wire::ApiKey::ManageMirror
+            )
+        })
         .map(|row| ApiVersion {
             api_key: row.key.code(),
             min_version: row.listed.min,

@@ -1,0 +1,94 @@
+//! The questions about mirrors that the metadata cannot answer. They need a Kafka client, which the broker does not
+//! have, so `klamm-mirror` implements the trait and registers itself when it starts.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock, Weak};
+
+use futures_util::future::BoxFuture;
+use klamm_metadata::mirror::Link;
+use klamm_types::{Offset, TopicPartition};
+
+use super::RequestError;
+
+/// The caller checks access, and drops a future when its request times out.
+pub trait Mirrors: Send + Sync {
+    /// Checks that the brokers can use the config file of a link that does not exist yet.
+    fn check_config<'a>(&'a self, link: &'a Link, scope: MirrorScope) -> BoxFuture<'a, Result<(), RequestError>>;
+
+    /// Connects to the source, and returns its cluster id.
+    fn check_source<'a>(&'a self, link: &'a Link) -> BoxFuture<'a, Result<String, RequestError>>;
+
+    /// Lists what the link would copy, and what it would leave out.
+    fn dry_run<'a>(&'a self, link: &'a Link) -> BoxFuture<'a, Result<MirrorPreview, RequestError>>;
+
+    /// Omits the partitions of brokers that don't answer.
+    fn status<'a>(&'a self, link: &'a Link, scope: MirrorScope) -> BoxFuture<'a, MirrorStatus>;
+}
+
+/// The brokers that a question is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MirrorScope {
+    ThisBroker,
+    AllBrokers,
+}
+
+/// Holds the node's [`Mirrors`]. The reference is weak because the implementation holds the backend.
+#[derive(Debug, Default)]
+pub struct MirrorSlot(OnceLock<Weak<dyn Mirrors>>);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MirrorPreview {
+    pub topics: Vec<PreviewTopic>,
+    /// The groups with committed offsets for these topics.
+    pub groups: Vec<String>,
+    pub acls: u64,
+    pub not_copied: Vec<NotCopied>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PreviewTopic {
+    pub name: String,
+    pub partitions: i32,
+    /// The size of one replica, if the source reports it.
+    pub bytes: Option<u64>,
+}
+
+/// An item at the source that the link leaves out.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NotCopied {
+    /// A noun, such as "topic" or "setting".
+    pub kind: String,
+    pub name: String,
+    pub reason: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MirrorStatus {
+    /// Why the link's task cannot do its work.
+    pub error: Option<String>,
+    pub not_copied: Vec<NotCopied>,
+    pub partitions: BTreeMap<TopicPartition, MirrorPartitionStatus>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MirrorPartitionStatus {
+    /// The local high watermark.
+    pub end: Option<Offset>,
+    pub source_end: Option<Offset>,
+    pub bytes_per_second: u64,
+    pub offsets_per_second: u64,
+    /// A temporary cause that holds up copying.
+    pub obstacle: Option<String>,
+}
+
+impl MirrorSlot {
+    /// Only the first call has an effect. The caller must keep `mirrors` alive.
+    pub fn fill(&self, mirrors: &Arc<dyn Mirrors>) {
+        self.0.get_or_init(|| Arc::downgrade(mirrors));
+    }
+
+    /// `None` while the node starts or stops.
+    pub fn get(&self) -> Option<Arc<dyn Mirrors>> {
+        self.0.get()?.upgrade()
+    }
+}

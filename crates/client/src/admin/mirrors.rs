@@ -1,0 +1,246 @@
+//! Mirrors, which copy topics from another cluster at the same offsets. The brokers run them. Only Klamm has this API.
+
+mod description;
+
+use klamm_types::NodeId;
+use klamm_wire::{ApiKey, ManageMirrorRequest, ManageMirrorResponse};
+
+use super::{Admin, AdminError, Kind, accept, decode, required};
+use crate::net::Reply;
+
+pub use description::{
+    Mirror, MirrorPartition, MirrorPreview, MirrorPreviewTopic, MirrorState, MirrorTopic, NotCopied,
+};
+
+/// A mirror to create.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NewMirror {
+    pub name: String,
+    /// The source's brokers as host:port, separated by commas.
+    pub bootstrap_servers: String,
+    /// A client properties file for the source. The file must exist on every broker of this cluster.
+    pub config_path: Option<String>,
+    /// A regular expression for whole topic names. `None` means all topics.
+    pub topic_pattern: Option<String>,
+    pub copy_acls: bool,
+    /// A limit in bytes per second.
+    pub rate: Option<u64>,
+}
+
+#[derive(Clone, Copy)]
+enum Action {
+    List = 0,
+    Describe = 1,
+    Status = 2,
+    BrokerStatus = 3,
+    CheckConfig = 4,
+    DryRun = 5,
+    Create = 6,
+    Alter = 7,
+    Pause = 8,
+    Resume = 9,
+    Promote = 10,
+    Failover = 11,
+    Recopy = 12,
+    Delete = 13,
+}
+
+impl NewMirror {
+    /// A mirror of all topics, without a login, access rules or a rate limit.
+    pub fn new(name: impl Into<String>, bootstrap_servers: impl Into<String>) -> NewMirror {
+        NewMirror {
+            name: name.into(),
+            bootstrap_servers: bootstrap_servers.into(),
+            config_path: None,
+            topic_pattern: None,
+            copy_acls: false,
+            rate: None,
+        }
+    }
+}
+
+impl Admin {
+    /// Creates a mirror. Its topics appear shortly afterwards.
+    ///
+    /// # Errors
+    /// The name is taken (`DUPLICATE_RESOURCE`), a broker can't use the config file, or the source can't be reached.
+    pub async fn create_mirror(&self, mirror: &NewMirror) -> Result<Mirror, AdminError> {
+        let request = self.new_mirror_request(Action::Create, mirror);
+        one_mirror("creating the mirror", &self.call_any(Kind::Change, &request).await?)
+    }
+
+    /// Lists what a mirror would copy and what it would leave out, without creating it.
+    ///
+    /// # Errors
+    /// The same as for [`Admin::create_mirror`].
+    pub async fn preview_mirror(&self, mirror: &NewMirror) -> Result<MirrorPreview, AdminError> {
+        let request = self.new_mirror_request(Action::DryRun, mirror);
+        let reply = self.call_any(Kind::Read, &request).await?;
+        Ok(MirrorPreview::from_wire(&accepted("previewing the mirror", &reply)?))
+    }
+
+    /// All mirrors with the states of their topics, but without partitions.
+    ///
+    /// # Errors
+    /// The cluster can't be reached.
+    pub async fn list_mirrors(&self) -> Result<Vec<Mirror>, AdminError> {
+        let request = self.mirror_request(Action::List, "", None);
+        let reply = self.call_any(Kind::Read, &request).await?;
+        let mirrors = accepted("listing the mirrors", &reply)?.mirrors;
+        Ok(mirrors.iter().map(|mirror| Mirror::from_wire(mirror, &[])).collect())
+    }
+
+    /// A mirror as one broker's metadata describes it, without lags and rates.
+    ///
+    /// # Errors
+    /// There is no such mirror (`RESOURCE_NOT_FOUND`).
+    pub async fn describe_mirror(&self, name: &str) -> Result<Mirror, AdminError> {
+        let request = self.mirror_request(Action::Describe, name, None);
+        one_mirror("describing the mirror", &self.call_any(Kind::Read, &request).await?)
+    }
+
+    /// A mirror with the current lags and rates from all brokers.
+    ///
+    /// # Errors
+    /// There is no such mirror (`RESOURCE_NOT_FOUND`).
+    pub async fn mirror_status(&self, name: &str) -> Result<Mirror, AdminError> {
+        let request = self.mirror_request(Action::Status, name, None);
+        one_mirror(
+            "reading the mirror's status",
+            &self.call_any(Kind::Read, &request).await?,
+        )
+    }
+
+    /// Sets or removes the limit in bytes per second.
+    ///
+    /// # Errors
+    /// There is no such mirror (`RESOURCE_NOT_FOUND`).
+    pub async fn set_mirror_rate(&self, name: &str, rate: Option<u64>) -> Result<Mirror, AdminError> {
+        let mut request = self.mirror_request(Action::Alter, name, None);
+        request.rate = rate_to_wire(rate);
+        one_mirror(
+            "changing the mirror's rate",
+            &self.call_any(Kind::Change, &request).await?,
+        )
+    }
+
+    /// Changes the pattern for new topics. Topics that are already mirrored continue to be copied.
+    ///
+    /// # Errors
+    /// The pattern is invalid, or the whole mirror was promoted.
+    pub async fn set_mirror_topics(&self, name: &str, pattern: &str) -> Result<Mirror, AdminError> {
+        let request = self.mirror_request(Action::Alter, name, Some(pattern));
+        one_mirror(
+            "changing the mirror's pattern",
+            &self.call_any(Kind::Change, &request).await?,
+        )
+    }
+
+    /// Pauses copying, and cancels promotions that have not reached sealing.
+    ///
+    /// # Errors
+    /// There is no such mirror (`RESOURCE_NOT_FOUND`).
+    pub async fn pause_mirror(&self, name: &str) -> Result<Mirror, AdminError> {
+        let request = self.mirror_request(Action::Pause, name, None);
+        one_mirror("pausing the mirror", &self.call_any(Kind::Change, &request).await?)
+    }
+
+    /// Resumes a paused mirror.
+    ///
+    /// # Errors
+    /// There is no such mirror (`RESOURCE_NOT_FOUND`).
+    pub async fn resume_mirror(&self, name: &str) -> Result<Mirror, AdminError> {
+        let request = self.mirror_request(Action::Resume, name, None);
+        one_mirror("resuming the mirror", &self.call_any(Kind::Change, &request).await?)
+    }
+
+    /// Starts to promote the topics that match a pattern, or the whole mirror. Poll [`Admin::describe_mirror`] for the
+    /// outcome: each topic becomes [`MirrorState::Promoted`], or returns to copying with a [`MirrorTopic::message`].
+    ///
+    /// # Errors
+    /// No topic matches (`RESOURCE_NOT_FOUND`), or a topic is paused or has failed (`POLICY_VIOLATION`).
+    pub async fn promote_mirror(&self, name: &str, topics: Option<&str>) -> Result<Mirror, AdminError> {
+        let request = self.mirror_request(Action::Promote, name, topics);
+        one_mirror("promoting the mirror", &self.call_any(Kind::Change, &request).await?)
+    }
+
+    /// Like [`Admin::promote_mirror`], but without the source. Records that have not been copied yet stay behind.
+    ///
+    /// # Errors
+    /// No topic matches (`RESOURCE_NOT_FOUND`).
+    pub async fn fail_over_mirror(&self, name: &str, topics: Option<&str>) -> Result<Mirror, AdminError> {
+        let request = self.mirror_request(Action::Failover, name, topics);
+        one_mirror("failing over the mirror", &self.call_any(Kind::Change, &request).await?)
+    }
+
+    /// Copies a failed or deleted topic again from the start. A failed topic's local records are deleted at once.
+    ///
+    /// # Errors
+    /// The topic has neither failed nor been deleted (`POLICY_VIOLATION`).
+    pub async fn recopy_mirror_topic(&self, name: &str, topic: &str) -> Result<Mirror, AdminError> {
+        let request = self.mirror_request(Action::Recopy, name, Some(topic));
+        one_mirror("copying the topic again", &self.call_any(Kind::Change, &request).await?)
+    }
+
+    /// Deletes a mirror. Its promoted topics remain.
+    ///
+    /// # Errors
+    /// The mirror has topics that are not promoted (`POLICY_VIOLATION`).
+    pub async fn delete_mirror(&self, name: &str) -> Result<(), AdminError> {
+        let request = self.mirror_request(Action::Delete, name, None);
+        accepted("deleting the mirror", &self.call_any(Kind::Change, &request).await?).map(drop)
+    }
+
+    /// One broker's part of the status. A single attempt.
+    #[doc(hidden)]
+    pub async fn mirror_status_on(&self, broker: NodeId, name: &str) -> Result<Mirror, AdminError> {
+        let request = self.mirror_request(Action::BrokerStatus, name, None);
+        one_mirror("reading the mirror's status", &self.call_node(broker, &request).await?)
+    }
+
+    /// Checks that one broker can use the config file. A single attempt.
+    #[doc(hidden)]
+    pub async fn check_mirror_config_on(&self, broker: NodeId, mirror: &NewMirror) -> Result<(), AdminError> {
+        let request = self.new_mirror_request(Action::CheckConfig, mirror);
+        accepted("checking the config file", &self.call_node(broker, &request).await?).map(drop)
+    }
+
+    fn mirror_request<'a>(&self, action: Action, name: &'a str, topics: Option<&'a str>) -> ManageMirrorRequest<'a> {
+        ManageMirrorRequest {
+            action: action as i8,
+            // The broker's explanation of a timeout must arrive before the client gives up.
+            timeout_ms: self.timeout_ms() - self.timeout_ms() / 10,
+            name,
+            topics,
+            ..ManageMirrorRequest::default()
+        }
+    }
+
+    fn new_mirror_request<'a>(&self, action: Action, mirror: &'a NewMirror) -> ManageMirrorRequest<'a> {
+        ManageMirrorRequest {
+            bootstrap_servers: &mirror.bootstrap_servers,
+            config_path: mirror.config_path.as_deref().unwrap_or_default(),
+            copy_acls: mirror.copy_acls,
+            rate: rate_to_wire(mirror.rate),
+            ..self.mirror_request(action, &mirror.name, mirror.topic_pattern.as_deref())
+        }
+    }
+}
+
+/// A limit of zero must not turn into "no limit".
+fn rate_to_wire(rate: Option<u64>) -> i64 {
+    rate.map_or(0, |rate| i64::try_from(rate.max(1)).unwrap_or(i64::MAX))
+}
+
+fn accepted<'a>(what: &str, reply: &'a Reply) -> Result<ManageMirrorResponse<'a>, AdminError> {
+    let response = decode::<ManageMirrorRequest<'_>>(reply)?;
+    accept(what, response.error_code, response.error_message)?;
+    Ok(response)
+}
+
+fn one_mirror(what: &str, reply: &Reply) -> Result<Mirror, AdminError> {
+    let response = accepted(what, reply)?;
+    let mirror = required(response.mirrors.first(), ApiKey::ManageMirror, "the mirror")?;
+    Ok(Mirror::from_wire(mirror, &response.not_copied))
+}

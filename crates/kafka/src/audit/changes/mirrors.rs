@@ -1,0 +1,35 @@
+//! The changes that ManageMirror has made, and the requests that made a broker read a file or contact a source.
+
+use klamm_wire::ManageMirrorRequest;
+
+use super::{Change, Changes, Exchange, cluster, short};
+use crate::api::mirrors::Action;
+
+pub(super) fn manage_mirror(exchange: &Exchange) -> Changes {
+    let asked: ManageMirrorRequest<'_> = exchange.asked()?;
+    let action = match Action::from_wire(asked.action) {
+        Some(Action::CheckConfig) => "check mirror config",
+        Some(Action::DryRun) => "preview mirror",
+        Some(Action::Create) => "create mirror",
+        Some(Action::Alter) => "change mirror",
+        Some(Action::Pause) => "pause mirror",
+        Some(Action::Resume) => "resume mirror",
+        Some(Action::Promote) => "promote mirror",
+        Some(Action::Failover) => "fail over mirror",
+        Some(Action::Recopy) => "recopy mirrored topic",
+        Some(Action::Delete) => "delete mirror",
+        Some(Action::List | Action::Describe | Action::Status | Action::BrokerStatus) | None => return Ok(Vec::new()),
+    };
+    let given = |label, text: &str| (!text.is_empty()).then(|| format!("{label} {}", short(text)));
+    let details = [
+        given("mirror", asked.name),
+        given("from", asked.bootstrap_servers),
+        given("config", asked.config_path),
+        given("topics", asked.topics.unwrap_or_default()),
+        asked.copy_acls.then(|| "with access rules".to_owned()),
+        (asked.rate >= 0).then(|| format!("rate {}", asked.rate)),
+    ];
+    let answered = exchange.answered::<ManageMirrorRequest<'_>>()?;
+    let change = Change::new(action, cluster()).with(details.into_iter().flatten());
+    Ok(change.after(answered.error_code).into_iter().collect())
+}
