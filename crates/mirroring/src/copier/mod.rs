@@ -161,6 +161,11 @@ impl Copier {
         self.pending() >= PENDING_MAX
     }
 
+    /// Whether a query is ready and the source is known to have more records.
+    pub fn can_fetch_records(&self) -> bool {
+        self.source_end > self.end && self.query().is_some()
+    }
+
     pub fn wants_position(&self) -> bool {
         self.end.is_none_or(|end| self.committed < end)
     }
