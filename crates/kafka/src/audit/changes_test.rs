@@ -177,6 +177,22 @@ fn a_plan_is_audited_but_its_preview_is_not() {
 }
 
 #[test]
+fn a_failover_is_audited_but_a_status_is_not() {
+    let request = |action| klamm_wire::ManageMirrorRequest {
+        action,
+        name: "old",
+        topics: Some("a.*"),
+        ..Default::default()
+    };
+    let answered = klamm_wire::ManageMirrorResponse::default();
+    assert!(changes(0, &request(2), &answered).is_empty());
+    assert_eq!(
+        changes(0, &request(11), &answered),
+        [format!("fail over mirror {} (mirror old, topics a.*): done", cluster())]
+    );
+}
+
+#[test]
 fn a_reassignment_that_timed_out_is_audited() {
     use klamm_wire::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
     let partitions = [(0, Some(vec![2, 3])), (1, None)].map(|(partition_index, replicas)| ReassignablePartition {

@@ -12,7 +12,7 @@ use klamm_broker::api::{
     Produced,
 };
 use klamm_broker::backend::{
-    Backend, DataDirectory, Groups, LocalNode, Metadata, NodeSetting, ProduceTicket, Producers, Quorum,
+    Backend, DataDirectory, Groups, LocalNode, Metadata, MirrorSlot, NodeSetting, ProduceTicket, Producers, Quorum,
     QuorumDescription, Records, RequestError, SettingKind, TransactionalOffsets, Transactions, VoterChange,
 };
 use klamm_coordinator::call::ListGroups;
@@ -104,6 +104,7 @@ pub struct Fake {
     pub state: Mutex<State>,
     /// Notified of every change.
     pub changed: Notify,
+    pub mirrors: MirrorSlot,
 }
 
 pub const CLUSTER: u128 = 0x1234;
@@ -116,6 +117,7 @@ impl Fake {
                 ..State::default()
             }),
             changed: Notify::new(),
+            mirrors: MirrorSlot::default(),
         })
     }
 
@@ -210,7 +212,11 @@ fn end_of(batches: &[Bytes]) -> Offset {
 /// The backend for tests, which can still access the fake itself.
 pub struct FakeBackend(pub Arc<Fake>);
 
-impl Backend for FakeBackend {}
+impl Backend for FakeBackend {
+    fn mirrors(&self) -> &MirrorSlot {
+        &self.0.mirrors
+    }
+}
 
 impl LocalNode for FakeBackend {
     fn node_id(&self) -> NodeId {

@@ -25,6 +25,7 @@ mod groups;
 mod inside;
 mod limits;
 mod metadata;
+mod mirrors;
 mod offsets;
 mod produce;
 mod quorum;

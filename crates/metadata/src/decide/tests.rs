@@ -5,6 +5,7 @@
 mod access;
 mod configs;
 mod create_topics;
+mod mirrors;
 mod moves;
 mod quotas;
 mod registration;

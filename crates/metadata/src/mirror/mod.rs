@@ -89,6 +89,7 @@ pub struct MirroredTopic {
     pub phase: Phase,
     /// Increases with every change of the phase or of the number of partitions.
     pub revision: u64,
+    pub created_at: Timestamp,
     /// When the phase began.
     pub changed_at: Timestamp,
     /// Why the last promotion was refused; otherwise empty.
@@ -205,6 +206,7 @@ impl MirroredTopic {
             source_topic_id: id_bytes(self.source_topic_id.unwrap_or(TopicId::ZERO).as_bytes()),
             phase: self.phase.into(),
             revision: self.revision,
+            created_at_ms: self.created_at.0,
             changed_at_ms: self.changed_at.0,
             message: self.message.clone(),
             failed_over: self.failed_over,

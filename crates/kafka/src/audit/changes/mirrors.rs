@@ -1,4 +1,4 @@
-//! The changes that ManageMirror has made, and the requests that made a broker read a file or contact a source.
+//! The changes that ManageMirror has made, and its successful dry runs and config checks.
 
 use klamm_wire::ManageMirrorRequest;
 

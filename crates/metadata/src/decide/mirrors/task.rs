@@ -98,6 +98,7 @@ fn create(overlay: &mut Overlay, link: &Link, asked: &NewMirrorTopic, budget: &m
         source_topic_id: id_bytes(source_id(source).unwrap_or(TopicId::ZERO).as_bytes()),
         phase: phase.into(),
         revision: 1,
+        created_at_ms: overlay.now().0,
         changed_at_ms: overlay.now().0,
         ..MirrorTopic::default()
     }));

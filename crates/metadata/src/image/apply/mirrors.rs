@@ -66,6 +66,7 @@ impl Image {
             source_topic_id: (source_id != TopicId::ZERO).then_some(source_id),
             phase,
             revision: message.revision,
+            created_at: Timestamp(message.created_at_ms),
             changed_at: Timestamp(message.changed_at_ms),
             message: message.message.clone(),
             failed_over: message.failed_over,
