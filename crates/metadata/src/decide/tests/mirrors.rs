@@ -174,7 +174,7 @@ fn a_topic_becomes_writable_only_after_every_current_leader_has_sealed() {
     );
     world.send(world.seal_report(1)).unwrap();
     assert_eq!(world.operate(DELETE), REFUSED);
-    assert!(world.refuses("grow a 3") && world.refuses("set a retention.ms=5"));
+    assert!(world.refuses("grow a to=3") && world.refuses("set a retention.ms=5"));
     assert!(!world.refuses("set a min.insync.replicas=1"));
 
     let sealing = world.image.clone();
@@ -186,7 +186,7 @@ fn a_topic_becomes_writable_only_after_every_current_leader_has_sealed() {
         world.send(repeated).unwrap();
     }
     assert!(world.image.changes_since(&promoted).is_empty());
-    assert!(!world.refuses("grow a 3") && !world.refuses("set a retention.ms=5"));
+    assert!(!world.refuses("grow a to=3") && !world.refuses("set a retention.ms=5"));
     world.operate(DELETE).unwrap();
     assert_eq!(world.image.mirror_state(world.topic_id("a")), None);
 }
