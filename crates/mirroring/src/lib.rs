@@ -2,7 +2,10 @@
 //!
 //! This crate does no I/O. `klamm-mirror` and the simulation carry the decisions out.
 
+pub mod acls;
 pub mod copier;
+pub mod omission;
 pub mod pacer;
 pub mod promotion;
 pub mod settings;
+pub mod topics;

@@ -1,0 +1,231 @@
+//! Decides which source topics a link creates or follows. A link never touches a local topic that it did not create.
+
+use std::collections::BTreeMap;
+
+use klamm_metadata::Image;
+use klamm_metadata::config::SCHEMAS_TOPIC;
+use klamm_metadata::image::Resource;
+use klamm_metadata::mirror::{Link, MirroredTopic};
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::requests::{SourceTopic, TopicSetting};
+use klamm_types::TopicId;
+
+use crate::omission::{Kind, Omission};
+
+/// A topic in the source's metadata.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    pub name: String,
+    /// Zero if the source has no topic ids.
+    pub id: TopicId,
+    pub partitions: usize,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Discovery {
+    /// The topics to create or follow. `_schemas` comes first, because the other topics' records refer to its ids.
+    pub selected: Vec<Listed>,
+    pub omitted: Vec<Omission>,
+}
+
+pub fn discover(image: &Image, link: &Link, source: Vec<Listed>) -> Discovery {
+    let mut discovery = Discovery::default();
+    for topic in source {
+        match is_selected(image, link, &topic) {
+            Ok(true) => discovery.selected.push(topic),
+            Ok(false) => {}
+            Err(reason) => discovery.omitted.push(Kind::Topic.omit(topic.name, reason)),
+        }
+    }
+    discovery.selected.sort_by_key(|topic| topic.name != SCHEMAS_TOPIC);
+    discovery
+}
+
+/// The error is a reason that the operator should see.
+fn is_selected(image: &Image, link: &Link, topic: &Listed) -> Result<bool, String> {
+    let name = topic.name.as_str();
+    let mirrored = image.mirrored_topic_by_name(name);
+    if let Some(own) = mirrored.filter(|mirrored| mirrored.link == link.name) {
+        return Ok(is_followed(own) && is_same_topic(own, topic.id));
+    }
+    if link.excluded.contains(name) {
+        return Err("the topic was deleted here; `klamm mirror recopy` copies it again".to_owned());
+    }
+    if name == SCHEMAS_TOPIC && !link.pattern.matches(name) {
+        return Err(format!(
+            "the topic pattern leaves out the schemas; add |{SCHEMAS_TOPIC} to copy them"
+        ));
+    }
+    if !link.wants(name) {
+        return Ok(false);
+    }
+    match (mirrored, image.topic_by_name(name)) {
+        (Some(other), _) => Err(format!("the topic belongs to the mirror '{}'", other.link)),
+        (None, Some(_)) if name == SCHEMAS_TOPIC => {
+            Err("this cluster has its own schemas, so the ids in copied records may name other schemas here".to_owned())
+        }
+        (None, Some(_)) => Err("a topic with this name already exists here".to_owned()),
+        (None, None) => Ok(true),
+    }
+}
+
+/// Whether the source's settings and group offsets still apply to the topic.
+pub fn is_followed(topic: &MirroredTopic) -> bool {
+    topic.follows_source() && topic.failure().is_none()
+}
+
+/// Without topic ids, a recreated topic can't be recognized here.
+pub fn is_same_topic(topic: &MirroredTopic, source_id: TopicId) -> bool {
+    source_id == TopicId::ZERO || topic.source_topic_id.is_none_or(|known| known == source_id)
+}
+
+/// The description to send to the controller. `None` if the local topic is up to date.
+pub fn change(image: &Image, source: &Listed, mut settings: BTreeMap<String, String>) -> Option<SourceTopic> {
+    let name = source.name.as_str();
+    if name == SCHEMAS_TOPIC {
+        // The controller keeps this topic compacted.
+        settings.remove("cleanup.policy");
+    }
+    if let Some((local, mirrored)) = image.topic_by_name(name).zip(image.mirrored_topic_by_name(name)) {
+        let resource = Resource::Topic(local.name.clone());
+        settings.retain(|name, value| image.config(&resource, name) != Some(value));
+        let learns_id = mirrored.source_topic_id.is_none() && source.id != TopicId::ZERO;
+        if settings.is_empty() && source.partitions <= local.partitions.len() && !learns_id {
+            return None;
+        }
+    }
+    let setting = |(name, value)| TopicSetting {
+        name,
+        value: Some(value),
+    };
+    Some(SourceTopic {
+        topic_id: id_bytes(source.id.as_bytes()),
+        partitions: i32::try_from(source.partitions).unwrap_or(i32::MAX),
+        configs: settings.into_iter().map(setting).collect(),
+    })
+}
+
+/// Why the schema registry must not write. An id that it assigned could name another schema at the source.
+pub fn registry_write_refusal(image: &Image) -> Option<String> {
+    match image.topic_by_name(SCHEMAS_TOPIC) {
+        Some(topic) => image.mirror_write_refusal(topic.id),
+        None => image.mirror_claiming(SCHEMAS_TOPIC).map(|link| {
+            format!(
+                "The schema registry is read-only because the mirror '{0}' includes the topic '{SCHEMAS_TOPIC}'. \
+                 `klamm mirror promote {0}` makes it writable.",
+                link.name
+            )
+        }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_metadata::feature::{METADATA_LEVEL, METADATA_LEVEL_MAX, RECORD_VERSION};
+    use klamm_metadata::mirror::{Phase, TopicPattern};
+    use klamm_metadata_records::metadata::metadata_record::Record;
+    use klamm_metadata_records::metadata::{FeatureLevel, MetadataRecord, MirrorTopic, Topic};
+
+    use super::*;
+
+    const SOURCE_ID: TopicId = TopicId::from_u128(77);
+
+    fn link(pattern: &str) -> Link {
+        Link {
+            name: "old".into(),
+            pattern: TopicPattern::new(pattern).unwrap(),
+            ..Link::default()
+        }
+    }
+
+    /// The topics have no partitions. A topic without a phase is not mirrored.
+    fn image(link: &Link, topics: &[(&str, Option<Phase>)]) -> Image {
+        let mut image = Image::new();
+        let mut apply = |record| {
+            image
+                .apply(&MetadataRecord {
+                    version: RECORD_VERSION,
+                    record: Some(record),
+                })
+                .unwrap()
+        };
+        apply(Record::FeatureLevel(FeatureLevel {
+            name: METADATA_LEVEL.into(),
+            level: METADATA_LEVEL_MAX,
+        }));
+        apply(Record::MirrorLink(link.to_message()));
+        for (&(name, phase), id) in topics.iter().zip(10..) {
+            let topic_id = id_bytes(TopicId::from_u128(id).as_bytes());
+            apply(Record::Topic(Topic {
+                topic_id: topic_id.clone(),
+                name: name.into(),
+            }));
+            if let Some(phase) = phase {
+                apply(Record::MirrorTopic(MirrorTopic {
+                    topic_id,
+                    link: link.name.clone(),
+                    source_topic_id: id_bytes(SOURCE_ID.as_bytes()),
+                    phase: phase.into(),
+                    ..MirrorTopic::default()
+                }));
+            }
+        }
+        image
+    }
+
+    fn listed(name: &str) -> Listed {
+        Listed {
+            name: name.into(),
+            id: SOURCE_ID,
+            partitions: 0,
+        }
+    }
+
+    #[test]
+    fn only_new_topics_and_intact_copies_are_selected() {
+        let (copying, promoted) = (Some(Phase::Copying), Some(Phase::Promoted));
+        let image = image(
+            &link(""),
+            &[
+                ("recreated", copying),
+                ("copy", copying),
+                ("done", promoted),
+                ("ours", None),
+            ],
+        );
+        let mut source = [
+            "recreated",
+            "copy",
+            "done",
+            "ours",
+            "new",
+            "__consumer_offsets",
+            "_schemas",
+        ]
+        .map(listed);
+        source[0].id = TopicId::from_u128(78);
+        let expected = Discovery {
+            selected: ["_schemas", "copy", "new"].map(listed).into(),
+            omitted: vec![Kind::Topic.omit("ours", "a topic with this name already exists here")],
+        };
+        assert_eq!(discover(&image, &link(""), source.to_vec()), expected);
+        let narrow = discover(&image, &link("copy"), source.to_vec());
+        assert_eq!(narrow.selected, [listed("copy")]);
+        assert_eq!(narrow.omitted[0].name, "_schemas");
+        assert_eq!(change(&image, &listed("copy"), BTreeMap::new()), None);
+    }
+
+    #[test]
+    fn the_registry_is_read_only_from_the_start_of_the_link_until_promotion() {
+        for (pattern, topics, is_refused) in [
+            ("", &[][..], true),
+            ("orders", &[], false),
+            ("", &[("_schemas", None)], false),
+            ("", &[("_schemas", Some(Phase::Sealing))], true),
+            ("", &[("_schemas", Some(Phase::Promoted))], false),
+        ] {
+            let refusal = registry_write_refusal(&image(&link(pattern), topics));
+            assert_eq!(refusal.is_some(), is_refused, "{pattern} {topics:?}");
+        }
+    }
+}
