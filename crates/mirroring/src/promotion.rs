@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use klamm_metadata::Image;
 use klamm_metadata::mirror::{Link, Phase, SourceEpoch};
+use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{LeaderEpoch, Moment, Offset, PartitionId, TopicId};
 
 /// The checks for one set of [`Candidates`].
@@ -92,6 +93,9 @@ impl Promotion {
 
     /// Takes a fresh observation of all partitions.
     pub fn observe(&mut self, now: Moment, partitions: &[Observed]) -> Step {
+        if is_planted(Bug::PromoteAtZeroLag) && partitions.iter().all(|seen| seen.copied == seen.source_end) {
+            return Step::Seal;
+        }
         let was_synced = std::mem::take(&mut self.is_synced);
         for seen in partitions {
             let key = (Arc::clone(&seen.topic), seen.partition);

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_record::Batch;
+use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{ErrorCode, HighWatermark, LeaderEpoch, LogStartOffset, Offset, Timestamp};
 
 use crate::event::RequestId;
@@ -148,6 +149,10 @@ impl SourceBatches {
             if batch.size() > BATCH_BYTES_MAX {
                 return Err(ErrorCode::MessageTooLarge);
             }
+            let epoch = match is_planted(Bug::KeepSourceEpochs) {
+                true => batch.leader_epoch().max(epoch),
+                false => epoch,
+            };
             fill(&mut local, next..header.base_offset, epoch, header.latest_timestamp());
             local.push(batch.assigned(header.base_offset, epoch));
             next = header.next_offset();

@@ -252,7 +252,7 @@ impl ProducerTable {
         if !header.has_producer_id() {
             return None;
         }
-        if header.is_producer_reset() {
+        if header.is_producer_reset() && !is_planted(Bug::KeepSourceProducers) {
             self.producers.clear();
             self.by_last_seen.clear();
             self.transactions.forget_open();

@@ -21,6 +21,7 @@ use std::collections::VecDeque;
 use klamm_metadata::Image;
 use klamm_metadata::mirror::{MirroredPartition, MirroredTopic};
 use klamm_record::{Batch, BatchError};
+use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{ErrorCode, HighWatermark, LeaderEpoch, Offset, Timestamp, TopicId};
 
 use epochs::Epochs;
@@ -236,7 +237,7 @@ impl Copier {
     pub fn query(&self) -> Option<Query> {
         let (leader, end) = (self.leader?, self.end?);
         let kind = match (self.stage, self.epochs.latest(end)) {
-            (Stage::Validating, Some((epoch, _))) => QueryKind::EpochEnd(epoch),
+            (Stage::Validating, Some((epoch, _))) if !is_planted(Bug::TrustSourceLog) => QueryKind::EpochEnd(epoch),
             (Stage::FindingStart, _) => QueryKind::LogStart,
             _ => QueryKind::Fetch(self.fetch_offset(end)),
         };

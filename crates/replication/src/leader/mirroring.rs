@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use klamm_record::{Batch, EndTxnMarker, MarkerBatch, TxnResult};
+use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{ErrorCode, LeaderEpoch, LogStartOffset, Offset, Timestamp};
 
 use super::Leader;
@@ -22,12 +23,13 @@ pub(super) struct SourceStart {
 impl Leader {
     /// Carries out a mirror's write. After an error the log is unchanged.
     pub fn on_mirror(&mut self, ctx: &mut Context<'_>, write: MirrorWrite) -> Result<(), ErrorCode> {
-        if write.leader_epoch != self.epoch {
+        let skips_fence = is_planted(Bug::AcceptLateCopy);
+        if write.leader_epoch != self.epoch && !skips_fence {
             return Err(ErrorCode::FencedLeaderEpoch);
         }
         let log_end = ctx.log.accepted;
         let (batches, base_offset, condition, timeout) = match (write.action, self.view.access) {
-            (MirrorAction::Append(source), Access::Mirrored) => {
+            (MirrorAction::Append(source), access) if access == Access::Mirrored || skips_fence => {
                 if source.log_end != log_end {
                     return Err(ErrorCode::OffsetNotAvailable);
                 }
