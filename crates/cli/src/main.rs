@@ -128,6 +128,9 @@ enum Command {
     /// List and describe transactions, and abort hanging ones.
     #[command(subcommand)]
     Transaction(kafka::transaction::Command),
+    /// Copy another cluster with the same offsets, to migrate from it or to keep a standby.
+    #[command(subcommand)]
+    Mirror(kafka::mirror::Command),
     /// Manage the quotas of users, client ids and IP addresses.
     #[command(subcommand)]
     Quota(kafka::quota::Command),
@@ -200,6 +203,7 @@ fn run(common: &Common, command: Command) -> Result<ExitCode, Failure> {
         Command::Schema(command) => runtime::block_on(kafka::schema::run(common, command)),
         Command::Group(command) => runtime::block_on(kafka::group::run(common, command)),
         Command::Transaction(command) => runtime::block_on(kafka::transaction::run(common, command)),
+        Command::Mirror(command) => runtime::block_on(kafka::mirror::run(common, command)),
         Command::Quota(command) => runtime::block_on(kafka::quota::run(common, command)),
         Command::User(command) => runtime::block_on(kafka::user::run(common, command)),
         Command::Acl(command) => runtime::block_on(kafka::acl::run(common, command)),

@@ -17,6 +17,7 @@ mod groups;
 mod input;
 mod liveness;
 mod messages;
+mod mirrors;
 mod offsets;
 mod pages;
 mod plans;
@@ -106,6 +107,7 @@ pub fn routes(console: Console) -> Router {
         .merge(cluster::routes())
         .merge(plans::routes())
         .merge(reassignments::routes())
+        .merge(mirrors::routes())
         .merge(quotas::routes())
         .merge(transactions::routes())
         .merge(access::routes())

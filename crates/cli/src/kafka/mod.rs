@@ -1,5 +1,5 @@
-//! The commands that use the Kafka protocol, through the client library. Apart from plans, they work with any
-//! Kafka cluster.
+//! The commands that use the Kafka protocol, through the client library. Apart from plans and mirrors, they work
+//! with any Kafka cluster.
 
 pub mod acl;
 pub mod bench;
@@ -9,6 +9,7 @@ pub mod consume;
 pub mod deadletter;
 pub mod doctor;
 pub mod group;
+pub mod mirror;
 pub mod moves;
 mod plan;
 pub mod position;

@@ -11,6 +11,7 @@ use klamm_client::admin::{
 use klamm_types::{ErrorCode, NodeId, Offset, PartitionId};
 use serde_json::json;
 
+use super::mirror::Mirrors;
 use super::moves::{self, Moves};
 use super::topic_args::{TopicArg, TopicArgs};
 use super::{SCHEMAS_TOPIC, all_tried, connect, key_value, node_ids, nodes, plan};
@@ -284,13 +285,14 @@ async fn describe(common: &Common, admin: &Admin, names: &[String]) -> Result<()
         .filter_map(|broker| Some((broker.id, broker.rack?)))
         .collect();
     let moves = Moves::fetch(admin).await?;
+    let mirrors = Mirrors::fetch(admin).await?;
     for name in names {
         let topic = admin.describe_topic(name).await?;
         let entries = admin.describe_configs(&ConfigResource::Topic(name.clone())).await?;
         let own = entries.into_iter().filter(|entry| entry.source == ConfigSource::Topic);
         let settings: Vec<_> = own.map(Setting::of).collect();
-        values.push(to_json(&topic, &settings, &racks, &moves));
-        texts.push(to_text(&topic, &settings, &racks, &moves));
+        values.push(to_json(&topic, &settings, &racks, &moves, &mirrors));
+        texts.push(to_text(&topic, &settings, &racks, &moves, &mirrors));
     }
     output::print(common.output, &values, |_| texts.join("\n"))
 }
@@ -333,7 +335,13 @@ fn racks_of<'a>(partition: &PartitionDescription, racks: &'a Racks) -> Vec<&'a s
     partition.replicas.iter().map(rack).collect()
 }
 
-fn to_json(topic: &TopicDescription, settings: &[Setting], racks: &Racks, moves: &Moves) -> serde_json::Value {
+fn to_json(
+    topic: &TopicDescription,
+    settings: &[Setting],
+    racks: &Racks,
+    moves: &Moves,
+    mirrors: &Mirrors,
+) -> serde_json::Value {
     let partitions = topic.partitions.iter().map(|partition| {
         let moving = moves.of(&topic.name, partition);
         json!({
@@ -356,12 +364,13 @@ fn to_json(topic: &TopicDescription, settings: &[Setting], racks: &Racks, moves:
         "topic": topic.name,
         "topic_id": topic.id.to_string(),
         "partitions": partitions.collect::<Vec<_>>(),
+        "mirror": mirrors.of(&topic.name).map(|(name, state)| json!({"name": name, "state": state.to_string()})),
         "configs": configs.collect::<BTreeMap<_, _>>(),
         "config_remarks": remarks.collect::<BTreeMap<_, _>>(),
     })
 }
 
-fn to_text(topic: &TopicDescription, settings: &[Setting], racks: &Racks, moves: &Moves) -> String {
+fn to_text(topic: &TopicDescription, settings: &[Setting], racks: &Racks, moves: &Moves, mirrors: &Mirrors) -> String {
     let mut columns = vec!["PARTITION", "LEADER", "EPOCH", "REPLICAS", "IN SYNC"];
     // Most clusters have no racks.
     if !racks.is_empty() {
@@ -391,7 +400,10 @@ fn to_text(topic: &TopicDescription, settings: &[Setting], racks: &Racks, moves:
         table.row(cells);
     }
     let settings: String = settings.iter().map(Setting::line).collect();
-    format!("{}  id {}\n{settings}{table}", topic.name, topic.id)
+    let mark = mirrors.of(&topic.name).map_or_else(String::new, |(name, state)| {
+        format!("  read-only: mirror {name} ({state})")
+    });
+    format!("{}  id {}{mark}\n{settings}{table}", topic.name, topic.id)
 }
 
 async fn alter(

@@ -90,7 +90,11 @@ struct Trimmed {
 }
 
 impl Comparison {
-    pub fn new(cleanup: Cleanup, promoted_at: Option<Offset>, keys: Keys) -> Comparison {
+    pub fn new(mut cleanup: Cleanup, promoted_at: Option<Offset>, keys: Keys) -> Comparison {
+        if promoted_at.is_none() {
+            // Until promotion, the mirror only follows the source's log start offset.
+            (cleanup.retention_ms, cleanup.retention_bytes) = (None, None);
+        }
         Comparison {
             cleanup,
             promoted_at,

@@ -222,7 +222,7 @@ fn compaction_explains_only_superseded_records() {
 }
 
 #[test]
-fn only_retention_explains_a_later_log_start() {
+fn only_retention_after_promotion_explains_a_later_log_start() {
     for (settings, expected) in [
         ("cleanup.policy=delete retention.ms=1000", ""),
         ("cleanup.policy=delete retention.ms=1001", "Missing@0"),
@@ -231,10 +231,13 @@ fn only_retention_explains_a_later_log_start() {
         ("cleanup.policy=delete retention.bytes=3", "Missing@0"),
         ("cleanup.policy=compact retention.ms=1", "Missing@0"),
     ] {
-        check(
-            settings,
-            &[["a1 b1 d1", "_ b1 d1", expected], ["_ b1 d1", "a1 b1 d1", ""]],
-        );
+        let (whole, trimmed) = ("a1 b1 d1", "_ b1 d1");
+        check(settings, &[[whole, trimmed, "Missing@0"], [trimmed, whole, ""]]);
+        let promoted = Case {
+            promoted_at: Some(Offset(3)),
+            ..Case::new(settings, [whole, trimmed])
+        };
+        assert_eq!(promoted.findings(), expected, "{settings}");
     }
 }
 

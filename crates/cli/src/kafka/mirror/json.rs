@@ -1,0 +1,83 @@
+//! Mirrors and dry runs as JSON. Unknown numbers are null.
+
+use klamm_client::Offset;
+use klamm_client::admin::{Mirror, MirrorPartition, MirrorPreview, MirrorTopic, NotCopied};
+use serde_json::{Value, json};
+
+pub fn mirror(mirror: &Mirror) -> Value {
+    json!({
+        "mirror": mirror.name,
+        "from": mirror.bootstrap_servers,
+        "from_config": mirror.config_path,
+        "source_cluster_id": mirror.source_cluster_id,
+        "topics_pattern": mirror.topic_pattern,
+        "acls": mirror.copy_acls,
+        "rate_limit": mirror.rate,
+        "paused": mirror.paused,
+        "closed": mirror.closed,
+        "error": mirror.error,
+        "topics": mirror.topics.iter().map(topic).collect::<Value>(),
+        "not_copied": not_copied(&mirror.not_copied),
+    })
+}
+
+fn topic(topic: &MirrorTopic) -> Value {
+    json!({
+        "topic": topic.name,
+        "state": topic.state.to_string(),
+        "lag": topic.lag(),
+        "bytes_per_second": topic.bytes_per_second(),
+        "time_left_ms": topic.time_left().map(|left| left.as_millis()),
+        "failed_over": topic.failed_over,
+        "message": topic.message,
+        "partitions": topic.partitions.iter().map(partition).collect::<Value>(),
+    })
+}
+
+fn partition(partition: &MirrorPartition) -> Value {
+    let number = |offset: Option<Offset>| offset.map(|offset| offset.0);
+    let aborted = partition
+        .aborted
+        .iter()
+        .map(|(producer, first)| json!({"producer_id": producer.0, "first_offset": first.0}));
+    json!({
+        "partition": partition.partition.0,
+        "end_offset": number(partition.end_offset),
+        "source_end_offset": number(partition.source_end_offset.or(partition.recorded_source_end_offset)),
+        "lag": partition.lag(),
+        "caught_up_at_ms": partition.caught_up_at_ms,
+        "error": partition.failure.as_ref().or(partition.obstacle.as_ref()),
+        "copied_end_offset": number(partition.copied_end_offset),
+        "aborted_count": partition.aborted_count,
+        "aborted": aborted.collect::<Value>(),
+    })
+}
+
+pub fn preview(name: &str, preview: &MirrorPreview) -> Value {
+    let topics = preview
+        .topics
+        .iter()
+        .map(|topic| json!({"topic": topic.name, "partitions": topic.partitions, "bytes": topic.bytes}));
+    json!({
+        "mirror": name,
+        "bytes": total_bytes(preview),
+        "topics": topics.collect::<Value>(),
+        "groups": preview.groups,
+        "acls": preview.acls,
+        "not_copied": not_copied(&preview.not_copied),
+    })
+}
+
+pub fn total_bytes(preview: &MirrorPreview) -> Option<u64> {
+    preview
+        .topics
+        .iter()
+        .try_fold(0_u64, |sum, topic| sum.checked_add(topic.bytes?))
+}
+
+fn not_copied(items: &[NotCopied]) -> Value {
+    items
+        .iter()
+        .map(|item| json!({"kind": item.kind, "name": item.name, "reason": item.reason}))
+        .collect()
+}

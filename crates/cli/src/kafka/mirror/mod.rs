@@ -1,0 +1,256 @@
+//! `klamm mirror`: creates and controls mirrors. The brokers do the copying, so no command has to stay alive for it.
+
+mod json;
+mod promote;
+mod status;
+mod text;
+mod verify;
+
+use std::process::ExitCode;
+
+use klamm_client::admin::{Admin, AdminError, Mirror, MirrorState, NewMirror, PlanRate};
+use klamm_client::{ErrorCode, RequestError};
+use klamm_metadata::mirror::TopicPattern;
+
+use super::connect;
+use super::plan::units::parse_rate;
+use crate::Common;
+use crate::failure::Failure;
+use crate::output;
+
+#[derive(clap::Subcommand)]
+pub enum Command {
+    /// Start to copy topics, their settings and their groups' offsets from a Kafka or Klamm cluster.
+    Create(CreateArgs),
+    /// List mirrors.
+    List,
+    /// Show each topic's state, lag, rate and time left. The exit code is 5 if a topic has failed.
+    Status(status::Args),
+    /// Compare both clusters record by record. The exit code is 5 if they differ.
+    Verify(verify::Args),
+    /// Wait until nothing is missing, then make topics writable. Producers must have stopped at the source.
+    Promote {
+        #[command(flatten)]
+        selection: Selection,
+        /// Return as soon as the promotion has started.
+        #[arg(long)]
+        detach: bool,
+    },
+    /// Make topics writable without contacting the source, and report what may be missing. This cannot be undone.
+    Failover(Selection),
+    /// Pause copying, and cancel promotions that are still waiting.
+    Pause(Name),
+    /// Resume a paused mirror.
+    Resume(Name),
+    /// Change a mirror's rate limit.
+    Rate {
+        #[command(flatten)]
+        mirror: Name,
+        /// The bytes per second for the whole mirror, such as 50MiB, or "unlimited".
+        #[arg(value_parser = parse_rate)]
+        rate: PlanRate,
+    },
+    /// Change which topics a mirror picks up. Topics that are already mirrored continue to be copied.
+    Topics {
+        #[command(flatten)]
+        mirror: Name,
+        /// A regular expression for whole topic names.
+        #[arg(value_name = "REGEX", value_parser = parse_pattern)]
+        pattern: TopicPattern,
+    },
+    /// Copy a failed or deleted topic again from the start. Its records in this cluster are deleted first.
+    Recopy {
+        #[command(flatten)]
+        mirror: Name,
+        /// The topic's name.
+        topic: String,
+    },
+    /// Delete a mirror. Its topics must be promoted or deleted first; promoted topics remain.
+    Delete(Name),
+}
+
+#[derive(clap::Args)]
+pub struct Name {
+    /// The mirror's name.
+    name: String,
+}
+
+#[derive(clap::Args)]
+pub struct Selection {
+    /// The mirror's name.
+    name: String,
+    /// A regular expression for whole topic names [default: all topics].
+    #[arg(long, value_name = "REGEX", value_parser = parse_pattern)]
+    topics: Option<TopicPattern>,
+}
+
+#[derive(clap::Args)]
+pub struct CreateArgs {
+    #[command(flatten)]
+    selection: Selection,
+    /// The source's bootstrap brokers. List several, so that copying can start while one is down.
+    #[arg(long, value_name = "HOST:PORT,…")]
+    from: String,
+    /// A Kafka client properties file with TLS and SASL settings for the source. The path refers to this cluster's
+    /// brokers, each of which needs the file.
+    #[arg(long, value_name = "FILE")]
+    from_config: Option<String>,
+    /// Also copy access rules (ACLs).
+    #[arg(long)]
+    acls: bool,
+    /// The bytes per second for the whole mirror, such as 50MiB.
+    #[arg(long, value_parser = parse_rate, default_value = "unlimited")]
+    rate: PlanRate,
+    /// Only list what would be copied, and what would not.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl Selection {
+    fn pattern(&self) -> Option<&str> {
+        self.topics.as_ref().map(TopicPattern::as_str)
+    }
+
+    fn includes(&self, topic: &str) -> bool {
+        self.topics.as_ref().is_none_or(|pattern| pattern.matches(topic))
+    }
+
+    fn narrow(&self, mut mirror: Mirror) -> Mirror {
+        mirror.topics.retain(|topic| self.includes(&topic.name));
+        mirror
+    }
+}
+
+pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure> {
+    execute(common, command).await.map_err(with_upgrade_hint)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn execute(common: &Common, command: Command) -> Result<(), Failure> {
+    let client = connect(common).await?;
+    let admin = client.admin();
+    let summarise = |mirror: Mirror| print(common, &mirror, text::summary);
+    match command {
+        Command::Create(args) => create(common, &admin, args).await,
+        Command::List => {
+            let mirrors = admin.list_mirrors().await?;
+            let values: Vec<_> = mirrors.iter().map(json::mirror).collect();
+            output::print(common.output, &values, |_| text::list(&mirrors))
+        }
+        Command::Status(args) => status::run(common, &admin, &args).await,
+        Command::Verify(args) => verify::run(common, &client, &args).await,
+        Command::Promote { selection, detach } => {
+            let started = admin.promote_mirror(&selection.name, selection.pattern()).await?;
+            match detach {
+                true => summarise(started),
+                false => promote::follow(common, &admin, &selection, started).await,
+            }
+        }
+        Command::Failover(selection) => {
+            let started = admin.fail_over_mirror(&selection.name, selection.pattern()).await?;
+            promote::follow(common, &admin, &selection, started).await
+        }
+        Command::Pause(Name { name }) => summarise(admin.pause_mirror(&name).await?),
+        Command::Resume(Name { name }) => summarise(admin.resume_mirror(&name).await?),
+        Command::Rate { mirror, rate } => summarise(admin.set_mirror_rate(&mirror.name, limit(rate)).await?),
+        Command::Topics { mirror, pattern } => {
+            summarise(admin.set_mirror_topics(&mirror.name, pattern.as_str()).await?)
+        }
+        Command::Recopy { mirror, topic } => {
+            let changed = admin.recopy_mirror_topic(&mirror.name, &topic).await?;
+            output::note(format_args!("topic {topic} will be copied again from the start"));
+            summarise(changed)
+        }
+        Command::Delete(Name { name }) => {
+            admin.delete_mirror(&name).await?;
+            output::note(format_args!("deleted mirror {name}"));
+            Ok(())
+        }
+    }
+}
+
+async fn create(common: &Common, admin: &Admin, args: CreateArgs) -> Result<(), Failure> {
+    let name = &args.selection.name;
+    let mut mirror = NewMirror::new(name, args.from);
+    mirror.config_path = args.from_config;
+    mirror.topic_pattern = args.selection.pattern().map(str::to_owned);
+    mirror.copy_acls = args.acls;
+    mirror.rate = limit(args.rate);
+    if args.dry_run {
+        let preview = admin.preview_mirror(&mirror).await?;
+        output::print(common.output, &json::preview(name, &preview), |_| {
+            text::preview(&preview)
+        })?;
+        output::note("nothing was changed; omit --dry-run to create the mirror");
+    } else {
+        print(common, &admin.create_mirror(&mirror).await?, text::summary)?;
+        output::note(format_args!(
+            "follow the copy with `klamm mirror status {name} --watch`"
+        ));
+    }
+    Ok(())
+}
+
+fn print(common: &Common, mirror: &Mirror, to_text: fn(&Mirror) -> String) -> Result<(), Failure> {
+    output::print(common.output, &json::mirror(mirror), |_| to_text(mirror))
+}
+
+fn limit(rate: PlanRate) -> Option<u64> {
+    match rate {
+        PlanRate::BytesPerSecond(bytes) => Some(bytes),
+        _ => None,
+    }
+}
+
+fn parse_pattern(text: &str) -> Result<TopicPattern, String> {
+    // An unset shell variable must not fail over every topic.
+    if text.is_empty() {
+        return Err("the pattern is empty; use '.*' for all topics".to_owned());
+    }
+    TopicPattern::new(text).map_err(|error| error.to_string())
+}
+
+fn is_unsupported(error: &AdminError) -> bool {
+    matches!(
+        error,
+        AdminError::Request {
+            cause: RequestError::Unsupported { .. },
+            ..
+        }
+    )
+}
+
+fn with_upgrade_hint(failure: Failure) -> Failure {
+    if !failure.error.downcast_ref().is_some_and(is_unsupported) {
+        return failure;
+    }
+    let hint =
+        "--bootstrap must name the destination: a Klamm cluster at metadata level 7 (see `klamm cluster upgrade`)";
+    failure.error.context(hint).into()
+}
+
+/// The cluster's mirrors, for commands that also work with Kafka and without permissions on the cluster.
+pub struct Mirrors(Vec<Mirror>);
+
+impl Mirrors {
+    pub async fn fetch(admin: &Admin) -> Result<Mirrors, AdminError> {
+        let is_refused = |code| {
+            matches!(
+                code,
+                ErrorCode::ClusterAuthorizationFailed | ErrorCode::UnsupportedVersion
+            )
+        };
+        match admin.list_mirrors().await {
+            Err(error) if is_unsupported(&error) || error.code().is_some_and(is_refused) => Ok(Mirrors(Vec::new())),
+            other => other.map(Mirrors),
+        }
+    }
+
+    /// The name of the mirror that keeps a topic read-only, and the topic's state.
+    pub fn of(&self, topic: &str) -> Option<(&str, MirrorState)> {
+        self.0.iter().find_map(|mirror| {
+            let state = mirror.topics.iter().find(|one| one.name == topic)?.state;
+            (state != MirrorState::Promoted).then_some((mirror.name.as_str(), state))
+        })
+    }
+}
