@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_metadata::Image;
-use klamm_metadata::mirror::{Link, Phase, SourceEpoch};
+use klamm_metadata::mirror::{Link, MirroredPartition, Phase, SourceEpoch};
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{LeaderEpoch, Moment, Offset, PartitionId, TopicId};
 
@@ -38,7 +38,7 @@ pub struct Waits {
 }
 
 /// One partition on both clusters. The caller has checked the source's cluster id and topic id.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Observed {
     pub topic: Arc<str>,
     pub partition: PartitionId,
@@ -49,7 +49,9 @@ pub struct Observed {
     /// The source's last stable offset.
     pub source_stable: Offset,
     /// The source's OffsetForLeaderEpoch response for [`last_copied_epoch`]. `None` if there is no such epoch.
-    pub epoch_end: Option<Offset>,
+    pub epoch_end: Option<(LeaderEpoch, Offset)>,
+    /// The partition in the local metadata.
+    pub stored: MirroredPartition,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,10 +76,20 @@ pub fn candidates(image: &Image, link: &Link) -> Vec<Candidates> {
     requests.into_values().collect()
 }
 
-/// The source epoch of the last batch below `copied`. Recorded epochs may start beyond the local log.
+/// The last known source epoch below `copied`. Recorded epochs may start beyond the local log.
 pub fn last_copied_epoch(epochs: &[SourceEpoch], copied: Offset) -> Option<LeaderEpoch> {
-    let last = epochs.iter().rfind(|epoch| epoch.start_offset < copied.0)?;
-    (last.epoch >= 0).then_some(LeaderEpoch(last.epoch))
+    expected_epoch_end(epochs, copied).map(|(epoch, _)| epoch)
+}
+
+/// The last known epoch, and the offset that it must reach at the source. A gap after that epoch has no epoch.
+fn expected_epoch_end(epochs: &[SourceEpoch], copied: Offset) -> Option<(LeaderEpoch, Offset)> {
+    let index = epochs
+        .iter()
+        .rposition(|entry| entry.epoch >= 0 && entry.start_offset < copied.0)?;
+    let end = epochs
+        .get(index + 1)
+        .map_or(copied, |next| Offset(next.start_offset).min(copied));
+    Some((LeaderEpoch(epochs[index].epoch), end))
 }
 
 impl Promotion {
@@ -127,6 +139,16 @@ impl Promotion {
             self.blocked_since = None;
             return Step::Wait;
         }
+        // An image that lags behind the leader's first report has no epochs to compare.
+        let is_unreported = |seen: &&Observed| {
+            seen.copied > Offset(0) && seen.stored.source_epochs.is_empty() && seen.stored.caught_up_at.is_none()
+        };
+        if let Some(seen) = partitions.iter().find(is_unreported) {
+            return self.blocked(
+                now,
+                &format!("the leader of {}-{} has not reported", seen.topic, seen.partition),
+            );
+        }
         if was_synced { Step::Seal } else { Step::Sync }
     }
 
@@ -151,7 +173,10 @@ impl Promotion {
         let first = self.ends.get(&(Arc::clone(&seen.topic), seen.partition));
         first.is_some_and(|&first| seen.source_end < first)
             || seen.source_end < seen.copied
-            || seen.epoch_end.is_some_and(|end| end < seen.copied)
+            || expected_epoch_end(&seen.stored.source_epochs, seen.copied).is_some_and(|(epoch, end)| {
+                seen.epoch_end
+                    .is_none_or(|(found, found_end)| found != epoch || found_end < end)
+            })
     }
 }
 
@@ -173,7 +198,14 @@ mod tests {
             copied: Offset(copied),
             source_end: Offset(end),
             source_stable: Offset(end),
-            epoch_end: Some(Offset(end)),
+            epoch_end: Some((LeaderEpoch(4), Offset(end))),
+            stored: MirroredPartition {
+                source_epochs: vec![SourceEpoch {
+                    epoch: 4,
+                    start_offset: 0,
+                }],
+                ..Default::default()
+            },
         }]
     }
 
@@ -208,12 +240,16 @@ mod tests {
 
     #[test]
     fn an_open_transaction_or_a_truncated_source_refuses() {
-        let (mut open, mut rewritten) = (seen(7, 7), seen(7, 7));
+        let [mut open, mut rewritten, mut older, mut unreported] = std::array::from_fn(|_| seen(7, 7));
         open[0].source_stable = Offset(5);
-        rewritten[0].epoch_end = Some(Offset(5));
+        rewritten[0].epoch_end = Some((LeaderEpoch(4), Offset(5)));
+        older[0].epoch_end = Some((LeaderEpoch(3), Offset(7)));
+        unreported[0].stored.source_epochs.clear();
         for (observed, reason) in [
             (open, "from offset 5"),
             (rewritten, "truncated"),
+            (older, "truncated"),
+            (unreported, "has not reported"),
             (seen(7, 6), "truncated"),
         ] {
             let mut promotion = promotion();
@@ -224,8 +260,13 @@ mod tests {
 
     #[test]
     fn epochs_without_copied_batches_do_not_count() {
-        let epochs = [(-1, 0), (4, 5), (6, 9)].map(|(epoch, start_offset)| SourceEpoch { epoch, start_offset });
+        let epochs =
+            [(-1, 0), (4, 5), (6, 9), (-1, 10)].map(|(epoch, start_offset)| SourceEpoch { epoch, start_offset });
         let last = [0, 5, 9, 10].map(|copied| last_copied_epoch(&epochs, Offset(copied)));
         assert_eq!(last, [None, None, Some(LeaderEpoch(4)), Some(LeaderEpoch(6))]);
+        assert_eq!(
+            expected_epoch_end(&epochs, Offset(20)),
+            Some((LeaderEpoch(6), Offset(10)))
+        );
     }
 }
