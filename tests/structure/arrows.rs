@@ -46,7 +46,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("klamm-client", "types record wire http-client text security serdes"),
     (
         "klamm-mirror",
-        "types record wire text metadata-records metadata coordinator mirroring broker client",
+        "types record wire text metadata-records metadata coordinator mirroring broker node client",
     ),
     ("klamm-registry", "types client serdes"),
     ("klamm-console", "types client serdes registry"),

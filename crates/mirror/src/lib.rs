@@ -1,4 +1,15 @@
 //! Mirrors topics from another cluster at the same offsets. These tasks run in every broker and do the I/O for
 //! `klamm-mirroring`, which makes the decisions.
 
+mod fetcher;
+mod leadership;
+mod link;
+mod local_client;
+pub mod metrics;
+mod progress;
+mod seals;
+mod service;
 pub mod source;
+
+pub use progress::{PartitionProgress, Progress};
+pub use service::Service;

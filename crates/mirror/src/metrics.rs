@@ -1,0 +1,54 @@
+//! The metrics of mirrored topics. Each broker reports the partitions that it leads.
+
+use klamm_broker::metrics::{Family, Value};
+use klamm_broker::mirror_port::MirrorPort;
+
+use crate::leadership::led_partitions;
+use crate::progress::Progress;
+
+klamm_broker::definitions! {
+    "klamm_mirror_";
+    /// Offsets that the source had at the latest fetch and that are not committed here. Paused and failed partitions do not count.
+    LAG = "lag_records": Gauge, "records", ["mirror", "topic"];
+    /// Bytes of batches that this broker has copied from the source.
+    COPIED = "copied_bytes": Counter, "bytes", ["mirror", "topic"];
+    /// Partitions led by this broker whose copy has failed for good.
+    FAILED = "failed_partitions": Gauge, "partitions", ["mirror", "topic"];
+    /// Partitions led by this broker that wait for the source, for disk space or for in-sync replicas.
+    STALLED = "stalled_partitions": Gauge, "partitions", ["mirror", "topic"];
+    /// The Unix time up to which all partitions led by this broker have the source's records. Absent during the first copy.
+    CAUGHT_UP = "caught_up_timestamp": Gauge, "seconds", ["mirror", "topic"];
+}
+
+/// The current values. A cluster without mirrored topics has none.
+pub fn families(port: &MirrorPort, progress: &Progress) -> Vec<Family> {
+    let image = port.image();
+    let mut families = [&LAG, &COPIED, &FAILED, &STALLED, &CAUGHT_UP].map(Family::new);
+    for topic in image.mirrored_topics().filter(|topic| topic.follows_source()) {
+        let (mut lag, mut failed, mut stalled, mut times) = (0.0, 0.0, 0.0, Vec::new());
+        for (key, _) in led_partitions(&image, topic.id, port.node()) {
+            let (stored, live) = (
+                topic.partition(key.partition),
+                progress.partition(key).unwrap_or_default(),
+            );
+            lag += live.lag().unwrap_or(0) as f64;
+            failed += f64::from(stored.failure.is_some());
+            stalled += f64::from(live.obstacle.is_some());
+            times.push(live.caught_up_at.or(stored.caught_up_at));
+        }
+        let copied = Value::Count(progress.copied_bytes(topic.id));
+        let values = [Value::Gauge(lag), copied, Value::Gauge(failed), Value::Gauge(stalled)];
+        let caught_up = times
+            .into_iter()
+            .min()
+            .flatten()
+            .map(|at| Value::Gauge((at.0 / 1000) as f64));
+        for (family, value) in families.iter_mut().zip(values.into_iter().chain(caught_up)) {
+            family.push(vec![topic.link.clone(), topic.name.to_string()], value);
+        }
+    }
+    families
+        .into_iter()
+        .filter(|family| !family.samples.is_empty())
+        .collect()
+}

@@ -1,0 +1,8 @@
+//! Mirrors between two Klamm clusters in this process.
+
+#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
+mod copying;
+mod secured;
+mod source_changes;
+mod support;

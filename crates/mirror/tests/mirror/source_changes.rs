@@ -1,0 +1,149 @@
+//! If the source's log changes in a way that the copy can't follow, the partition fails and keeps its records.
+
+use klamm_client::admin::{ConfigResource, DeleteBefore, NewTopic};
+use klamm_client::{NodeId, Offset, PartitionId, ProducerRecord, TopicPartition, TransactionalProducerConfig};
+use klamm_metadata_records::metadata::MirrorLink;
+use klamm_metadata_records::requests::controller_request::Request;
+use klamm_metadata_records::requests::{
+    AlterMirrorRequest, NewMirrorTopic, SourceTopic, UpdateMirrorRequest, alter_mirror_request,
+};
+
+use crate::support::{LINK, Side};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_notices_an_unclean_election_and_a_recreated_topic() {
+    let (mut source, copy) = tokio::join!(Side::start(3), Side::start(2));
+    let topics = [("clean", vec![3, 2, 1]), ("unclean", vec![3]), ("recreated", vec![1])];
+    for (name, replicas) in &topics {
+        source
+            .create(
+                NewTopic::new(*name)
+                    .assignments(vec![replicas.clone()])
+                    .config("min.insync.replicas", "1"),
+            )
+            .await;
+        source.write(name, 5).await;
+    }
+    copy.mirror(&source).await;
+    for (name, _) in &topics {
+        copy.equals(&source, name).await;
+    }
+    copy.admin.pause_mirror(LINK).await.unwrap();
+
+    // Broker 2 gets a replica that stays empty, and then becomes the leader.
+    let unclean = || ConfigResource::Topic("unclean".to_owned());
+    source.set(unclean(), "unclean.leader.election.enable", "true").await;
+    source
+        .set(unclean(), "follower.replication.throttled.replicas", "*")
+        .await;
+    source
+        .set(
+            ConfigResource::Broker(NodeId(2)),
+            "follower.replication.throttled.rate",
+            "0",
+        )
+        .await;
+    source
+        .admin
+        .reassign_partition(&TopicPartition::new("unclean", 0), &[NodeId(3), NodeId(2)])
+        .await
+        .unwrap();
+    source.cluster.stop_last_node().await;
+    source.admin.delete_topic("recreated").await.unwrap();
+    source
+        .create(NewTopic::new("recreated").assignments(vec![vec![1]]))
+        .await;
+    for (name, _) in &topics {
+        source.write(name, 9).await;
+        let leader = copy.cluster.node().image().topic_by_name(name).unwrap().partitions[0].leader;
+        let other = NodeId(3 - leader.unwrap().0);
+        copy.admin
+            .reassign_partition(&TopicPartition::new(*name, 0), &[other])
+            .await
+            .unwrap();
+    }
+
+    copy.admin.resume_mirror(LINK).await.unwrap();
+    copy.equals(&source, "clean").await;
+    for (name, expected) in [("unclean", "unclean leader election"), ("recreated", "created")] {
+        let cause = copy.failure(name).await;
+        assert!(cause.contains(expected), "{cause}");
+        assert_eq!(copy.offsets(name).await, (Offset(0), Offset(5)));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pause_that_misses_compaction_or_deletion_needs_a_fresh_copy() {
+    let (source, copy) = tokio::join!(Side::start(1), Side::start(1));
+    source.create_compacted("table", "1").await;
+    let mut producer = source
+        .client
+        .transactional_producer(TransactionalProducerConfig::new("billing"))
+        .await
+        .unwrap();
+    let transaction = producer.begin().await.unwrap();
+    let record = || ProducerRecord::to("table").key("aborted").value("value");
+    transaction.send(record()).await.unwrap().await.unwrap();
+    source.create(NewTopic::new("orders")).await;
+    source.write("orders", 5).await;
+    copy.mirror(&source).await;
+    copy.equals(&source, "table").await;
+    copy.equals(&source, "orders").await;
+
+    copy.admin.pause_mirror(LINK).await.unwrap();
+    transaction.send(record()).await.unwrap().await.unwrap();
+    transaction.abort().await.unwrap();
+    source.compact("table", Offset(1)).await;
+    source.write("orders", 5).await;
+    source
+        .admin
+        .delete_records("orders", PartitionId(0), DeleteBefore::Offset(Offset(8)))
+        .await
+        .unwrap();
+
+    copy.admin.resume_mirror(LINK).await.unwrap();
+    for (name, expected, end) in [("table", "delete.retention.ms", 1), ("orders", "below offset 8", 5)] {
+        let cause = copy.failure(name).await;
+        assert!(cause.contains(expected), "{cause}");
+        assert_eq!(copy.offsets(name).await, (Offset(0), Offset(end)));
+    }
+    copy.admin.recopy_mirror_topic(LINK, "orders").await.unwrap();
+    copy.equals(&source, "orders").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_copied_from_another_cluster_at_the_same_address() {
+    let (source, copy) = tokio::join!(Side::start(1), Side::start(1));
+    source.create(NewTopic::new("orders")).await;
+    source.write("orders", 5).await;
+    let port = copy.cluster.node().mirror_port().unwrap();
+    let link = AlterMirrorRequest {
+        name: LINK.to_owned(),
+        change: Some(alter_mirror_request::Change::Create(MirrorLink {
+            id: 1,
+            bootstrap_servers: source.cluster.bootstrap().to_owned(),
+            source_cluster_id: "earlier".to_owned(),
+            ..Default::default()
+        })),
+        ..Default::default()
+    };
+    let topic = UpdateMirrorRequest {
+        broker: port.node().0,
+        broker_epoch: port.image().broker(port.node()).unwrap().epoch.0,
+        link: LINK.to_owned(),
+        link_id: 1,
+        new_topics: vec![NewMirrorTopic {
+            name: "orders".to_owned(),
+            source: Some(SourceTopic {
+                partitions: 1,
+                ..Default::default()
+            }),
+        }],
+        ..Default::default()
+    };
+    for request in [Request::AlterMirror(link), Request::UpdateMirror(topic)] {
+        port.submit(request, std::time::Duration::from_secs(30)).await.unwrap();
+    }
+    copy.stalled("orders", "copies from cluster earlier").await;
+    assert_eq!(copy.offsets("orders").await, (Offset(0), Offset(0)));
+}
