@@ -64,7 +64,11 @@ struct Shared {
 pub(crate) fn router(served: &Served, thread: &Handle) -> Router {
     let clients = Clients::new(served.node.clone(), thread);
     let own = clients.clone();
-    let registry = Registry::new(move || own.of(Requester::Node));
+    let node = served.node.clone();
+    let registry = Registry::with_write_guard(
+        move || own.of(Requester::Node),
+        move || klamm_mirror::registry_write_refusal(&node.get()?.image()),
+    );
     let shared = |area| Shared {
         area,
         served: served.clone(),

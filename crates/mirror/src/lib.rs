@@ -11,5 +11,6 @@ mod seals;
 mod service;
 pub mod source;
 
+pub use klamm_mirroring::topics::registry_write_refusal;
 pub use progress::{PartitionProgress, Progress};
 pub use service::Service;

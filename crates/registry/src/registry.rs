@@ -23,8 +23,17 @@ impl Registry {
     /// for them (`auto_create_topics`). The topic with the schemas is read from the first request on, not before: a cluster
     /// that uses no schemas has no such topic.
     pub fn new(own: impl Fn() -> Option<Client> + Send + Sync + 'static) -> Arc<Registry> {
+        Registry::with_write_guard(own, || None)
+    }
+
+    /// Like [`Registry::new`], but changes are refused while `guard` returns a reason. Registering a schema that exists
+    /// is no change.
+    pub fn with_write_guard(
+        own: impl Fn() -> Option<Client> + Send + Sync + 'static,
+        guard: impl Fn() -> Option<String> + Send + Sync + 'static,
+    ) -> Arc<Registry> {
         Arc::new(Registry {
-            log: Log::new(own),
+            log: Log::new(own, Box::new(guard)),
             schemas: Arc::default(),
         })
     }

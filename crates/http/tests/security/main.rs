@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 mod console;
+mod mirror;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

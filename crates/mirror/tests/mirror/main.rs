@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 mod copying;
+mod link;
 mod secured;
 mod source_changes;
 mod support;

@@ -46,7 +46,11 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 /// Decides what to write. It is called again if another writer was faster.
 pub type Decide<T> = Arc<dyn Fn(&State) -> Result<Decision<T>, RegistryError> + Send + Sync>;
 
+/// Returns the reason while the registry must not write.
+pub type WriteGuard = Box<dyn Fn() -> Option<String> + Send + Sync>;
+
 pub struct Log {
+    guard: WriteGuard,
     own: Box<dyn Fn() -> Option<Client> + Send + Sync>,
     known: Mutex<Known>,
     reader: tokio::sync::Mutex<Reader>,
@@ -71,8 +75,9 @@ impl Known {
 }
 
 impl Log {
-    pub fn new(own: impl Fn() -> Option<Client> + Send + Sync + 'static) -> Log {
+    pub fn new(own: impl Fn() -> Option<Client> + Send + Sync + 'static, guard: WriteGuard) -> Log {
         Log {
+            guard,
             own: Box::new(own),
             known: Mutex::default(),
             reader: tokio::sync::Mutex::default(),
@@ -138,6 +143,9 @@ impl Log {
         let mut uncertain = None;
         let mut pause = Duration::from_millis(5);
         loop {
+            if let Some(reason) = (self.guard)() {
+                return Err(RegistryError::NotPermitted { reason });
+            }
             // If this future is dropped on the way, so is the claim: records may still be on their way to the topic.
             let claim = held.take().filter(|claim| self.is_newest(claim) && !claim.is_too_old());
             match self.attempt(claim, decide, &mut uncertain).await {

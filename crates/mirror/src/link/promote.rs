@@ -1,0 +1,61 @@
+//! Looks at both clusters for a promotion. The offsets come from the leaders, never from the copiers' progress reports.
+
+use std::collections::BTreeMap;
+
+use klamm_client::{IsolationLevel, TopicPartition};
+use klamm_mirroring::promotion::{Observed, last_copied_epoch};
+use klamm_mirroring::topics::is_same_topic;
+
+use super::error::Error;
+use super::task::Round;
+
+/// Observes every partition of these topics, or fails.
+pub(super) async fn observe(round: &Round, names: &[String]) -> Result<Vec<Observed>, Error> {
+    let Round { source, local, .. } = round;
+    // The local ends are read first, so that they can't exceed the ends of an intact source.
+    let copied = local
+        .ends(&local.metadata(names).await?, IsolationLevel::ReadUncommitted)
+        .await;
+    let cluster = source.checked_metadata(&round.link, names).await?;
+    let image = round.port.image();
+    let (mut keys, mut epochs) = (Vec::new(), BTreeMap::new());
+    for name in names {
+        let differs = || Error::OtherTopic(name.clone());
+        let theirs = cluster.topics.get(name.as_str()).ok_or_else(differs)?;
+        if let Some(code) = theirs.error {
+            return Err(source.refused(format!("the topic {name}"), code));
+        }
+        let (ours, mirrored) = image
+            .topic_by_name(name)
+            .zip(image.mirrored_topic_by_name(name))
+            .ok_or_else(differs)?;
+        if !is_same_topic(mirrored, theirs.id) || ours.partitions.len() != theirs.partitions.len() {
+            return Err(differs());
+        }
+        for partition in &theirs.partitions {
+            let key = TopicPartition::new(ours.name.clone(), partition.id.0);
+            let stored = mirrored.partition(partition.id).clone();
+            let epoch = last_copied_epoch(&stored.source_epochs, copied.get(&key)?);
+            epochs.extend(epoch.map(|epoch| (key.clone(), epoch)));
+            keys.push((key, stored));
+        }
+    }
+    let (stable, epoch_ends) = tokio::join!(
+        source.ends(&cluster, IsolationLevel::ReadCommitted),
+        source.epoch_ends(&cluster, &epochs)
+    );
+    // The high watermarks are read last, which leaves producers the least time to write unnoticed.
+    let ends = source.ends(&cluster, IsolationLevel::ReadUncommitted).await;
+    let observed = |(key, stored): (TopicPartition, _)| {
+        Ok(Observed {
+            copied: copied.get(&key)?,
+            source_end: ends.get(&key)?,
+            source_stable: stable.get(&key)?,
+            epoch_end: epochs.get(&key).map(|_| epoch_ends.with_epoch(&key)).transpose()?,
+            topic: key.topic,
+            partition: key.partition,
+            stored,
+        })
+    };
+    keys.into_iter().map(observed).collect()
+}

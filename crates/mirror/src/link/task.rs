@@ -1,0 +1,297 @@
+//! The loop of one link. Syncs and promotions take turns, so an older copy of the group offsets can't follow the final one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use klamm_broker::mirror_port::MirrorPort;
+use klamm_metadata::Image;
+use klamm_metadata::mirror::Link;
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::requests::controller_reply::Reply;
+use klamm_metadata_records::requests::mirror_topic_step::Step as TopicStep;
+use klamm_metadata_records::requests::{
+    MirrorResult, MirrorTopicStep, SealMirrorTopic, UpdateMirrorRequest, controller_request,
+};
+use klamm_mirroring::promotion::{self, Candidates, Promotion, Step, Waits};
+use klamm_mirroring::topics::is_followed;
+use klamm_types::{Moment, TopicId};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep_until};
+
+use super::cluster::{Peer, REQUEST_TIMEOUT};
+use super::error::{Error, accepted};
+use super::groups::{self, Groups, Pass};
+use super::{Findings, Links, acls, promote, topics};
+use crate::source::describe;
+
+pub(super) const TOPICS_PER_REQUEST: usize = 100;
+const SYNC_PAUSE_MIN: Duration = Duration::from_secs(2);
+const SYNC_PAUSE_MAX: Duration = Duration::from_secs(20);
+/// The pause is this multiple of the last sync's duration, which limits the load on a large source.
+const SYNC_PAUSE_FACTOR: u32 = 4;
+/// How often unchanged offsets are committed again. `offsets.retention.minutes` is at least one minute.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+const OBSERVE_PAUSE: Duration = Duration::from_millis(100);
+const WAITS: Waits = Waits {
+    quiet: Duration::from_secs(1),
+    blocked_max: Duration::from_secs(30),
+};
+
+pub(super) struct Task {
+    links: Arc<Links>,
+    link: Arc<Link>,
+    findings: Arc<Mutex<Findings>>,
+    started: Instant,
+    /// Opened again after a failed sync, to pick up changed credentials.
+    source: Option<Peer>,
+    groups: Groups,
+    promotions: BTreeMap<Candidates, Promotion>,
+    sync_at: Instant,
+    refresh_at: Instant,
+}
+
+/// Everything that one sync or observation needs.
+pub(super) struct Round {
+    pub port: MirrorPort,
+    pub link: Arc<Link>,
+    pub source: Peer,
+    pub local: Peer,
+}
+
+impl Task {
+    pub fn new(links: Arc<Links>, link: Arc<Link>, findings: Arc<Mutex<Findings>>) -> Task {
+        Task {
+            links,
+            link,
+            findings,
+            started: Instant::now(),
+            source: None,
+            groups: Groups::default(),
+            promotions: BTreeMap::new(),
+            sync_at: Instant::now(),
+            refresh_at: Instant::now() + REFRESH_INTERVAL,
+        }
+    }
+
+    pub async fn run(mut self) {
+        let port = self.links.port.clone();
+        loop {
+            let image = port.image();
+            let Some(link) = image.mirror_link(&self.link.name).cloned() else {
+                return;
+            };
+            if link != self.link {
+                self.link = Arc::clone(&link);
+                self.sync_at = Instant::now();
+            }
+            let requests = promotion::candidates(&image, &link);
+            self.promotions.retain(|candidates, _| requests.contains(candidates));
+            for candidates in &requests {
+                self.promote(&image, candidates).await;
+            }
+            let observe_at = (!requests.is_empty()).then(|| Instant::now() + OBSERVE_PAUSE);
+            tokio::select! {
+                biased;
+                () = changed(&port, &link, &requests) => {}
+                () = self.wait_or_sync(observe_at) => {}
+            }
+        }
+    }
+
+    async fn wait_or_sync(&mut self, observe_at: Option<Instant>) {
+        if let Some(at) = observe_at.filter(|&at| at < self.sync_at) {
+            return sleep_until(at).await;
+        }
+        sleep_until(self.sync_at).await;
+        let started = Instant::now();
+        let is_idle = self.link.paused || self.link.closed;
+        let outcome = if is_idle { Ok(()) } else { self.sync(None).await };
+        if is_idle || outcome.is_err() {
+            self.source = None;
+        }
+        self.report(outcome.err().map(|error| describe(&error)));
+        self.sync_at = Instant::now() + (started.elapsed() * SYNC_PAUSE_FACTOR).clamp(SYNC_PAUSE_MIN, SYNC_PAUSE_MAX);
+        if started >= self.refresh_at {
+            self.refresh_at = started + REFRESH_INTERVAL;
+            if let Err(error) = self.refresh_offsets().await {
+                tracing::info!(
+                    mirror = self.link.name,
+                    error = describe(&error),
+                    "refreshing group offsets failed"
+                );
+            }
+        }
+    }
+
+    /// Copies everything but records. `promoted` names the topics for which this sync is the last one.
+    async fn sync(&mut self, promoted: Option<&[String]>) -> Result<(), Error> {
+        let round = self.round().await?;
+        let brokers = round.source.checked_metadata(&round.link, &[]).await?;
+        let mut omitted = Vec::new();
+        let mut followed = topics::follow(&round, &brokers, &mut omitted).await;
+        if let (Err(Error::TopicsRefused { names, .. }), Some(promoted)) = (&followed, promoted)
+            && !round.link.closing
+            && !names.iter().any(|name| promoted.contains(name))
+        {
+            // The refused topics are not part of this promotion.
+            followed = Ok(());
+        }
+        let acls = acls::copy(&round, &brokers, &mut omitted).await;
+        let image = round.port.image();
+        let (names, pass) = match promoted {
+            Some(names) => (names.to_vec(), Pass::Final),
+            None => {
+                let topics = image
+                    .topics_of_mirror(&round.link.name)
+                    .filter(|topic| is_followed(topic));
+                (topics.map(|topic| topic.name.to_string()).collect(), Pass::Periodic)
+            }
+        };
+        let cluster = round.source.checked_metadata(&round.link, &names).await?;
+        let offsets = self.groups.copy(&round, &cluster, pass).await;
+        omitted.extend(self.groups.omitted());
+        self.findings.lock().omitted = omitted;
+        followed.and(acls).and(offsets)
+    }
+
+    /// Keeps mirrored offsets from expiring. While syncs succeed, only the offsets that the source still has are kept.
+    async fn refresh_offsets(&mut self) -> Result<(), Error> {
+        self.groups.forget_offsets();
+        let image = self.links.port.image();
+        let stalled: BTreeSet<String> = image
+            .topics_of_mirror(&self.link.name)
+            .filter(|topic| topic.follows_source() && (self.source.is_none() || !is_followed(topic)))
+            .map(|topic| topic.name.to_string())
+            .collect();
+        if stalled.is_empty() {
+            return Ok(());
+        }
+        groups::keep(&self.links.local()?, &stalled).await
+    }
+
+    async fn promote(&mut self, image: &Image, candidates: &Candidates) {
+        let topics = candidates.iter().filter_map(|&(id, _)| image.topic(id));
+        let names: Vec<String> = topics.map(|topic| topic.name.to_string()).collect();
+        let mut promotion = self
+            .promotions
+            .remove(candidates)
+            .unwrap_or_else(|| Promotion::new(WAITS));
+        let next = self.check(&mut promotion, &names).await;
+        let next = next.unwrap_or_else(|error| promotion.blocked(self.now(), &describe(&error)));
+        self.promotions.insert(candidates.clone(), promotion);
+        let (port, link) = (&self.links.port, &self.link);
+        let next = match next {
+            // The last sync may have added topics or partitions, which need the checks too.
+            Step::Seal if promotion::candidates(&port.image(), link).contains(candidates) => {
+                tracing::info!(
+                    mirror = link.name,
+                    topics = names.len(),
+                    "nothing is missing; sealing the topics"
+                );
+                TopicStep::Seal(SealMirrorTopic {})
+            }
+            Step::Refuse(reason) => {
+                tracing::info!(mirror = link.name, reason, "refusing the promotion");
+                TopicStep::RefusePromotion(reason)
+            }
+            Step::Seal | Step::Wait | Step::Sync => return,
+        };
+        for chunk in candidates.chunks(TOPICS_PER_REQUEST) {
+            let steps = chunk.iter().map(|&topic| step(topic, next.clone())).collect();
+            // A topic whose step is refused as outdated gets new checks.
+            if let Err(error) = update(
+                port,
+                link,
+                UpdateMirrorRequest {
+                    steps,
+                    ..Default::default()
+                },
+            )
+            .await
+            {
+                return self.report(Some(describe(&error)));
+            }
+        }
+    }
+
+    async fn check(&mut self, promotion: &mut Promotion, names: &[String]) -> Result<Step, Error> {
+        let round = self.round().await?;
+        loop {
+            let observed = promote::observe(&round, names).await?;
+            match promotion.observe(self.now(), &observed) {
+                Step::Sync => self.sync(Some(names)).await?,
+                next => return Ok(next),
+            }
+            promotion.synced();
+        }
+    }
+
+    async fn round(&mut self) -> Result<Round, Error> {
+        let source = match &self.source {
+            Some(source) => source.clone(),
+            None => self.source.insert(Peer::source(&self.link).await?).clone(),
+        };
+        Ok(Round {
+            port: self.links.port.clone(),
+            link: Arc::clone(&self.link),
+            source,
+            local: self.links.local()?,
+        })
+    }
+
+    fn now(&self) -> Moment {
+        Moment(0) + self.started.elapsed()
+    }
+
+    fn report(&self, error: Option<String>) {
+        let mut findings = self.findings.lock();
+        if let (None, Some(error)) = (&findings.error, &error) {
+            tracing::warn!(
+                mirror = self.link.name,
+                error,
+                "syncing topics, group offsets and ACLs failed; retrying"
+            );
+        }
+        findings.error = error;
+    }
+}
+
+/// Waits until the link or its promotions differ from the given ones.
+async fn changed(port: &MirrorPort, link: &Arc<Link>, requests: &[Candidates]) {
+    loop {
+        let image = port.image();
+        if image.mirror_link(&link.name) != Some(link) || promotion::candidates(&image, link) != requests {
+            return;
+        }
+        port.newer_image(image.applied_index()).await;
+    }
+}
+
+pub(super) fn step((topic, revision): (TopicId, u64), step: TopicStep) -> MirrorTopicStep {
+    MirrorTopicStep {
+        topic_id: id_bytes(topic.as_bytes()),
+        revision,
+        step: Some(step),
+    }
+}
+
+/// Returns the results of the new topics, followed by the results of the steps.
+pub(super) async fn update(
+    port: &MirrorPort,
+    link: &Link,
+    changes: UpdateMirrorRequest,
+) -> Result<Vec<MirrorResult>, Error> {
+    let request = controller_request::Request::UpdateMirror(UpdateMirrorRequest {
+        broker: port.node().0,
+        broker_epoch: port.image().broker(port.node()).ok_or(Error::NotReady)?.epoch.0,
+        link: link.name.clone(),
+        link_id: link.id,
+        ..changes
+    });
+    let Reply::UpdateMirror(reply) = port.submit(request, REQUEST_TIMEOUT).await? else {
+        return Err(Error::NotReady);
+    };
+    accepted(reply.error_code, reply.error_message)?;
+    Ok([reply.new_topics, reply.steps].concat())
+}
