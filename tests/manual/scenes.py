@@ -36,6 +36,15 @@ class Scene:
     def write(self, name: str, text: str) -> None:
         (self.terminal.directory / name).write_text(text)
 
+    def start_source(self, host: str, *topics: str) -> None:
+        """Starts a one-node cluster for a mirror to copy, with 100 records in each topic."""
+        kafka, grpc, http = free_addresses(3)
+        addresses = {"listeners": f"HOST://{kafka}", "grpc_bind": grpc, "http_bind": http, "controllers": f"1@{grpc}"}
+        self.terminal.start_node(node_id=1, data_dir=host, authorization="report", **addresses)
+        self.terminal.replacements[f"{host}:9092"] = kafka
+        for topic in topics:
+            self.terminal.run(f"seq 100 | klamm --bootstrap {kafka} produce {topic}")
+
 
 class Readme(Scene):
     expected = {"klamm consume": "hello", "klamm topic why": "leader 2"}
@@ -97,8 +106,32 @@ class Console(Scene):
 
 
 class ComingFromKafka(Scene):
+    expected = {"klamm mirror verify": "no difference in 100 records", "klamm mirror promote": "1 topic promoted"}
+
     def prepare(self) -> None:
         self.write("server.properties", "node.id=1\nlog.dirs=data\n")
+        self.start_source("kafka-1", "orders")
+
+
+class Mirroring(Scene):
+    expected = {
+        "klamm mirror create": "would copy 2 topics",
+        "klamm mirror pause": "2 topics paused",
+        "klamm mirror list": "orders|pay.*  50.0 MiB/s",
+        "klamm mirror verify": "no difference in 200 records",
+        "klamm topic describe": "read-only: mirror old",
+        "klamm mirror promote": "1 topic promoted",
+        "klamm mirror failover": "shipments-0",
+    }
+
+    def prepare(self) -> None:
+        self.start_source("kafka-1", "orders", "payments", "logs")
+        self.start_source("primary-1", "shipments")
+
+    def run(self, command: str) -> str:
+        if "--watch" in command:
+            return self.terminal.interrupt_when(command, lambda output: "2 topics copying" in output)
+        return super().run(command)
 
 
 class Scaling(Scene):
@@ -171,6 +204,7 @@ SCENES = {
     "README.md": Readme,
     "docs/coming-from-kafka.md": ComingFromKafka,
     "docs/console.md": Console,
+    "docs/mirroring.md": Mirroring,
     "docs/operations.md": Operations,
     "docs/scaling.md": Scaling,
     "docs/security.md": Security,
