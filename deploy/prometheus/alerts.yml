@@ -168,3 +168,24 @@ groups:
         annotations:
           summary: "Clients keep exceeding their {{ $labels.quota }}"
           description: The brokers' logs name the clients.
+      - alert: KlammMirrorFailed
+        expr: sum by (mirror, topic) (klamm_mirror_failed_partitions) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} has stopped copying {{ $labels.topic }}"
+          description: klamm mirror status gives the cause.
+      - alert: KlammMirrorStalled
+        expr: sum by (mirror) (klamm_mirror_stalled_partitions) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} cannot copy"
+          description: klamm mirror status gives the cause.
+      - alert: KlammMirrorLagging
+        expr: time() - min by (mirror) (klamm_mirror_caught_up_timestamp) > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} is more than 10 minutes behind"
+          description: A failover would lose the newer records. Resume the mirror, or raise its rate.

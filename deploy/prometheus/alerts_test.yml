@@ -319,3 +319,46 @@ tests:
             exp_annotations:
               summary: Clients keep exceeding their producer_byte_rate
               description: The brokers' logs name the clients.
+  - name: KlammMirrorFailed names only the failed topic
+    interval: 1m
+    input_series:
+      - {series: 'klamm_mirror_failed_partitions{mirror="old",topic="orders"}', values: '0x10 1x50'}
+      - {series: 'klamm_mirror_failed_partitions{mirror="old",topic="payments"}', values: '0x60'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: KlammMirrorFailed}
+      - eval_time: 40m
+        alertname: KlammMirrorFailed
+        exp_alerts:
+          - exp_labels: {severity: critical, mirror: old, topic: orders}
+            exp_annotations:
+              summary: Mirror old has stopped copying orders
+              description: klamm mirror status gives the cause.
+  - name: KlammMirrorStalled ignores a brief outage
+    interval: 1m
+    input_series:
+      - {series: 'klamm_mirror_stalled_partitions{mirror="old",topic="orders"}', values: '1x60'}
+      - {series: 'klamm_mirror_stalled_partitions{mirror="brief",topic="logs"}', values: '0x37 1x3 0x20'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: KlammMirrorStalled}
+      - eval_time: 40m
+        alertname: KlammMirrorStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, mirror: old}
+            exp_annotations:
+              summary: Mirror old cannot copy
+              description: klamm mirror status gives the cause.
+  - name: KlammMirrorLagging follows the slowest topic
+    interval: 1m
+    input_series:
+      - {series: 'klamm_mirror_caught_up_timestamp{mirror="old",topic="orders"}', values: '0+30x60'}
+      - {series: 'klamm_mirror_caught_up_timestamp{mirror="old",topic="payments"}', values: '0+60x60'}
+      - {series: 'klamm_mirror_caught_up_timestamp{mirror="current",topic="logs"}', values: '0+60x60'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: KlammMirrorLagging}
+      - eval_time: 40m
+        alertname: KlammMirrorLagging
+        exp_alerts:
+          - exp_labels: {severity: warning, mirror: old}
+            exp_annotations:
+              summary: Mirror old is more than 10 minutes behind
+              description: A failover would lose the newer records. Resume the mirror, or raise its rate.
