@@ -360,6 +360,10 @@ impl Roster {
         let view = PartitionView {
             throttles: rules.throttles(id, state),
             access: access_of(pass.image, id),
+            sealing_epoch: pass
+                .image
+                .mirrored_partition(id)
+                .and_then(|mirrored| mirrored.sealing_epoch),
             ..view_of(pass.image, state, configured.settings)
         };
         let entry = self.replicas.get_mut(&id);

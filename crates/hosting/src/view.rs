@@ -58,6 +58,7 @@ pub fn view_of(image: &Image, state: &PartitionState, settings: Settings) -> Par
         full: full.collect(),
         throttles: BTreeMap::new(),
         access: Access::Writable,
+        sealing_epoch: None,
         settings: Settings {
             min_insync_replicas,
             ..settings

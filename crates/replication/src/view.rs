@@ -64,6 +64,8 @@ pub struct PartitionView {
     pub throttles: BTreeMap<NodeId, Throttle>,
     pub settings: Settings,
     pub access: Access,
+    /// The leader epoch in which sealing began, if the partition belongs to a mirror and has reached that phase.
+    pub sealing_epoch: Option<LeaderEpoch>,
 }
 
 /// One broker's registration as the image shows it.

@@ -88,6 +88,16 @@ impl Leader {
         }
     }
 
+    /// Seals a promoted log that still ends with a copied batch, which can happen after an unclean election. An empty log
+    /// is left alone, because its producers may be local ones.
+    pub(super) fn restore_lost_seal(&self, ctx: &mut Context<'_>) {
+        let ends_with_copy = |since| since <= self.epoch && !ctx.log.is_empty() && ctx.log.last_epoch() < since;
+        if self.view.sealing_epoch.is_some_and(ends_with_copy) && self.view.access == Access::Writable {
+            let batches = self.seal_batches(ctx);
+            ctx.log.append(batches, (ctx.now.moment, ctx.now.wall), ctx.effects);
+        }
+    }
+
     /// An abort marker for each open transaction, then the producer reset. Each leader appends these batches once, since
     /// it may hold only a part of its predecessor's.
     fn seal_batches(&self, ctx: &Context<'_>) -> Vec<Batch> {

@@ -205,6 +205,7 @@ impl Leader {
     /// Ends every step: raises the high watermark, answers the producers whose records it has passed, proposes ISR
     /// changes, and sends followers what they lack.
     pub fn finish_step(&mut self, ctx: &mut Context<'_>) {
+        self.restore_lost_seal(ctx);
         self.track_progress(ctx);
         if let Some(offset) = self.committed_offset(ctx) {
             let high_watermark = HighWatermark::from(offset);

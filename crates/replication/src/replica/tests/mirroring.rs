@@ -318,3 +318,18 @@ fn the_reset_of_a_promoted_source_does_not_seal_its_mirror() {
     assert_eq!(completions(&stage.replicate()), [completed(1, 3, 5, 6)]);
     assert_eq!(*stage.replica.producers(), ProducerTable::new(Offset(5)));
 }
+
+#[test]
+fn an_unclean_leader_restores_a_lost_seal() {
+    let mut stage = mirroring();
+    stage.copy(5, source(0, &[in_transaction(9, 0, 0, 0)]));
+    stage.replicate();
+    (stage.view.access, stage.view.sealing_epoch) = (Access::Writable, Some(LeaderEpoch(6)));
+    let mut effects = stage.lead(7);
+    effects.retain(|effect| matches!(effect, Effect::Append { .. }));
+    assert_eq!(layout(&effects), [(1, 2, 1), (2, 3, 1)]);
+    assert!(stage.replica.producers().is_empty());
+    stage.written(2);
+    stage.lead(8);
+    assert_eq!(stage.replica.mirror_position().unwrap().log_end, Offset(3));
+}
