@@ -85,7 +85,7 @@ impl Settings {
         let config = image.effective_config(&topic.name);
         Settings {
             source_topic_id: topic.source_topic_id,
-            created_at: topic.changed_at,
+            created_at: topic.created_at,
             delete_retention_ms: config.cleanup_compact.then_some(config.delete_retention_ms),
             gap_wait_ms: 3000,
             report_interval_ms: 60_000,
