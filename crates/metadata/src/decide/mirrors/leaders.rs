@@ -9,7 +9,7 @@ use klamm_types::{BrokerEpoch, ErrorCode, NodeId, Offset, PartitionId, Timestamp
 
 use super::{edit_partition, fail_partition, invalid, next_phase, partitions_of, result};
 use crate::decide::overlay::{Overlay, Refusal, error_fields};
-use crate::mirror::{ABORTED_LISTED_MAX, MirroredPartition, Phase, SOURCE_EPOCHS_MAX, Seal};
+use crate::mirror::{ABORTED_LISTED_MAX, MirroredPartition, Phase, SOURCE_EPOCHS_MAX, Seal, SourceEpoch};
 
 pub(in crate::decide) fn report(overlay: &mut Overlay, request: &ReportMirrorRequest) -> ReportMirrorReply {
     let broker = NodeId(request.broker);
@@ -69,7 +69,11 @@ fn accept(overlay: &mut Overlay, broker: NodeId, report: &MirrorPartitionReport)
 }
 
 fn note_progress(state: &mut MirroredPartition, report: &MirrorPartitionReport) {
-    if let Some(first) = report.source_epochs.first() {
+    // A report that timed out may arrive after a later one, and must not erase that report's epochs.
+    let last_start = |epochs: &[SourceEpoch]| epochs.last().map(|epoch| epoch.start_offset);
+    if let Some(first) = report.source_epochs.first()
+        && last_start(&report.source_epochs) >= last_start(&state.source_epochs)
+    {
         let epochs = &mut state.source_epochs;
         epochs.retain(|known| known.start_offset < first.start_offset);
         epochs.extend_from_slice(&report.source_epochs);

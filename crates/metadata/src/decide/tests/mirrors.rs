@@ -304,7 +304,7 @@ fn partitions_and_settings_follow_the_source() {
 }
 
 #[test]
-fn reported_epochs_replace_later_ones_and_are_bounded() {
+fn reported_epochs_only_advance_and_are_bounded() {
     let mut world = World::mirroring();
     let mut record = |starts: &[i64]| {
         let epochs = starts
@@ -315,7 +315,8 @@ fn reported_epochs_replace_later_ones_and_are_bounded() {
         Ok(Vec::from_iter(stored.iter().map(|epoch| epoch.start_offset)))
     };
     assert_eq!(record(&[0, 10, 20]), Ok(vec![0, 10, 20]));
-    assert_eq!(record(&[10, 15]), Ok(vec![0, 10, 15]));
+    assert_eq!(record(&[10]), Ok(vec![0, 10, 20]), "a late report");
+    assert_eq!(record(&[20, 25]), Ok(vec![0, 10, 20, 25]));
     assert_eq!(record(&[30, 30]), Err(ErrorCode::InvalidRequest));
     let many: Vec<i64> = (100..).take(SOURCE_EPOCHS_MAX).collect();
     assert_eq!(record(&many), Ok(many));
