@@ -7,6 +7,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use klamm_record::HEADER_SIZE;
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{HighWatermark, Offset, Timestamp};
 
@@ -156,6 +157,13 @@ impl Log {
                 !newest.is_none() && now.0.saturating_sub(newest.0) > max
             })
         };
+        // A large gap in a mirrored log takes segments with one placeholder each. Their files are as new as the copy, so
+        // they expire with the records after them.
+        let is_gap = |segment: &Segment| segment.size == HEADER_SIZE as u64;
+        let precedes_old = |number: usize| {
+            let next = self.segments[number..].iter().find(|segment| !is_gap(segment));
+            next.is_some_and(|next| !next.is_empty() && is_old(next))
+        };
         let open = self.segments.len() - 1;
         let mut count = 0;
         for segment in self.segments.iter().take(count_max) {
@@ -166,7 +174,7 @@ impl Log {
             };
             let below_start = count < open && end <= self.log_start;
             let too_much = count < open && surplus >= segment.size && surplus > 0;
-            if !committed || !(below_start || too_much || is_old(segment)) {
+            if !committed || !(below_start || too_much || is_old(segment) || (is_gap(segment) && precedes_old(count))) {
                 break;
             }
             surplus = surplus.saturating_sub(segment.size);

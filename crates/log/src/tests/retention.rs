@@ -148,3 +148,25 @@ fn an_interrupted_deletion_leaves_no_gap() {
     }
     panic!("the deletion never ended");
 }
+
+#[test]
+fn a_mirrored_gap_expires_with_the_records_after_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = LogConfig {
+        retention_ms: Some(1000),
+        ..LogConfig::default()
+    };
+    let (mut log, _) = Log::open(Arc::new(crate::RealDisk), dir.path(), config, clean(0)).unwrap();
+    let (first, epoch) = (1 << 31, LeaderEpoch(1));
+    let gap = Batch::filler(Offset(0), Offset(first - 1), epoch).unwrap();
+    log.append(
+        &[gap, Batch::producer_reset(Offset(first), epoch, Timestamp(5000))],
+        NOW,
+    )
+    .unwrap();
+    for (now, log_start) in [(6000, 0), (6001, first + 1)] {
+        log.delete_old_segments(Timestamp(now), HighWatermark(first + 1))
+            .unwrap();
+        assert_eq!(log.log_start_offset(), Offset(log_start));
+    }
+}
