@@ -482,6 +482,34 @@ test("a quota is created, edited and deleted", async () => {
   await page.getByText("There are no quotas yet").waitFor();
 });
 
+test("a mirror is paused and throttled, and shows that its source is gone", async (context) => {
+  await open("mirrors");
+  await page.getByText("There are no mirrors").waitFor();
+  const source = await start({ nodes: 1 });
+  context.after(source.stop);
+  for (const topic of ["shipments", "payments"]) run(source, ["produce", topic], "one\n");
+  run(cluster, ["mirror", "create", "old", "--from", source.bootstrap]);
+  await open("mirrors");
+  await press("Change the rate…");
+  await page.getByLabel("Rate limit").fill("1.5");
+  await press("Save");
+  await page.getByText("1.5 MB/s").waitFor();
+  await row("shipments").getByRole("cell", { name: "0", exact: true }).waitFor();
+  // This cluster has its own topic with that name.
+  await row("topic payments").waitFor();
+  await press("Pause");
+  await row("shipments").getByText("paused").waitFor();
+  await press("Resume");
+  await row("shipments").getByText("copying").waitFor();
+  await source.stop();
+  await row("shipments").getByText("stalled").waitFor();
+  await checkAccess();
+  run(cluster, ["mirror", "failover", "old"]);
+  await open("mirrors/old");
+  await row("shipments").getByText("failed over").waitFor();
+  run(cluster, ["topic", "delete", "shipments"]);
+});
+
 test("5,000 topics", async () => {
   const topic = (_, index) => ({ name: `topic-${index}`, internal: false, partitions: 1, replicas: 3, offline: 0, outOfSync: 0 });
   const topics = Array.from({ length: 5000 }, topic);
@@ -571,7 +599,7 @@ test("a node is cut off, and the other nodes' disks are filled, while records ar
 
 test("a phone's width is enough", async () => {
   await page.setViewportSize({ width: 360, height: 740 });
-  for (const hash of ["topics", "topics/orders/messages?columns=id,city", "topics/orders/partitions", "groups", "groups/reports", "cluster", "cluster/1/disk", "cluster/1/metrics", "failures", "access", "balancing", "balancing/new", "balancing/decisions", "quotas"]) {
+  for (const hash of ["topics", "topics/orders/messages?columns=id,city", "topics/orders/partitions", "groups", "groups/reports", "cluster", "cluster/1/disk", "cluster/1/metrics", "failures", "access", "balancing", "balancing/new", "balancing/decisions", "mirrors", "quotas"]) {
     await open(hash);
     await page.locator("#app h1").waitFor();
     await page.locator(".loading").first().waitFor({ state: "hidden" });

@@ -13,6 +13,7 @@ import { DeadLetters } from "./pages/dead-letters";
 import { Failures } from "./pages/failures";
 import { GroupPage } from "./pages/group";
 import { Groups } from "./pages/groups";
+import { Mirrors } from "./pages/mirrors";
 import { Quotas } from "./pages/quotas";
 import { SchemaPage } from "./pages/schema";
 import { Schemas } from "./pages/schemas";
@@ -88,6 +89,8 @@ function Page({ path }: { path: string[] }): JSX.Element {
       return name === undefined ? <ClusterPage /> : <BrokerPage key={name} id={name} tab={tab ?? "settings"} />;
     case "balancing":
       return <Balancing tab={name ?? "plan"} />;
+    case "mirrors":
+      return <Mirrors name={name} />;
     case "quotas":
       return <Quotas />;
     case "schemas":
