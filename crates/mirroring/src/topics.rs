@@ -128,7 +128,9 @@ mod tests {
 
     use super::*;
 
-    const SOURCE_ID: TopicId = TopicId::from_u128(77);
+    fn source_id() -> TopicId {
+        TopicId::from_u128(77)
+    }
 
     fn link(pattern: &str) -> Link {
         Link {
@@ -164,7 +166,7 @@ mod tests {
                 apply(Record::MirrorTopic(MirrorTopic {
                     topic_id,
                     link: link.name.clone(),
-                    source_topic_id: id_bytes(SOURCE_ID.as_bytes()),
+                    source_topic_id: id_bytes(source_id().as_bytes()),
                     phase: phase.into(),
                     ..MirrorTopic::default()
                 }));
@@ -176,7 +178,7 @@ mod tests {
     fn listed(name: &str) -> Listed {
         Listed {
             name: name.into(),
-            id: SOURCE_ID,
+            id: source_id(),
             partitions: 0,
         }
     }
