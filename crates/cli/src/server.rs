@@ -179,7 +179,7 @@ async fn serve(
         return Ok(ExitCode::SUCCESS);
     };
     served.set_node(&node);
-    let mut front_end = None;
+    let (mut front_end, mut mirrors) = (None, None);
     let early = match asked {
         true => Some(End::Asked),
         false => tokio::select! {
@@ -188,6 +188,7 @@ async fn serve(
         },
     };
     if let (None, Some(bound), Some(backend)) = (&early, bound, node.backend()) {
+        mirrors = klamm_mirror::Service::start(&node, served.mirrors.clone());
         let serving = bound.serve(backend, data.clone());
         node.set_front_end(serving.inside());
         front_end = Some(serving);
@@ -204,6 +205,7 @@ async fn serve(
     }
     tracing::info!("stopping: moving leaders to other brokers first");
     node.hand_over().await;
+    drop(mirrors);
     if let Some(front_end) = front_end {
         tokio::time::sleep(FAREWELL).await;
         front_end.stop().await;
@@ -293,6 +295,7 @@ fn served_by_http(config: &NodeConfig, bound: Option<&Bound>, console: Handle) -
     Ok(klamm_http::Served {
         node: Arc::default(),
         front_end,
+        mirrors: klamm_mirror::Progress::default(),
         listener_certificates: bound.map(Bound::certificates).unwrap_or_default(),
         security: Arc::new(security.context("preparing TLS for the HTTP port")?),
         console_thread: Some(console),

@@ -46,6 +46,7 @@ pub struct Served {
     pub node: Arc<OnceLock<Arc<Node>>>,
     /// `None` without the broker role.
     pub front_end: Option<Arc<klamm_kafka::Metrics>>,
+    pub mirrors: klamm_mirror::Progress,
     /// The certificates of the Kafka listeners, for the expiry metric.
     pub listener_certificates: Vec<Arc<Certificates>>,
     pub security: Arc<Security>,
@@ -177,6 +178,7 @@ async fn scrape_other(Started(node): Started, Path(other): Path<i32>) -> Respons
 async fn metrics_text(node: &Node, served: &Served) -> String {
     let mut families = node.metrics().await;
     families.extend(served.front_end.iter().flat_map(|front_end| front_end.families()));
+    families.extend(klamm_mirror::metrics::families(node, &served.mirrors));
     let mut expiries = node.certificate_expiries();
     for certificates in served.listener_certificates.iter().chain(&served.security.certificates) {
         expiries.extend(certificates.expiries());

@@ -38,6 +38,7 @@ pub fn render(families: &[Family]) -> String {
 pub fn catalogue() -> Vec<&'static Definition> {
     let mut all = klamm_node::metric_definitions();
     all.extend(klamm_kafka::Metrics::definitions());
+    all.extend(klamm_mirror::metrics::DEFINITIONS);
     all.extend(DEFINITIONS);
     all.sort_by_key(|definition| definition.name);
     all

@@ -1,7 +1,7 @@
 //! The metrics of mirrored topics. Each broker reports the partitions that it leads.
 
 use klamm_broker::metrics::{Family, Value};
-use klamm_broker::mirror_port::MirrorPort;
+use klamm_node::Node;
 
 use crate::leadership::led_partitions;
 use crate::progress::Progress;
@@ -21,7 +21,10 @@ klamm_broker::definitions! {
 }
 
 /// The current values. A cluster without mirrored topics has none.
-pub fn families(port: &MirrorPort, progress: &Progress) -> Vec<Family> {
+pub fn families(node: &Node, progress: &Progress) -> Vec<Family> {
+    let Some(port) = node.mirror_port() else {
+        return Vec::new();
+    };
     let image = port.image();
     let mut families = [&LAG, &COPIED, &FAILED, &STALLED, &CAUGHT_UP].map(Family::new);
     for topic in image.mirrored_topics().filter(|topic| topic.follows_source()) {

@@ -19,6 +19,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail};
 use futures_util::future::BoxFuture;
 use klamm_broker::data_threads::DataThreads;
+use klamm_broker::metrics::Family;
 use klamm_kafka::{Bound, ListenerSettings, Server, Settings};
 use klamm_metadata::feature::METADATA_LEVEL_MAX;
 use klamm_metadata_records::requests::{
@@ -43,9 +44,27 @@ const BROKER: i32 = 4;
 
 /// A running cluster. If it is dropped, its tasks end with the runtime; [`Cluster::stop`] stops it cleanly.
 pub struct Cluster {
-    nodes: Vec<(Arc<Node>, Server)>,
+    nodes: Vec<Member>,
     bootstrap: String,
     _folder: tempfile::TempDir,
+}
+
+/// A node and its services.
+struct Member {
+    node: Arc<Node>,
+    server: Server,
+    mirrors: Option<klamm_mirror::Service>,
+    mirror_progress: klamm_mirror::Progress,
+}
+
+impl Member {
+    async fn stop(self) {
+        drop(self.mirrors);
+        self.server.stop().await;
+        if let Err(error) = self.node.stop().await {
+            tracing::warn!(%error, "a node did not stop cleanly");
+        }
+    }
 }
 
 impl Cluster {
@@ -92,7 +111,7 @@ impl Cluster {
         }
         let addresses = nodes
             .iter()
-            .flat_map(|(_, server)| server.listeners())
+            .flat_map(|member| member.server.listeners())
             .map(|bound| bound.address.to_string());
         let bootstrap = addresses.collect::<Vec<_>>().join(",");
         let cluster = Cluster {
@@ -112,21 +131,33 @@ impl Cluster {
 
     /// The first node.
     pub fn node(&self) -> &Arc<Node> {
-        &self.nodes[0].0
+        &self.nodes[0].node
     }
 
     pub fn nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
-        self.nodes.iter().map(|(node, _)| node)
+        self.nodes.iter().map(|member| &member.node)
+    }
+
+    /// The mirror metrics of all nodes.
+    pub fn mirror_metrics(&self) -> Vec<Family> {
+        let families = |member: &Member| klamm_mirror::metrics::families(&member.node, &member.mirror_progress);
+        self.nodes.iter().flat_map(families).collect()
+    }
+
+    /// Stops the running node with the highest id, without first moving its leaderships.
+    pub fn stop_last_node(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Some(member) = self.nodes.pop() {
+                member.stop().await;
+            }
+        })
     }
 
     /// Stops every node cleanly.
     pub fn stop(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            for (node, server) in self.nodes {
-                server.stop().await;
-                if let Err(error) = node.stop().await {
-                    tracing::warn!(%error, "a node did not stop cleanly");
-                }
+            for member in self.nodes {
+                member.stop().await;
             }
         })
     }
@@ -148,7 +179,7 @@ impl Cluster {
             validate_only: false,
             replace: false,
         });
-        let backend = self.nodes.first().and_then(|(node, _)| node.backend());
+        let backend = self.nodes.first().and_then(|member| member.node.backend());
         let backend = backend.context("there is no broker")?;
         let settled = backend.submit(request, READY_MAX).await;
         settled.map_err(|error| anyhow!("setting the defaults of the cluster: {error}"))?;
@@ -157,7 +188,7 @@ impl Cluster {
 
     async fn ready(&self) -> anyhow::Result<()> {
         let deadline = tokio::time::Instant::now() + READY_MAX;
-        for (node, _) in &self.nodes {
+        for node in self.nodes() {
             while let Some(reason) = node.unready().await {
                 if tokio::time::Instant::now() >= deadline {
                     bail!("the cluster was not ready in time: {reason}");
@@ -169,7 +200,7 @@ impl Cluster {
     }
 }
 
-async fn start_node(settings: &[(String, String)], level: u32) -> anyhow::Result<(Arc<Node>, Server)> {
+async fn start_node(settings: &[(String, String)], level: u32) -> anyhow::Result<Member> {
     let config = config::load(None, &std::collections::BTreeMap::new(), settings)?;
     let listener = ListenerSettings {
         name: "HOST".to_owned(),
@@ -199,7 +230,14 @@ async fn start_node(settings: &[(String, String)], level: u32) -> anyhow::Result
     let backend = node.backend().context("the node is not a broker")?;
     let server = bound.serve(backend, DataThreads::current());
     node.set_front_end(server.inside());
-    Ok((Arc::new(node), server))
+    let (node, mirror_progress) = (Arc::new(node), klamm_mirror::Progress::default());
+    let mirrors = klamm_mirror::Service::start(&node, mirror_progress.clone());
+    Ok(Member {
+        node,
+        server,
+        mirrors,
+        mirror_progress,
+    })
 }
 
 /// Finds free ports. All stay bound until the last one is found, so that none is found twice.
@@ -224,7 +262,10 @@ mod tests {
 
     /// What the brokers return to clients for a topic: id, number of partitions and `retention.ms`.
     fn shown(cluster: &Cluster, name: &str) -> BTreeSet<Option<(String, usize, String)>> {
-        let images = cluster.nodes.iter().map(|(node, _)| node.backend().unwrap().image());
+        let images = cluster
+            .nodes
+            .iter()
+            .map(|member| member.node.backend().unwrap().image());
         let topics = images.map(|image| {
             let topic = image.topic_by_name(name)?;
             let settings = image.describe_topic(name);
