@@ -487,7 +487,8 @@ test("a mirror is paused and throttled, and shows that its source is gone", asyn
   await page.getByText("There are no mirrors").waitFor();
   const source = await start({ nodes: 1 });
   context.after(source.stop);
-  for (const topic of ["shipments", "payments"]) run(source, ["produce", topic], "one\n");
+  for (const topic of ["shipments", "payments"]) run(source, ["topic", "create", topic]);
+  run(source, ["produce", "shipments"], "one\n");
   run(cluster, ["mirror", "create", "old", "--from", source.bootstrap]);
   await open("mirrors");
   await press("Change the rate…");

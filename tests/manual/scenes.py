@@ -43,6 +43,7 @@ class Scene:
         self.terminal.start_node(node_id=1, data_dir=host, authorization="report", **addresses)
         self.terminal.replacements[f"{host}:9092"] = kafka
         for topic in topics:
+            self.terminal.run(f"klamm --bootstrap {kafka} topic create {topic}")
             self.terminal.run(f"seq 100 | klamm --bootstrap {kafka} produce {topic}")
 
 

@@ -9,6 +9,7 @@ mod dev;
 mod groups;
 mod health;
 mod metrics;
+mod mirror;
 mod nodes;
 mod produce;
 mod scaling;

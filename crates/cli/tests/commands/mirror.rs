@@ -1,0 +1,103 @@
+//! The verdicts and exit codes of `klamm mirror`. The manual's test runs the commands of a successful move.
+
+use std::time::{Duration, Instant};
+
+use klamm_client::{Client, ClientConfig, ProducerRecord, TransactionalProducerConfig};
+use serde_json::{Value, json};
+
+use crate::support::{Dev, Done, klamm_with};
+
+fn run(cluster: &Dev, line: &str) -> Done {
+    cluster.klamm(&line.split(' ').collect::<Vec<_>>())
+}
+
+fn produce(cluster: &Dev, topic: &str, lines: &str) -> Done {
+    run(cluster, &format!("topic create {topic} --partitions 1 --if-not-exists")).good();
+    klamm_with(lines, &["-b", &cluster.bootstrap, "produce", topic, "--partition", "0"])
+}
+
+/// Returns the exit code, and the numbers of equal records, differences and offsets behind.
+fn verify(cluster: &Dev, topics: &str) -> (i32, [u64; 3]) {
+    let done = run(cluster, &format!("mirror verify old -o json --topics {topics}"));
+    let report: Value = serde_json::from_str(&done.stdout).unwrap_or_else(|_| panic!("{done:?}"));
+    (
+        done.code,
+        ["records", "differences", "behind"].map(|field| report[field].as_u64().unwrap()),
+    )
+}
+
+/// Writes an aborted, a committed and an open transaction of one record each, which take five offsets.
+async fn write_transactions(source: &Dev) {
+    let client = Client::connect(ClientConfig::new(&source.bootstrap)).await.unwrap();
+    let mut producer = client
+        .transactional_producer(TransactionalProducerConfig::new("writer"))
+        .await
+        .unwrap();
+    for outcome in ["aborted", "committed", "open"] {
+        let transaction = producer.begin().await.unwrap();
+        let record = ProducerRecord::to("orders").partition(0).value(outcome);
+        transaction.send(record).await.unwrap().await.unwrap();
+        match outcome {
+            "aborted" => transaction.abort().await.unwrap(),
+            "committed" => transaction.commit().await.unwrap(),
+            _ => std::mem::forget(transaction),
+        }
+    }
+}
+
+#[test]
+fn differences_refusals_and_losses_are_reported() {
+    let (_source_folder, source) = Dev::with_orders();
+    let folder = tempfile::tempdir().unwrap();
+    let mirror = Dev::start(folder.path());
+    tokio::runtime::Runtime::new()
+        .unwrap()
+        .block_on(write_transactions(&source));
+    produce(&source, "recreated", "a\nb\n").good();
+    assert_eq!(run(&mirror, "mirror status old").code, 4);
+    assert_eq!(run(&mirror, "mirror failover old --topics=").code, 2);
+    run(&mirror, &format!("mirror create old --from {}", source.bootstrap)).good();
+    run(&mirror, "mirror status old --until-caught-up").good();
+    assert_eq!(verify(&mirror, ".*"), (0, [5, 0, 0]));
+    assert_eq!(run(&mirror, "mirror verify old --topics typo").code, 4);
+    assert_eq!(
+        run(&mirror, &format!("mirror verify old --from {}", mirror.bootstrap)).code,
+        2
+    );
+    let refused = run(&mirror, "mirror promote old");
+    assert!(
+        refused.code == 4 && refused.stderr.contains("transaction"),
+        "{refused:?}"
+    );
+
+    run(&mirror, "mirror pause old").good();
+    run(&source, "topic delete recreated").good();
+    produce(&source, "recreated", "c\nd\n").good();
+    produce(&source, "unmirrored", "e\n").good();
+    produce(&source, "orders", "left behind\n").good();
+    assert_eq!(verify(&mirror, "recreated"), (5, [0, 2, 0]));
+    assert_eq!(verify(&mirror, "unmirrored"), (5, [0, 1, 0]));
+    assert_eq!(verify(&mirror, "orders"), (5, [3, 0, 1]));
+
+    let report = run(&mirror, "mirror failover old --topics orders -o json").json();
+    let partition = &report["topics"][0]["partitions"][0];
+    assert_eq!(
+        json!([partition["copied_end_offset"], partition["aborted"][0]["first_offset"]]),
+        json!([5, 4])
+    );
+    // A new record must not hide the record that stayed behind.
+    produce(&mirror, "orders", "new\n").good();
+    assert_eq!(verify(&mirror, "orders"), (5, [3, 0, 1]));
+
+    run(&mirror, "mirror resume old").good();
+    let begin = Instant::now();
+    while run(&mirror, "mirror status old").code != 5 {
+        assert!(
+            begin.elapsed() < Duration::from_secs(30),
+            "the recreated topic has not failed"
+        );
+    }
+    run(&mirror, "mirror recopy old recreated").good();
+    run(&mirror, "mirror status old --topics recreated --until-caught-up").good();
+    assert_eq!(verify(&mirror, "recreated"), (0, [2, 0, 0]));
+}
