@@ -173,7 +173,16 @@ async fn group_offsets_follow_until_the_group_moves() {
         ..ConsumerConfig::default()
     });
     consumer.subscribe(["orders"]).unwrap();
-    assert_eq!(consumer.poll(PATIENCE).await.unwrap()[0].offset, Offset(2));
+    let first = eventually(async || {
+        consumer
+            .poll(PATIENCE)
+            .await
+            .unwrap()
+            .into_iter()
+            .next()
+            .ok_or("no records")
+    });
+    assert_eq!(first.await.offset, Offset(2));
     consumer.close().await.unwrap();
     let progress = new.committed("moved").await;
     new.commit("standalone", 3).await;
