@@ -9,6 +9,7 @@
 //! everything must become healthy again.
 //!
 //! In some seeds, partitions also move: by hand, through the planner, and by self-healing after a broker is lost.
+//! The topic may also begin as a mirror of a modelled cluster.
 //!
 //! Not simulated: the quorum below the metadata, real sockets and real files. Other tests cover them.
 
@@ -16,6 +17,7 @@ mod broker;
 mod chance;
 mod clients;
 mod metadata;
+mod mirror;
 mod plan;
 mod shrink;
 mod transactions;

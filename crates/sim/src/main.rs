@@ -37,6 +37,12 @@ struct Arguments {
     /// With --seeds: skip the seeds in which no partition moves.
     #[arg(long)]
     only_moves: bool,
+    /// With --seeds: skip the seeds without a mirror.
+    #[arg(long)]
+    only_mirrors: bool,
+    /// Turn mirroring on or off for all seeds. By default, one seed in eight has a mirror.
+    #[arg(long, value_enum)]
+    mirroring: Option<Switch>,
     /// Run only this seed, and print its whole timeline.
     #[arg(long)]
     seed: Option<u64>,
@@ -69,6 +75,7 @@ impl Arguments {
         Ok(Options {
             steps: self.steps,
             durability_changes: self.durability_changes,
+            mirroring: self.mirroring,
             #[cfg(feature = "planted-bugs")]
             bug: self.bug()?,
         })
@@ -91,6 +98,11 @@ impl Arguments {
         if self.durability_changes == Switch::Off {
             steps.push_str(" --durability-changes off");
         }
+        steps.push_str(match self.mirroring {
+            Some(Switch::On) => " --mirroring on",
+            Some(Switch::Off) => " --mirroring off",
+            None => "",
+        });
         #[cfg(feature = "planted-bugs")]
         if let Some(name) = &self.plant {
             return format!("{steps} --plant {name}");
@@ -189,7 +201,8 @@ fn run_all(seeds: std::ops::Range<u64>, options: Options, arguments: &Arguments)
                     if seed >= seeds.end {
                         return;
                     }
-                    if arguments.only_moves && !Plan::draw(seed, &options).setup.moves {
+                    let setup = Plan::draw(seed, &options).setup;
+                    if (arguments.only_moves && !setup.moves) || (arguments.only_mirrors && !setup.mirroring) {
                         continue;
                     }
                     let outcome = run(seed, options, Keep::Nothing);

@@ -8,7 +8,7 @@ use std::fmt::Write;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use klamm_invariants::Invariant;
-use klamm_sim::{Keep, Options, Plan, run};
+use klamm_sim::{Keep, Options, Plan, Switch, run};
 use klamm_types::planted::Bug;
 use parking_lot::Mutex;
 
@@ -35,6 +35,8 @@ const fn seeds_for(bug: Bug) -> u64 {
         Bug::OverwriteJournal => 2 * SEEDS,
         // Shows only if a move is cancelled while a new replica is in the ELR.
         Bug::KeepRemovedEligible => 4 * SEEDS,
+        // Shows only if an unclean election at the source replaces copied records.
+        Bug::TrustSourceLog => 2 * SEEDS,
         _ => SEEDS,
     }
 }
@@ -46,6 +48,14 @@ const NEED_MOVES: [Bug; 5] = [
     Bug::KeepEpochOnRemoval,
     Bug::HostBeforeRename,
     Bug::DeleteBeforeMoveEnds,
+];
+/// All seeds have a mirror for these bugs, and no seed has one for the other bugs.
+const NEED_MIRRORING: [Bug; 5] = [
+    Bug::KeepSourceProducers,
+    Bug::KeepSourceEpochs,
+    Bug::AcceptLateCopy,
+    Bug::PromoteAtZeroLag,
+    Bug::TrustSourceLog,
 ];
 const THREADS: usize = 2;
 
@@ -68,6 +78,10 @@ impl Caught {
 fn hunt(bug: Bug) -> Caught {
     let options = Options {
         bug: Some(bug),
+        mirroring: Some(match NEED_MIRRORING.contains(&bug) {
+            true => Switch::On,
+            false => Switch::Off,
+        }),
         ..Options::default()
     };
     let mut caught = Caught {

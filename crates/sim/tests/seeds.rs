@@ -1,6 +1,6 @@
 //! Runs a small set of seeds, and checks that a seed always produces the same run.
 
-use klamm_sim::{Counts, Keep, Options, Outcome, Plan, run, run_plan};
+use klamm_sim::{Counts, Keep, Options, Outcome, Plan, Switch, run, run_plan};
 
 /// In these seeds, a failing disk keeps a broker from opening one of its logs. To find another one, run
 /// `klamm-sim --seeds A..B` and take the first seed in the row `unopened logs`.
@@ -31,6 +31,30 @@ fn a_set_of_seeds_is_clean_and_stormy() {
     assert!(count(|it| it.lost_brokers > 0) > 0);
     assert!(count(|it| it.throttle_waits > 0) > 0);
     assert!(count(|it| it.redirected_fetches > 0) * 4 >= outcomes.len());
+}
+
+#[test]
+fn mirrors_are_promoted_or_failed_over_and_then_written_to() {
+    let options = Options {
+        mirroring: Some(Switch::On),
+        ..Options::default()
+    };
+    let outcomes = outcomes(0..24, options);
+    for outcome in &outcomes {
+        assert_eq!(
+            outcome.violation, None,
+            "seed {} with --mirroring on",
+            outcome.plan.seed
+        );
+    }
+    let any = |happened: fn(&Counts) -> bool| outcomes.iter().any(|outcome| happened(&outcome.counts));
+    assert!(any(|it| it.refused_promotions > 0
+        && it.promotions > 0
+        && it.batches_after_seal > 0));
+    assert!(any(|it| it.failover_aborts > 0));
+    assert!(any(|it| it.mirrored_batches > 0 && it.transactions > 0));
+    assert!(any(|it| it.late_mirror_writes > 0));
+    assert!(any(|it| it.failed_mirrors > 0));
 }
 
 #[test]

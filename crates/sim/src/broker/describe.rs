@@ -1,7 +1,7 @@
 //! Describes events and effects in one line each, for the timeline.
 
 use klamm_record::Batch;
-use klamm_replication::{Effect, Event, event};
+use klamm_replication::{Effect, Event, MirrorAction, event};
 
 fn batches(batches: &[Batch]) -> String {
     let one = |batch: &Batch| {
@@ -29,6 +29,18 @@ pub fn event(event: &Event) -> String {
             produce.batch.header().base_sequence,
             produce.batch.header().crc
         ),
+        Event::Mirror(write) => match &write.action {
+            MirrorAction::Append(source) => format!(
+                "Mirror request {} epoch {} at {} log start {} skip to {:?} {}",
+                write.request,
+                write.leader_epoch,
+                source.log_end,
+                source.log_start,
+                source.skip_to,
+                batches(&source.batches)
+            ),
+            MirrorAction::Seal { .. } => format!("{write:?}"),
+        },
         Event::ReplicaBatches(message) => format!(
             "ReplicaBatches of {} subscription {} epoch {} from {} hw {} {}",
             message.leader,

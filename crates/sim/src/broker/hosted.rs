@@ -15,6 +15,7 @@ use klamm_types::{BrokerEpoch, Incarnation, LeaderEpoch, Moment, NodeId, Offset}
 
 use super::coordinating::Coordinating;
 use super::serving::Fetch;
+use crate::mirror::Copying;
 use crate::plan::Time;
 use crate::world::ConnectionId;
 
@@ -40,6 +41,9 @@ pub enum Asked {
     },
     Fetch(Fetch),
     Deletion,
+    Mirror {
+        attempt: u64,
+    },
     /// From the coordinator next to the replica.
     Round,
     /// A batch of a transaction.
@@ -119,6 +123,7 @@ pub struct Hosted {
     pub tick_at: Option<Time>,
     /// The coordinator of the offsets partition, while this replica leads it.
     pub shard: Option<Box<Coordinating>>,
+    pub copying: Option<Box<Copying>>,
 }
 
 /// A broker's process with all its replicas, by partition.
@@ -199,6 +204,7 @@ impl Hosted {
             damage_heard_at: None,
             tick_at: None,
             shard: None,
+            copying: None,
         }
     }
 

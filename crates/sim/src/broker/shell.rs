@@ -7,6 +7,7 @@ use klamm_replication::{Effect, Event, Now, ProduceError, Produced, RequestId};
 
 use super::describe;
 use super::hosted::{Asked, Here};
+use crate::mirror::AtCopier;
 use crate::plan::MS;
 use crate::world::{AtReplica, Message, World};
 
@@ -82,6 +83,10 @@ impl World {
             Effect::Truncate { to } => self.start_cut(here, Cut::To(to)),
             Effect::RestartLog { at, producers } => self.start_cut(here, Cut::RestartAt(at, producers)),
             Effect::AdvanceLogStart { to } => {
+                if self.plan.setup.mirroring {
+                    // A mirror may delete batches in the step that commits them.
+                    self.check_replica(here);
+                }
                 return advance_log_start(&mut here.own.log, &here.own.named.name, to);
             }
             Effect::StoreLogStart { log_start } => {
@@ -128,6 +133,9 @@ impl World {
         let result = result.map(|produced| produced.base_offset).map_err(|error| error.code);
         match here.own.requests.remove(&request) {
             Some(Asked::Produce { client, attempt }) => self.produce_answered((client, attempt), result),
+            Some(Asked::Mirror { attempt }) => {
+                self.tell_copier(here.replica_id(), 0, AtCopier::Written(attempt, result))
+            }
             Some(Asked::Round) => self.round_done(here, request, result.map(|_| ())),
             Some(Asked::InTransaction { producer, attempt }) => {
                 self.transactional_answered((producer, attempt), result)

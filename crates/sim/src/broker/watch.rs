@@ -19,7 +19,7 @@ impl World {
                 .leads(leader_epoch, broker.node, broker.life);
             self.hold(leads);
             if self.has_lost_by_permission(here.partition) {
-                return;
+                return self.note_unclean_leader(here);
             }
             let complete = self.ledgers[here.partition].leads(leader_epoch, here.own.log.log_end_offset());
             self.hold(complete.map_err(|broken| broken.at(here.replica_id())));
@@ -93,6 +93,10 @@ impl World {
                 Ok(batches) if !batches.is_empty() => {
                     for batch in &batches {
                         let is_new = batch.base_offset() >= self.ledgers[here.partition].committed_end();
+                        if is_new {
+                            let mirrored = self.check_mirrored(here.partition, batch);
+                            self.hold(mirrored.map_err(|broken| broken.at(here.replica_id())));
+                        }
                         let covered = self.ledgers[here.partition].covered(batch, leader_epoch, now);
                         self.hold(covered.map_err(|broken| broken.at(here.replica_id())));
                         if is_new && !self.has_lost_records() {

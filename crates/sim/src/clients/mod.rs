@@ -25,6 +25,8 @@ use crate::world::{AtProcess, AtReplica, Happening, ProduceAsked, World};
 /// The brokers in the rack of a reader that uses the nearest replica.
 const NEARBY: &[NodeId] = &[NodeId(2), NodeId(4)];
 
+pub const FIRST_IDEMPOTENT_ID: i64 = 1000;
+
 /// A batch that is not yet acknowledged.
 #[derive(Debug)]
 pub struct Flight {
@@ -76,7 +78,7 @@ impl Producer {
             4 => Acks::None,
             _ => Acks::All,
         };
-        let idempotent = (kind < 2).then_some(ProducerId(1000 + index as i64));
+        let idempotent = (kind < 2).then_some(ProducerId(FIRST_IDEMPOTENT_ID + index as i64));
         Producer {
             partition: index % setup.partitions,
             idempotent,
@@ -322,6 +324,9 @@ impl World {
                 if self.has_lost_by_permission(self.producers[client].partition) =>
             {
                 self.begin_anew(client);
+            }
+            Err(ErrorCode::InvalidProducerEpoch) if self.has_lost_seal(self.producers[client].partition) => {
+                self.begin_anew(client)
             }
             Err(_) => self.repeat(client),
         }

@@ -28,6 +28,7 @@ use klamm_metadata_records::requests::controller_request::Request;
 use klamm_planner::Executor;
 use klamm_types::{BrokerEpoch, NodeId, PartitionId, Timestamp, TopicId, TopicPartition, Uuid};
 
+use crate::mirror::{create_link, create_mirrored_topic};
 use crate::plan::{REPLICAS, Setup};
 
 pub use messages::{Registration, create_topic, delete_topic, elect_preferred, reassign, set_cluster, set_topic};
@@ -166,8 +167,7 @@ impl Metadata {
             metadata.commit(0, |overlay| unfence(overlay, registration.node, epoch, Cause::CaughtUp))?;
         }
         let nodes = |partition| nodes_of(partition, setup.brokers);
-        let replicas: Vec<Vec<NodeId>> = (0..setup.partitions).map(nodes).collect();
-        metadata.create_topic(TOPIC, &replicas, &messages::topic_settings(setup), random)?;
+        metadata.create_producers_topic(setup, random)?;
         if setup.groups > 0 {
             metadata.create_topic(OFFSETS_TOPIC, &[nodes(setup.partitions)], &[], random ^ 1)?;
         }
@@ -196,6 +196,24 @@ impl Metadata {
             .filter(|&node| !self.nodes[node].is_stopped && self.nodes[node].core.is_active())
     }
 
+    fn create_producers_topic(&mut self, setup: &Setup, random: u128) -> Result<(), Broken> {
+        let settings = messages::topic_settings(setup);
+        if !setup.mirroring {
+            let replicas: Vec<Vec<NodeId>> = (0..setup.partitions)
+                .map(|partition| nodes_of(partition, setup.brokers))
+                .collect();
+            return self.create_topic(TOPIC, &replicas, &settings, random);
+        }
+        let reply = self.decide(&create_link())?;
+        let request = create_mirrored_topic(&self.image, setup.partitions);
+        let request = request.ok_or_else(|| core_orderings(format!("the link could not be created: {reply:?}")))?;
+        self.create_with(TOPIC, &request, random)?;
+        for (name, value) in &settings {
+            self.decide(&set_topic(TOPIC, name, value))?;
+        }
+        Ok(())
+    }
+
     fn create_topic(
         &mut self,
         name: &'static str,
@@ -203,13 +221,17 @@ impl Metadata {
         settings: &[(&str, String)],
         random: u128,
     ) -> Result<(), Broken> {
-        let request = messages::create_topic(name, replicas, settings);
-        let reply = self.commit(random, |overlay| decide(overlay, &request, Claim::Free))?;
-        let topic = self.image.topic_by_name(name).map(|topic| topic.id);
+        self.create_with(name, &messages::create_topic(name, replicas, settings), random)
+    }
+
+    /// Commits the request that creates this topic, and numbers the topic's partitions.
+    fn create_with(&mut self, name: &'static str, request: &Request, random: u128) -> Result<(), Broken> {
+        let reply = self.commit(random, |overlay| decide(overlay, request, Claim::Free))?;
+        let topic = self.image.topic_by_name(name);
         let topic = topic.ok_or_else(|| core_orderings(format!("the topic {name} could not be created: {reply:?}")))?;
-        let numbers = (0..).map(PartitionId).take(replicas.len());
+        let numbers = (0..).map(PartitionId).take(topic.partitions.len());
         self.partitions.extend(numbers.map(|number| Partition {
-            topic,
+            topic: topic.id,
             topic_name: name,
             number,
         }));

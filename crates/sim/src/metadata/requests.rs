@@ -13,6 +13,7 @@ use klamm_types::{BrokerEpoch, ErrorCode};
 use super::quorum::AtController;
 use super::{Registration, messages};
 use crate::broker::{ReplicaId, UNANSWERED};
+use crate::mirror::AtCopier;
 use crate::plan::{MS, Time};
 use crate::world::{AtProcess, AtReplica, CONTROLLER, Happening, World};
 
@@ -33,6 +34,8 @@ enum Asked {
     Alter(usize, Box<AlterPartition>),
     Damage(usize),
     Relieve(Time),
+    /// With the partition and the attempt, if a copier waits for the reply.
+    Mirror(Option<(usize, u64)>),
     DiskFull,
     /// An operator who doesn't wait for the reply.
     Person,
@@ -71,6 +74,9 @@ impl World {
                 let request =
                     messages::report_damage(node, epoch, self.controller.partition(replica_id.partition).id());
                 self.ask((replica_id.broker, life), Asked::Damage(replica_id.partition), request);
+            }
+            Happening::MirrorRequest(sent) => {
+                self.ask((sent.broker, sent.life), Asked::Mirror(sent.copier), sent.request)
             }
             _ => {}
         }
@@ -192,6 +198,15 @@ impl World {
             (Asked::Damage(partition), Some(Reply::ReportDamage(told))) if told.error_code == 0 => {
                 let entries = reply.applied_index;
                 Some(AtProcess::Replica(partition, AtReplica::DamageHeard { entries }))
+            }
+            (Asked::Mirror(Some((partition, attempt))), Some(Reply::ReportMirror(told))) => {
+                let is_stored = told.partitions.first().is_some_and(|result| result.error_code == 0);
+                is_stored.then(|| {
+                    AtProcess::Replica(
+                        partition,
+                        AtReplica::Copier(Box::new(AtCopier::Reported(attempt, reply.applied_index))),
+                    )
+                })
             }
             (Asked::Relieve(down), Some(_)) => Some(AtProcess::Close { down }),
             _ => None,

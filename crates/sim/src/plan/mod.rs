@@ -22,6 +22,8 @@ pub struct Options {
     /// Number of happenings at brokers before healing begins.
     pub steps: u64,
     pub durability_changes: Switch,
+    /// Turns mirroring on or off for all seeds. With `None`, each seed decides.
+    pub mirroring: Option<Switch>,
     /// A known bug to put back into the cores.
     #[cfg(feature = "planted-bugs")]
     pub bug: Option<klamm_types::planted::Bug>,
@@ -32,6 +34,7 @@ impl Default for Options {
         Options {
             steps: 4000,
             durability_changes: Switch::On,
+            mirroring: None,
             #[cfg(feature = "planted-bugs")]
             bug: None,
         }

@@ -47,6 +47,8 @@ pub struct Setup {
     pub self_healing: bool,
     /// One reader follows the leader's redirects to a replica in its rack.
     pub nearest_reads: bool,
+    /// The producers' topic begins as a mirror of another cluster.
+    pub mirroring: bool,
 }
 
 impl Setup {
@@ -94,6 +96,10 @@ impl Setup {
             moves: chance.per_mille(400),
             self_healing: false,
             nearest_reads: chance.per_mille(600),
+            mirroring: match options.mirroring {
+                Some(switch) => switch == Switch::On,
+                None => Chance::new(seed ^ 0x3130_0000).per_mille(125),
+            },
         };
         if setup.moves {
             setup.brokers = [4, 5, 5][chance.below(3) as usize];
@@ -150,6 +156,7 @@ impl Setup {
             ("moves", u8::from(self.moves).to_string()),
             ("self-healing", u8::from(self.self_healing).to_string()),
             ("nearest-reads", u8::from(self.nearest_reads).to_string()),
+            ("mirroring", u8::from(self.mirroring).to_string()),
         ]
     }
 
@@ -175,6 +182,7 @@ impl Setup {
             "moves" => self.moves = number()? > 0,
             "self-healing" => self.self_healing = number()? > 0,
             "nearest-reads" => self.nearest_reads = number()? > 0,
+            "mirroring" => self.mirroring = number()? > 0,
             "disk-losses-max" => self.disk_losses_max = number()? as u32,
             "durability" => {
                 self.durability = match value {

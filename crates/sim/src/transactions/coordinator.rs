@@ -19,7 +19,7 @@ use crate::metadata::OFFSETS_TOPIC;
 use crate::plan::{MS, Time};
 use crate::world::{AtProcess, AtReplica, CallAsked, GroupCaller, Happening, World};
 
-const FIRST_PRODUCER_ID: i64 = 1_000_000;
+pub const FIRST_PRODUCER_ID: i64 = 1_000_000;
 
 /// See the module.
 #[derive(Debug)]

@@ -20,6 +20,7 @@ use crate::broker::ReplicaId;
 use crate::plan::{MS, Setup, Time};
 use crate::world::{Happening, MemberAnswer, World};
 
+pub use coordinator::FIRST_PRODUCER_ID;
 pub use klamm_coordinator::batches::{build as batch_of, kind_of};
 pub use offsets::answer_to_marker;
 
@@ -109,7 +110,7 @@ impl Transactions {
         Transactions {
             coordinator: TransactionCoordinator::default(),
             producers: (0..setup.transactional_ids).map(TransactionalProducer::new).collect(),
-            observer: Observer::new(setup.partitions),
+            observer: Observer::new(setup),
         }
     }
 }
@@ -150,6 +151,9 @@ impl World {
 
     /// What transactions still have to do after healing.
     pub fn what_transactions_lack(&self) -> Option<String> {
+        if (0..self.plan.setup.partitions).any(|partition| self.has_lost_seal(partition)) {
+            return None;
+        }
         let mut producers = self.transactions.producers.iter();
         let busy = producers.find_map(TransactionalProducer::what_it_does);
         let lacks = busy.or_else(|| self.transactions.coordinator.what_is_open());

@@ -6,6 +6,8 @@ use klamm_invariants::{Broken, Ending, Invariant, OffsetsWithTransaction, OpenTr
 use klamm_record::{AbortedTransaction, Batch, EndTxnMarker, TxnResult};
 use klamm_types::{Offset, ProducerEpoch, ProducerId};
 
+use crate::plan::Setup;
+
 /// A transaction that was aborted in a partition, and where its first batch, its last batch and its marker are.
 #[derive(Clone, Copy, Debug)]
 struct Aborted {
@@ -22,6 +24,8 @@ pub struct Observer {
     partitions: Vec<OpenTransactions>,
     /// By partition.
     aborted: Vec<Vec<Aborted>>,
+    /// By partition: whether the batches still come from a mirror's source, whose transactions are not numbered.
+    is_mirrored: Vec<bool>,
     /// By transactional id.
     offsets: BTreeMap<String, OffsetsWithTransaction>,
     /// The transaction of each batch that was ever sent, by partition, producer and first sequence.
@@ -29,11 +33,13 @@ pub struct Observer {
 }
 
 impl Observer {
-    pub fn new(partitions: usize) -> Observer {
+    pub fn new(setup: &Setup) -> Observer {
+        let partitions = setup.partitions;
         Observer {
             whole: TransactionWhole::default(),
             partitions: vec![OpenTransactions::default(); partitions],
             aborted: vec![Vec::new(); partitions],
+            is_mirrored: vec![setup.mirroring; partitions],
             offsets: BTreeMap::new(),
             sent: BTreeMap::new(),
         }
@@ -72,6 +78,11 @@ impl Observer {
         if !header.attributes.is_transactional() {
             return Ok(());
         }
+        if header.is_producer_reset() {
+            self.is_mirrored[partition] = false;
+            // The source's markers fence no local producer.
+            return std::mem::take(open).stable(header.base_offset, Offset(0));
+        }
         let (producer, epoch) = (header.producer_id, header.producer_epoch);
         let Some(marker) = EndTxnMarker::from_batch(batch) else {
             let key = (partition, producer, epoch, header.base_sequence.0);
@@ -90,7 +101,8 @@ impl Observer {
                 marker: header.last_offset(),
             });
         }
-        for (transaction, batches) in open.marked(producer, epoch) {
+        let ended = open.marked(producer, epoch);
+        for (transaction, batches) in ended.into_iter().filter(|_| !self.is_mirrored[partition]) {
             self.whole.ended(transaction, partition as i32, batches, ending)?;
         }
         Ok(())

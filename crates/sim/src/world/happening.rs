@@ -13,6 +13,7 @@ use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, LogStartOffset, Moment, O
 use super::network::{ConnectionId, Message, Side};
 use crate::broker::{Fetch, ReplicaId, Retiring};
 use crate::metadata::{AtController, Registration};
+use crate::mirror::{AtCopier, MirrorRequest};
 use crate::plan::Time;
 use crate::transactions::{AtTransactions, Marked, Written};
 use crate::weather::{Ambush, MoveStep};
@@ -88,6 +89,8 @@ pub enum Happening {
         answer: Option<Box<MemberAnswer>>,
     },
     Transactions(AtTransactions),
+    MirrorTick,
+    MirrorRequest(Box<MirrorRequest>),
     /// The next fault of the plan.
     Fault,
     Ambush(Ambush),
@@ -234,6 +237,7 @@ pub enum AtReplica {
     Written(Box<Written>),
     /// The end of a transaction.
     Marked(Box<Marked>),
+    Copier(Box<AtCopier>),
     Fetch(Fetch),
     Latest,
     /// A call from a group member to its coordinator.

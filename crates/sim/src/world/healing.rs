@@ -142,6 +142,7 @@ impl World {
             Some(format!("partition {partition}: {missing}"))
         });
         missing
+            .or_else(|| self.what_the_mirror_lacks())
             .or_else(|| self.who_waits())
             .or_else(|| self.what_groups_lack())
             .or_else(|| self.what_transactions_lack())

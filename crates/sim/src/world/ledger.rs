@@ -21,6 +21,8 @@ pub enum Writer {
     Producers,
     /// Its batches for producers all have sequence 0.
     Coordinator,
+    /// Another cluster, until the seal. Compaction there leaves gaps in the sequences.
+    Mirror,
 }
 
 #[derive(Debug, Default)]
@@ -41,6 +43,8 @@ pub struct Ledger {
     pub removals: BTreeMap<NodeId, PartitionEpoch>,
     /// Only for a compacted partition, whose batches may change.
     records: Option<CommittedRecords>,
+    /// The committed placeholders of a mirror, by their last offset.
+    gaps: BTreeMap<Offset, Placed>,
 }
 
 fn placed(batch: &Batch) -> Placed {
@@ -71,7 +75,21 @@ impl Ledger {
 
     /// The leader epoch of the committed batch that starts at this offset.
     pub fn epoch_at(&self, base: Offset) -> Option<LeaderEpoch> {
-        self.log.at(base).map(|placed| placed.epoch)
+        self.log
+            .at(base)
+            .or_else(|| self.gap_at(base))
+            .map(|placed| placed.epoch)
+    }
+
+    fn gap_at(&self, offset: Offset) -> Option<&Placed> {
+        let (_, gap) = self.gaps.range(offset..).next()?;
+        (gap.base <= offset).then_some(gap)
+    }
+
+    /// A read that starts inside a placeholder returns only the rest of the placeholder.
+    fn is_rest_of_gap(&self, batch: &Batch) -> bool {
+        let ends_alike = |gap: &Placed| (gap.next, gap.epoch) == (batch.next_offset(), batch.leader_epoch());
+        batch.is_filler() && self.gap_at(batch.base_offset()).is_some_and(ends_alike)
     }
 
     pub fn batches_committed(&self) -> u64 {
@@ -97,16 +115,22 @@ impl Ledger {
         if self.records.is_some() && batch.next_offset() <= self.log.end() {
             return self.read(batch, now);
         }
-        if self.log.covered(placed(batch))? == Seen::Before {
+        if self.is_rest_of_gap(batch) || self.log.covered(placed(batch))? == Seen::Before {
             return Ok(());
+        }
+        if batch.is_filler() {
+            self.gaps.insert(batch.last_offset(), placed(batch));
         }
         if let Some(records) = &mut self.records {
             records.add(batch);
         }
         self.complete.committed(leader_epoch, batch.next_offset());
         let header = batch.header();
+        if header.is_producer_reset() {
+            self.writer = Writer::Producers;
+        }
         // Markers have no sequence.
-        if self.writer == Writer::Coordinator || !header.has_producer_id() || header.attributes.is_control() {
+        if self.writer != Writer::Producers || !header.has_producer_id() || header.attributes.is_control() {
             return Ok(());
         }
         let stamp = Stamp {
@@ -129,6 +153,7 @@ impl Ledger {
     pub fn read(&self, batch: &Batch, now: Timestamp) -> Result<(), Broken> {
         match &self.records {
             Some(records) => records.check(batch, now),
+            None if self.is_rest_of_gap(batch) => Ok(()),
             None => read_consistency(&self.log, batch.base_offset(), batch.header().crc),
         }
     }

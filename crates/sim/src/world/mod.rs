@@ -31,6 +31,7 @@ use crate::broker::{Broker, Files, ReplicaId};
 use crate::chance::Chance;
 use crate::clients::{GroupLedger, Member, Producer, Reader, draw_members};
 use crate::metadata::{Metadata, Registration, Session};
+use crate::mirror::Mirror;
 use crate::plan::{Fault, MS, Options, Plan, Setup, Time, Weather};
 use crate::transactions::Transactions;
 
@@ -41,7 +42,7 @@ pub const CONTROLLER: usize = usize::MAX;
 const DRIFT_MAX: u64 = 20_000;
 
 /// The wall clock time at which a seed starts.
-const WALL_BEGIN: i64 = 1_700_000_000_000;
+pub const WALL_BEGIN: i64 = 1_700_000_000_000;
 
 /// The source of the faults.
 #[derive(Debug)]
@@ -95,6 +96,7 @@ pub struct World {
     pub members: Vec<Member>,
     pub groups: Vec<GroupLedger>,
     pub transactions: Transactions,
+    pub mirror: Mirror,
     pub attempts: u64,
     /// By partition.
     pub ledgers: Vec<Ledger>,
@@ -180,6 +182,7 @@ impl World {
             members,
             groups: (0..plan.setup.groups).map(|_| GroupLedger::default()).collect(),
             transactions: Transactions::new(&plan.setup),
+            mirror: Mirror::new(&plan),
             attempts: 0,
             ledgers: ledgers(controller.partitions_count(), &plan.setup),
             controller,
@@ -210,7 +213,10 @@ impl World {
         }
         self.follow_scratch_topic();
         self.begin_groups();
-        self.begin_transactions();
+        match self.plan.setup.mirroring {
+            true => self.tick_mirror(),
+            false => self.begin_transactions(),
+        }
         self.await_next_fault();
         while self.violation.is_none() && !self.done {
             let Some((time, happening)) = self.queue.pop() else {
@@ -275,6 +281,7 @@ impl World {
             Happening::Register { .. }
             | Happening::Alter { .. }
             | Happening::Damage { .. }
+            | Happening::MirrorRequest(_)
             | Happening::Relieve { .. } => self.hear_request(happening),
             Happening::Controller(what) => self.controller(what),
             Happening::Look => {
@@ -295,6 +302,7 @@ impl World {
                 answer,
             } => self.member_hears(member, attempt, answer),
             Happening::Transactions(what) => self.at_transactions(what),
+            Happening::MirrorTick => self.tick_mirror(),
             Happening::Fault => self.fault(),
             Happening::Ambush(ambush) => self.ambush(ambush),
             Happening::MoveStep { partition, step } => self.take_move_step(partition, step),
@@ -442,6 +450,7 @@ impl World {
 /// One for each partition; those after the topic of the producers belong to coordinators.
 fn ledgers(count: usize, setup: &Setup) -> Vec<Ledger> {
     let writer = |partition: usize| match partition < setup.partitions {
+        true if setup.mirroring => Writer::Mirror,
         true => Writer::Producers,
         false => Writer::Coordinator,
     };

@@ -75,6 +75,18 @@ counts! {
     transactions
     /// Producers that were replaced by another one with the same transactional id.
     transactional_restarts
+    mirrored_batches
+    /// Unclean elections, recreated topics and early deletions at a mirror's source.
+    source_accidents
+    failed_mirrors
+    /// A mirror's writes that reached a replica in a later leader epoch.
+    late_mirror_writes
+    refused_promotions
+    promotions
+    failovers
+    /// The source's transactions that a failover aborted.
+    failover_aborts
+    batches_after_seal
     committed_batches
     acknowledged
 }

@@ -1,0 +1,125 @@
+//! Compares the committed batches and the mirror's metadata with what really happened at the source.
+
+use klamm_invariants::{Author, Broken, Invariant, SealSeparates, no_false_alarm};
+use klamm_metadata::mirror::MirroredTopic;
+use klamm_record::{Batch, EndTxnMarker, TxnResult};
+use klamm_types::{Offset, PartitionId};
+
+use super::source::digests;
+use crate::broker::{Here, read_batches};
+use crate::world::World;
+
+/// The observer's state of one mirrored partition.
+#[derive(Debug, Default)]
+pub struct Watch {
+    /// An accident at the source justifies a failure.
+    pub may_fail: bool,
+    seal: SealSeparates,
+    copied_end: Offset,
+    is_seal_lost: bool,
+}
+
+fn is_abort(batch: &Batch) -> bool {
+    EndTxnMarker::from_batch(batch).is_some_and(|marker| marker.result == TxnResult::Abort)
+}
+
+impl World {
+    /// Checks a batch of any partition that is committed for the first time.
+    pub fn check_mirrored(&mut self, partition: usize, batch: &Batch) -> Result<(), Broken> {
+        let Some(source) = self.mirror.sources.get_mut(partition) else {
+            return Ok(());
+        };
+        let (watch, records) = (&mut self.mirror.watches[partition], digests(batch));
+        let author = if batch.header().is_producer_reset() {
+            Author::Seal
+        } else if records
+            .iter()
+            .all(|&(offset, digest)| source.history.knows(offset, digest))
+        {
+            Author::Source
+        } else if is_abort(batch) && !watch.seal.is_sealed() {
+            Author::Abort
+        } else {
+            Author::Local
+        };
+        watch.seal.committed(author, batch.base_offset())?;
+        let topic = self
+            .controller
+            .image()
+            .mirrored_topic(self.controller.partition(partition).topic);
+        let failed_over = topic.is_some_and(|topic| topic.failed_over);
+        match author {
+            Author::Source => {
+                self.counts.mirrored_batches += 1;
+                watch.copied_end = batch.next_offset();
+                source.history.copied(&records, batch.next_offset())?;
+            }
+            Author::Abort if failed_over => self.counts.failover_aborts += 1,
+            Author::Abort => {
+                return Err(Broken {
+                    invariant: Invariant::PromotionComplete,
+                    what: format!("the promotion aborts a transaction at offset {}", batch.base_offset()),
+                });
+            }
+            Author::Seal if failed_over => {}
+            Author::Seal => source.history.promoted()?,
+            Author::Local => self.counts.batches_after_seal += 1,
+        }
+        Ok(())
+    }
+
+    /// Notes a new leader after a permitted unclean election. The leader restores a lost seal only if its log ends with a
+    /// copied batch, so an empty log, or one that ends between the aborts and the reset, keeps the source's producers.
+    pub fn note_unclean_leader(&mut self, here: &Here<'_>) {
+        if let Some(watch) = self.mirror.watches.get_mut(here.partition) {
+            let end = here.own.log.log_end_offset();
+            let last = read_batches(&here.own.log, Offset(end.0 - 1), 1_000, end)
+                .ok()
+                .and_then(|mut batches| batches.pop());
+            watch.is_seal_lost |= last.as_ref().is_none_or(is_abort);
+        }
+    }
+
+    /// Whether the source's producers may fence local ones for good.
+    pub fn has_lost_seal(&self, partition: usize) -> bool {
+        self.mirror
+            .watches
+            .get(partition)
+            .is_some_and(|watch| watch.is_seal_lost)
+    }
+
+    pub(super) fn check_mirror_failures(&mut self, topic: &MirroredTopic) {
+        for partition in 0..self.mirror.watches.len() {
+            if let Some(cause) = &topic.partition(PartitionId(partition as i32)).failure
+                && !self.mirror.watches[partition].may_fail
+                && !self.has_lost_by_permission(partition)
+            {
+                self.hold(Err(no_false_alarm(format!(
+                    "the mirror of partition {partition} fails: {cause}"
+                ))));
+            }
+        }
+    }
+
+    /// A writable topic has a committed seal in each partition, and its metadata says where the copied records end.
+    pub(super) fn check_promoted(&mut self, topic: &MirroredTopic) {
+        self.say(format_args!("controller"), format_args!("has promoted {topic:?}"));
+        self.counts.failovers += u64::from(topic.failed_over);
+        self.counts.promotions += u64::from(!topic.failed_over);
+        self.counts.failed_mirrors += u64::from(topic.failure().is_some());
+        for partition in 0..self.mirror.watches.len() {
+            let (watch, stored) = (
+                &self.mirror.watches[partition],
+                topic.partition(PartitionId(partition as i32)),
+            );
+            let reported = stored.seal.as_ref().map(|seal| Offset(seal.copied_end_offset));
+            let is_sealed = watch.seal.is_sealed() && reported == Some(watch.copied_end);
+            if !is_sealed && !self.has_lost_by_permission(partition) {
+                self.hold(Err(Broken {
+                    invariant: Invariant::SealSeparates,
+                    what: format!("partition {partition} reports a seal at {reported:?}, but has committed {watch:?}"),
+                }));
+            }
+        }
+    }
+}
