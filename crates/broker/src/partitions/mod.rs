@@ -34,7 +34,6 @@ use std::time::Duration;
 use klamm_controller::Dialer;
 use klamm_metadata::Image;
 use klamm_partition::chain;
-use klamm_proto::replica::v1::replica_server::ReplicaServer;
 use klamm_replication::event::TransactionVerified;
 use klamm_replication::{AlterPartition, Event, VerificationAttempt};
 use klamm_types::{BrokerEpoch, ClusterId, ErrorCode, LeaderEpoch, NodeId, TopicPartition};
@@ -129,7 +128,7 @@ impl Partitions {
 
     /// The gRPC service that followers call. Its server must allow the frame and window sizes given in
     /// [`crate::replica`], and run on the data runtime.
-    pub fn replica_service(&self) -> ReplicaServer<ReplicaService<Shared>> {
+    pub fn replica_service(&self) -> ReplicaService<Shared> {
         ReplicaService::server(Arc::clone(&self.shared))
     }
 

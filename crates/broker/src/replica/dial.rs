@@ -6,15 +6,24 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::stream;
+use futures_util::{Stream, StreamExt as _, stream};
+use http_body_util::BodyExt as _;
 use klamm_controller::plain_cause;
 use klamm_partition::chain;
-use klamm_proto::replica::v1::replica_client::ReplicaClient;
-use klamm_proto::replica::v1::{LeaderMessage, leader_message};
+use klamm_proto::replica::v1::{FollowerMessage, LeaderMessage, leader_message};
 use klamm_replication::{Event, Lane};
 use klamm_types::{NodeId, TopicPartition};
+use tonic::body::Body;
+use tonic::codec::{BufferSettings, EncodeBody};
+use tonic::codegen::http;
+use tonic::metadata::GRPC_CONTENT_TYPE;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+use tonic_prost::ProstEncoder;
+use tower::ServiceExt as _;
 
 use super::convert::{self, MessageError};
+use super::framing::{self, Decoder};
 use super::links::LeaderLink;
 use super::outbox::SILENCE_MAX;
 use super::parts::Joiner;
@@ -35,9 +44,9 @@ pub enum LinkError {
         cause: Box<dyn Error + Send + Sync>,
     },
     #[error("opening a replica stream")]
-    Open(#[source] Box<tonic::Status>),
+    Open(#[source] Box<Status>),
     #[error("reading a replica stream")]
-    Stream(#[source] Box<tonic::Status>),
+    Stream(#[source] Box<Status>),
     #[error("reading a replica stream that was silent for {} ms", SILENCE_MAX.as_millis())]
     Silent,
     #[error("reading a replica stream that the leader has ended")]
@@ -88,25 +97,26 @@ async fn carry(host: &Arc<impl StreamHost>, link: &Arc<LeaderLink>, lane: Lane) 
         cause,
     };
     let (channel, traffic) = channel.map_err(|error| failed(error.into()))?;
-    let mut client = ReplicaClient::new(channel)
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let sending = stream::unfold(Arc::clone(link), move |link| async move {
         let message = link.outbox(lane).next().await?;
         Some((message, link))
     });
-    let opening = traffic.unless_silent(SILENCE_MAX, client.follow(sending)).await;
+    let opening = traffic
+        .unless_silent(SILENCE_MAX, follow(channel.clone(), sending))
+        .await;
     let response = opening.map_err(|_| LinkError::Silent)?;
     let response = response.map_err(|status| match status.source().is_some() {
         // The connection ended without an answer. So it does if the leader refuses this node's certificate.
         true => failed(status.into()),
         false => LinkError::Open(Box::new(status)),
     });
-    let mut incoming = response?.into_inner();
+    let (mut body, mut decoder) = (response?, Decoder::default());
     link.stream_opened();
     let mut joiner = Joiner::default();
     loop {
-        let message = traffic.unless_silent(SILENCE_MAX, incoming.message()).await;
+        let message = traffic
+            .unless_silent(SILENCE_MAX, receive(&mut body, &mut decoder))
+            .await;
         let message = message.map_err(|_| LinkError::Silent)?;
         let message = message.map_err(|status| LinkError::Stream(Box::new(status)))?;
         let events = read(link.target.leader, lane, message.ok_or(LinkError::Ended)?, &mut joiner)?;
@@ -115,6 +125,51 @@ async fn carry(host: &Arc<impl StreamHost>, link: &Arc<LeaderLink>, lane: Lane) 
             link.outbox(lane).put(|queue| queue.push_receiving(receiving));
         }
     }
+}
+
+/// Calls `Replica.Follow`, and returns the response body.
+async fn follow(
+    channel: Channel,
+    messages: impl Stream<Item = FollowerMessage> + Send + 'static,
+) -> Result<Body, Status> {
+    let encoder = ProstEncoder::new(BufferSettings::default());
+    let body = EncodeBody::new_client(encoder, messages.map(Ok), None, Some(MESSAGE_BYTES_MAX));
+    let request = http::Request::post(framing::PATH)
+        .version(http::Version::HTTP_2)
+        .header(http::header::CONTENT_TYPE, GRPC_CONTENT_TYPE)
+        .header(http::header::TE, "trailers")
+        .body(Body::new(body))
+        .expect("the path and the headers are valid constants");
+    let response = channel
+        .oneshot(request)
+        .await
+        .map_err(|error| Status::from_error(error.into()))?;
+    check_status(response.headers())?;
+    match response.status() {
+        http::StatusCode::OK => Ok(response.into_body()),
+        other => Err(Status::unknown(format!("the peer responded with HTTP status {other}"))),
+    }
+}
+
+/// The leader's next message; `None` once the leader has ended the stream.
+async fn receive(body: &mut Body, decoder: &mut Decoder) -> Result<Option<LeaderMessage>, Status> {
+    loop {
+        if let Some(message) = decoder.next()? {
+            return Ok(Some(message));
+        }
+        let Some(frame) = body.frame().await else {
+            return Ok(None);
+        };
+        match frame?.into_data() {
+            Ok(chunk) => decoder.push(chunk),
+            Err(frame) => frame.trailers_ref().map_or(Ok(()), check_status)?,
+        }
+    }
+}
+
+fn check_status(headers: &http::HeaderMap) -> Result<(), Status> {
+    let failure = Status::from_header_map(headers).filter(|status| status.code() != Code::Ok);
+    failure.map_or(Ok(()), Err)
 }
 
 /// Converts a message to events.

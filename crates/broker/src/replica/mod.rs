@@ -2,11 +2,12 @@
 //!
 //! * `service`, `followers`: the leader's side. * `links`, `dial`: the follower's side.
 //! * `outbox`: messages waiting to be sent, on either side. * `parts`: batches too large for one message.
-//! * `convert`: converts between messages and the core's types.
+//! * `convert`: converts between messages and the core's types. * `framing`: gRPC's framing, without copies.
 
 pub(crate) mod convert;
 mod dial;
 pub(crate) mod followers;
+mod framing;
 pub(crate) mod links;
 pub(crate) mod outbox;
 mod parts;

@@ -7,9 +7,10 @@
 //! partition, which carry them, but at most for `HIGH_WATERMARK_WAIT_MAX`. Batches that are sent in parts take turns with
 //! the others.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use foldhash::HashMap;
 use klamm_proto::replica::v1::{
     Acknowledge, Acknowledgement, Batches, FollowerMessage, Heartbeat, HighWatermarkUpdate, HighWatermarks,
     LeaderMessage, Open, Opened, PartitionBatches, Receiving, Subscribe, Subscription, SubscriptionAnswer,
@@ -143,7 +144,7 @@ impl ToFollower {
             batches: VecDeque::new(),
             splitter: None,
             was_part: false,
-            high_watermarks: HashMap::new(),
+            high_watermarks: HashMap::default(),
             high_watermarks_due: None,
             last_sent: Instant::now(),
         }
@@ -252,7 +253,7 @@ impl ToLeader {
             open: Some(open),
             subscriptions: VecDeque::new(),
             unsubscriptions: VecDeque::new(),
-            acknowledgements: HashMap::new(),
+            acknowledgements: HashMap::default(),
             receiving: None,
             last_sent: Instant::now(),
         }

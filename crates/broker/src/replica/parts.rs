@@ -117,7 +117,7 @@ fn cut(records: &mut Vec<Bytes>, mut bytes: usize) -> Vec<Bytes> {
 }
 
 /// Copies everything but the records.
-fn head(batches: &PartitionBatches) -> PartitionBatches {
+pub(super) fn head(batches: &PartitionBatches) -> PartitionBatches {
     PartitionBatches {
         topic_id: batches.topic_id.clone(),
         records: Vec::new(),

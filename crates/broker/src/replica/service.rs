@@ -1,25 +1,35 @@
 //! The gRPC service that followers call. It only carries messages between their streams and the workers.
 
-use std::pin::Pin;
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
-use futures_util::{Stream, stream};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{Stream, StreamExt as _, stream};
+use http_body::Frame;
+use http_body_util::StreamBody;
 use klamm_controller::plain_cause;
 use klamm_controller::tls::{ConnectionInfo, check_sender};
 use klamm_controller::traffic::Traffic;
 use klamm_partition::chain;
-use klamm_proto::replica::v1::replica_server::{Replica, ReplicaServer};
-use klamm_proto::replica::v1::{FollowerMessage, Lane as LaneMessage, LeaderMessage, Open, follower_message};
+use klamm_proto::replica::v1::replica_server::SERVICE_NAME;
+use klamm_proto::replica::v1::{FollowerMessage, Lane as LaneMessage, Open, follower_message};
 use klamm_replication::{Event, Lane, event};
 use klamm_types::{BrokerEpoch, ClusterId, NodeId, TopicPartition};
-use prost::Message as _;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::body::Body;
+use tonic::codec::BufferSettings;
+use tonic::codegen::http::{HeaderMap, Request, Response, header};
+use tonic::metadata::GRPC_CONTENT_TYPE;
+use tonic::server::NamedService;
+use tonic::{Status, Streaming};
+use tonic_prost::ProstDecoder;
 
 use super::convert::{self, MessageError};
 use super::dial::MESSAGE_BYTES_MAX;
 use super::followers::{EndedPair, FollowerPair, Opening};
 use super::outbox::{Outbox, SILENCE_MAX, ToFollower};
-use super::{CLOSED, StreamHost, silent};
+use super::{CLOSED, StreamHost, framing, silent};
 use crate::grpc::UNSENT_BYTES_MAX;
 
 /// The bytes that one small message counts in a worker's queue.
@@ -32,10 +42,8 @@ pub struct ReplicaService<H> {
 
 impl<H: StreamHost> ReplicaService<H> {
     /// The service, ready to be added to a tonic server that allows frames of 256 KiB.
-    pub(crate) fn server(host: Arc<H>) -> ReplicaServer<ReplicaService<H>> {
-        ReplicaServer::new(ReplicaService { host })
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX)
+    pub(crate) fn server(host: Arc<H>) -> ReplicaService<H> {
+        ReplicaService { host }
     }
 
     /// `caller`: the node that the certificate of the connection names, if it has one.
@@ -63,20 +71,17 @@ impl<H: StreamHost> ReplicaService<H> {
         };
         Ok((opening, lane))
     }
-}
 
-type Outgoing = Pin<Box<dyn Stream<Item = Result<LeaderMessage, Status>> + Send>>;
-
-#[tonic::async_trait]
-impl<H: StreamHost> Replica for ReplicaService<H> {
-    type FollowStream = Outgoing;
-
-    async fn follow(&self, request: Request<Streaming<FollowerMessage>>) -> Result<Response<Outgoing>, Status> {
+    async fn follow(self, request: Request<Body>) -> Result<Response<Body>, Status> {
+        if request.uri().path() != framing::PATH {
+            return Err(Status::unimplemented("the replica service has no such method"));
+        }
         let connection = request.extensions().get::<ConnectionInfo>().cloned();
         let connection =
             connection.ok_or_else(|| Status::internal("the traffic of this connection is not measured"))?;
         let ConnectionInfo { traffic, caller } = connection;
-        let mut incoming = request.into_inner();
+        let decoder = ProstDecoder::<FollowerMessage>::new(BufferSettings::default());
+        let mut incoming = Streaming::new_request(decoder, request.into_body(), None, Some(MESSAGE_BYTES_MAX));
         let first = traffic.unless_silent(SILENCE_MAX, incoming.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("the stream was not opened in time"))??;
         let Some(follower_message::Message::Open(open)) = first.and_then(|first| first.message) else {
@@ -100,24 +105,58 @@ impl<H: StreamHost> Replica for ReplicaService<H> {
             Arc::clone(&traffic),
         );
         tokio::spawn(listening);
-        Ok(Response::new(Box::pin(send(outbox, traffic))))
+        respond(send(outbox, traffic))
     }
+}
+
+impl<H> Clone for ReplicaService<H> {
+    fn clone(&self) -> Self {
+        ReplicaService {
+            host: Arc::clone(&self.host),
+        }
+    }
+}
+
+impl<H> NamedService for ReplicaService<H> {
+    const NAME: &'static str = SERVICE_NAME;
+}
+
+impl<H: StreamHost> tower::Service<Request<Body>> for ReplicaService<H> {
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let service = self.clone();
+        Box::pin(async move { Ok(service.follow(request).await.unwrap_or_else(Status::into_http)) })
+    }
+}
+
+fn respond(messages: impl Stream<Item = Vec<Bytes>> + Send + 'static) -> Result<Response<Body>, Status> {
+    let mut trailers = HeaderMap::new();
+    Status::ok("").add_header(&mut trailers)?;
+    let frames = messages.flat_map(stream::iter).map(Frame::data);
+    let frames = frames.chain(stream::iter([Frame::trailers(trailers)]));
+    let mut response = Response::new(Body::new(StreamBody::new(frames.map(Ok::<_, Status>))));
+    response.headers_mut().insert(header::CONTENT_TYPE, GRPC_CONTENT_TYPE);
+    Ok(response)
 }
 
 /// Takes the next message only when the connection has written almost everything before it. On a slow link, messages
 /// then wait in the outbox, where others can pass them.
-fn send(
-    outbox: Arc<Outbox<ToFollower>>,
-    traffic: Arc<Traffic>,
-) -> impl Stream<Item = Result<LeaderMessage, Status>> + Send {
+fn send(outbox: Arc<Outbox<ToFollower>>, traffic: Arc<Traffic>) -> impl Stream<Item = Vec<Bytes>> + Send {
     let begin = (outbox, traffic, 0);
     stream::unfold(begin, |(outbox, traffic, handed): (_, Arc<Traffic>, u64)| async move {
         let taken = traffic.until_written(handed.saturating_sub(UNSENT_BYTES_MAX.into()));
         outbox.while_open(taken).await;
-        let message = outbox.next().await?;
+        let chunks = framing::encode(&outbox.next().await?);
         // Counts from the bytes written, because HTTP/2 writes a little more than the messages.
-        let handed = handed.max(traffic.written()) + message.encoded_len() as u64;
-        Some((Ok(message), (outbox, traffic, handed)))
+        let handed = handed.max(traffic.written()) + chunks.iter().map(Bytes::len).sum::<usize>() as u64;
+        Some((chunks, (outbox, traffic, handed)))
     })
 }
 
