@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
 use klamm_broker::api::{self, Acks, Generation, PartitionError, ProduceError, Produced, Transaction};
 use klamm_broker::backend::ProduceTicket;
 use klamm_coordinator::Producer;
@@ -70,7 +69,7 @@ struct TopicPart {
 }
 
 /// Passes the batches to the broker in order.
-pub(crate) async fn start(client: Arc<Client>, request: Request) -> Result<Started, RequestError> {
+pub(crate) async fn start(client: Arc<Client>, mut request: Request) -> Result<Started, RequestError> {
     let body = request.body();
     let produce: ProduceRequest<'_> = match request.decode(&body) {
         Err(RequestError::NeedsMemory { entries }) => return Ok(Started::NeedsMemory(Box::new(request), entries)),
@@ -82,6 +81,7 @@ pub(crate) async fn start(client: Arc<Client>, request: Request) -> Result<Start
     let (image, access) = (client.image(), client.access());
     let rules = Rules {
         version: request.version,
+        body_bytes: body.len(),
         acks: acks(produce.acks),
         timeout: Duration::from_millis(u64::try_from(produce.timeout_ms).unwrap_or(0)),
         transaction: produce.transactional_id.map(|id| Transaction {
@@ -114,6 +114,7 @@ pub(crate) async fn start(client: Arc<Client>, request: Request) -> Result<Start
             });
         }
     }
+    request.release_body();
     let acks = rules.acks;
     Ok(Started::InFlight(Box::pin(finish(client, request, acks, topics))))
 }
@@ -121,6 +122,7 @@ pub(crate) async fn start(client: Arc<Client>, request: Request) -> Result<Start
 /// The fields of the request that apply to all its partitions.
 struct Rules {
     version: i16,
+    body_bytes: usize,
     acks: Option<Acks>,
     timeout: Duration,
     transaction: Option<Transaction>,
@@ -278,7 +280,16 @@ fn checked(rules: &Rules, internal: bool, records: Option<&Bytes>) -> Result<(By
     let Some(acks) = rules.acks else {
         return Err(ErrorCode::InvalidRequiredAcks.into());
     };
-    Ok((records.clone(), acks))
+    Ok((unshared(records, rules.body_bytes), acks))
+}
+
+/// The leader stamps a batch in place if nothing else refers to its buffer. A batch that makes up most of the request
+/// inherits the request's buffer. Any other batch is copied, so that caching it does not keep the whole request in memory.
+fn unshared(records: &Bytes, body_bytes: usize) -> Bytes {
+    match records.len() >= body_bytes / 4 * 3 {
+        true => records.clone(),
+        false => Bytes::copy_from_slice(records),
+    }
 }
 
 fn refused(code: ErrorCode, text: &str) -> PartitionError {
@@ -308,7 +319,12 @@ async fn finish(client: Arc<Client>, request: Request, acks: Option<Acks>, mut t
             });
         }
     }
-    let mut outcomes = join_all(tickets).await.into_iter();
+    // The batches are already queued, so waiting for one ticket delays no other.
+    let mut outcomes = Vec::with_capacity(tickets.len());
+    for ticket in tickets {
+        outcomes.push(ticket.await);
+    }
+    let mut outcomes = outcomes.into_iter();
     for topic in &topics {
         results.push(outcomes.by_ref().take(topic.parts.len()).collect());
     }

@@ -20,8 +20,8 @@ const ROOM_BYTES_MIN: usize = 1024;
 /// For the rest of a frame, the buffer grows by at most this many times the received bytes. This keeps the copying
 /// below a third of the frame.
 const GROWTH: usize = 4;
-/// After a large frame, a connection starts the next one with a buffer of up to this size.
-const START_BYTES_MAX: usize = 2 << 20;
+/// A connection with larger frames reads the next length before it allocates, so that the buffer fits the frame.
+const GUESSED_BYTES_MAX: usize = 128 << 10;
 /// Frames may share a buffer of up to this size with what follows them. Small parts of a larger one are copied: otherwise
 /// they would keep all of it after the rest has been answered and is no longer counted.
 const SHARED_BYTES_MAX: usize = 32 << 10;
@@ -61,6 +61,8 @@ pub(crate) struct FrameReader {
     frame_bytes_max: usize,
     /// The size of the last frame, which determines the first buffer for the next one.
     last_frame_bytes: usize,
+    /// A decaying maximum of the frame sizes. A frame of up to twice this size gets its whole buffer at once.
+    peak_frame_bytes: usize,
 }
 
 impl FrameReader {
@@ -72,6 +74,7 @@ impl FrameReader {
             budget,
             frame_bytes_max,
             last_frame_bytes: 0,
+            peak_frame_bytes: 0,
         }
     }
 
@@ -90,6 +93,7 @@ impl FrameReader {
             false => bytes.freeze(),
         };
         self.last_frame_bytes = length;
+        self.peak_frame_bytes = length.max(self.peak_frame_bytes / 8 * 7);
         let hold = if self.buffer.is_empty() {
             self.buffer = BytesMut::new();
             std::mem::replace(&mut self.hold, self.budget.hold())
@@ -198,12 +202,13 @@ impl FrameReader {
     async fn make_room(&mut self) -> Result<(), ReadError> {
         let have = self.buffer.len();
         // Slightly more than the last frame, because the sizes of a producer's frames vary a little.
-        let usual = (self.last_frame_bytes + self.last_frame_bytes / 8).clamp(FREE_BYTES, START_BYTES_MAX);
+        let usual = (self.last_frame_bytes + self.last_frame_bytes / 8).max(FREE_BYTES);
         let wanted = match self.announced()? {
+            None if usual > GUESSED_BYTES_MAX => FREE_BYTES,
             None => usual,
             Some(length) => {
                 let missing = (LENGTH_BYTES + length).saturating_sub(have).max(1);
-                missing.min(usual.max(have * GROWTH))
+                missing.min(usual.max(have * GROWTH).max(2 * self.peak_frame_bytes))
             }
         };
         if self.buffer.capacity() - have >= wanted.min(ROOM_BYTES_MIN) {

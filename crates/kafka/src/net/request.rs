@@ -193,6 +193,11 @@ impl Request {
         self.bytes.slice(self.body_at..)
     }
 
+    /// Lets go of the body, which then reads as empty. Its memory stays reserved, for the batches that came from it.
+    pub fn release_body(&mut self) {
+        self.bytes = Bytes::copy_from_slice(&self.bytes[..self.body_at]);
+    }
+
     pub fn client_id(&self) -> Option<&str> {
         let range = self.client_id.clone()?;
         std::str::from_utf8(self.bytes.get(range)?).ok()
