@@ -1,5 +1,6 @@
 """Measures the machine itself: its steal time, its disk, and the resources that processes use."""
 
+import contextlib
 import mmap
 import os
 import tempfile
@@ -30,7 +31,10 @@ class StealMeter:
 def disk_megabytes_per_second() -> float:
     """The rate at which the disk stores three new files at once, with direct I/O and a final sync."""
     os.sync()
-    with tempfile.TemporaryDirectory() as folder, mmap.mmap(-1, BLOCK_BYTES) as block:
+    with tempfile.TemporaryDirectory() as folder, mmap.mmap(-1, BLOCK_BYTES, mmap.MAP_PRIVATE) as block:
+        # Scattered small pages would halve the rate of a virtual disk.
+        with contextlib.suppress(OSError):
+            block.madvise(mmap.MADV_HUGEPAGE)
         block.write(os.urandom(BLOCK_BYTES))
         start = time.monotonic()
 

@@ -8,6 +8,7 @@
 //! this order. Only then does it report success. A closed segment's indexes and epochs are durable before the recovery
 //! point can pass its end, because recovery does not read all of such a segment.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -16,6 +17,7 @@ use klamm_types::Offset;
 use klamm_types::planted::{Bug, is_planted};
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::cache::pages_to_evict;
 use crate::disk::Disk;
 use crate::epochs::{EpochsToSave, save_epochs};
 use crate::error::{DiskError, Failure, FlushError};
@@ -23,12 +25,15 @@ use crate::files::{Part, SegmentFiles, disk_error};
 use crate::log::Log;
 use crate::segment::Segment;
 
+/// The generation and the end offset of the last flush job that synced a log.
+type LastSync = Option<(u64, Offset)>;
+
 /// State shared by the log and its jobs on other threads.
 #[derive(Debug)]
 pub(crate) struct Shared {
     /// Held while files are synced or truncated. Two syncs of one file must not run at once, because the operating
     /// system reports a lost write to only one of them.
-    syncing: Mutex<()>,
+    syncing: Mutex<LastSync>,
     failure: AtomicU8,
     /// Counts truncations. Flushes and compactions that began before a truncation are ignored after it. Each log of this
     /// process begins at another number, so that nothing of a former log of the same partition counts.
@@ -99,7 +104,7 @@ impl Shared {
         self.layout.fetch_add(1, Ordering::AcqRel);
     }
 
-    pub fn lock_syncs(&self) -> MutexGuard<'_, ()> {
+    pub fn lock_syncs(&self) -> MutexGuard<'_, LastSync> {
         self.syncing.lock()
     }
 
@@ -140,6 +145,8 @@ impl Shared {
 struct FlushPart {
     files: Arc<SegmentFiles>,
     kind: PartKind,
+    /// The bytes to evict from the page cache after the sync.
+    evict: Option<Range<u64>>,
 }
 
 #[derive(Clone, Debug)]
@@ -182,7 +189,7 @@ impl FlushJob {
     /// The log has failed permanently: nothing above its flushed offset may be acknowledged, and it accepts no appends.
     /// Further flushes are refused, because the operating system may have dropped the pages that it could not write.
     pub fn run(self) -> Result<FlushedTo, FlushError> {
-        let _guard = self.shared.lock_syncs();
+        let mut last_sync = self.shared.lock_syncs();
         if self.shared.failure() == Some(Failure::Flush) {
             return Err(FlushError::Failed(Failure::Flush));
         }
@@ -196,8 +203,15 @@ impl FlushJob {
         if self.generation != self.shared.generation() {
             return Ok(done(0));
         }
+        // A later job has overtaken this one in the queue, and has synced the same files.
+        if last_sync.is_some_and(|(generation, to)| generation == self.generation && to > self.to) {
+            return Ok(done(0));
+        }
         match self.sync() {
-            Ok(syncs) => Ok(done(syncs)),
+            Ok(syncs) => {
+                *last_sync = Some((self.generation, self.to));
+                Ok(done(syncs))
+            }
             Err(error) => {
                 self.shared.fail(Failure::Flush);
                 Err(FlushError::Disk(error))
@@ -216,6 +230,11 @@ impl FlushJob {
             }
             sync_file(&part.files, Part::Log)?;
             syncs += 1;
+            if let Some(bytes) = &part.evict
+                && let Some(file) = part.files.opened(Part::Log)
+            {
+                file.drop_cached(bytes.clone());
+            }
             if let PartKind::Sealed { indexes_durable } = &part.kind {
                 sync_file(&part.files, Part::Index)?;
                 sync_file(&part.files, Part::TimeIndex)?;
@@ -252,6 +271,7 @@ impl Log {
             .map_or(0, |clean| clean + 1);
         let part = |(index, segment): (usize, &Segment)| FlushPart {
             files: segment.files.clone(),
+            evict: pages_to_evict(segment.size, self.unflushed_bytes).filter(|_| self.evicts_pages),
             kind: match index < open {
                 true => PartKind::Sealed {
                     indexes_durable: segment.indexes_durable.clone(),

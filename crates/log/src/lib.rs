@@ -35,6 +35,7 @@
 //! ```
 
 mod aborted;
+mod cache;
 mod compaction;
 mod config;
 pub mod disk;
@@ -61,6 +62,7 @@ mod truncate;
 mod tests;
 
 pub use aborted::AbortedLookup;
+pub use cache::CacheDemand;
 pub use compaction::{CompactedTo, CompactionJob, CompactionOutcome, Exchanged};
 pub use config::{CompactionRules, LogConfig};
 pub use disk::{DirectoryEntry, Disk, DiskFile, EntryKind, OpenMode, RealDisk, SimDisk, Space};

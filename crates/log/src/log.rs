@@ -50,6 +50,8 @@ pub struct Log {
     /// Bytes appended since this log was opened and not flushed. Truncated bytes count until the next flush.
     pub(crate) unflushed_bytes: u64,
     pub(crate) tail: Tail,
+    /// Nobody is expected to read this log, so flushes evict its pages from the page cache.
+    pub(crate) evicts_pages: bool,
     pub(crate) shared: Arc<Shared>,
     pub(crate) aborted: AbortedIndex,
     /// Transaction indexes are incomplete from here on.
@@ -132,11 +134,6 @@ impl Log {
     pub fn set_config(&mut self, config: LogConfig) {
         self.tail.set_max(config.tail_bytes_max);
         self.config = config;
-    }
-
-    /// Keeps fewer recent batches in memory than the settings allow, until the next call or other settings.
-    pub fn limit_tail(&mut self, bytes_max: usize) {
-        self.tail.set_max(bytes_max.min(self.config.tail_bytes_max));
     }
 
     /// Closes the files of an idle partition, which are opened again when needed, and drops its recent batches from

@@ -358,6 +358,7 @@ impl Opening {
         let mut log = Log {
             compacted_to: compacted_to.max(start),
             tail: Tail::new(self.config.tail_bytes_max),
+            evicts_pages: false,
             disk: self.disk,
             dir: self.dir,
             config: self.config,

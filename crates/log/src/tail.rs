@@ -13,6 +13,8 @@ use klamm_types::{Offset, Timestamp};
 
 /// Batches up to this size are copied.
 const COPY_MAX: usize = 16 << 10;
+/// So many of the newest entries are searched one by one.
+const NEAR_END_ENTRIES: usize = 8;
 const BLOCK_MIN: usize = 4 << 10;
 const BLOCK_MAX: usize = 64 << 10;
 /// Followers and consumers at the log end have read a batch by then.
@@ -34,6 +36,8 @@ struct Entry {
 pub(crate) struct Tail {
     entries: VecDeque<Entry>,
     bytes_max: usize,
+    /// An offset, and the higher limit that applies to the batches from there on.
+    extended_max: Option<(Offset, usize)>,
     /// Bytes of all entries.
     held: usize,
     /// The block for the next small batch. Its capacity counts as used memory too.
@@ -180,6 +184,28 @@ impl Tail {
         self.evict();
     }
 
+    pub fn extend_max(&mut self, extended_max: Option<(Offset, usize)>) {
+        self.extended_max = extended_max;
+    }
+
+    /// The limit above which the batch that ends at `next` is dropped.
+    fn max_for(&self, next: Offset) -> usize {
+        match self.extended_max {
+            Some((from, bytes_max)) if next > from => bytes_max,
+            _ => self.bytes_max,
+        }
+    }
+
+    /// The index of the first batch that ends after `offset`. The search starts at the end, because most readers are at
+    /// the log end and older entries are no longer in the CPU's caches.
+    fn position(&self, offset: Offset) -> usize {
+        let newest = self.entries.iter().rev().take(NEAR_END_ENTRIES);
+        match newest.take_while(|entry| entry.next > offset).count() {
+            NEAR_END_ENTRIES => self.entries.partition_point(|entry| entry.next <= offset),
+            count => self.entries.len() - count,
+        }
+    }
+
     /// Gives all memory back.
     pub fn release(&mut self) {
         *self = Tail::new(self.bytes_max);
@@ -187,9 +213,12 @@ impl Tail {
 
     /// Drops the oldest batches until the tail uses no more memory than it may.
     fn evict(&mut self) {
-        while self.pinned() > self.bytes_max {
-            let Some(oldest) = self.entries.pop_front() else { break };
+        while self.pinned() > self.bytes_max
+            && let Some(oldest) = self.entries.front()
+            && self.pinned() > self.max_for(oldest.next)
+        {
             self.held -= oldest.bytes.len();
+            self.entries.pop_front();
         }
     }
 
@@ -210,7 +239,7 @@ impl Tail {
     pub fn push(&mut self, batches: &[Batch], now: Timestamp) {
         self.expire(now);
         for batch in batches {
-            if batch.size() > self.bytes_max / 2 {
+            if batch.size() > self.max_for(batch.next_offset()) / 2 {
                 // A batch that would displace most others is served from the file, and so are those before it.
                 self.clear();
                 continue;
@@ -267,7 +296,7 @@ impl Tail {
 
     /// All batches from `offset` on. `None` if the first of them is no longer here.
     pub fn from(&self, offset: Offset) -> Option<impl Iterator<Item = &Bytes>> {
-        let first = self.entries.partition_point(|entry| entry.next <= offset);
+        let first = self.position(offset);
         let batches = self.entries.range(first..).map(|entry| &entry.bytes);
         (self.entries.get(first)?.base == offset).then_some(batches)
     }
@@ -278,7 +307,7 @@ impl Tail {
         if offset < self.entries.front()?.base {
             return None;
         }
-        let first = self.entries.partition_point(|entry| entry.next <= offset);
+        let first = self.position(offset);
         let (mut size, mut count, mut next_offset) = (0, 0, offset);
         for entry in self.entries.range(first..) {
             if entry.next > up_to || (count > 0 && size + entry.bytes.len() > max_bytes) {

@@ -2,6 +2,7 @@
 //! are in that file.
 
 mod basics;
+mod caching;
 mod compaction;
 mod disk_suite;
 mod faults;

@@ -7,7 +7,7 @@ use klamm_replication::{Effect, Event, PushFailure};
 
 /// What surrounds a replica's core.
 pub trait Shell {
-    /// Gives an event to the core, which adds its effects.
+    /// Gives an event to the core, which adds its effects after those that are already queued.
     fn decide(&mut self, event: Event, effects: &mut Vec<Effect>);
 
     /// Performs an effect. Returns the event that answers it, if there is one at once; other answers arrive as events
@@ -18,15 +18,17 @@ pub trait Shell {
 /// Gives an event to the core, and performs all resulting effects. `effects` is empty before and after; it is kept to
 /// save allocations.
 pub fn step(shell: &mut impl Shell, event: Event, effects: &mut Vec<Effect>) {
-    let mut pending = VecDeque::new();
     shell.decide(event, effects);
-    pending.extend(effects.drain(..));
+    let mut pending = VecDeque::from(std::mem::take(effects));
     while let Some(effect) = pending.pop_front() {
         if let Some(answer) = shell.perform(effect) {
-            shell.decide(answer, effects);
-            pending.extend(effects.drain(..));
+            // Both conversions keep the allocation.
+            let mut queued = Vec::from(pending);
+            shell.decide(answer, &mut queued);
+            pending = queued.into();
         }
     }
+    *effects = pending.into();
 }
 
 /// What the core is told when batches to push cannot be read.

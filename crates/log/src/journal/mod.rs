@@ -15,6 +15,7 @@
 //! [`Journal`] decides where a round goes and when the space is free. It writes nothing itself: a [`JournalWrite`] is
 //! given to a [`JournalRing`], or runs on any thread, one at a time.
 
+mod buffer;
 mod format;
 mod log;
 mod recovery;
@@ -31,6 +32,7 @@ use bytes::Bytes;
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{LeaderEpoch, Offset, TopicPartition};
 
+use self::buffer::Buffer;
 use self::format::{BLOCK, FileHeader, PART_HEADER, ROUND_HEADER, SECTOR, first_of, part_header, seal};
 use crate::disk::{Disk, DiskFile, OpenMode, remove_if_present};
 use crate::error::DiskError;
@@ -41,8 +43,8 @@ pub use self::ring::{Finished, JournalRing};
 
 /// A round takes no further batches once it has so many bytes.
 pub const ROUND_BYTES_MAX: usize = 4 << 20;
-/// A buffer larger than this is not kept for the next round.
-const KEPT_BUFFER_BYTES: usize = 1 << 20;
+/// A large buffer is released after this many small rounds.
+const LARGE_BUFFER_ROUNDS: u64 = 256;
 const ZEROS_BYTES: u64 = 1 << 20;
 
 /// The batches that one write makes durable.
@@ -102,24 +104,6 @@ impl Round {
     }
 }
 
-/// Memory at an address that a device can read from directly.
-#[derive(Debug, Default)]
-struct Buffer {
-    bytes: Vec<u8>,
-    begin: usize,
-}
-
-impl Buffer {
-    /// At least `size` bytes with any content.
-    fn take(&mut self, size: usize) -> &mut [u8] {
-        if self.bytes.len() < self.begin + size {
-            self.bytes = vec![0; size.next_power_of_two() + BLOCK];
-            self.begin = self.bytes.as_ptr().align_offset(BLOCK);
-        }
-        &mut self.bytes[self.begin..self.begin + size]
-    }
-}
-
 /// One worker's journal.
 #[derive(Debug)]
 pub struct Journal {
@@ -135,6 +119,8 @@ pub struct Journal {
     /// `take_owing` has returned what the other half holds.
     is_owing_told: bool,
     spare: Buffer,
+    /// The number of the round from which a large buffer is no longer kept.
+    large_buffer_until: u64,
 }
 
 impl Journal {
@@ -203,6 +189,7 @@ impl Journal {
             held: Default::default(),
             is_owing_told: false,
             spare: Buffer::default(),
+            large_buffer_until: 0,
         }
     }
 
@@ -220,6 +207,9 @@ impl Journal {
             self.held[other].clear();
             (self.half, self.position) = (other, 0);
             self.is_owing_told = false;
+        }
+        if padded > buffer::SMALL_BYTES_MAX {
+            self.large_buffer_until = self.number + LARGE_BUFFER_ROUNDS;
         }
         let mut buffer = std::mem::take(&mut self.spare);
         let bytes = buffer.take(padded);
@@ -243,7 +233,7 @@ impl Journal {
 
     /// Takes back what a finished write has left.
     pub fn written(&mut self, left: Spare) {
-        if left.0.bytes.len() <= KEPT_BUFFER_BYTES + BLOCK {
+        if left.0.is_small() || self.number < self.large_buffer_until {
             self.spare = left.0;
         }
     }
@@ -334,7 +324,7 @@ impl JournalWrite {
     }
 
     fn bytes(&self) -> &[u8] {
-        &self.buffer.bytes[self.buffer.begin..self.buffer.begin + self.size]
+        &self.buffer.bytes()[..self.size]
     }
 }
 

@@ -254,7 +254,7 @@ settings! {
     partition_queue_bytes_max: usize = 64 << 20, "bytes", "1048576 or more", |&bytes| bytes >= 1 << 20;
     /// The maximum size of the replicated batches queued for one worker, across all leaders.
     replica_queue_bytes_max: usize = 64 << 20, "bytes", "1048576 or more", |&bytes| bytes >= 1 << 20;
-    /// The size of each partition's cache of recent batches, which serves followers and up-to-date consumers.
+    /// The size of each partition's cache of recent batches for consumers. Batches that followers still need may exceed it.
     tail_bytes_per_partition: usize = 1 << 20, "bytes", "65536 or more", |&bytes| bytes >= 65_536;
     /// The total size of the caches of recent batches. With many busy partitions each cache shrinks, but not below 128
     /// KiB.

@@ -31,9 +31,10 @@ impl Shell for Step<'_, '_> {
                 .trace
                 .line(world.now, format_args!("{replica_id}"), format_args!("<- {line}"));
         }
+        let queued = effects.len();
         here.own.replica.step(now, event, effects);
         if world.trace.is_on() {
-            for effect in &*effects {
+            for effect in &effects[queued..] {
                 let line = describe::effect(effect);
                 world
                     .trace

@@ -73,6 +73,7 @@ pub(crate) fn read(
             let bytes = budget.bytes.min(part.wanted.max_bytes);
             let read = match slots.get_mut(&partition) {
                 Some(Slot::Ready(hosted, log)) => {
+                    hosted.fetched_at = Some(ctx.now.moment);
                     read_part(hosted, log, part, &fetch.terms, Budget { bytes, ..budget })
                         .inspect(|_| ctx.touch(hosted))
                 }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use klamm_hosting::syncs;
-use klamm_log::JournalRing;
+use klamm_log::{CacheDemand, JournalRing};
 use klamm_partition::Flusher;
-use klamm_replication::{Effect, Now, RequestId, Throughputs};
+use klamm_replication::{Effect, Now, RequestId, Role, Throughputs};
 use klamm_types::{BrokerEpoch, Moment, TopicPartition};
 use tokio::task::JoinSet;
 
@@ -20,6 +20,10 @@ use crate::partitions::state::shared::Shared;
 
 /// Deadlines are rounded up to this, so that several of them share one tick.
 const TICK_GRAIN: Duration = Duration::from_millis(5);
+/// A partition's share of `tail_bytes_max` is never smaller than this.
+const TAIL_BYTES_MIN: usize = 128 << 10;
+/// After a fetch, a replica caches its batches for this long.
+const CONSUMER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Writes the journal through io_uring.
 pub(crate) struct WorkerRing {
@@ -43,6 +47,8 @@ pub(crate) struct Context {
     pub turns: VecDeque<TopicPartition>,
     pub throughputs: Throughputs,
     touched: Vec<TopicPartition>,
+    /// The number of partitions that were touched before the last checkpoint.
+    touched_before: usize,
     deadlines: BTreeSet<(Moment, TopicPartition)>,
     next_request: u64,
     /// Empty between steps; kept to save allocations.
@@ -62,6 +68,7 @@ impl Context {
             turns: VecDeque::new(),
             throughputs: Throughputs::default(),
             touched: Vec::new(),
+            touched_before: 0,
             deadlines: BTreeSet::new(),
             next_request: 0,
             effects: Vec::new(),
@@ -103,7 +110,21 @@ impl Context {
 
     /// The partitions touched since the last call.
     pub fn take_touched(&mut self) -> Vec<TopicPartition> {
+        self.touched_before = self.touched.len();
         std::mem::take(&mut self.touched)
+    }
+
+    /// Who needs the partition's recent batches. The busy partitions share the memory equally.
+    pub fn cache_demand(&self, hosted: &Hosted) -> CacheDemand {
+        let shares = self.shared.workers.inboxes().len() * self.touched.len().max(self.touched_before).max(1);
+        let is_leader = matches!(hosted.replica.role(), Role::Leader { .. });
+        CacheDemand {
+            unreplicated_from: is_leader.then(|| hosted.replica.high_watermark().into()),
+            has_consumers: hosted
+                .fetched_at
+                .is_some_and(|at| self.now.moment.since(at) < CONSUMER_TIMEOUT),
+            bytes_max: (self.shared.config.tails_bytes_max / shares).max(TAIL_BYTES_MIN),
+        }
     }
 
     pub fn inbox(&self) -> Arc<Inbox<Command>> {

@@ -3,10 +3,11 @@
 //! The log is kept beside it, not in it: while a background thread opens or cuts the log, the partition's commands
 //! wait, and the types show that there is no log to use.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
+use foldhash::HashMap;
 use klamm_hosting::NamedPartition;
 use klamm_log::{DiskError, Log, LogConfig};
 use klamm_partition::{Cut, Logs, Marks};
@@ -122,6 +123,8 @@ pub(crate) struct Hosted {
     pub deadline: Option<Moment>,
     /// Written to since the last checkpoint.
     pub touched: bool,
+    /// When a client last fetched from this replica.
+    pub fetched_at: Option<Moment>,
     /// Whether a compaction run is in progress.
     pub compaction: Compaction,
     pub log_config: LogConfig,
@@ -171,14 +174,15 @@ impl Hosted {
             replica,
             backlog: VecDeque::new(),
             has_turn: false,
-            produces: HashMap::new(),
+            produces: HashMap::default(),
             traced: Vec::new(),
-            deletions: HashMap::new(),
-            followers: HashMap::new(),
+            deletions: HashMap::default(),
+            followers: HashMap::default(),
             link: None,
             cut: None,
             deadline: None,
             touched: true,
+            fetched_at: None,
             compaction: Compaction::Resting,
             log_config,
             mark_gate: Arc::default(),

@@ -40,6 +40,7 @@ pub(super) fn step(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, event:
     );
     klamm_partition::keep_producers(log, &hosted.name, hosted.replica.producers());
     hosted.replica.share_progress(ctx.now.moment, &mut ctx.throughputs);
+    log.set_cache_demand(ctx.cache_demand(hosted));
     ctx.note_deadline(hosted);
     ctx.offer_turn(hosted);
 }

@@ -39,9 +39,6 @@ const ROUND_MAX: usize = 64;
 /// The same after this time, if the disk holds up the commands.
 const ROUND_TIME_MAX: Duration = Duration::from_millis(10);
 
-/// What a partition may keep in memory at least, however many others have records.
-const TAIL_BYTES_MIN: usize = 128 << 10;
-
 pub(crate) struct Worker {
     slots: Slots,
     ctx: Context,
@@ -428,15 +425,12 @@ impl Worker {
             }
         }
         self.run_flush_tasks();
-        let config = &self.ctx.shared.config;
-        let tails = config.tails_bytes_max / self.ctx.shared.workers.inboxes().len();
-        let tail = (tails / touched.len().max(1)).max(TAIL_BYTES_MIN);
         for partition in touched {
             let Some(Slot::Ready(hosted, log)) = self.slots.get_mut(&partition) else {
                 continue;
             };
             hosted.touched = false;
-            log.limit_tail(tail);
+            log.set_cache_demand(self.ctx.cache_demand(hosted));
             log.expire_tail(self.ctx.now.wall);
             if let Some(marks) = hosted.marks(log) {
                 self.ctx.shared.data.checkpoints.update(hosted.id, marks);
