@@ -47,6 +47,7 @@ CASES = [
     Case("full-300", "1 KiB, 300 partitions", THROUGHPUT, partitions=300),
     Case("full-1000", "1 KiB, 1,000 partitions", THROUGHPUT, partitions=1000),
     Case("read", "consume from the page cache", THROUGHPUT, "read"),
+    Case("behind", "consume, 10 s behind 40 MB/s", THROUGHPUT, "behind", rate=40_000, linger="50ms"),
     Case("idle", "no topics", IDLE, "idle", 0),
     Case("active-1000", "1,000 partitions, 1 record/s each", IDLE, partitions=1000, rate=1000),
     Case("idle-4000", "4,000 idle partitions", IDLE, "idle", 4000),

@@ -17,7 +17,6 @@ from bench.clusters import KAFKA_HOME, Cluster, Report, System
 
 TOPIC_PARTITIONS_MAX = 1000
 STEAL_PERCENT_MAX = 5
-TRIES_MAX = 3
 DELETION_TIMEOUT_SECONDS = 300
 # Many small requests of both kinds make the JVM compile the produce, replication and fetch paths.
 JIT_LOAD = Case("warm-up", "", Question.LATENCY, "tail", rate=20_000)
@@ -31,6 +30,7 @@ Start = Callable[[], AbstractContextManager[Cluster]]
 @dataclass
 class Round:
     seconds: float
+    tries_max: int
     warms_up_jvm: bool
     save: Callable[[Report], None]
     failed: list[str] = field(default_factory=list)
@@ -60,7 +60,7 @@ class Round:
         """Saves the first try on a calm host, or else the calmest try."""
         tries: list[Report] = []
         try:
-            while len(tries) < TRIES_MAX and all(report["steal_percent"] >= STEAL_PERCENT_MAX for report in tries):
+            while len(tries) < self.tries_max and all(report["steal_percent"] >= STEAL_PERCENT_MAX for report in tries):
                 with start() as cluster:
                     tries.append(self._measure(case, system, cluster))
         except (subprocess.SubprocessError, AssertionError) as error:

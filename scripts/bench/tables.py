@@ -27,7 +27,7 @@ def _latency(report: Report) -> dict[str, float]:
 
 def _disk_percent(report: Report) -> float | None:
     written = REPLICAS * report["megabytes_per_second"]
-    return None if report["case"] == "read" else float(100 * written / report["disk_megabytes_per_second"])
+    return None if report["case"] in ("read", "behind") else float(100 * written / report["disk_megabytes_per_second"])
 
 
 RATE: Columns = {"MB/s": lambda report: report["megabytes_per_second"]}
@@ -37,10 +37,11 @@ PERCENTILES: Columns = {
 }
 CPU: Columns = {"CPU s/GB": lambda report: report["brokers"]["cpu_seconds_per_gigabyte"]}
 MEMORY: Columns = {"MiB per broker": lambda report: max(report["brokers"]["rss_mib"])}
+STEAL: Columns = {"steal %": lambda report: report["steal_percent"]}
 COLUMNS: dict[Question, Columns] = {
-    Question.THROUGHPUT: {**RATE, "% of disk": _disk_percent, **CPU, **MEMORY},
-    Question.LATENCY: {**PERCENTILES, **CPU, **MEMORY},
-    Question.TRANSACTIONS: {"commits/s": lambda report: report.get("commits_per_second"), **PERCENTILES, **RATE},
+    Question.THROUGHPUT: {**RATE, "% of disk": _disk_percent, **CPU, **MEMORY, **STEAL},
+    Question.LATENCY: {**PERCENTILES, **CPU, **MEMORY, **STEAL},
+    Question.TRANSACTIONS: {"commits/s": lambda report: report.get("commits_per_second"), **PERCENTILES, **RATE, **STEAL},
     Question.IDLE: {"% of a core": lambda report: statistics.mean(report["brokers"]["cpu_percent"]), **MEMORY},
 }
 

@@ -61,12 +61,35 @@ func read(ctx context.Context, o options) (report, error) {
 	if err := o.readOnce(ctx); err != nil {
 		return report{}, err
 	}
+	return o.measureReads(ctx, o.time)
+}
+
+// behind reads each record only once, so the brokers cannot profit from an earlier read.
+func behind(ctx context.Context, o options) (report, error) {
+	m := newMeter()
+	p, err := startProducer(o, m, 0)
+	if err != nil {
+		return report{}, err
+	}
+	defer p.client.Close()
+	defer close(p.stop)
+	select {
+	case err := <-p.failed:
+		return report{}, err
+	case <-time.After(10 * time.Second):
+	}
+	o.records = int(m.completed.Load())
+	return o.measureReads(ctx, 0)
+}
+
+// measureReads reads the records once, and then again until the duration is over.
+func (o options) measureReads(ctx context.Context, duration time.Duration) (report, error) {
 	before, err := watch(o.pids)
 	if err != nil {
 		return report{}, err
 	}
 	began, times := time.Now(), int64(0)
-	for time.Since(began) < o.time {
+	for times == 0 || time.Since(began) < duration {
 		if err := o.readOnce(ctx); err != nil {
 			return report{}, err
 		}

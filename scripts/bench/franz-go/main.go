@@ -4,6 +4,7 @@
 //	franz-bench produce   one idempotent producer, acks=all, records spread over the partitions in turn
 //	franz-bench tail      the same, and a consumer that reads the records as they come; the topic must be new
 //	franz-bench read      fills the new topic with records and reads them from its start, again and again
+//	franz-bench behind    a consumer starts ten seconds after the producer, and reads that backlog while the writes continue
 //	franz-bench fill      only sends a number of records
 //	franz-bench idle      only watches the processes of the brokers
 //	franz-bench transactions   one producer commits transactions of 100 records, back to back
@@ -116,10 +117,11 @@ func idle(_ context.Context, o options) (report, error) {
 
 func main() {
 	measurements := map[string]func(context.Context, options) (report, error){
-		"produce": produce, "tail": tail, "read": read, "fill": fill, "idle": idle, "transactions": transactions,
+		"produce": produce, "tail": tail, "read": read, "behind": behind,
+		"fill": fill, "idle": idle, "transactions": transactions,
 	}
 	if len(os.Args) < 2 || measurements[os.Args[1]] == nil {
-		fmt.Fprintln(os.Stderr, "usage: franz-bench produce|tail|read|fill|idle|transactions [-help] [FLAG…]")
+		fmt.Fprintln(os.Stderr, "usage: franz-bench produce|tail|read|behind|fill|idle|transactions [-help] [FLAG…]")
 		os.Exit(2)
 	}
 	o, err := parse(os.Args[2:])
