@@ -73,7 +73,7 @@ impl Timing {
         let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         openraft::Config {
             cluster_name,
-            // openraft also uses this as the timeout of a heartbeat. `quorum::maintenance` sends them more often.
+            // openraft also uses this as the timeout of a heartbeat. `quorum::timers` sends them more often.
             heartbeat_interval: millis(self.heartbeat_timeout()),
             election_timeout_min: millis(self.election_timeout_min),
             election_timeout_max: millis(self.election_timeout_max),

@@ -18,7 +18,7 @@ use crate::identity::OtherCluster;
 use crate::node::{CALLS_MAX, Node, Queues, Running, first};
 use crate::quorum::describe::{DescribeError, QuorumDescription, describe};
 use crate::quorum::voters::{VoterChange, is_alive, matched};
-use crate::quorum::{bootstrap, election, maintenance, recall};
+use crate::quorum::{bootstrap, election, maintenance, recall, timers};
 use crate::service::{controller_server, members_change, quorum_server};
 use crate::shell::Shell;
 use crate::store::identity::Ages;
@@ -207,7 +207,7 @@ async fn run(node: Arc<Node>, queues: Queues) {
         () = node.stopped() => return,
     };
     tokio::spawn(election::run(node.clone(), running.clone(), queues.hints));
-    tokio::spawn(maintenance::send_heartbeats(node.clone(), running.clone()));
+    tokio::spawn(timers::run(node.clone(), running.clone()));
     tokio::spawn(crate::plans::run(node.clone(), running.clone()));
     tokio::spawn(recall::run(node.clone(), running.clone()));
     tokio::spawn(maintenance::run(node.clone(), running.clone()));

@@ -23,6 +23,7 @@ mod shell;
 pub mod spans;
 mod store;
 mod system;
+mod workload;
 
 pub use config::{ControllerConfig, Timing};
 pub use controller::{Controller, StartError, VoterChangeError};
@@ -39,6 +40,7 @@ pub use remote::{
     ControllerClient, MetadataEvent, MetadataFollower, Session, SessionEnd, SessionError, SubmitError, Unanswered,
 };
 pub use store::StoreError;
+pub use workload::Workload;
 
 #[cfg(test)]
 mod test_simulation;

@@ -36,6 +36,8 @@ pub struct Node {
     pub inputs: mpsc::Sender<Input>,
     /// Raft ids of members that another member suspects to be dead.
     pub hints: mpsc::Sender<RaftId>,
+    /// When the last AppendEntries call arrived whose leader this member accepted.
+    pub leader_contact: watch::Sender<Option<Instant>>,
     /// Why the controller has failed.
     pub failure: watch::Sender<Option<String>>,
     /// The age at which this node last saw each other controller's store.
@@ -92,6 +94,7 @@ impl Node {
             acting: watch::Sender::new(None),
             inputs,
             hints,
+            leader_contact: watch::Sender::new(None),
             failure: watch::Sender::new(None),
             ages: Arc::new(tokio::sync::Mutex::new(ages)),
             promises: Promises::default(),
@@ -126,6 +129,12 @@ impl Node {
         let mut ticks = interval_at(self.started, period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         ticks
+    }
+
+    /// The earliest time at which this follower's election timeout can expire; `None` unless that time is in the future.
+    pub fn earliest_election(&self) -> Option<Instant> {
+        let earliest = (*self.leader_contact.borrow())? + self.config.timing.election_timeout_min;
+        (Instant::now() < earliest).then_some(earliest)
     }
 
     /// Monotonic time since the node's start.

@@ -59,11 +59,14 @@ type Turn = OwnedMutexGuard<Term>;
 pub async fn run(node: Arc<Node>, running: Running) {
     let mut tick = node.every(STEP_INTERVAL);
     let mut applied = node.feed.watch();
+    let mut acting = node.acting.subscribe();
     loop {
+        let is_acting = acting.borrow_and_update().is_some();
         let has_plan = node.feed.image().active_plan().is_some();
         tokio::select! {
             () = node.stopped() => return,
-            _ = tick.tick() => {}
+            _ = acting.changed() => {}
+            _ = tick.tick(), if is_acting => {}
             _ = applied.changed(), if has_plan => {}
         }
         let began = Instant::now();

@@ -30,6 +30,8 @@ use klamm_types::NodeId;
 use std::sync::{Arc, OnceLock};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::task::JoinError;
 
 use connections::Port;
 use limits::{blocking, limited};
@@ -67,7 +69,7 @@ impl Served {
         };
         node.share_metrics(Box::new(move || {
             let (node, served) = (weak.upgrade(), served.clone());
-            Box::pin(async move { Some(metrics_text(&*node?, &served).await) })
+            Box::pin(async move { metrics_text(&*node?, &served).await.ok() })
         }));
     }
 }
@@ -162,8 +164,10 @@ async fn programs(Started(node): Started) -> Response {
 
 /// The metrics for Prometheus.
 async fn scrape(State(served): State<Served>, Started(node): Started) -> Response {
-    let text = metrics_text(&node, &served).await;
-    ([(CONTENT_TYPE, metrics::CONTENT_TYPE)], text).into_response()
+    match metrics_text(&node, &served).await {
+        Ok(text) => ([(CONTENT_TYPE, metrics::CONTENT_TYPE)], text).into_response(),
+        Err(failed) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{failed}\n")).into_response(),
+    }
 }
 
 /// Those of any broker, for the console.
@@ -175,7 +179,10 @@ async fn scrape_other(Started(node): Started, Path(other): Path<i32>) -> Respons
     }
 }
 
-async fn metrics_text(node: &Node, served: &Served) -> String {
+async fn metrics_text(node: &Node, served: &Served) -> Result<String, JoinError> {
+    // Limits the memory of samples that wait to be rendered.
+    static SCRAPES: Semaphore = Semaphore::const_new(4);
+    let _permit = SCRAPES.acquire().await;
     let mut families = node.metrics().await;
     families.extend(served.front_end.iter().flat_map(|front_end| front_end.families()));
     families.extend(klamm_mirror::metrics::families(node, &served.mirrors));
@@ -184,7 +191,8 @@ async fn metrics_text(node: &Node, served: &Served) -> String {
         expiries.extend(certificates.expiries());
     }
     families.extend(metrics::certificate_expiry(expiries));
-    metrics::render(&families)
+    // With thousands of partitions, rendering takes long enough to delay Raft's heartbeats on these threads.
+    blocking(move || metrics::render(&families)).await
 }
 
 /// All metadata as one file. It is read-only, but it reveals all topics, and what is stored of passwords.

@@ -13,7 +13,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use klamm_broker::partitions::{Applied, ImageSource, Partitions};
 use klamm_broker::published_image::PublishedImage;
-use klamm_controller::{ControllerClient, MetadataEvent};
+use klamm_controller::{ControllerClient, MetadataEvent, Workload};
 use klamm_metadata::Image;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -80,7 +80,7 @@ impl Follow {
                     ImageSource::Snapshot
                 }
                 MetadataEvent::Batch { index, term, batch } => {
-                    if let Err(error) = self.image.apply_batch(index, term, &batch) {
+                    if let Err(error) = Workload::of(&self.image).run(|| self.image.apply_batch(index, term, &batch)) {
                         return format!("applying entry {index} of the metadata: {error}");
                     }
                     ImageSource::Records
@@ -98,7 +98,7 @@ impl Follow {
             let taken_up = self
                 .partitions
                 .as_ref()
-                .map(|partitions| partitions.apply(image.clone(), source));
+                .map(|partitions| Workload::of(&image).run(|| partitions.apply(image.clone(), source)));
             if self.waiting.send(Waiting { image, taken_up }).await.is_err() {
                 return "the node stops".to_owned();
             }

@@ -16,6 +16,9 @@ pub struct Looks {
     pub late_max: Duration,
 }
 
+/// The longest time between two checks, so that a lowered limit takes effect soon.
+const REST_MAX: Duration = Duration::from_secs(1);
+
 /// Finds workers that are stuck. A worker carries out the writes of some partitions.
 #[derive(Clone, Debug)]
 pub struct Judge {
@@ -58,6 +61,14 @@ impl Judge {
         }
         held_up
     }
+
+    /// Postpones the next check after one that found every worker idle, and returns the time until then. An operation
+    /// that begins meanwhile cannot exceed `lag` before that check.
+    pub fn rest(&mut self, lag: Duration) -> Duration {
+        let rest = (lag / 2).min(REST_MAX).max(self.looks.interval);
+        self.looked = self.looked + rest.saturating_sub(self.looks.interval);
+        rest
+    }
 }
 
 /// The ISR with which a leader asks to be replaced: the other members, each with its broker epoch. `None` if no other
@@ -84,6 +95,15 @@ mod tests {
 
     fn at(ms: u64) -> Moment {
         Moment(ms * 1000)
+    }
+
+    #[test]
+    fn a_rest_does_not_delay_the_detection_of_a_stall() {
+        let mut judge = Judge::new(LOOKS, at(0), 1);
+        assert_eq!(judge.rest(LAG), Duration::from_secs(1));
+        let mut checks = (1000..5000).step_by(100);
+        let found = checks.find(|&ms| !judge.held_up(at(ms), LAG, &[Some(at(1))]).is_empty());
+        assert_eq!(found, Some(2100));
     }
 
     /// Looks every 100 ms up to `to`, at one worker that is busy since a time.

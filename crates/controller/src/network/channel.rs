@@ -3,6 +3,7 @@
 
 use std::error::Error;
 use std::io;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -21,6 +22,8 @@ pub const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// waits behind this buffer, and a heartbeat has less than a tenth of a second: at 20 Mbit/s, 64 KiB take 26 ms.
 /// Without a limit it can be megabytes.
 pub const SEND_BUFFER_BYTES: usize = 32 * 1024;
+/// A loopback segment has 64 KiB. If the buffer held only one, each segment would wait 40 ms for a delayed TCP ACK.
+const LOOPBACK_SEND_BUFFER_BYTES: usize = 128 * 1024;
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
@@ -81,9 +84,16 @@ pub fn tcp(timeout: Duration) -> HttpConnector {
 }
 
 /// The same for channels with large messages.
-pub fn tcp_with_small_buffer() -> HttpConnector {
+pub fn tcp_with_small_buffer(endpoint: &Endpoint) -> HttpConnector {
+    let host = endpoint.uri().host().unwrap_or_default().trim_matches(['[', ']']);
+    let is_loopback = host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback());
+    let bytes = if is_loopback {
+        LOOPBACK_SEND_BUFFER_BYTES
+    } else {
+        SEND_BUFFER_BYTES
+    };
     let mut connector = tcp(CONNECT_TIMEOUT);
-    connector.set_send_buffer_size(Some(SEND_BUFFER_BYTES));
+    connector.set_send_buffer_size(Some(bytes));
     connector
 }
 

@@ -72,7 +72,12 @@ impl Dialer {
             let connector = crate::test_simulation::counted(Arc::clone(&traffic));
             return Ok((endpoint.connect_with_connector_lazy(connector), traffic));
         }
-        let connector = self.connector(node, channel::tcp_with_small_buffer(), b"", Arc::clone(&traffic));
+        let connector = self.connector(
+            node,
+            channel::tcp_with_small_buffer(&endpoint),
+            b"",
+            Arc::clone(&traffic),
+        );
         Ok((endpoint.connect_with_connector_lazy(connector), traffic))
     }
 
@@ -97,7 +102,12 @@ impl Dialer {
             let connector = crate::test_simulation::counted(Arc::clone(&traffic));
             return Ok((endpoint.connect_with_connector(connector).await?, traffic));
         }
-        let connector = self.connector(node, channel::tcp_with_small_buffer(), b"", Arc::clone(&traffic));
+        let connector = self.connector(
+            node,
+            channel::tcp_with_small_buffer(endpoint),
+            b"",
+            Arc::clone(&traffic),
+        );
         Ok((endpoint.connect_with_connector(connector).await?, traffic))
     }
 

@@ -22,6 +22,7 @@ use openraft::raft::{
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
+use prost::Message as _;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
@@ -37,6 +38,8 @@ const SNAPSHOT_PIECE_BYTES: usize = 64 * 1024;
 /// How long no bytes may move while entries are sent, or written to the member's disk. openraft's own limit is meant
 /// for heartbeats.
 const APPEND_SILENCE_MAX: Duration = Duration::from_secs(1);
+/// Smaller appends are sent without asking whether the member has their entries. The simulation's entries are small.
+const PROBE_BYTES_MIN: usize = if cfg!(test) { 512 } else { 64 * 1024 };
 
 type Answer<T> = Result<T, RPCError<Types>>;
 
@@ -116,6 +119,27 @@ impl Peer {
         let client = self.client.clone();
         client.ok_or_else(|| Unreachable::from_string("the member's address is malformed"))
     }
+
+    /// Whether the member has flushed these entries of an earlier leader. A new leader finds the end of a member's log
+    /// by sending old entries again, and commits nothing until then. After a change to thousands of partitions, these
+    /// entries have many megabytes. An empty append after the last entry proves the same match.
+    async fn already_has(&self, rpc: &AppendEntriesRequest<Types>) -> Answer<bool> {
+        let last = rpc.entries.last().map(|entry| entry.log_id);
+        if last.is_none_or(|last| last.leader_id == rpc.vote.leader_id) {
+            return Ok(false);
+        }
+        let probe = AppendEntriesRequest {
+            vote: rpc.vote,
+            prev_log_id: last,
+            entries: Vec::new(),
+            leader_commit: rpc.leader_commit,
+        };
+        let message = convert::append_to_wire(&probe, self.envelope.clone());
+        let mut client = self.client()?;
+        let reply = while_moving(&self.traffic, APPEND_SILENCE_MAX, client.append_entries(message)).await?;
+        let reply = convert::append_reply_from_wire(reply).map_err(malformed)?;
+        Ok(matches!(reply, AppendEntriesResponse::Success))
+    }
 }
 
 /// Waits for a call, but not longer than `limit`.
@@ -165,6 +189,11 @@ impl RaftNetworkV2<Types> for Peer {
         option: RPCOption,
     ) -> Answer<AppendEntriesResponse<Types>> {
         let message = convert::append_to_wire(&rpc, self.envelope.clone());
+        if message.encoded_len() >= PROBE_BYTES_MIN && self.already_has(&rpc).await? {
+            let reply = AppendEntriesResponse::Success;
+            self.promises.appended(self.envelope.to_raft_id, &rpc, &reply);
+            return Ok(reply);
+        }
         let mut client = self.client()?;
         let reply = match message.entries.is_empty() {
             true => within(option.soft_ttl(), client.append_entries(message)).await?,

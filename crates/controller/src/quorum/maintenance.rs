@@ -1,6 +1,5 @@
-//! Periodic work of a member: sends the leader's heartbeats, finishes interrupted changes of members, replaces voters
-//! that lost their stores, writes snapshots, asks to rejoin if this member was removed while it was away, and notices
-//! when Raft has stopped.
+//! Periodic work of a member: finishes interrupted changes of members, replaces voters that lost their stores, writes
+//! snapshots, asks to rejoin if this member was removed while it was away, and notices when Raft has stopped.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,7 +8,7 @@ use std::time::Duration;
 use klamm_types::NodeId;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::bootstrap::{self, JoinError};
 use super::voters::{self, Unfinished};
@@ -18,6 +17,8 @@ use crate::raft::{Metrics, RaftId};
 use crate::system::{is_due, now_millis};
 
 const INTERVAL: Duration = Duration::from_millis(250);
+/// The interval on a follower that hears from its leader, unless Raft's state changes first.
+const FOLLOWER_INTERVAL: Duration = Duration::from_secs(1);
 /// A member that has not heard from a leader for this long asks whether it still belongs to the quorum.
 const LEADERLESS_MAX: Duration = Duration::from_secs(3);
 /// How long the replacement of a store may take. After that, it is finished like any interrupted change.
@@ -30,10 +31,14 @@ pub async fn run(node: Arc<Node>, running: Running) {
     };
     let mut unfinished = Unfinished::default();
     let (mut led, mut told) = (Instant::now(), None);
+    let mut state = running.raft.server_metrics();
     loop {
+        let follows = running.leadership().is_none() && node.earliest_election().is_some();
         tokio::select! {
             () = node.stopped() => return,
-            _ = tick.tick() => {}
+            _ = tick.tick(), if !follows => {}
+            Ok(()) = state.changed(), if follows => {}
+            () = sleep(FOLLOWER_INTERVAL), if follows => {}
         }
         let metrics = running.raft.metrics().borrow_watched().clone();
         if *node.stopping.borrow() {
@@ -146,23 +151,6 @@ async fn come_back(node: &Node, running: &Running, told: &mut Option<Instant>) {
                 }
             }
             Err(error) => tracing::debug!(node = %id, %error, "could not rejoin the quorum yet"),
-        }
-    }
-}
-
-/// In openraft, the timeout of a heartbeat equals the interval between two of them. On a busy link that is too short:
-/// the leader would consider itself cut off although every heartbeat arrives. So openraft is given a longer interval
-/// (`Timing::heartbeat_timeout`), and the heartbeats in between are triggered here.
-pub async fn send_heartbeats(node: Arc<Node>, running: Running) {
-    let mut tick = node.every(node.config.timing.heartbeat_interval);
-    loop {
-        tokio::select! {
-            () = node.stopped() => return,
-            _ = tick.tick() => {}
-        }
-        // An error means that Raft has stopped, which is handled elsewhere.
-        if running.leadership().is_some() && running.raft.trigger().heartbeat().await.is_err() {
-            return;
         }
     }
 }

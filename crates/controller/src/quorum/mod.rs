@@ -9,4 +9,5 @@ pub mod levels;
 pub mod maintenance;
 pub mod recall;
 pub mod recover;
+pub mod timers;
 pub mod voters;

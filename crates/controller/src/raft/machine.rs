@@ -20,6 +20,7 @@ use super::snapshot::{SnapshotFile, State};
 use super::{Entry, LeaderId, LogId, Outcome, Snapshot, SnapshotMeta, StoredMembership, Types};
 use crate::network::peers::Transfers;
 use crate::system::blocking;
+use crate::workload::Workload;
 
 /// How long new snapshots are postponed while one is being sent. The log grows meanwhile.
 const PUT_OFF_MAX: Duration = Duration::from_secs(600);
@@ -114,7 +115,7 @@ impl RaftStateMachine<Types> for StateMachine {
     {
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
-            let outcome = self.apply_one(&entry)?;
+            let outcome = Workload::of(&self.state.image).run(|| self.apply_one(&entry))?;
             if let Some(responder) = responder {
                 responder.send(outcome);
             }

@@ -14,7 +14,9 @@ use klamm_proto::quorum::v1::quorum_client::QuorumClient;
 use klamm_proto::quorum::v1::quorum_server::Quorum;
 use klamm_types::{ErrorCode, NodeId, Uuid};
 use openraft::errors::RaftError;
+use openraft::raft::AppendEntriesResponse;
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -128,7 +130,14 @@ impl Quorum for QuorumService {
         let (caller, request) = (caller(&request), request.into_inner());
         let (raft, _call) = self.raft(caller, request.envelope.as_ref())?;
         let request = convert::append_from_wire(request).map_err(malformed)?;
+        let arrived = Instant::now();
         let reply = raft.append_entries(request).await.map_err(fatal)?;
+        if !matches!(reply, AppendEntriesResponse::HigherVote(_)) {
+            // A heartbeat may have overtaken a call that waited for the disk.
+            self.node
+                .leader_contact
+                .send_modify(|last| *last = Some(arrived).max(*last));
+        }
         Ok(Response::new(convert::append_reply_to_wire(&reply)))
     }
 

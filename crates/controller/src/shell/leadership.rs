@@ -44,6 +44,11 @@ impl Leadership {
     pub fn acting(&self) -> Option<LeaderId> {
         self.acting
     }
+
+    /// A follower has no timeouts to check.
+    pub fn needs_ticks(&self) -> bool {
+        self.acting.is_some() || self.suspended.is_some()
+    }
 }
 
 impl Shell {
@@ -90,6 +95,8 @@ impl Shell {
                 span.set("klamm.evidence", ended.evidence.clone());
             }
         }
+        // The core must not mistake its time as a follower, without ticks, for a pause of this process.
+        self.step(Event::Tick).await?;
         self.step(Event::BecameLeader { term, elected }).await?;
         if self.leadership.last.replace(leader) == Some(leader) {
             // The core waits for an entry of this term.
@@ -121,9 +128,6 @@ impl Shell {
 
     /// Stops acting as the controller when the quorum is silent, and tries to resume when it answers.
     pub(super) async fn look_at_quorum(&mut self) -> Result<(), ShellError> {
-        if self.leadership.acting.is_none() && self.leadership.suspended.is_none() {
-            return Ok(());
-        }
         let silent = self.quorum_is_silent();
         if let Some(leader) = self.leadership.acting
             && silent

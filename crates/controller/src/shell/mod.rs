@@ -1,7 +1,7 @@
 //! The shell around the metadata core. One task owns the core, turns inputs into events, and carries out the core's
 //! effects. All decisions are made in the core.
 //!
-//! The core sees each applied entry through the feed, whether this node leads or not. It gets the outcome of a proposal
+//! The core sees the applied metadata through the feed, whether this node leads or not. It gets the outcome of a proposal
 //! only after all entries up to that proposal.
 
 mod effects;
@@ -15,6 +15,7 @@ use klamm_metadata::core::{
     Closed, Controller, Effect, Event, Heartbeat, Hello, Now, Outcome, ProbeAnswer, ProbeId, ProposalId, RequestId,
     SessionId,
 };
+use klamm_metadata::image::Image;
 use klamm_metadata_records::metadata::MetadataBatch;
 use klamm_metadata_records::requests::ControllerReply;
 use klamm_metadata_records::requests::controller_request::Request;
@@ -29,6 +30,7 @@ use tokio::time::Instant;
 use crate::node::{Node, Running};
 use crate::raft::{LeaderId, Next};
 use crate::system::now_millis;
+use crate::workload::Workload;
 
 /// How many bytes of entries are taken from the feed at once.
 const FEED_BYTES: usize = 1 << 20;
@@ -99,6 +101,8 @@ pub struct Shell {
     node: Arc<Node>,
     running: Running,
     core: Controller,
+    /// Any event may make the core change every partition.
+    workload: Workload,
     effects: Vec<Effect>,
     /// The index of the last entry passed to the core.
     position: u64,
@@ -119,6 +123,7 @@ impl Shell {
         let image = node.feed.image();
         let position = image.applied_index();
         Shell {
+            workload: Workload::of(&image),
             core: Controller::new(settings, image),
             node,
             running,
@@ -156,7 +161,7 @@ impl Shell {
                     Some(input) => self.handle(input).await?,
                     None => return Ok(()),
                 },
-                _ = tick.tick() => {
+                _ = tick.tick(), if self.leadership.needs_ticks() => {
                     self.look_at_quorum().await?;
                     self.step(Event::Tick).await?;
                 }
@@ -237,10 +242,9 @@ impl Shell {
         loop {
             match self.node.feed.after(self.position, FEED_BYTES) {
                 Next::Nothing => return Ok(()),
-                Next::Snapshot(image) => {
-                    self.position = image.applied_index();
-                    self.step(Event::SnapshotInstalled { image }).await?;
-                }
+                Next::Snapshot(image) => self.install(image).await?,
+                // A follower decides nothing, so it shares the state machine's image instead of building a second one.
+                Next::Entries(_) if self.leadership.acting().is_none() => self.install(self.node.feed.image()).await?,
                 Next::Entries(entries) => {
                     for entry in entries {
                         let (index, term) = (entry.index, entry.term);
@@ -254,10 +258,19 @@ impl Shell {
         }
     }
 
+    async fn install(&mut self, image: Image) -> Result<(), ShellError> {
+        self.position = image.applied_index();
+        self.step(Event::SnapshotInstalled { image }).await
+    }
+
     /// Runs one step of the core and carries out its effects.
     async fn step(&mut self, event: Event) -> Result<(), ShellError> {
         let now = self.now();
-        self.core.step(now, event, &mut self.effects)?;
+        let changes_image = matches!(event, Event::Applied { .. } | Event::SnapshotInstalled { .. });
+        self.workload.run(|| self.core.step(now, event, &mut self.effects))?;
+        if changes_image {
+            self.workload = Workload::of(self.core.image());
+        }
         for effect in std::mem::take(&mut self.effects) {
             self.perform(effect).await;
         }

@@ -86,7 +86,7 @@ pub enum Event {
     ProbeAnswered { probe: ProbeId, answer: ProbeAnswer },
     /// Another node suspects that this broker died: a follower whose stream from it ended, or a watcher.
     FollowerHint { broker: NodeId, broker_epoch: BrokerEpoch },
-    /// Sent every [`Settings::tick_interval`](super::Settings::tick_interval) on every controller.
+    /// Sent every [`Settings::tick_interval`](super::Settings::tick_interval) while the controller leads.
     Tick,
 }
 

@@ -82,7 +82,7 @@ impl Workers {
         for answer in asked {
             statuses.extend(answer.await.unwrap_or_default());
         }
-        statuses.sort_by_key(|status| status.partition);
+        statuses.sort_by_cached_key(|status| status.partition);
         statuses
     }
 

@@ -9,8 +9,8 @@ use std::collections::HashMap;
 use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::metadata::Leadership;
 use klamm_metadata_records::requests::{
-    AlterPartition as AlterMessage, AlterPartitionReply, AlterPartitionRequest, DamagedReplica, IsrMember,
-    ReportDamageRequest,
+    AlterPartition as AlterMessage, AlterPartitionReply, AlterPartitionRequest, AlterPartitionResult, DamagedReplica,
+    IsrMember, ReportDamageRequest,
 };
 use klamm_replication::{AlterOutcome, AlterPartition, ReplaceReason};
 use klamm_types::{
@@ -94,10 +94,14 @@ impl ControllerRequests {
 
     /// The outcome of each proposal. A partition that is missing in the reply was not decided.
     pub fn outcomes(&self, answer: AlterAnswer<'_>) -> Vec<(TopicPartition, AlterPartition, AlterOutcome)> {
+        let results = match answer {
+            AlterAnswer::Reply(reply) => reply.partitions.iter().filter_map(keyed).collect(),
+            AlterAnswer::NotSent | AlterAnswer::Unknown => HashMap::new(),
+        };
         let outcome = |partition: &TopicPartition, alter: &AlterPartition| match answer {
             AlterAnswer::NotSent => AlterOutcome::NotDecided,
             AlterAnswer::Unknown => AlterOutcome::Unknown,
-            AlterAnswer::Reply(reply) => outcome_of(reply, *partition, alter),
+            AlterAnswer::Reply(reply) => outcome_of(reply, results.get(partition).copied(), alter),
         };
         self.alter
             .iter()
@@ -136,15 +140,20 @@ fn damaged_replica((partition, damage): (&TopicPartition, &Damage)) -> DamagedRe
     }
 }
 
-fn outcome_of(reply: &AlterPartitionReply, partition: TopicPartition, alter: &AlterPartition) -> AlterOutcome {
+fn keyed(result: &AlterPartitionResult) -> Option<(TopicPartition, &AlterPartitionResult)> {
+    let (topic, partition) = (TopicId::from_slice(&result.topic_id)?, PartitionId(result.partition));
+    Some((TopicPartition { topic, partition }, result))
+}
+
+fn outcome_of(
+    reply: &AlterPartitionReply,
+    result: Option<&AlterPartitionResult>,
+    alter: &AlterPartition,
+) -> AlterOutcome {
     if let Some(error) = error_of(reply.error_code) {
         return AlterOutcome::Refused { error };
     }
-    let named = reply.partitions.iter().find(|result| {
-        TopicId::from_slice(&result.topic_id) == Some(partition.topic)
-            && PartitionId(result.partition) == partition.partition
-    });
-    let Some(result) = named else {
+    let Some(result) = result else {
         return AlterOutcome::NotDecided;
     };
     match error_of(result.error_code) {
@@ -220,7 +229,6 @@ impl PendingRequests {
 
 #[cfg(test)]
 mod tests {
-    use klamm_metadata_records::requests::AlterPartitionResult;
     use klamm_replication::AlterAttempt;
 
     use super::*;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use klamm_log::{CompactedTo, CompactionJob, CompactionOutcome, Exchanged, Log, ReadError};
 use klamm_partition::chain;
 use klamm_replication::Event;
-use klamm_types::{HighWatermark, Moment, TopicPartition};
+use klamm_types::{HighWatermark, Moment, PartitionId, TopicPartition};
 
 use crate::pace::background::Piece;
 use crate::partitions::read::records::judge;
@@ -29,8 +29,8 @@ const OUT_OF_SPACE_WAIT: Duration = Duration::from_secs(600);
 /// Starts compacting the logs that are worth it.
 pub(crate) fn compact(slots: &mut Slots, ctx: &mut Context) {
     let wall = ctx.shared.clock.now().wall;
-    for (partition, slot) in slots.iter_mut() {
-        let Slot::Ready(hosted, log) = slot else {
+    for partition in compacted_partitions(&ctx.shared) {
+        let Some(Slot::Ready(hosted, log)) = slots.get_mut(&partition) else {
             continue;
         };
         let may_start = match hosted.compaction {
@@ -46,12 +46,28 @@ pub(crate) fn compact(slots: &mut Slots, ctx: &mut Context) {
         // Nobody knows yet whether the records of an open transaction are committed.
         let stable = HighWatermark::from(hosted.replica.last_stable_offset());
         if let Some(job) = log.start_compaction(wall, stable)
-            && begin(ctx, *partition, job)
+            && begin(ctx, partition, job)
         {
             hosted.compaction = Compaction::UnderWay;
             ctx.touch(hosted);
         }
     }
+}
+
+/// The partitions of all compacted topics, so that the periodic check does not visit the other logs.
+fn compacted_partitions(shared: &Shared) -> Vec<TopicPartition> {
+    let (image, settings) = (shared.hosting.image.load(), shared.hosting.settings.read());
+    let compacted = settings
+        .iter()
+        .filter(|(_, settings)| settings.log.compaction.is_some());
+    let mut partitions = Vec::new();
+    for topic in compacted.filter_map(|(&id, _)| image.topic(id)) {
+        partitions.extend((0..).take(topic.partitions.len()).map(|number| TopicPartition {
+            topic: topic.id,
+            partition: PartitionId(number),
+        }));
+    }
+    partitions
 }
 
 /// Handles the end of a run, or continues a partly finished exchange. Returns an event for the partition's core, if

@@ -22,24 +22,25 @@ pub(crate) async fn watch(shared: Weak<Shared>) {
     let Some(first) = shared.upgrade() else { return };
     let mut judge = Judge::new(LOOKS, first.clock.moment(), first.workers.pulses().len());
     drop(first);
+    let mut pause = LOOKS.interval;
     loop {
-        tokio::time::sleep(LOOKS.interval).await;
+        tokio::time::sleep(pause).await;
         let Some(shared) = shared.upgrade() else { return };
-        look(&shared, &mut judge);
+        pause = look(&shared, &mut judge);
     }
 }
 
-fn look(shared: &Arc<Shared>, judge: &mut Judge) {
+/// Returns the time until the next check.
+fn look(shared: &Arc<Shared>, judge: &mut Judge) -> Duration {
     let image = shared.hosting.image.load_full();
     let busy: Vec<_> = shared.workers.pulses().iter().map(Pulse::busy_since).collect();
-    // Resolving the cluster's settings costs more than all the rest, and without a busy worker the limit has no effect.
-    let lag = match busy.iter().any(Option::is_some) {
-        true => u64::try_from(image.cluster_config().replica_lag_time_max_ms).unwrap_or(0),
-        false => 0,
-    };
-    let held_up = judge.held_up(shared.clock.moment(), Duration::from_millis(lag), &busy);
+    let lag = Duration::from_millis(u64::try_from(image.cluster_config().replica_lag_time_max_ms).unwrap_or(0));
+    let held_up = judge.held_up(shared.clock.moment(), lag, &busy);
+    if busy.iter().all(Option::is_none) {
+        return judge.rest(lag);
+    }
     if held_up.is_empty() {
-        return;
+        return LOOKS.interval;
     }
     let is_held_up = |partition| held_up.contains(&shared.workers.owner(partition));
     let requests = replacements(&image, shared.config.node, is_held_up);
@@ -51,6 +52,7 @@ fn look(shared: &Arc<Shared>, judge: &mut Judge) {
     for (partition, request) in requests {
         shared.to_controller.requests.replace(partition, request);
     }
+    LOOKS.interval
 }
 
 /// For every blocked partition that `me` leads, a request that another member of its ISR lead it, if there is one.
