@@ -198,6 +198,7 @@ def start_kafka(klamm: str, version: str, *settings: str) -> Iterator[Kafka]:
             "start",
             "offsets.topic.num.partitions=3",
             "transaction.state.log.num.partitions=3",
+            "listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT",
             "sasl.enabled.mechanisms=PLAIN",
             f'listener.name.sasl_plaintext.plain.sasl.jaas.config={PLAIN_LOGIN} user_mirror="secret";',
             *settings,

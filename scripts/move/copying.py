@@ -5,11 +5,13 @@ import subprocess
 from confluent_kafka.admin import ConfigResource, NewPartitions
 
 from move import records
-from move.clusters import NODES, ROOT, TIMEOUT_SECONDS, until
+from move.clusters import NODES, ROOT, until
 from move.scene import CODECS, HIGH_EPOCH, UNCOMPACTED_TOPICS, Scene, delete_records, load
 
 # The index of the byte that holds the codec, in a batch without its leader epoch.
 CODEC_BYTE = 18
+# A client that retries the refusal takes longer than this.
+REFUSAL_SECONDS_MAX = 15
 PYTHON_PRODUCERS = {
     "confluent-kafka": """
 from confluent_kafka import Producer
@@ -35,6 +37,7 @@ def create_mirror(scene: Scene) -> str:
     assert all(word in plan.lower() for word in [*topics, "password"]), plan
     assert not scene.klamm.leaders("orders"), "the dry run created a topic"
     scene.create_mirror("old", pattern, "--acls")
+    scene.klamm.run("mirror", "status", "old", "--until-caught-up")
     for topic in topics:
         scene.klamm.wait_for_copy(scene.kafka, topic)
     return f"{len(topics)} topics, as a user who may only read and describe"
@@ -67,7 +70,7 @@ def refuse_writes(scene: Scene) -> str:
         environment = subprocess.check_output([ROOT / "tests/clients/environment", client], text=True).strip()
         programs[client] = [f"{environment}/bin/python", "-c", f"bootstrap = {klamm.bootstrap!r}{code}"]
     for client, program in programs.items():
-        done = subprocess.run(program, input="0\n", capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
+        done = subprocess.run(program, input="0\n", capture_output=True, text=True, timeout=REFUSAL_SECONDS_MAX)
         answers[client] = done.stdout + done.stderr
     assert all("policy" in answer.lower() for answer in answers.values()), answers
     assert "mirror" in answers["Java produce"], answers["Java produce"]
@@ -112,6 +115,7 @@ def kill_brokers(scene: Scene) -> str:
         wait_for_progress()
         kafka.restart(second)
         kafka.wait_until_in_sync()
+        klamm.run("mirror", "verify", "old", scene.login)
     return "two of Kafka's and all three of Klamm's, during transactions and compaction"
 
 
@@ -142,7 +146,7 @@ def compare(scene: Scene) -> str:
     original, copy = ({record.key: record for record in records.read(side, "compacted")} for side in (kafka, klamm))
     assert copy == original, "the compacted topic differs"
     assert setting(scene, "month-old", "retention.ms") == "-1"
-    verified = klamm.json("mirror", "verify", "old")
+    verified = klamm.json("mirror", "verify", "old", scene.login)
     assert verified["equal"] and verified["records"] > 0, verified
     return f"{len(compared)} batches are equal byte for byte; verify finds {verified['records']} equal records"
 
@@ -167,10 +171,10 @@ def detect_recreated_topic(scene: Scene) -> str:
     klamm.run("mirror", "resume", "recreated")
     until("the topic has failed", lambda: klamm.mirror_state("recreated", "recreated") == "failed")
     assert records.numbers_of(records.read(klamm, "recreated")) == list(range(10))
-    assert klamm.attempt("mirror", "verify", "recreated", seconds=3).returncode == 5, "verify found no difference"
+    assert klamm.attempt("mirror", "verify", "recreated", scene.login, seconds=3).returncode == 5
     klamm.run("mirror", "recopy", "recreated", "recreated")
     klamm.wait_for_copy(kafka, "recreated")
-    klamm.run("mirror", "verify", "recreated")
+    klamm.run("mirror", "verify", "recreated", scene.login)
     return "the topic fails and keeps its records, verify reports the difference, and recopy repairs it"
 
 

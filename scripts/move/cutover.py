@@ -62,8 +62,6 @@ def promote_and_kill(scene: Scene, topic: str) -> None:
 def promote(scene: Scene) -> str:
     klamm = scene.klamm
     klamm.run("mirror", "promote", "old")
-    verified = klamm.json("mirror", "verify", "old")
-    assert verified["equal"], verified
     for topic in ("high-epoch", "low-epoch"):
         assert (read := scene.consume_with_epochs(klamm, topic)) == ["1", "1"], f"{topic}: {read}"
     before = len(records.read(klamm, "orders"))
@@ -72,6 +70,8 @@ def promote(scene: Scene) -> str:
     assert (offset := scene.ask_franz_go("produce", klamm, "orders")).isdigit(), offset
     until("the new records are visible", lambda: len(records.read(klamm, "orders")) == before + 3)
     assert records.numbers_of(records.read(klamm, "month-old")) == list(range(100)), "retention deleted records"
+    verified = klamm.json("mirror", "verify", "old", scene.login)
+    assert verified["equal"], verified
     klamm.run("mirror", "delete", "old")
     return f"verify finds {verified['records']} equal records; Java and franz-go resume at their offsets, and write"
 

@@ -16,6 +16,7 @@ from move.java import start_driver
 from move.scene import Scene, fill_source, kafka_settings
 
 VERSIONS = [NEWEST_KAFKA, "3.9.1", "2.8.2"]
+KLAMM_SETTINGS = ["retention_check_interval_ms=500", "authorization=on", "super_users=User:ANONYMOUS"]
 SETUP = [fill_source, copying.create_mirror, copying.commit_offsets_with_epochs]
 CHECKS = [
     copying.refuse_writes,
@@ -62,7 +63,7 @@ def main() -> None:
             scratch() as folder,
             start_kafka(options.klamm, version, *kafka_settings(version)) as kafka,
             start_driver(folder) as java,
-            start_klamm(options.klamm, folder / "klamm", "retention_check_interval_ms=500") as klamm,
+            start_klamm(options.klamm, folder / "klamm", *KLAMM_SETTINGS) as klamm,
         ):
             franz_go = folder / "franz-move"
             subprocess.run(["go", "build", "-o", franz_go, "."], check=True, cwd=Path(__file__).with_name("franz-go"))

@@ -34,8 +34,12 @@ class Scene:
     franz_go: Path
     random: random.Random
 
+    @property
+    def login(self) -> str:
+        return f"--from-config={self.folder}/source.properties"
+
     def create_mirror(self, name: str, topics: str, *options: str) -> str:
-        source = ["--from", self.kafka.sasl_bootstrap, "--from-config", str(self.folder / "source.properties")]
+        source = ["--from", self.kafka.sasl_bootstrap, self.login]
         return self.klamm.run("mirror", "create", name, *source, "--topics", topics, *options)
 
     def ask_franz_go(self, command: str, cluster: Cluster, *arguments: str) -> str:
