@@ -254,7 +254,8 @@ mod tests {
         ] {
             let mut promotion = promotion();
             assert_eq!(promotion.observe(Moment(0), &observed), Step::Wait);
-            assert_refused(&promotion.observe(Moment(100), &observed), reason);
+            assert_ne!(promotion.observe(Moment(10), &observed), Step::Sync);
+            assert_refused(&promotion.observe(Moment(110), &observed), reason);
         }
     }
 
