@@ -23,7 +23,7 @@ pub struct Service {
     _supervisor: AbortOnDropHandle<()>,
 }
 
-/// Reading, decrypting and checksumming large responses must not delay producers or Raft, so mirrors have own threads.
+/// Reading, decrypting and checksumming large responses must not delay producers or Raft, so it runs on these threads.
 struct Threads(Option<Runtime>);
 
 impl Service {

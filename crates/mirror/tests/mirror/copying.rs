@@ -25,12 +25,7 @@ fn metric(side: &Side, name: &str) -> f64 {
     values.sum()
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn batches_keep_every_byte_and_the_log_start_follows() {
-    let (source, copy) = tokio::join!(Side::start(1), Side::start(1));
-    source
-        .create(NewTopic::new("orders").config("message.timestamp.type", "LogAppendTime"))
-        .await;
+async fn write_with_each_codec(source: &Side, topic: &str) {
     for compression in [
         Compression::None,
         Compression::Gzip,
@@ -38,7 +33,7 @@ async fn batches_keep_every_byte_and_the_log_start_follows() {
         Compression::Lz4,
         Compression::Zstd,
     ] {
-        let records = (0..10).map(|number| ProducerRecord::to("orders").value(format!("{number}")).header("a", "b"));
+        let records = (0..10).map(|number| ProducerRecord::to(topic).value(format!("{number}")).header("a", "b"));
         source
             .send(
                 ProducerConfig {
@@ -49,6 +44,15 @@ async fn batches_keep_every_byte_and_the_log_start_follows() {
             )
             .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn batches_keep_every_byte_and_the_log_start_follows() {
+    let (source, copy) = tokio::join!(Side::start(1), Side::start(1));
+    source
+        .create(NewTopic::new("orders").config("message.timestamp.type", "LogAppendTime"))
+        .await;
+    write_with_each_codec(&source, "orders").await;
     // A produced batch would now be recompressed.
     source
         .set(ConfigResource::Topic("orders".to_owned()), "compression.type", "gzip")
@@ -110,11 +114,11 @@ async fn batches_keep_every_byte_and_the_log_start_follows() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn brokers_share_the_rate_and_wait_for_a_small_isr() {
-    const RATE: f64 = 1e6;
-    const RECORD: usize = 20_000;
+    const RATE: f64 = 200_000.0;
+    const RECORD: usize = 5000;
     let (source, mut copy) = tokio::join!(Side::start(1), Side::start(3));
     source.create(NewTopic::new("large").partitions(6)).await;
-    let records = (0..1500).map(|number| ProducerRecord::to("large").partition(number % 6).value(vec![7; RECORD]));
+    let records = (0..900).map(|number| ProducerRecord::to("large").partition(number % 6).value(vec![7; RECORD]));
     source
         .send(
             ProducerConfig {

@@ -156,12 +156,6 @@ impl Side {
 
     /// Creates a topic that is compacted almost at once.
     pub async fn create_compacted(&self, topic: &str, delete_retention_ms: &str) {
-        self.set(
-            ConfigResource::ClusterDefaults,
-            "log.retention.check.interval.ms",
-            "100",
-        )
-        .await;
         let topic = NewTopic::new(topic)
             .config("cleanup.policy", "compact")
             .config("max.compaction.lag.ms", "1");
