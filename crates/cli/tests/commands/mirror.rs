@@ -40,7 +40,7 @@ async fn write_transactions(source: &Dev) {
         match outcome {
             "aborted" => transaction.abort().await.unwrap(),
             "committed" => transaction.commit().await.unwrap(),
-            _ => std::mem::forget(transaction),
+            _ => {}
         }
     }
 }

@@ -27,7 +27,7 @@ pub enum Command {
     /// Show each topic's state, lag, rate and time left. The exit code is 5 if a topic has failed.
     Status(status::Args),
     /// Compare both clusters record by record. The exit code is 5 if they differ.
-    Verify(verify::Args),
+    Verify(Box<verify::Args>),
     /// Wait until nothing is missing, then make topics writable. Producers must have stopped at the source.
     Promote {
         #[command(flatten)]
