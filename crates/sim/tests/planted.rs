@@ -36,7 +36,9 @@ const fn seeds_for(bug: Bug) -> u64 {
         // Shows only if a move is cancelled while a new replica is in the ELR.
         Bug::KeepRemovedEligible => 4 * SEEDS,
         // Shows only if an unclean election at the source replaces copied records.
-        Bug::TrustSourceLog => 2 * SEEDS,
+        Bug::TrustSourceLog => 4 * SEEDS,
+        // Show only in a race of a few milliseconds, once per seed.
+        Bug::AcceptLateCopy | Bug::PromoteAtZeroLag => 4 * SEEDS,
         _ => SEEDS,
     }
 }

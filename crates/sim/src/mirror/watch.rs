@@ -62,6 +62,12 @@ impl World {
                 });
             }
             Author::Seal if failed_over => {}
+            Author::Seal if !self.mirror.workload.has_stopped() => {
+                return Err(Broken {
+                    invariant: Invariant::PromotionComplete,
+                    what: "the promotion leaves running producers behind at the source".to_owned(),
+                });
+            }
             Author::Seal => source.history.promoted()?,
             Author::Local => self.counts.batches_after_seal += 1,
         }

@@ -60,6 +60,10 @@ impl Workload {
             unreachable_until: 0,
         }
     }
+
+    pub fn has_stopped(&self) -> bool {
+        self.transactions_end_at.is_some()
+    }
 }
 
 impl Mirror {
