@@ -33,25 +33,25 @@ RATE_LIMIT_MIB = 50
 STORED_COPIES = 7
 # One task per core, with large batches and buffers. The session must outlast the mirror's turn.
 MIRROR_MAKER = f"""
-clusters=old,new
-old->new.enabled=true
-old->new.topics=backlog
+clusters=kafka,klamm
+kafka->klamm.enabled=true
+kafka->klamm.topics=backlog
 replication.factor=3
 tasks.max={len(os.sched_getaffinity(0))}
 emit.checkpoints.enabled=false
 sync.topic.acls.enabled=false
 offset.lag.max=10000
-old.consumer.max.poll.records=5000
-old.consumer.receive.buffer.bytes=-1
-old.consumer.max.partition.fetch.bytes=2097152
-old->new.producer.override.batch.size=524288
-old->new.producer.override.linger.ms=20
-old->new.producer.override.send.buffer.bytes=-1
-old->new.producer.override.max.request.size=8388608
-old->new.producer.override.enable.idempotence=true
-old->new.producer.override.max.in.flight.requests.per.connection=5
-new.session.timeout.ms=300000
-new.rebalance.timeout.ms=300000
+kafka.consumer.max.poll.records=5000
+kafka.consumer.receive.buffer.bytes=-1
+kafka.consumer.max.partition.fetch.bytes=2097152
+kafka->klamm.producer.override.batch.size=524288
+kafka->klamm.producer.override.linger.ms=20
+kafka->klamm.producer.override.send.buffer.bytes=-1
+kafka->klamm.producer.override.max.request.size=8388608
+kafka->klamm.producer.override.enable.idempotence=true
+kafka->klamm.producer.override.max.in.flight.requests.per.connection=5
+klamm.session.timeout.ms=300000
+klamm.rebalance.timeout.ms=300000
 """
 
 
@@ -113,13 +113,13 @@ class Bench:
     @contextlib.contextmanager
     def mirror_maker(self) -> Iterator[Copier]:
         """The process is suspended between its turns, so that it keeps its compiled code."""
-        servers = f"old.bootstrap.servers={self.kafka.bootstrap}\nnew.bootstrap.servers={self.klamm.bootstrap}\n"
+        servers = f"kafka.bootstrap.servers={self.kafka.bootstrap}\nklamm.bootstrap.servers={self.klamm.bootstrap}\n"
         with start_mirror_maker(self.folder, MIRROR_MAKER + servers, "-Xms1g", "-Xmx1g", "-XX:+UseParallelGC") as jvm:
             self.pids.append(str(jvm.pid))
             backlog = self.kafka.end_offsets("backlog")
-            until("MirrorMaker has caught up", lambda: self.klamm.end_offsets("old.backlog") == backlog)
+            until("MirrorMaker has caught up", lambda: self.klamm.end_offsets("kafka.backlog") == backlog)
             send = jvm.send_signal
-            yield Copier("MirrorMaker 2", "old.backlog", lambda: send(signal.SIGCONT), lambda: send(signal.SIGSTOP))
+            yield Copier("MirrorMaker 2", "kafka.backlog", lambda: send(signal.SIGCONT), lambda: send(signal.SIGSTOP))
             self.pids.pop()
 
     @contextlib.contextmanager

@@ -92,7 +92,12 @@ class Cluster:
 
     def delete_topic(self, name: str) -> None:
         self.admin.delete_topics([name], operation_timeout=TIMEOUT_SECONDS)[name].result()
-        until(f"{name} is deleted", lambda: not self.leaders(name))
+
+        # With ZooKeeper, the name stays taken for a while after the topic has left the metadata.
+        def is_free() -> bool:
+            return self.admin.create_topics([NewTopic(name, 1)], validate_only=True)[name].exception() is None
+
+        until(f"{name} is deleted", is_free)
 
     def metadata(self) -> Any:
         """Asks for all topics, because asking for a missing topic could create it."""

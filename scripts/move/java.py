@@ -14,7 +14,8 @@ from move.clusters import QUICK_JVM, TIMEOUT_SECONDS, Cluster
 # These settings shorten MirrorMaker's start: it does not scan the jars, and runs no worker for the reverse direction.
 MIRROR_MAKER_START = """
 emit.heartbeats.enabled=false
-plugin.discovery=service_load
+kafka.plugin.discovery=service_load
+klamm.plugin.discovery=service_load
 offset.storage.partitions=1
 status.storage.partitions=1
 """
@@ -51,6 +52,7 @@ def start_driver(folder: Path) -> Iterator[Driver]:
 
 @contextlib.contextmanager
 def start_mirror_maker(folder: Path, properties: str, *jvm_options: str) -> Iterator[subprocess.Popen[bytes]]:
+    """The properties must name the clusters `kafka` and `klamm`."""
     file = folder / "mirror-maker.properties"
     file.write_text(MIRROR_MAKER_START + properties)
     command = _java(*jvm_options, "org.apache.kafka.connect.mirror.MirrorMaker", str(file))
