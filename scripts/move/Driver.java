@@ -116,6 +116,8 @@ public class Driver {
         settings.putAll(Map.of(
             "application.id", "invoicing",
             "processing.guarantee", "exactly_once_v2",
+            "commit.interval.ms", 2000,
+            "transaction.timeout.ms", (int) TIMEOUT.toMillis(),
             "state.dir", stateDirectory,
             "statestore.cache.max.bytes", 0,
             "repartition.purge.interval.ms", 200,
