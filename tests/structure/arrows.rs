@@ -55,7 +55,7 @@ const ALLOWED: &[(&str, &str)] = &[
         "types security metadata broker kafka node client mirror registry console",
     ),
     ("klamm-allocator", ""),
-    ("klamm-verify", "client invariants types"),
+    ("klamm-verify", "client invariants record types"),
     ("klamm-beside-kafka", "types record wire"),
     (
         "klamm-testkit",

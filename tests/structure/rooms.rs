@@ -55,6 +55,7 @@ const ROOMS: &[&str] = &[
     "partitions/requests",
     "coordinator",
     "services",
+    "mirror_port",
 ];
 
 fn sources() -> PathBuf {

@@ -11,9 +11,13 @@ const ALL: HighWatermark = HighWatermark(i64::MAX);
 /// Three segments with the same key. The first has no timestamp and was last changed at `NOW`; the others are older.
 fn log_in(dir: &Path, config: LogConfig) -> Log {
     let (mut log, _) = Log::open(Arc::new(RealDisk), dir, config, RecoveryHint::default()).unwrap();
-    for (offset, timestamp) in [(0, Timestamp::NONE), (1, Timestamp(1)), (2, Timestamp(2))] {
+    for (offset, timestamp) in [(0, Timestamp::NONE), (2, Timestamp(1)), (4, Timestamp(2))] {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.append(timestamp, Some(b"key"), Some(&[0; 600]), &[]).unwrap();
+        // This record survives compaction. A segment without records would expire with its successor.
+        builder
+            .append(timestamp, Some(&[offset as u8]), Some(b""), &[])
+            .unwrap();
         log.append(
             &[builder.build().unwrap().assigned(Offset(offset), LeaderEpoch(1))],
             NOW,

@@ -83,10 +83,7 @@ impl World {
         let bound = Offset::from(high_watermark);
         let role = replica.role();
         let leader_epoch = replica.leader_epoch();
-        if here.own.checked > bound {
-            here.own.checked = bound;
-        }
-        here.own.checked = here.own.checked.max(here.own.log.log_start_offset());
+        here.own.checked = here.own.checked.min(bound).max(here.own.log.log_start_offset());
         let (before, now) = (self.ledgers[here.partition].committed_end(), self.true_wall());
         while here.own.checked < bound && self.violation.is_none() {
             match read_batches(&here.own.log, here.own.checked, 4_000, bound) {
