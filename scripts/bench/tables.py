@@ -37,11 +37,12 @@ PERCENTILES: Columns = {
 }
 CPU: Columns = {"CPU s/GB": lambda report: report["brokers"]["cpu_seconds_per_gigabyte"]}
 MEMORY: Columns = {"MiB per broker": lambda report: max(report["brokers"]["rss_mib"])}
+COMMITS: Columns = {"commits/s": lambda report: report.get("commits_per_second")}
 STEAL: Columns = {"steal %": lambda report: report["steal_percent"]}
 COLUMNS: dict[Question, Columns] = {
     Question.THROUGHPUT: {**RATE, "% of disk": _disk_percent, **CPU, **MEMORY, **STEAL},
     Question.LATENCY: {**PERCENTILES, **CPU, **MEMORY, **STEAL},
-    Question.TRANSACTIONS: {"commits/s": lambda report: report.get("commits_per_second"), **PERCENTILES, **RATE, **STEAL},
+    Question.TRANSACTIONS: {**COMMITS, **PERCENTILES, **RATE, **STEAL},
     Question.IDLE: {"% of a core": lambda report: statistics.mean(report["brokers"]["cpu_percent"]), **MEMORY},
 }
 
