@@ -23,10 +23,11 @@ def build() -> str:
 
 
 def measure(case: Case, cluster: Cluster, topic: str, window_seconds: float, seconds: float) -> Report:
+    windows = WARM_UP_WINDOWS_MAX if window_seconds else 0
     command = [build(), case.load, "-brokers", cluster.bootstrap, "-topic", topic, "-pids", ",".join(cluster.pids)]
     command += ["-bytes", str(case.size), "-rate", str(case.rate), "-linger", case.linger]
     if cluster.certificates:
         command += ["-ca", cluster.certificates.authority]
-    command += ["-warm-up", f"{window_seconds}s", "-warm-ups-max", str(WARM_UP_WINDOWS_MAX), "-time", f"{seconds}s"]
+    command += ["-warm-up", f"{window_seconds}s", "-warm-ups-max", str(windows), "-time", f"{seconds}s"]
     report: Report = json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
     return report

@@ -54,6 +54,27 @@ def cpu_seconds(pids: list[str]) -> float:
     return sum(int(ticks) for pid in pids for ticks in _stat(pid)[11:13]) / os.sysconf("SC_CLK_TCK")
 
 
+class JitMeter:
+    """Measures how much of the JVMs' CPU time goes to their JIT compilers."""
+
+    def __init__(self, pids: list[str]) -> None:
+        self._pids = pids
+        self._compilers, self._total = self._compiler_seconds(), cpu_seconds(pids)
+
+    def percent(self) -> float:
+        compilers = sum(now - self._compilers.get(task, 0) for task, now in self._compiler_seconds().items())
+        return 100 * compilers / max(0.01, cpu_seconds(self._pids) - self._total)
+
+    def _compiler_seconds(self) -> dict[Path, float]:
+        seconds = {}
+        for task in (task for pid in self._pids for task in Path(f"/proc/{pid}/task").iterdir()):
+            # A thread may end at any time.
+            with contextlib.suppress(OSError):
+                if "Compiler" in (task / "comm").read_text():
+                    seconds[task] = cpu_seconds([str(task.relative_to("/proc"))])
+        return seconds
+
+
 def rss_mib(pid: str) -> float:
     return int(_stat(pid)[21]) * mmap.PAGESIZE / (1 << 20)
 

@@ -1,6 +1,7 @@
-"""One round of measurements, in which each system takes its turn with every case."""
+"""One round of measurements, in which the systems take turns with each case."""
 
 import contextlib
+import functools
 import os
 import subprocess
 import sys
@@ -12,15 +13,16 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from bench import franz, machine, perf_test
-from bench.cases import PERF_TEST, Case, Question
+from bench.cases import CASES, PERF_TEST, Case, Question
 from bench.clusters import KAFKA_HOME, Cluster, Report, System
 
 TOPIC_PARTITIONS_MAX = 1000
 STEAL_PERCENT_MAX = 5
 DELETION_TIMEOUT_SECONDS = 300
-# Many small requests of both kinds make the JVM compile the produce, replication and fetch paths.
-JIT_LOAD = Case("warm-up", "", Question.LATENCY, "tail", rate=20_000)
-JIT_WINDOW_SECONDS = 20
+# Many small requests make the JVM compile the produce, replication, fetch and transaction paths.
+JIT_LOAD_SECONDS = {"tail-1000": 18, "transactions": 5, "full-6": 3}
+JIT_PERCENT_MAX = 10
+JIT_PASSES_MAX = 10
 WINDOW_SECONDS = 3
 
 Run = tuple[Case, System]
@@ -31,30 +33,16 @@ Start = Callable[[], AbstractContextManager[Cluster]]
 class Round:
     seconds: float
     tries_max: int
-    warms_up_jvm: bool
+    # The Kafka cluster for all cases with load. Every other run gets a new cluster.
+    kafka: Cluster | None
     save: Callable[[Report], None]
     failed: list[str] = field(default_factory=list)
     disk_megabytes_per_second: float = field(default_factory=machine.disk_megabytes_per_second)
 
     def run(self, runs: list[Run]) -> None:
-        """Kafka keeps its JVMs for all cases with load. Every other run gets a new cluster."""
-        shared = [(case, system) for case, system in runs if not system.program and case.question is not Question.IDLE]
-        if shared:
-            self._run_on_warm_kafka(shared)
         for case, system in runs:
-            if (case, system) not in shared:
-                self._record(case, system, system.start)
-
-    def _run_on_warm_kafka(self, runs: list[Run]) -> None:
-        kafka = runs[0][1]
-        with kafka.start() as cluster:
-            if self.warms_up_jvm:
-                with _reused(cluster):
-                    topic = _create_topics(JIT_LOAD, cluster, [])
-                    report = franz.measure(JIT_LOAD, cluster, topic, JIT_WINDOW_SECONDS, 1)
-                print(f"Kafka warmed up for {report['warm_up_seconds']:.0f} s", file=sys.stderr)
-            for case, system in runs:
-                self._record(case, system, lambda: _reused(cluster))
+            kafka = None if system.program else self.kafka
+            self._record(case, system, functools.partial(_reused, kafka) if kafka else system.start)
 
     def _record(self, case: Case, system: System, start: Start) -> None:
         """Saves the first try on a calm host, or else the calmest try."""
@@ -74,14 +62,28 @@ class Round:
         topic = _create_topics(case, cluster, ["flush.messages=1"] if is_kafka_with_fsync else [])
         # The previous case's writes and deletions must not reach the disk during this one.
         os.sync()
-        steal = machine.StealMeter()
+        steal, jit = machine.StealMeter(), machine.JitMeter(cluster.pids)
         if case.load == PERF_TEST:
             report = perf_test.measure(case, cluster, topic, self.seconds)
         else:
             window = 15 + 3 * case.partitions // 1000 if case.question is Question.IDLE else WINDOW_SECONDS
             report = franz.measure(case, cluster, topic, window, self.seconds)
         host = {"steal_percent": steal.percent(), "disk_megabytes_per_second": self.disk_megabytes_per_second}
-        return {"case": case.name, "system": system.name, **host, **report}
+        return {"case": case.name, "system": system.name, "jit_percent": jit.percent(), **host, **report}
+
+
+def warm_up(kafka: Cluster) -> None:
+    """Applies load until the JIT compilers calm down. On busy cores, the rate looks steady long before they do."""
+    with _reused(kafka):
+        for _ in range(JIT_PASSES_MAX):
+            jit = machine.JitMeter(kafka.pids)
+            for case in CASES:
+                if seconds := JIT_LOAD_SECONDS.get(case.name):
+                    franz.measure(case, kafka, _create_topics(case, kafka, []), 0, seconds)
+            percent = jit.percent()
+            print(f"warming up: the JIT compilers took {percent:.0f} % of Kafka's CPU time", file=sys.stderr)
+            if percent < JIT_PERCENT_MAX:
+                return
 
 
 def _create_topics(case: Case, cluster: Cluster, settings: list[str]) -> str:
