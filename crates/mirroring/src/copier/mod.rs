@@ -49,6 +49,8 @@ pub struct Copier {
     epochs: Epochs,
     /// The local log end after all pending appends. `None` until the local position is known.
     end: Option<Offset>,
+    /// The log end that has been read again after the source's log start had passed it.
+    rechecked_end: Option<Offset>,
     committed: Offset,
     queue: VecDeque<Append>,
     is_appending: bool,
@@ -99,6 +101,7 @@ impl Copier {
             settings,
             epochs: Epochs::new(&stored.source_epochs),
             end: None,
+            rechecked_end: None,
             committed: Offset(0),
             queue: VecDeque::new(),
             is_appending: false,
@@ -261,9 +264,7 @@ impl Copier {
                 self.source_start = log_start;
                 self.lose_leader(format!("offset {end} is out of range at the source"));
             }
-            Answer::LogStart(log_start) if self.epochs.any_below(end) => {
-                self.fail(Failure::BehindLogStart { end, log_start });
-            }
+            Answer::LogStart(log_start) if self.epochs.any_below(end) => self.on_behind(end, log_start),
             Answer::LogStart(log_start) => (self.source_start, self.stage) = (log_start, Stage::Fetching),
             Answer::Fetched(fetched) => self.on_fetched(now, end, fetched),
             Answer::Unreadable(batch) => match (batch.offset, &batch.cause) {
@@ -301,6 +302,15 @@ impl Copier {
     pub fn on_reported(&mut self, now: Timestamp, mut report: Report) {
         self.epochs.on_reported(&std::mem::take(&mut report.source_epochs));
         (self.reported, self.reported_at) = (report, Some(now));
+    }
+
+    /// An append from before a pause may have landed after this copier read its position, so the position is read again.
+    fn on_behind(&mut self, end: Offset, log_start: Offset) {
+        if self.pending() == 0 && self.rechecked_end.replace(end) != Some(end) {
+            self.suspend(format!("offset {end} is below the source's log start offset"));
+        } else {
+            self.fail(Failure::BehindLogStart { end, log_start });
+        }
     }
 
     fn revalidate(&mut self) {
