@@ -167,6 +167,11 @@ fn only_a_copy_without_records_skips_to_the_log_start() {
         skip_to: Some(log_start),
     };
     assert_eq!(fillers.take_append(), Some(skip));
+    assert_eq!(report(&mut behind).failure, None, "the position may be stale");
+    behind.on_position(Offset(10), HighWatermark(10));
+    answer(&mut behind, epoch_end(4, start));
+    answer(&mut behind, Answer::Refused(ErrorCode::OffsetOutOfRange));
+    answer(&mut behind, Answer::LogStart(log_start));
     assert_eq!(
         report(&mut behind).failure,
         Some(Failure::BehindLogStart {
