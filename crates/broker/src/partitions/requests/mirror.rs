@@ -1,4 +1,4 @@
-//! A mirror's requests, in the caller's task. [`crate::mirror_port::MirrorPort`] describes them.
+//! A mirror's requests, in the caller's task. `MirrorPort` describes them.
 
 use std::time::Duration;
 
