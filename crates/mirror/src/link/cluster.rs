@@ -93,6 +93,16 @@ impl Peer {
     }
 
     pub async fn ask<T>(&self, request: impl Future<Output = Result<T, AdminError>>) -> Result<T, Error> {
+        let request = async {
+            // Admin calls look brokers up in the cached metadata, which a new client does not have yet.
+            let mut cluster = self.client.watch_cluster();
+            if cluster.borrow().brokers.is_empty() {
+                self.client.refresh();
+                // A closed client fails the request below.
+                let _ = cluster.wait_for(|cluster| !cluster.brokers.is_empty()).await;
+            }
+            request.await
+        };
         let outcome = self.in_time(request).await?;
         if let Err(AdminError::Request { .. }) = outcome {
             // The client's list of brokers may be outdated.
