@@ -7,7 +7,7 @@ use klamm_replication::{Effect, Event, PushFailure};
 
 /// What surrounds a replica's core.
 pub trait Shell {
-    /// Gives an event to the core, which adds its effects after those that are already queued.
+    /// Gives an event to the core, which appends the new effects to the queued effects.
     fn decide(&mut self, event: Event, effects: &mut Vec<Effect>);
 
     /// Performs an effect. Returns the event that answers it, if there is one at once; other answers arrive as events

@@ -393,7 +393,7 @@ impl Fetcher {
     }
 }
 
-/// What a partition does if it has nothing to append.
+/// The action of a partition that has nothing to append.
 #[derive(PartialEq)]
 enum Idle {
     Rest,

@@ -31,7 +31,7 @@ impl Epochs {
         self.first_start.is_some_and(|start| start < end)
     }
 
-    /// The latest known epoch, and the offset that it must reach at the source. If it does, all earlier records match.
+    /// The latest known epoch and an offset. If the epoch reaches that offset at the source, all earlier records match.
     pub fn latest(&self, log_end: Offset) -> Option<(LeaderEpoch, Offset)> {
         let index = self.entries.iter().rposition(|entry| entry.epoch >= 0)?;
         let entry = &self.entries[index];
