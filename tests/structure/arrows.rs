@@ -21,7 +21,11 @@ const ALLOWED: &[(&str, &str)] = &[
     ("klamm-planner", "types metadata-records metadata"),
     ("klamm-replication", "types record invariants"),
     ("klamm-hosting", "types metadata-records metadata replication"),
-    ("klamm-coordinator", "types record wire metadata-records metadata"),
+    ("klamm-sharing", "types record"),
+    (
+        "klamm-coordinator",
+        "types record wire metadata-records metadata sharing",
+    ),
     ("klamm-mirroring", "types record metadata-records metadata"),
     ("klamm-kafka-settings", "text metadata"),
     ("klamm-log", "types record"),
@@ -32,11 +36,11 @@ const ALLOWED: &[(&str, &str)] = &[
     ),
     (
         "klamm-broker",
-        "types record metadata-records proto metadata replication hosting coordinator log partition controller security trace",
+        "types record metadata-records proto metadata replication hosting sharing coordinator log partition controller security trace",
     ),
     (
         "klamm-kafka",
-        "types record wire metadata-records security metadata coordinator trace controller broker",
+        "types record wire metadata-records security metadata sharing coordinator trace controller broker",
     ),
     (
         "klamm-node",
@@ -63,12 +67,12 @@ const ALLOWED: &[(&str, &str)] = &[
     ),
     (
         "klamm-sim",
-        "types record wire metadata-records metadata planner replication hosting coordinator mirroring log partition invariants",
+        "types record wire metadata-records metadata planner replication hosting sharing coordinator mirroring log partition invariants",
     ),
     ("klamm-faults", "client http-client verify invariants types"),
     (
         "klamm",
-        "types record wire metadata-records text security proto trace metadata planner replication hosting coordinator log \
+        "types record wire metadata-records text security proto trace metadata planner replication hosting sharing coordinator log \
          mirroring kafka-settings partition controller broker kafka node http serdes client mirror \
          registry console http-client allocator verify faults testkit",
     ),
@@ -106,6 +110,7 @@ const PURE: &[&str] = &[
     "klamm-hosting",
     "klamm-planner",
     "klamm-mirroring",
+    "klamm-sharing",
     "klamm-coordinator",
     "klamm-kafka-settings",
     "klamm-invariants",

@@ -86,6 +86,10 @@ invariants! {
     24 SameOffsets "same-offsets" "A mirror has the source's records at the source's offsets, and never mixes two histories of the source's log."
     25 PromotionComplete "promotion-complete" "A promotion, unlike a failover, loses no record of the source and aborts none of its transactions."
     26 SealSeparates "seal-separates" "No source batch is committed after a mirror's seal, and no local batch before it."
+    27 ConfirmedNeverReturns "confirmed-never-returns" "Once a share group's acceptance or rejection of a record is confirmed, no later fetch returns the record."
+    28 NoneSkipped "none-skipped" "A share group delivers every record from its start offset on, until the record is accepted, rejected or reaches the delivery limit."
+    29 SingleHolder "single-holder" "Within a leader epoch, only one member of a share group holds a record at a time."
+    30 NothingVanishes "nothing-vanishes" "If a share group has a dead-letter topic, every finished record was accepted or is in that topic."
 }
 
 impl fmt::Display for Invariant {

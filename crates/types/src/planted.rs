@@ -127,6 +127,20 @@ bugs! {
     PromoteAtZeroLag "promote-at-zero-lag";
     /// Mirroring: copying resumes without a check that the source's log is unchanged.
     TrustSourceLog "trust-source-log";
+    /// Sharing: records that were acquired but never sent count as delivered.
+    CountUnsentDelivery "count-unsent-delivery";
+    /// Sharing: a leader answers fetches without storing the start offset that it chose.
+    KeepStartInMemory "keep-start-in-memory";
+    /// Sharing: an acknowledgement is confirmed before the coordinator has committed it.
+    ConfirmBeforeStored "confirm-before-stored";
+    /// Sharing: the coordinator accepts loads and writes from a deposed leader.
+    TrustDeposedShareLeader "trust-deposed-share-leader";
+    /// Sharing: a leader delivers records although its lease has expired.
+    DeliverWithoutLease "deliver-without-lease";
+    /// Sharing: a leader forgets its locks when it loads the state again.
+    DropLocksOnReload "drop-locks-on-reload";
+    /// Sharing: a record is stored as finished before its dead letter is written.
+    ArchiveBeforeDeadLetter "archive-before-dead-letter";
 }
 
 /// Whether the current thread should behave as if it had this bug.
