@@ -65,6 +65,7 @@ impl Cluster {
         let software = ApiVersionsRequest {
             client_software_name: CLIENT,
             client_software_version: "1",
+            ..Default::default()
         };
         let versions = cluster.until(1, 3, &software, |tree| number(tree, "error_code") == 0)?;
         for api in list(&versions, "api_keys") {

@@ -6,6 +6,9 @@
 
 use std::collections::BTreeSet;
 
+/// The first tag of the fields that Klamm adds to Kafka's messages. Kafka counts its tags from 0.
+const OWN_TAGS_FROM: u32 = 10_000;
+
 /// Versions from `min` to `max`, both included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Versions {
@@ -166,7 +169,7 @@ pub fn check(schema: &Schema) -> Result<(), String> {
                 }
                 check_field(message, field).map_err(|what| format!("{place} {what}"))?;
             }
-            if tags.iter().enumerate().any(|(index, &tag)| index as u32 != tag) {
+            if tags.range(..OWN_TAGS_FROM).zip(0..).any(|(&tag, index)| tag != index) {
                 return Err(format!("{place} has gaps between its tags"));
             }
         }

@@ -15,6 +15,7 @@ pub fn cases(cases: &mut Cases) {
         let request = ApiVersionsRequest {
             client_software_name: "beside",
             client_software_version: "1.0-a",
+            ..Default::default()
         };
         session.ask(version, &request)
     });
@@ -34,6 +35,7 @@ pub fn cases(cases: &mut Cases) {
                 &ApiVersionsRequest {
                     client_software_name,
                     client_software_version,
+                    ..Default::default()
                 },
             )
         });

@@ -23,6 +23,8 @@ use crate::error::{ConnectError, RequestError, SecurityError, code_from_wire};
 
 const SOFTWARE_NAME: &str = "klamm";
 const SOFTWARE_VERSION: &str = env!("CARGO_PKG_VERSION");
+/// Version 5 of ApiVersions adds only fields that this client leaves empty, and costs a round trip with older brokers.
+const HANDSHAKE_VERSION: i16 = 4;
 const TRANSACTION_FEATURE: &str = "transaction.version";
 
 /// Settings for new connections.
@@ -170,8 +172,7 @@ impl Dialer {
             address: connection.address().clone(),
             cause: Box::new(cause),
         };
-        let newest = ApiKey::ApiVersions.advertised().max;
-        let mut version = newest;
+        let mut version = HANDSHAKE_VERSION;
         loop {
             let reply = connection
                 .call_in(&versions_request(), version, self.timeout)
@@ -202,6 +203,7 @@ pub(crate) fn versions_request() -> ApiVersionsRequest<'static> {
     ApiVersionsRequest {
         client_software_name: SOFTWARE_NAME,
         client_software_version: SOFTWARE_VERSION,
+        ..Default::default()
     }
 }
 
@@ -236,9 +238,7 @@ fn read_versions(reply: &Reply) -> Result<Answer, RequestError> {
                 .find(|entry| entry.api_key == ApiVersionsRequest::KEY.code())
                 .map(|e| e.max_version)
         });
-        return Ok(Answer::TryVersion(
-            listed.unwrap_or(0).clamp(0, ApiKey::ApiVersions.advertised().max),
-        ));
+        return Ok(Answer::TryVersion(listed.unwrap_or(0).clamp(0, HANDSHAKE_VERSION)));
     }
     if code.is_error() {
         return Ok(Answer::Refused(code));

@@ -239,6 +239,7 @@ pub(crate) async fn delete(client: &Client, request: &Request) -> Answer {
     let results = results.map(|(&group_id, code)| DeletableGroupResult {
         group_id,
         error_code: code.code(),
+        error_message: None,
     });
     request.answer(&DeleteGroupsResponse {
         results: results.collect(),

@@ -51,6 +51,7 @@ pub(crate) async fn commit(client: &Client, request: &Request) -> Answer {
     }
     let topics = answered.iter().map(|(name, partitions)| TxnOffsetCommitResponseTopic {
         name,
+        topic_id: Default::default(),
         partitions: partitions
             .iter()
             .map(|(partition, code)| TxnOffsetCommitResponsePartition {
@@ -114,7 +115,7 @@ async fn commit_known(
         },
         offsets: CommitOffsets {
             group: asked.group_id.to_owned(),
-            generation: asked.generation_id,
+            generation: asked.generation_id_or_member_epoch,
             member: asked.member_id.to_owned(),
             instance: owned(asked.group_instance_id),
             retention_ms: -1,

@@ -245,6 +245,7 @@ fn of_transactions() -> Vec<Case> {
     let committed = TxnOffsetCommitRequestTopic {
         name: "t",
         partitions: one(),
+        ..Default::default()
     };
     let marker = WritableTxnMarker {
         topics: vec![WritableTxnMarkerTopic {

@@ -13,6 +13,7 @@ fn asked() -> ApiVersionsRequest<'static> {
     ApiVersionsRequest {
         client_software_name: "tests",
         client_software_version: "1.0",
+        ..Default::default()
     }
 }
 
@@ -106,6 +107,7 @@ async fn a_client_must_name_its_software_properly() {
         let asked = ApiVersionsRequest {
             client_software_name: name,
             client_software_version: version,
+            ..Default::default()
         };
         let reply = front.call(&asked, 3).await;
         let expected = ApiVersionsResponse {

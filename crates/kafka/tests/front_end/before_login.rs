@@ -194,6 +194,7 @@ fn logins() -> Vec<Vec<Vec<u8>>> {
     let versions = ApiVersionsRequest {
         client_software_name: "stranger",
         client_software_version: "1",
+        ..Default::default()
     };
     let handshake = |mechanism, version| request(&SaslHandshakeRequest { mechanism }, version);
     let message = |bytes: &'static [u8]| {

@@ -171,6 +171,7 @@ async fn requests_arrive_in_any_pieces() {
     let request = ApiVersionsRequest {
         client_software_name: "a",
         client_software_version: "1",
+        ..Default::default()
     };
     let mut bytes = Vec::new();
     for id in 1..=3 {

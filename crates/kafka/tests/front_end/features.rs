@@ -162,6 +162,7 @@ async fn the_finalized_level_is_the_clusters() {
     let asked = ApiVersionsRequest {
         client_software_name: "tests",
         client_software_version: "1.0",
+        ..Default::default()
     };
     let reply = front.call(&asked, 3).await;
     let reply = reply.read::<ApiVersionsRequest<'_>>();

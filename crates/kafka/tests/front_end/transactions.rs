@@ -163,6 +163,7 @@ async fn offsets_are_committed_in_the_transaction_that_the_request_names() {
             topics: vec![TxnOffsetCommitRequestTopic {
                 name: "t",
                 partitions: vec![offset(0), offset(9)],
+                ..Default::default()
             }],
             ..Default::default()
         };

@@ -18,6 +18,8 @@ use crate::producer::core::{Generation, Identity};
 
 /// Later versions are for brokers.
 const ADD_PARTITIONS_VERSION_MAX: i16 = 3;
+/// Later versions of TxnOffsetCommit identify topics by id instead of by name.
+const COMMIT_OFFSETS_VERSION_MAX: i16 = 5;
 /// From this version on EndTxn gives the next transaction an epoch, and TxnOffsetCommit adds the group by itself.
 const SECOND_GENERATION_FROM: i16 = 5;
 /// The first version that names the member of the group.
@@ -132,7 +134,11 @@ pub(super) async fn commit_offsets(
         };
         topics.entry(&key.topic).or_default().push(partition);
     }
-    let topic = |(name, partitions)| TxnOffsetCommitRequestTopic { name, partitions };
+    let topic = |(name, partitions)| TxnOffsetCommitRequestTopic {
+        name,
+        partitions,
+        ..Default::default()
+    };
     let mut request = TxnOffsetCommitRequest {
         transactional_id: id,
         group_id: &commit.group.group_id,
@@ -141,9 +147,10 @@ pub(super) async fn commit_offsets(
         topics: topics.into_iter().map(topic).collect(),
         ..Default::default()
     };
-    let version = connection.version::<TxnOffsetCommitRequest<'_>>(version_max(generation))?;
+    let newest = version_max(generation).min(COMMIT_OFFSETS_VERSION_MAX);
+    let version = connection.version::<TxnOffsetCommitRequest<'_>>(newest)?;
     if version >= MEMBER_VERSION {
-        request.generation_id = commit.group.generation;
+        request.generation_id_or_member_epoch = commit.group.generation;
         request.member_id = &commit.group.member_id;
         request.group_instance_id = commit.group.group_instance_id.as_deref();
     }

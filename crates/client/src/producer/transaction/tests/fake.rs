@@ -164,6 +164,7 @@ fn offsets_answer(code: ErrorCode) -> TxnOffsetCommitResponse<'static> {
         topics: vec![TxnOffsetCommitResponseTopic {
             name: "t",
             partitions: vec![partition],
+            ..Default::default()
         }],
         ..Default::default()
     }
