@@ -85,12 +85,16 @@ export interface Member {
 }
 
 export interface GroupPartition extends Place {
-  /** Null if the group has committed nothing here. */
+  /** Null if the group has committed nothing here. For a share group, this is the start offset. */
   committed: string | null;
   end: string | null;
   lag: string | null;
   member: string | null;
   metadata: string | null;
+  /** Only share groups have the remaining fields. */
+  inFlight?: string | null;
+  redeliveries?: string | null;
+  consumers?: number;
 }
 
 export interface Group {

@@ -1,4 +1,4 @@
-// One consumer group: how far it is behind, who reads what, what happened to it, and setting its offsets.
+// One consumer or share group: how far it is behind, who reads what, what happened to it, and setting its offsets.
 
 import type { JSX } from "preact";
 import { useMemo, useState } from "preact/hooks";
@@ -18,7 +18,7 @@ import { tell } from "../state";
 import { command } from "../text";
 import type { Group, GroupHappened, GroupPartition, History, Member } from "../types";
 import { Lag, State } from "./groups";
-import { DeleteOffsets, ResetOffsets } from "./offsets";
+import { DeleteOffsets, ResetOffsets, isShare, resetSetting } from "./offsets";
 
 const REFRESH_MS = 2000;
 const ENTRIES_MAX = 200;
@@ -47,7 +47,7 @@ export function GroupPage({ id }: { id: string }): JSX.Element {
       {question === "forget" && data && <DeleteOffsets group={data} onClose={close} onDone={loaded.reload} />}
       {question === "delete" && (
         <DeleteDialog what="group" name={id} onDelete={remove} onClose={close}>
-          <p>This deletes the group's committed offsets. Consumers that rejoin fall back to auto.offset.reset.</p>
+          <p>This deletes the group's offsets. Consumers that rejoin fall back to {resetSetting(data)}.</p>
         </DeleteDialog>
       )}
     </>
@@ -56,7 +56,11 @@ export function GroupPage({ id }: { id: string }): JSX.Element {
 
 function Details({ group }: { group: Group }): JSX.Element {
   const lag = sum(group.partitions.map((partition) => partition.lag));
-  const uncommitted = group.partitions.filter(({ committed }) => committed === null).length;
+  const uncommitted = group.partitions.filter((partition) => (isShare(group) ? partition.lag : partition.committed) === null).length;
+  const activity: [string, string][] = [
+    ["In flight", count(sum(group.partitions.map(({ inFlight }) => inFlight ?? null)))],
+    ["Redeliveries", count(sum(group.partitions.map(({ redeliveries }) => redeliveries ?? null)))],
+  ];
   const course = useCourse(group, Number(lag));
   const members = useMemo(() => new Map(group.members.map((member) => [member.id, member])), [group]);
   const sorted = useMemo(
@@ -69,6 +73,7 @@ function Details({ group }: { group: Group }): JSX.Element {
         of={[
           ["State", <State of={group.state} />],
           ["Lag", count(lag)],
+          ...(isShare(group) ? activity : []),
           ["Members", count(group.members.length)],
           ["Coordinator", `node ${group.coordinator}`],
           ["Protocol", [group.type, group.assignor].filter(Boolean).join(", ")],
@@ -76,7 +81,7 @@ function Details({ group }: { group: Group }): JSX.Element {
       />
       {uncommitted > 0 && (
         <p class="note">
-          The total lag excludes {plural(uncommitted, "partition")} without a committed offset.
+          The total lag excludes {plural(uncommitted, "partition")} without {isShare(group) ? "a start offset or a leader" : "a committed offset"}.
         </p>
       )}
       <Chart label="Total lag" points={course} format={(lag) => count(Math.round(lag))} />
@@ -87,7 +92,7 @@ function Details({ group }: { group: Group }): JSX.Element {
       {sorted.length > 0 ? (
         <Table
           label="Partitions and their lag"
-          columns={partitionColumns(members)}
+          columns={isShare(group) ? SHARE_COLUMNS : partitionColumns(members)}
           rows={sorted}
           keyOf={({ topic, partition }) => `${topic}/${partition}`}
         />
@@ -98,25 +103,43 @@ function Details({ group }: { group: Group }): JSX.Element {
       {group.members.length > 0 ? (
         <Table label="Members" columns={MEMBER_COLUMNS} rows={group.members} keyOf={({ id }) => id} />
       ) : (
-        <Empty title="The group has no active members">Committed offsets are kept until their retention period ends.</Empty>
+        <Empty title="The group has no active members">
+          {isShare(group) ? "A share group keeps its progress until it is deleted." : "Committed offsets are kept until their retention period ends."}
+        </Empty>
       )}
     </>
   );
 }
 
+const PLACE_COLUMNS: Column<GroupPartition>[] = [
+  {
+    id: "topic",
+    name: "Topic",
+    width: "30%",
+    cell: ({ topic }) => (
+      <a class="name" href={path`#/topics/${topic}/messages`}>
+        {topic}
+      </a>
+    ),
+  },
+  { id: "partition", name: "Partition", isNumber: true, cell: ({ partition }) => partition },
+];
+
+const orDash = (value: string | null | undefined): string => (value === null || value === undefined ? "–" : count(value));
+
+const SHARE_COLUMNS: Column<GroupPartition>[] = [
+  ...PLACE_COLUMNS,
+  { id: "start", name: "Start offset", isNumber: true, isExtra: true, cell: ({ committed }) => orDash(committed) },
+  { id: "end", name: "End offset", isNumber: true, isExtra: true, cell: ({ end }) => orDash(end) },
+  { id: "lag", name: "Lag", isNumber: true, cell: ({ lag }) => orDash(lag) },
+  { id: "inFlight", name: "In flight", isNumber: true, cell: ({ inFlight }) => orDash(inFlight) },
+  { id: "redeliveries", name: "Redeliveries", isNumber: true, isExtra: true, cell: ({ redeliveries }) => orDash(redeliveries) },
+  { id: "consumers", name: "Consumers", isNumber: true, isExtra: true, cell: ({ consumers }) => consumers },
+];
+
 function partitionColumns(members: ReadonlyMap<string, Member>): Column<GroupPartition>[] {
   return [
-    {
-      id: "topic",
-      name: "Topic",
-      width: "30%",
-      cell: ({ topic }) => (
-        <a class="name" href={path`#/topics/${topic}/messages`}>
-          {topic}
-        </a>
-      ),
-    },
-    { id: "partition", name: "Partition", isNumber: true, cell: ({ partition }) => partition },
+    ...PLACE_COLUMNS,
     {
       id: "committed",
       name: "Committed offset",
@@ -124,7 +147,7 @@ function partitionColumns(members: ReadonlyMap<string, Member>): Column<GroupPar
       isExtra: true,
       cell: ({ committed }) => (committed === null ? <span class="faint">none</span> : count(committed)),
     },
-    { id: "end", name: "End offset", isNumber: true, isExtra: true, cell: ({ end }) => (end === null ? "–" : count(end)) },
+    { id: "end", name: "End offset", isNumber: true, isExtra: true, cell: ({ end }) => orDash(end) },
     { id: "lag", name: "Lag", isNumber: true, cell: ({ lag }) => <Lag of={lag} /> },
     {
       id: "member",

@@ -17,8 +17,13 @@ import { loadTopics } from "./topics";
 
 type Props = Done & { group: Group };
 
+export const isShare = (group: Group | undefined): boolean => group?.type === "share";
+
+/** The setting that decides where a group without offsets starts. */
+export const resetSetting = (group: Group | undefined): string => (isShare(group) ? "share.auto.offset.reset" : "auto.offset.reset");
+
 export function DeleteOffsets({ group, onClose, onDone }: Props): JSX.Element {
-  const committed = group.partitions.filter(({ committed }) => committed !== null);
+  const committed = group.partitions.filter(({ committed }) => committed !== null || isShare(group));
   const topics = [...new Set(committed.map(({ topic }) => topic))].sort(compareNames);
   const [topic, setTopic] = useState(topics[0] ?? "");
   const remove = async (): Promise<void> => {
@@ -28,7 +33,7 @@ export function DeleteOffsets({ group, onClose, onDone }: Props): JSX.Element {
   };
   return (
     <FormDialog title="Delete offsets" action="Delete" isDangerous isReady={topic !== ""} onSubmit={remove} onClose={onClose}>
-      <p>This deletes the group's committed offsets for one topic. Its consumers then fall back to auto.offset.reset.</p>
+      <p>This deletes the group's offsets for one topic. Its consumers then fall back to {resetSetting(group)}.</p>
       <Select isField label="Topic" value={topic} of={topics.map((name) => [name, name])} onChange={setTopic} />
     </FormDialog>
   );
@@ -137,6 +142,7 @@ function Form({ group, onClose, onDone }: Props): JSX.Element {
     <form onSubmit={submit}>
       <div class="body">
         <Fields wish={wish} topics={read} change={change} />
+        {isShare(group) && <p class="note">Every record from the new offset on is delivered again, even if it was acknowledged.</p>}
         {preview && <Preview changes={preview} />}
       </div>
       {error !== undefined && <Problem text={error} />}
