@@ -11,6 +11,7 @@ use bytes::Bytes;
 use klamm_types::{ProducerId, TopicId};
 
 use crate::batch::{Marker, Producer};
+use crate::share;
 use crate::transactions::Generation;
 
 /// Identifies a call until it is answered; the caller of this crate uses each id once.
@@ -55,6 +56,11 @@ pub enum Call {
     DeleteGroup {
         group: String,
     },
+    Share {
+        group: String,
+        request: Box<share::Request>,
+    },
+    ShareStore(Box<share::Store>),
 }
 
 /// JoinGroup.
@@ -265,6 +271,13 @@ pub struct ListGroups {
 }
 
 impl Call {
+    pub fn share(group: impl Into<String>, request: share::Request) -> Call {
+        Call::Share {
+            group: group.into(),
+            request: Box::new(request),
+        }
+    }
+
     /// The group whose coordinator gets the call; `None` for calls to a shard as a whole.
     pub fn group(&self) -> Option<&str> {
         match self {
@@ -277,10 +290,12 @@ impl Call {
             Call::CommitInTransaction(call) => Some(&call.offsets.group),
             Call::FetchOffsets(call) => Some(&call.group),
             Call::DeleteOffsets(call) => Some(&call.group),
+            Call::ShareStore(call) => Some(&call.group),
             Call::ListGroups(_) | Call::EndTransaction(..) | Call::LastMarker(_) => None,
-            Call::DescribeGroup { group } | Call::DescribeConsumerGroup { group } | Call::DeleteGroup { group } => {
-                Some(group)
-            }
+            Call::DescribeGroup { group }
+            | Call::DescribeConsumerGroup { group }
+            | Call::DeleteGroup { group }
+            | Call::Share { group, .. } => Some(group),
         }
     }
 }

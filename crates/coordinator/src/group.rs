@@ -1,4 +1,4 @@
-//! What both kinds of group share: their changes, starting timers, the next deadline.
+//! What all kinds of group have in common: their changes, starting timers, the next deadline.
 
 use klamm_types::Moment;
 
@@ -6,13 +6,14 @@ use crate::batch::{Marker, Producer};
 use crate::record::Record;
 use crate::settings::Settings;
 use crate::shard::At;
-use crate::{classic, consumer};
+use crate::{classic, consumer, share};
 
 /// A group that has or had members. Groups that only have offsets are not kept here.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Group {
     Classic(classic::Group),
     Consumer(consumer::Group),
+    Share(share::Group),
 }
 
 /// One step of a decision, to be applied by `Shard::apply`.
@@ -33,6 +34,7 @@ pub enum Change {
 pub enum Transient {
     Classic(classic::Transient),
     Consumer(consumer::Transient),
+    Share(share::Transient),
 }
 
 impl Change {
@@ -51,20 +53,30 @@ pub fn apply(group: &mut Option<Group>, at: At, change: &Change) {
     match change {
         Change::Record(Record::Offset { .. }) | Change::InTransaction { .. } | Change::EndTransaction(_) => {}
         Change::Record(record @ Record::ClassicGroup { .. }) => classic::apply_record(group, at, record),
+        Change::Record(Record::Share { record, .. }) => share::apply_record(group, record),
         Change::Record(record) => consumer::apply_record(group, at, record),
         Change::Transient { change, .. } => match change {
             Transient::Classic(change) => classic::apply_transient(group, at, change),
             Transient::Consumer(change) => consumer::apply_transient(group, at, change),
+            Transient::Share(change) => share::apply_transient(group, change),
         },
     }
 }
 
 impl Group {
+    pub fn as_share(&self) -> Option<&share::Group> {
+        match self {
+            Group::Share(group) => Some(group),
+            Group::Classic(_) | Group::Consumer(_) => None,
+        }
+    }
+
     /// Called when the coordinator has loaded the group: the sessions of all members start now.
     pub fn start(&mut self, at: At, settings: &Settings) {
         match self {
             Group::Classic(group) => group.start(at, settings),
             Group::Consumer(group) => group.start(at, settings),
+            Group::Share(group) => group.restart_sessions(at, settings),
         }
     }
 
@@ -73,6 +85,7 @@ impl Group {
         match self {
             Group::Classic(group) => group.restart_waits(at, settings),
             Group::Consumer(group) => group.restart_waits(at, settings),
+            Group::Share(group) => group.restart_sessions(at, settings),
         }
     }
 
@@ -81,6 +94,7 @@ impl Group {
         match self {
             Group::Classic(group) => group.next_deadline(),
             Group::Consumer(group) => group.next_deadline(),
+            Group::Share(group) => group.next_deadline(),
         }
     }
 
@@ -89,6 +103,7 @@ impl Group {
         match self {
             Group::Classic(group) => group.validate(),
             Group::Consumer(group) => group.validate(),
+            Group::Share(group) => group.validate(),
         }
     }
 }

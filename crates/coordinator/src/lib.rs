@@ -24,7 +24,7 @@
 //! * [`shard`]: all groups and offsets of one partition;
 //! * [`loading`] and [`serving`]: how a shard works with the log: how far it must read first, and which answer waits
 //!   for which append;
-//! * [`group`]: what both kinds of group share, and their changes; [`classic`] and [`consumer`]: their protocols;
+//! * [`group`]: the kinds of group, and their changes; [`classic`], [`consumer`] and [`share`]: their protocols;
 //! * [`offsets`]: committed offsets;
 //! * [`history`]: why groups rebalanced and members were removed.
 
@@ -46,6 +46,7 @@ mod served;
 pub mod serving;
 pub mod settings;
 pub mod shard;
+pub mod share;
 #[cfg(test)]
 mod test_histories;
 #[cfg(test)]

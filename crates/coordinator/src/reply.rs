@@ -2,9 +2,11 @@
 //! TxnOffsetCommit is answered like OffsetCommit.
 
 use bytes::Bytes;
+use klamm_sharing::{StoreError, StoreReply};
 use klamm_types::{ErrorCode, TopicId};
 
 use crate::call::{Client, PartitionsByTopic, TopicOf};
+use crate::share;
 
 /// The answer to one call.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +25,8 @@ pub enum Reply {
     DeleteGroup(ErrorCode),
     EndTransaction(ErrorCode),
     LastMarker(u64),
+    Share(Box<Result<share::Response, share::Refusal>>),
+    ShareStore(Result<StoreReply, StoreError>),
 }
 
 /// JoinGroup. On an error: generation -1, no protocol, no leader, no members.
@@ -116,7 +120,7 @@ pub struct ListedGroup {
     pub group: String,
     pub protocol_type: String,
     pub state: String,
-    /// `classic` or `consumer`.
+    /// `classic`, `consumer` or `share`.
     pub kind: String,
 }
 

@@ -28,6 +28,12 @@ pub struct Settings {
     pub consumer_members_max: usize,
     /// `group.consumer.assignment.interval.ms`
     pub consumer_assignment_interval: Duration,
+    /// `group.share.session.timeout.ms`
+    pub share_session_timeout: Duration,
+    /// `group.share.heartbeat.interval.ms`: the longest interval that a member is given.
+    pub share_heartbeat_interval: Duration,
+    /// `group.share.max.size`
+    pub share_members_max: usize,
     /// `offset.metadata.max.bytes`
     pub offset_metadata_bytes_max: usize,
     /// `offsets.retention.minutes`
@@ -59,6 +65,9 @@ impl Default for Settings {
             consumer_resting_interval: Duration::from_secs(1),
             consumer_members_max: i32::MAX as usize,
             consumer_assignment_interval: Duration::ZERO,
+            share_session_timeout: Duration::from_secs(45),
+            share_heartbeat_interval: Duration::from_secs(5),
+            share_members_max: 200,
             offset_metadata_bytes_max: 4096,
             offsets_retention: Duration::from_secs(10_080 * 60),
             offsets_retention_check: Duration::from_secs(600),

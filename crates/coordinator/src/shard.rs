@@ -21,10 +21,12 @@ use crate::record::Record;
 use crate::reply::Reply;
 use crate::settings::Settings;
 use crate::topics::Topics;
-use crate::{classic, consumer, offsets};
+use crate::{classic, consumer, offsets, share};
 
 /// At most this many groups are handled in one tick. The next tick follows at once and handles more.
 const GROUPS_PER_TICK_MAX: usize = 64;
+/// This many records fit into one decision even with the longest group id.
+const SHARE_TOMBSTONES_PER_TICK_MAX: usize = 256;
 
 /// When an event happens, and random bits for it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,6 +64,9 @@ pub struct Shard {
     next_expiry: Option<Moment>,
     /// There are still offsets of deleted topics: a tick is due at once.
     has_deleted_topics: bool,
+    /// The same for the delivery state of share groups.
+    has_deleted_share_topics: bool,
+    highest_share_state_epoch: i32,
     topics_age: TopicsAge,
 }
 
@@ -97,6 +102,8 @@ impl Shard {
             wake_of: BTreeMap::new(),
             next_expiry: None,
             has_deleted_topics: false,
+            has_deleted_share_topics: false,
+            highest_share_state_epoch: 0,
             topics_age: TopicsAge::Current,
         }
     }
@@ -120,6 +127,7 @@ impl Shard {
         self.change_all(|group, settings| group.start(at, settings));
         self.next_expiry = Some(at.moment + self.settings.offsets_retention_check);
         self.look_for_deleted_topics();
+        self.look_for_deleted_share_topics();
     }
 
     /// Restarts all waits in full. Called when a deadline was noticed late: the coordinator was suspended, and no
@@ -148,11 +156,18 @@ impl Shard {
     pub fn set_topics(&mut self, topics: Arc<Topics>, age: TopicsAge) {
         (self.topics, self.topics_age) = (topics, age);
         self.look_for_deleted_topics();
+        self.look_for_deleted_share_topics();
     }
 
     fn look_for_deleted_topics(&mut self) {
         let is_known = self.topics_age == TopicsAge::Current;
         self.has_deleted_topics = is_known && self.offsets.has_deleted_topics(&self.topics);
+    }
+
+    fn look_for_deleted_share_topics(&mut self) {
+        let is_known = self.topics_age == TopicsAge::Current;
+        let found = is_known && share::of_deleted_topics(self).next().is_some();
+        self.has_deleted_share_topics = found;
     }
 
     /// Replaces the settings, from the next decision on.
@@ -182,7 +197,7 @@ impl Shard {
 
     /// When [`Event::Tick`] is due; never later than the earliest deadline.
     pub fn next_deadline(&self) -> Option<Moment> {
-        if self.has_deleted_topics {
+        if self.has_deleted_topics || self.has_deleted_share_topics {
             return Some(Moment::default());
         }
         let group = self.wakes.first().map(|(moment, _)| *moment);
@@ -202,6 +217,9 @@ impl Shard {
             self.next_expiry = Some(at.moment + self.settings.offsets_retention_check);
         }
         self.look_for_deleted_topics();
+        if self.has_deleted_share_topics {
+            self.look_for_deleted_share_topics();
+        }
     }
 
     /// The groups with members or a generation, by name; without groups that only have offsets.
@@ -221,6 +239,10 @@ impl Shard {
 
     pub fn offsets(&self) -> &Offsets {
         &self.offsets
+    }
+
+    pub(crate) fn highest_share_state_epoch(&self) -> i32 {
+        self.highest_share_state_epoch
     }
 
     /// Checks what must hold after every change.
@@ -288,6 +310,11 @@ impl Shard {
             Call::DescribeGroup { .. } => offsets::describe_group(&mut draft, &self.offsets, id),
             Call::DescribeConsumerGroup { .. } => consumer::describe(&mut draft, id),
             Call::DeleteGroup { .. } => offsets::delete_group(&mut draft, &self.offsets, id),
+            Call::Share { request, .. } => share::call(&mut draft, self, id, request),
+            Call::ShareStore(call) => {
+                let result = share::store(&mut draft, call);
+                draft.reply(id, Reply::ShareStore(result));
+            }
             Call::ListGroups(_) | Call::EndTransaction(..) => {}
         }
         draft.finish()
@@ -301,6 +328,7 @@ impl Shard {
             match group {
                 Some(Group::Classic(_)) => classic::tick(&mut draft),
                 Some(Group::Consumer(_)) => consumer::tick(&mut draft),
+                Some(Group::Share(group)) => share::tick(&mut draft, group),
                 None => {}
             }
             decision.append(draft.finish());
@@ -311,6 +339,10 @@ impl Shard {
         if self.has_deleted_topics {
             decision.append(offsets::forget_deleted_topics(self, self.ground(at)));
         }
+        if self.has_deleted_share_topics {
+            let tombstones = share::of_deleted_topics(self).take(SHARE_TOMBSTONES_PER_TICK_MAX);
+            decision.changes.extend(tombstones.map(Change::Record));
+        }
         decision
     }
 
@@ -318,11 +350,13 @@ impl Shard {
         // Offsets of deleted topics are handled by the ticks that are due since `set_topics`.
         let mut decision = Decision::default();
         for (name, group) in &self.groups {
-            if let Some(Group::Consumer(_)) = group {
-                let mut draft = Draft::new(self.ground_of(at, name), name, group);
-                consumer::topics_changed(&mut draft);
-                decision.append(draft.finish());
+            let mut draft = Draft::new(self.ground_of(at, name), name, group);
+            match group {
+                Some(Group::Consumer(_)) => consumer::topics_changed(&mut draft),
+                Some(Group::Share(group)) => share::topics_changed(&mut draft, group),
+                Some(Group::Classic(_)) | None => continue,
             }
+            decision.append(draft.finish());
         }
         decision
     }
@@ -352,6 +386,10 @@ impl Shard {
                 let groups = self.offsets.staged().groups_of(marker.producer.id);
                 self.apply_and_count(at, change, &groups);
             }
+            Change::Record(Record::Share {
+                record: share::Record::HighestStateEpoch(epoch),
+                ..
+            }) => self.highest_share_state_epoch = *epoch,
             _ => self.apply_and_count(at, change, &[change.group()]),
         }
     }

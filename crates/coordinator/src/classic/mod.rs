@@ -49,6 +49,7 @@ pub fn join(draft: &mut Draft<'_>, id: CallId, call: &Join) {
                 join::join(draft, id, call);
             }
             Some(AnyGroup::Classic(_) | AnyGroup::Consumer(_)) | None => join::join(draft, id, call),
+            Some(AnyGroup::Share(_)) => draft.reply(id, join_error(ErrorCode::InconsistentGroupProtocol, "")),
         }
     }
 }
@@ -64,7 +65,9 @@ pub fn sync(draft: &mut Draft<'_>, id: CallId, call: &Sync) {
     } else {
         match draft.group() {
             Some(AnyGroup::Consumer(group)) if !group.is_empty() => consumer::classic_sync(draft, id, call),
-            Some(AnyGroup::Classic(_) | AnyGroup::Consumer(_)) | None => sync::sync(draft, id, call),
+            Some(AnyGroup::Classic(_) | AnyGroup::Consumer(_) | AnyGroup::Share(_)) | None => {
+                sync::sync(draft, id, call)
+            }
         }
     }
 }
@@ -76,7 +79,7 @@ pub fn heartbeat(draft: &mut Draft<'_>, id: CallId, call: &Heartbeat) {
     } else {
         match draft.group() {
             Some(AnyGroup::Consumer(_)) => consumer::classic_heartbeat(draft, id, call),
-            Some(AnyGroup::Classic(_)) | None => presence::heartbeat(draft, id, call),
+            Some(AnyGroup::Classic(_) | AnyGroup::Share(_)) | None => presence::heartbeat(draft, id, call),
         }
     }
 }
@@ -92,7 +95,7 @@ pub fn leave(draft: &mut Draft<'_>, id: CallId, call: &Leave) {
     } else {
         match draft.group() {
             Some(AnyGroup::Consumer(_)) => consumer::classic_leave(draft, id, call),
-            Some(AnyGroup::Classic(_)) | None => presence::leave(draft, id, call),
+            Some(AnyGroup::Classic(_) | AnyGroup::Share(_)) | None => presence::leave(draft, id, call),
         }
     }
 }
@@ -101,7 +104,7 @@ pub fn leave(draft: &mut Draft<'_>, id: CallId, call: &Leave) {
 fn classic<'d>(draft: &'d mut Draft<'_>) -> Option<&'d Group> {
     match draft.group()? {
         AnyGroup::Classic(group) => Some(group),
-        AnyGroup::Consumer(_) => None,
+        AnyGroup::Consumer(_) | AnyGroup::Share(_) => None,
     }
 }
 

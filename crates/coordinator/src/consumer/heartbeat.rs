@@ -11,6 +11,7 @@ use crate::group::Group as AnyGroup;
 use crate::history::{Happened, Removal};
 use crate::record::{AssignedPartitions, RecordsOf};
 use crate::reply::{ConsumerHeartbeatReply, Reply};
+use crate::settings::Settings;
 
 use super::apply::Transient;
 use super::group::{Group, Timer};
@@ -27,7 +28,7 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    pub(super) fn new(error: ErrorCode, message: impl Into<String>) -> Refusal {
+    pub fn new(error: ErrorCode, message: impl Into<String>) -> Refusal {
         Refusal {
             error,
             message: message.into(),
@@ -228,6 +229,7 @@ fn says_nothing_new(member: &Member, call: &ConsumerHeartbeat) -> bool {
 fn find_group(draft: &mut Draft<'_>, call: &ConsumerHeartbeat) -> Result<(), Refusal> {
     match draft.before() {
         Some(AnyGroup::Consumer(_)) => Ok(()),
+        Some(AnyGroup::Share(_)) => Err(Refusal::new(ErrorCode::GroupIdNotFound, "the group is a share group")),
         Some(AnyGroup::Classic(_)) | None if call.member_epoch != 0 => Err(Refusal::new(
             ErrorCode::GroupIdNotFound,
             "there is no such consumer group",
@@ -425,17 +427,20 @@ fn owns_other(owned: Option<&PartitionsByTopic>, assigned: &AssignedPartitions) 
 /// group is stable. Its upper limit grows with the number of members, so that a group sends at most 200 heartbeats per
 /// second, unless `group.consumer.heartbeat.interval.ms` sets a lower limit.
 fn interval_ms(draft: &Draft<'_>, members: usize, rests: bool, moved: Moment) -> i32 {
-    let fair = SHARE.saturating_mul(u32::try_from(members).unwrap_or(u32::MAX));
-    let long = fair
-        .max(draft.settings.consumer_resting_interval)
-        .min(draft.settings.consumer_heartbeat_interval);
+    let long = resting_interval(draft.settings, members).min(draft.settings.consumer_heartbeat_interval);
     let short = draft.settings.consumer_reconcile_interval.min(long);
     let since = draft.at.moment.since(moved);
     let interval = if rests { since } else { since / PATIENCE }.clamp(short, long);
     i32::try_from(interval.as_millis()).unwrap_or(i32::MAX)
 }
 
-pub(super) fn unknown_member(id: &str) -> Refusal {
+/// The interval at which a stable group of this size sends at most 200 heartbeats per second.
+pub(crate) fn resting_interval(settings: &Settings, members: usize) -> Duration {
+    let fair = SHARE.saturating_mul(u32::try_from(members).unwrap_or(u32::MAX));
+    fair.max(settings.consumer_resting_interval)
+}
+
+pub(crate) fn unknown_member(id: &str) -> Refusal {
     Refusal::new(ErrorCode::UnknownMemberId, format!("the group has no member {id}"))
 }
 
@@ -443,7 +448,7 @@ pub(super) fn unknown_member(id: &str) -> Refusal {
 pub(super) fn consumer<'d>(draft: &'d mut Draft<'_>) -> Option<&'d Group> {
     match draft.group()? {
         AnyGroup::Consumer(group) => Some(group),
-        AnyGroup::Classic(_) => None,
+        AnyGroup::Classic(_) | AnyGroup::Share(_) => None,
     }
 }
 

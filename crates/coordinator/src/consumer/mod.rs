@@ -32,8 +32,10 @@ use crate::draft::Draft;
 pub use apply::{Transient, apply_record, apply_transient};
 pub use classic::{classic_heartbeat, classic_join, classic_leave, classic_sync};
 pub use group::Group;
-pub use heartbeat::{heartbeat, refuse_heartbeat};
+pub use heartbeat::{Refusal, heartbeat, refuse_heartbeat};
+pub(crate) use heartbeat::{resting_interval, unknown_member};
 pub use leave::tick;
+pub(crate) use queries::named;
 pub use queries::{CommitScope, describe};
 pub use targets::topics_changed;
 

@@ -80,7 +80,7 @@ fn stale(member: &Member) -> ErrorCode {
     }
 }
 
-/// ConsumerGroupDescribe. Answers GROUP_ID_NOT_FOUND if there is no group of this name or it is a classic one.
+/// ConsumerGroupDescribe. Answers GROUP_ID_NOT_FOUND if there is no group of this name or it is of another kind.
 pub fn describe(draft: &mut Draft<'_>, id: CallId) {
     let described = match draft.before() {
         Some(AnyGroup::Consumer(group)) => DescribedConsumerGroup {
@@ -93,7 +93,7 @@ pub fn describe(draft: &mut Draft<'_>, id: CallId) {
             assignor: group.assignor().to_owned(),
             members: members(group, draft.topics),
         },
-        Some(AnyGroup::Classic(_)) | None => DescribedConsumerGroup {
+        Some(AnyGroup::Classic(_) | AnyGroup::Share(_)) | None => DescribedConsumerGroup {
             error: ErrorCode::GroupIdNotFound,
             message: Some(format!("there is no consumer group {}", draft.name())),
             group: draft.name().to_owned(),
@@ -139,7 +139,7 @@ fn held(member: &Member) -> PartitionsByTopic {
     held
 }
 
-fn named(partitions: &PartitionsByTopic, topics: &Topics) -> NamedPartitions {
+pub(crate) fn named(partitions: &PartitionsByTopic, topics: &Topics) -> NamedPartitions {
     partitions
         .iter()
         .filter_map(|(id, partitions)| {

@@ -86,7 +86,7 @@ impl Bench {
     pub fn group(&self) -> Option<&Group> {
         match self.shard.group(GROUP)? {
             AnyGroup::Consumer(group) => Some(group),
-            AnyGroup::Classic(_) => None,
+            AnyGroup::Classic(_) | AnyGroup::Share(_) => None,
         }
     }
 
@@ -119,6 +119,7 @@ fn persisted(group: &AnyGroup) -> String {
         ),
         // A running rebalance is lost with its coordinator.
         AnyGroup::Classic(_) => "classic".to_owned(),
+        AnyGroup::Share(_) => "share".to_owned(),
     }
 }
 
@@ -132,6 +133,7 @@ fn key(record: &Record) -> (u8, String) {
         Record::ConsumerTarget { member, .. } => (7, member.clone()),
         Record::ConsumerCurrent { member, .. } => (8, member.clone()),
         Record::ConsumerRegex { regex, .. } => (16, regex.clone()),
+        Record::Share { .. } => unreachable!("these tests have no share groups"),
     }
 }
 

@@ -93,6 +93,7 @@ fn unowned(shard: &Shard) -> BTreeSet<(String, String, i32)> {
             let subscribed = match group {
                 Group::Classic(group) => group.subscribed_topics().is_some_and(|topics| topics.contains(topic)),
                 Group::Consumer(group) => group.is_subscribed(topic),
+                Group::Share(_) => false,
             };
             if exists && subscribed && !owned.contains(&(topic.to_owned(), partition)) {
                 unowned.insert((name.to_owned(), topic.to_owned(), partition));
@@ -106,6 +107,7 @@ fn unowned(shard: &Shard) -> BTreeSet<(String, String, i32)> {
 fn owned(group: &Group, topics: &Topics) -> Option<BTreeSet<(String, i32)>> {
     match group {
         Group::Classic(group) => assigned(group),
+        Group::Share(_) => None,
         Group::Consumer(group) if group.is_empty() => None,
         Group::Consumer(group) => {
             let mut owned = BTreeSet::new();

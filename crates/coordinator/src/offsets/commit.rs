@@ -97,7 +97,9 @@ fn decide(
         .flat_map(|topic| &topic.partitions)
         .any(|(_, error)| reaches(*error))
     {
-        let validated = check_size(call).and_then(|()| validate(draft, offsets, call, &answer));
+        let validated = check_size(call)
+            .and_then(|()| check_kind(draft, call))
+            .and_then(|()| validate(draft, offsets, call, &answer));
         match validated.and_then(|()| check_room(draft)) {
             Ok(()) => {
                 protect_local_progress(draft, offsets, call, &mut answer);
@@ -137,6 +139,18 @@ fn protect_local_progress(
                 *error = ErrorCode::IllegalGeneration;
             }
         }
+    }
+}
+
+/// A share group has no committed offsets. A mirror gets the error with which it leaves a local group alone.
+fn check_kind(draft: &Draft<'_>, call: &CommitOffsets) -> Result<(), ErrorCode> {
+    let mut partitions = call.topics.iter().flat_map(|topic| &topic.partitions);
+    match draft.before().and_then(Group::as_share) {
+        None => Ok(()),
+        Some(_) if partitions.any(|partition| partition.leader_epoch == MIRRORED_EPOCH) => {
+            Err(ErrorCode::UnknownMemberId)
+        }
+        Some(_) => Err(ErrorCode::GroupIdNotFound),
     }
 }
 
@@ -188,6 +202,7 @@ fn validate(
         None if offsets.has_group(name) => Err(ErrorCode::UnknownMemberId),
         None if call.version >= 9 => Err(ErrorCode::GroupIdNotFound),
         None => Err(ErrorCode::IllegalGeneration),
+        Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
         Some(Group::Classic(group)) => {
             group.validate_commit(&call.member, call.instance.as_deref(), call.generation)?;
             classic::seen_in_commit(draft, &call.member);

@@ -14,6 +14,7 @@ use crate::reply::{
     DescribedGroup, DescribedMember, FetchedOffsets, FetchedPartition, FetchedTopic, ListedGroup, Reply,
 };
 use crate::shard::Shard;
+use crate::share;
 
 const CLASSIC: &str = "classic";
 const CONSUMER: &str = "consumer";
@@ -26,7 +27,7 @@ pub fn fetch(draft: &mut Draft<'_>, offsets: &Offsets, id: CallId, call: &FetchO
     let allowed = match draft.group() {
         Some(Group::Consumer(group)) => group.validate_fetch(call.member.as_deref(), call.member_epoch),
         // Member id and epoch are only checked for KIP-848 groups.
-        Some(Group::Classic(_)) | None => Ok(()),
+        Some(Group::Classic(_) | Group::Share(_)) | None => Ok(()),
     };
     let reply = match allowed {
         Err(error) => FetchedOffsets {
@@ -130,6 +131,7 @@ fn listed(name: &str, group: Option<&Group>) -> ListedGroup {
     let (protocol_type, state, kind) = match group {
         Some(Group::Classic(group)) => (group.protocol_type().unwrap_or_default(), group.state_name(), CLASSIC),
         Some(Group::Consumer(group)) => (CONSUMER, group.state(), CONSUMER),
+        Some(Group::Share(group)) => (share::KIND, group.state(), share::KIND),
         None => ("", EMPTY, CLASSIC),
     };
     ListedGroup {
@@ -140,12 +142,12 @@ fn listed(name: &str, group: Option<&Group>) -> ListedGroup {
     }
 }
 
-/// DescribeGroups, for one group. A KIP-848 group is reported as not found.
+/// DescribeGroups, for one group. A group of another kind is reported as not found.
 pub fn describe_group(draft: &mut Draft<'_>, offsets: &Offsets, id: CallId) {
     let name = draft.name();
     let described = match draft.group() {
         Some(Group::Classic(group)) => described(name, group),
-        Some(Group::Consumer(_)) => dead(name, format!("Group {name} is not a classic group.")),
+        Some(Group::Consumer(_) | Group::Share(_)) => dead(name, format!("Group {name} is not a classic group.")),
         None if offsets.has_group(name) => DescribedGroup {
             error: ErrorCode::None,
             message: None,

@@ -47,7 +47,7 @@ fn check_delete(draft: &mut Draft<'_>, offsets: &Offsets, call: &DeleteOffsets) 
     }
     match draft.group() {
         None if offsets.has_group(&call.group) => Ok(()),
-        None => Err(ErrorCode::GroupIdNotFound),
+        Some(Group::Share(_)) | None => Err(ErrorCode::GroupIdNotFound),
         // It is unknown which topics its members read.
         Some(Group::Classic(group)) if !group.is_empty() && !group.uses_consumer_protocol() => {
             Err(ErrorCode::NonEmptyGroup)
@@ -189,7 +189,7 @@ fn expire_offsets(shard: &Shard, ground: Ground<'_>, name: &str, records: &mut V
 
 fn unused(group: &Group) -> Unused {
     match group {
-        Group::Consumer(_) => Unused::SinceCommit,
+        Group::Consumer(_) | Group::Share(_) => Unused::SinceCommit,
         Group::Classic(group) if group.protocol_type().is_none() => Unused::SinceCommit,
         Group::Classic(group) if group.is_empty() && !group.state_since().is_none() => {
             Unused::Since(group.state_since().0)
@@ -214,13 +214,14 @@ fn is_expired(ground: Ground<'_>, unused: Unused, committed: &Committed) -> bool
     now.saturating_sub(since) >= retention
 }
 
-/// Whether the group can be removed once it has no offsets. A pending member id keeps it.
+/// Whether the group can be removed once it has no offsets. A pending member id or delivery state keeps it.
 fn is_over(group: &Group) -> bool {
-    let awaited = match group {
+    let is_needed = match group {
         Group::Classic(group) => group.pending_count() > 0,
         Group::Consumer(_) => false,
+        Group::Share(group) => group.partition_count() > 0,
     };
-    is_empty(group) && !awaited
+    is_empty(group) && !is_needed
 }
 
 fn decision(records: Vec<Record>) -> Decision {
@@ -248,6 +249,7 @@ fn tombstones(group: &Group, name: &str) -> Vec<Record> {
             value: None,
         }],
         Group::Consumer(group) => group.tombstones(name),
+        Group::Share(group) => group.tombstones(name),
     }
 }
 
@@ -256,6 +258,7 @@ fn is_empty(group: &Group) -> bool {
     match group {
         Group::Classic(group) => group.is_empty(),
         Group::Consumer(group) => group.is_empty(),
+        Group::Share(group) => group.is_empty(),
     }
 }
 
@@ -264,5 +267,6 @@ fn is_subscribed(group: &Group, topic: &str) -> bool {
     match group {
         Group::Classic(group) => !group.is_empty() && group.is_subscribed_to(topic),
         Group::Consumer(group) => group.is_subscribed(topic),
+        Group::Share(_) => false,
     }
 }

@@ -27,11 +27,13 @@ use crate::call::{Client, PartitionsByTopic};
 pub enum Unreadable {
     #[error("a record has no key")]
     NoKey,
-    /// A record of share or streams groups, or of a later version of Kafka.
+    /// A record of streams groups, or of a later version of Kafka.
     #[error("record type {0} is not known")]
     UnknownType(i16),
     #[error("{0} is not a state of a transaction")]
     UnknownState(i8),
+    #[error("the delivery state of a share-partition is malformed")]
+    DeliveryState,
     #[error("the record's key or value is malformed, or of an unknown version")]
     Malformed(#[from] DecodeError),
 }
@@ -80,12 +82,15 @@ pub fn from_batch_record(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<O
             let key: ConsumerGroupRegularExpressionKey<'_> = decode_record_key(key)?;
             RecordsOf(key.group_id).regex(key.regular_expression, decoded(value, regex)?)
         }
-        unknown => return Err(Unreadable::UnknownType(unknown)),
+        _ => crate::share::decode(key, value)?,
     };
     Ok(Some(record))
 }
 
-fn decoded<'a, V, T>(value: Option<&'a Bytes>, convert: impl FnOnce(V) -> T) -> Result<Option<T>, DecodeError>
+pub(crate) fn decoded<'a, V, T>(
+    value: Option<&'a Bytes>,
+    convert: impl FnOnce(V) -> T,
+) -> Result<Option<T>, DecodeError>
 where
     V: RecordValue + Decode<'a>,
 {

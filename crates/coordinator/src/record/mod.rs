@@ -12,10 +12,13 @@ mod to_bytes;
 use bytes::Bytes;
 use klamm_types::TopicId;
 
+pub(crate) use from_bytes::decoded;
 pub use from_bytes::{Unreadable, from_batch_record};
 pub use of_group::RecordsOf;
+pub(crate) use to_bytes::encoded;
 
 use crate::call::{Client, PartitionsByTopic};
+use crate::share;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
@@ -62,6 +65,8 @@ pub enum Record {
         regex: String,
         value: Option<ConsumerRegex>,
     },
+    /// Types 10, 11 and 14, and the delivery state.
+    Share { group: String, record: share::Record },
 }
 
 /// An `expire_timestamp` that leaves expiry to the coordinator's settings.
@@ -165,7 +170,8 @@ impl Record {
             | Record::ConsumerTargetEpoch { group, .. }
             | Record::ConsumerTarget { group, .. }
             | Record::ConsumerCurrent { group, .. }
-            | Record::ConsumerRegex { group, .. } => group,
+            | Record::ConsumerRegex { group, .. }
+            | Record::Share { group, .. } => group,
         }
     }
 }

@@ -89,11 +89,12 @@ impl Record {
                 };
                 encoded(&key, value.as_ref().map(regex_value))
             }
+            Record::Share { group, record } => record.encode(group),
         }
     }
 }
 
-fn encoded<K: RecordKey, V: RecordValue>(key: &K, value: Option<(V, i16)>) -> Result<Encoded, EncodeError> {
+pub(crate) fn encoded<K: RecordKey, V: RecordValue>(key: &K, value: Option<(V, i16)>) -> Result<Encoded, EncodeError> {
     let value = match value {
         Some((value, version)) => Some(encode_record_value(&value, version)?),
         None => None,

@@ -179,7 +179,7 @@ impl Story {
                 let members: Vec<&str> = group.members().map(|member| member.member.as_str()).collect();
                 format!("{} {} [{}]", group.state_name(), group.generation(), members.join(" "))
             }
-            Some(AnyGroup::Consumer(_)) | None => "no group".to_owned(),
+            Some(AnyGroup::Consumer(_) | AnyGroup::Share(_)) | None => "no group".to_owned(),
         };
         if state != self.state {
             self.say(&format!("= {state}"));
