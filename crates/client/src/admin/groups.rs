@@ -19,6 +19,9 @@ use crate::consumer::TopicPartition;
 use crate::consumer::group::{read_assignment, read_subscription};
 use crate::error::RequestError;
 
+/// The type name and protocol type of share groups.
+pub(super) const SHARE: &str = "share";
+
 /// The protocol of a group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GroupType {
@@ -26,11 +29,16 @@ pub enum GroupType {
     Classic,
     /// KIP-848.
     Consumer,
-    /// The name of a type that this client does not know. Empty if the broker is too old to send one.
+    /// The name of another type; see [`GroupType::is_share`]. Empty if the broker is too old to send one.
     Unknown(String),
 }
 
 impl GroupType {
+    /// Whether this is the type of share groups (KIP-932).
+    pub fn is_share(&self) -> bool {
+        matches!(self, GroupType::Unknown(name) if name.eq_ignore_ascii_case(SHARE))
+    }
+
     fn from_wire(name: &str) -> GroupType {
         match name.to_ascii_lowercase().as_str() {
             "classic" => GroupType::Classic,
@@ -90,9 +98,9 @@ pub struct GroupDescription {
     pub protocol_type: String,
     /// The name of the partition assignor. Empty while the group has none.
     pub assignor: String,
-    /// Only KIP-848: increases when members, subscriptions or topics change.
+    /// Not for classic groups: increases when members, subscriptions or topics change.
     pub group_epoch: Option<i32>,
-    /// Only KIP-848: the group epoch of the last assignment.
+    /// Not for classic groups: the group epoch of the last assignment.
     pub assignment_epoch: Option<i32>,
     /// In order of their ids.
     pub members: Vec<GroupMember>,
@@ -107,7 +115,7 @@ pub struct GroupMember {
     /// The address from which it is connected.
     pub client_host: String,
     pub rack: Option<String>,
-    /// Only KIP-848.
+    /// Not for classic groups.
     pub epoch: Option<i32>,
     /// The topics it subscribes to. For classic groups they are known only while the group is stable.
     pub topics: BTreeSet<Arc<str>>,
@@ -190,7 +198,7 @@ impl Admin {
         join_all(described).await.into_iter().collect()
     }
 
-    /// A group with its members, for both protocols.
+    /// A classic, KIP-848 or share group with its members.
     ///
     /// ```
     /// # tokio::runtime::Runtime::new()?.block_on(async {
@@ -226,11 +234,19 @@ impl Admin {
     }
 
     async fn describe_once(&self, group_id: &str) -> Result<GroupDescription, AdminError> {
+        // Each kind of group has its own request, which does not find the other kinds.
+        let is_absent =
+            |failure: &AdminError| failure.code() == Some(ErrorCode::GroupIdNotFound) || is_unknown_api(failure);
         match self.describe_consumer(group_id).await {
-            // It may be a classic group, or the broker supports only those.
-            Err(failure) if failure.code() == Some(ErrorCode::GroupIdNotFound) || is_unknown_api(&failure) => {
-                self.describe_classic(group_id).await
-            }
+            Err(failure) if is_absent(&failure) => {}
+            described => return described,
+        }
+        let not_found = match self.describe_classic(group_id).await {
+            Err(failure) if is_absent(&failure) => failure,
+            described => return described,
+        };
+        match self.describe_share(group_id).await {
+            Err(failure) if is_absent(&failure) => Err(not_found),
             described => described,
         }
     }
@@ -287,7 +303,11 @@ impl Admin {
         let reply = self.call_coordinator(group_id, &request).await?;
         let answer = decode::<DeleteGroupsRequest<'_>>(&reply)?;
         let result = required(answer.results.first(), ApiKey::DeleteGroups, group_id)?;
-        accept(&format!("deleting group {group_id}"), result.error_code, None)
+        accept(
+            &format!("deleting group {group_id}"),
+            result.error_code,
+            result.error_message,
+        )
     }
 }
 
@@ -303,7 +323,7 @@ fn is_unknown_api(failure: &AdminError) -> bool {
     unsupported || failure.code() == Some(ErrorCode::UnsupportedVersion)
 }
 
-fn describing(group_id: &str) -> String {
+pub(super) fn describing(group_id: &str) -> String {
     format!("describing group {group_id}")
 }
 

@@ -9,7 +9,7 @@
 macro_rules! states {
     ($type:ident: $($variant:ident),+) => {
         impl $type {
-            fn from_wire(name: &str) -> $type {
+            pub(super) fn from_wire(name: &str) -> $type {
                 match name {
                     $(stringify!($variant) => $type::$variant,)+
                     _ => $type::Unknown(name.to_owned()),
@@ -42,6 +42,7 @@ mod plans;
 mod quotas;
 mod reassignments;
 mod records;
+mod share_groups;
 mod topics;
 mod transactions;
 mod users;
@@ -72,6 +73,7 @@ pub use plans::{BrokerLoad, Plan, PlanBroker, PlanDecision, PlanGoal, PlanMove, 
 pub use quotas::{QuotaDescription, QuotaEntity, QuotaName};
 pub use reassignments::{Reassignment, ReplicationFactorChange};
 pub use records::DeleteBefore;
+pub use share_groups::ShareGroupOffset;
 pub use topics::{CreateMode, CreatedTopic, NewTopic, PartitionDescription, TopicDescription, TopicListing};
 pub use transactions::{ProducerDescription, TransactionDescription, TransactionListing, TransactionState};
 pub use users::{CredentialDescription, UserDescription};

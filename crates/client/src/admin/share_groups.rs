@@ -1,0 +1,231 @@
+//! Describes share groups, and reads, sets and deletes their offsets. Listing, deletion and settings are the same for
+//! all kinds of group.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use klamm_types::{ErrorCode, LeaderEpoch, Offset};
+use klamm_wire::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
+use klamm_wire::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic;
+use klamm_wire::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use klamm_wire::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponsePartition;
+use klamm_wire::share_group_describe_response::Member;
+use klamm_wire::{
+    AlterShareGroupOffsetsRequest, ApiKey, DeleteShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest,
+    ShareGroupDescribeRequest,
+};
+
+use super::groups::{SHARE, describing};
+use super::{Admin, AdminError, GroupDescription, GroupMember, GroupState, GroupType, Kind, accept, decode, required};
+use crate::client::check;
+use crate::consumer::TopicPartition;
+
+/// A share group's progress in one partition. A field is `None` if the broker does not know its value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ShareGroupOffset {
+    /// The group has finished all records below this offset. `None` until the first fetch.
+    pub start_offset: Option<Offset>,
+    pub leader_epoch: Option<LeaderEpoch>,
+    /// The number of unfinished offsets, including the records in flight.
+    pub lag: Option<i64>,
+    /// The number of records that members hold. Apache Kafka does not report it.
+    pub in_flight: Option<i64>,
+    /// The number of repeated deliveries since the partition's leader loaded the group's state. Apache Kafka does not
+    /// report it.
+    pub redeliveries: Option<i64>,
+    /// Why the partition could not be described, for example because it has no leader.
+    pub error: Option<ErrorCode>,
+}
+
+impl Admin {
+    /// Like [`Admin::describe_group`], but finds only share groups.
+    ///
+    /// # Errors
+    /// `GROUP_ID_NOT_FOUND`, or the coordinator can't be reached for `api_timeout`.
+    pub async fn describe_share_group(&self, group_id: &str) -> Result<GroupDescription, AdminError> {
+        self.retry(Kind::Read, || self.describe_share(group_id)).await
+    }
+
+    pub(super) async fn describe_share(&self, group_id: &str) -> Result<GroupDescription, AdminError> {
+        let request = ShareGroupDescribeRequest {
+            group_ids: vec![group_id],
+            include_authorized_operations: false,
+        };
+        let reply = self.call_coordinator(group_id, &request).await?;
+        let response = decode::<ShareGroupDescribeRequest<'_>>(&reply)?;
+        let group = required(response.groups.first(), ApiKey::ShareGroupDescribe, group_id)?;
+        accept(&describing(group_id), group.error_code, group.error_message)?;
+        let mut members: Vec<GroupMember> = group.members.iter().map(member).collect();
+        members.sort_by(|one, other| one.member_id.cmp(&other.member_id));
+        Ok(GroupDescription {
+            group_id: group.group_id.to_owned(),
+            group_type: GroupType::Unknown(SHARE.to_owned()),
+            state: GroupState::from_wire(group.group_state),
+            protocol_type: SHARE.to_owned(),
+            assignor: group.assignor_name.to_owned(),
+            group_epoch: Some(group.group_epoch),
+            assignment_epoch: Some(group.assignment_epoch),
+            members,
+        })
+    }
+
+    /// The start offset and lag of a share group in each of its partitions. Empty if there is no such share group.
+    ///
+    /// ```
+    /// # tokio::runtime::Runtime::new()?.block_on(async {
+    /// # let cluster = klamm_testkit::Cluster::start().await?;
+    /// # let client = klamm_client::Client::connect(klamm_client::ClientConfig::new(cluster.bootstrap())).await?;
+    /// # client.admin().create_topic(klamm_client::admin::NewTopic::new("jobs")).await?;
+    /// use klamm_client::{Offset, TopicPartition};
+    ///
+    /// let admin = client.admin();
+    /// let partition = TopicPartition::new("jobs", 0);
+    /// admin.alter_share_group_offsets("workers", &[(partition.clone(), Offset(0))].into()).await?;
+    /// let offsets = admin.list_share_group_offsets("workers").await?;
+    /// assert_eq!(offsets[&partition].start_offset, Some(Offset(0)));
+    ///
+    /// admin.delete_share_group_offsets("workers", &["jobs"]).await?;
+    /// assert!(admin.list_share_group_offsets("workers").await?.is_empty());
+    /// # cluster.stop().await;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # })?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// The coordinator refuses the request, or can't be reached for `api_timeout`.
+    pub async fn list_share_group_offsets(
+        &self,
+        group_id: &str,
+    ) -> Result<BTreeMap<TopicPartition, ShareGroupOffset>, AdminError> {
+        let request = DescribeShareGroupOffsetsRequest {
+            groups: vec![DescribeShareGroupOffsetsRequestGroup { group_id, topics: None }],
+        };
+        let attempt = || async {
+            let reply = self.call_coordinator(group_id, &request).await?;
+            let response = decode::<DescribeShareGroupOffsetsRequest<'_>>(&reply)?;
+            let group = required(response.groups.first(), ApiKey::DescribeShareGroupOffsets, group_id)?;
+            let what = format!("reading the offsets of share group {group_id}");
+            accept(&what, group.error_code, group.error_message)?;
+            let mut offsets = BTreeMap::new();
+            for topic in &group.topics {
+                for partition in &topic.partitions {
+                    offsets.insert(
+                        TopicPartition::new(topic.topic_name, partition.partition_index),
+                        offset(partition),
+                    );
+                }
+            }
+            Ok(offsets)
+        };
+        self.retry(Kind::Read, attempt).await
+    }
+
+    /// Sets start offsets of a share group without members, and discards its acknowledgements and delivery counts in
+    /// those partitions. Creates the group if it does not exist. Returns the partitions that were refused; the others
+    /// are set.
+    ///
+    /// # Errors
+    /// `NON_EMPTY_GROUP`, `GROUP_ID_NOT_FOUND` for another kind of group, or the coordinator can't be reached.
+    pub async fn alter_share_group_offsets(
+        &self,
+        group_id: &str,
+        offsets: &BTreeMap<TopicPartition, Offset>,
+    ) -> Result<BTreeMap<TopicPartition, ErrorCode>, AdminError> {
+        let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+        for (key, offset) in offsets {
+            let partition = AlterShareGroupOffsetsRequestPartition {
+                partition_index: key.partition.0,
+                start_offset: offset.0,
+            };
+            topics.entry(&key.topic).or_default().push(partition);
+        }
+        let topic = |(topic_name, partitions)| AlterShareGroupOffsetsRequestTopic { topic_name, partitions };
+        let topics = topics.into_iter().map(topic).collect();
+        let request = AlterShareGroupOffsetsRequest { group_id, topics };
+        let attempt = || async {
+            let reply = self.call_coordinator(group_id, &request).await?;
+            let response = decode::<AlterShareGroupOffsetsRequest<'_>>(&reply)?;
+            let what = format!("setting offsets of share group {group_id}");
+            accept(&what, response.error_code, response.error_message)?;
+            let mut refusals = BTreeMap::new();
+            for topic in &response.responses {
+                for partition in &topic.partitions {
+                    if let Err(code) = check(partition.error_code) {
+                        refusals.insert(TopicPartition::new(topic.topic_name, partition.partition_index), code);
+                    }
+                }
+            }
+            Ok(refusals)
+        };
+        // Retried like a read, because setting the same offsets twice does no harm.
+        self.retry(Kind::Read, attempt).await
+    }
+
+    /// Deletes the progress of a share group without members in these topics, so that `share.auto.offset.reset` applies
+    /// again. Returns the topics that were refused.
+    ///
+    /// # Errors
+    /// `GROUP_ID_NOT_FOUND`, `NON_EMPTY_GROUP`, or the coordinator can't be reached.
+    pub async fn delete_share_group_offsets(
+        &self,
+        group_id: &str,
+        topics: &[&str],
+    ) -> Result<BTreeMap<String, AdminError>, AdminError> {
+        let topic = |&topic_name| DeleteShareGroupOffsetsRequestTopic { topic_name };
+        let topics = topics.iter().map(topic).collect();
+        let request = DeleteShareGroupOffsetsRequest { group_id, topics };
+        let attempt = || async {
+            let reply = self.call_coordinator(group_id, &request).await?;
+            let response = decode::<DeleteShareGroupOffsetsRequest<'_>>(&reply)?;
+            let what = format!("deleting offsets of share group {group_id}");
+            accept(&what, response.error_code, response.error_message)?;
+            let refusals = response.responses.iter().filter_map(|topic| {
+                let error = accept(&what, topic.error_code, topic.error_message).err()?;
+                Some((topic.topic_name.to_owned(), error))
+            });
+            Ok(refusals.collect())
+        };
+        self.retry(Kind::Change, attempt).await
+    }
+}
+
+fn offset(partition: &DescribeShareGroupOffsetsResponsePartition<'_>) -> ShareGroupOffset {
+    let error = check(partition.error_code).err();
+    // Kafka sends a start offset of 0 along with an error.
+    let known = |number: i64| (number >= 0 && error.is_none()).then_some(number);
+    let start_offset = known(partition.start_offset).map(Offset);
+    ShareGroupOffset {
+        start_offset,
+        leader_epoch: (start_offset.is_some() && partition.leader_epoch >= 0)
+            .then_some(LeaderEpoch(partition.leader_epoch)),
+        lag: known(partition.lag),
+        in_flight: known(partition.in_flight_count),
+        redeliveries: known(partition.redelivery_count),
+        error,
+    }
+}
+
+fn member(member: &Member<'_>) -> GroupMember {
+    let mut assignment = BTreeSet::new();
+    for topic in &member.assignment.topic_partitions {
+        let name: Arc<str> = topic.topic_name.into();
+        let partition = |&number| TopicPartition::new(Arc::clone(&name), number);
+        assignment.extend(topic.partitions.iter().map(partition));
+    }
+    GroupMember {
+        member_id: member.member_id.to_owned(),
+        group_instance_id: None,
+        client_id: member.client_id.to_owned(),
+        client_host: member.client_host.to_owned(),
+        rack: member.rack_id.map(str::to_owned),
+        epoch: Some(member.member_epoch),
+        topics: member.subscribed_topic_names.iter().copied().map(Arc::from).collect(),
+        topic_regex: None,
+        assignment,
+        target: None,
+    }
+}
