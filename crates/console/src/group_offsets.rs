@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::extract::Path;
 use axum::routing::{delete, post};
 use axum::{Extension, Json, Router};
-use klamm_client::admin::OffsetSpec;
+use klamm_client::admin::{Admin, AdminError, GroupType, OffsetSpec};
 use klamm_client::{Client, CommittedOffset, ErrorCode, LeaderEpoch, Offset, Timestamp, TopicPartition};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -26,22 +26,34 @@ pub fn routes() -> Router<Shared> {
         .route("/api/groups/{group}/offsets/{topic}", delete(forget))
 }
 
-/// Deletes the offsets of a topic. The group may have members, as long as none of them reads that topic.
+/// Deletes the offsets of a topic. A consumer group may have members, as long as none of them reads that topic.
 async fn forget(
     Extension(client): Extension<Client>,
     Path((group, topic)): Path<(String, String)>,
 ) -> Result<Json<Value>, Refusal> {
     let admin = client.admin();
-    let committed = admin.list_group_offsets(&group).await?.into_keys();
+    let described = admin.describe_share_group(&group).await;
+    let kind = described.map_or(GroupType::Classic, |described| described.group_type);
+    let committed = current(&admin, &group, &kind).await?.into_keys();
     let partitions: BTreeSet<TopicPartition> = committed.filter(|partition| *partition.topic == *topic).collect();
     if partitions.is_empty() {
         return Err(Refusal::not_found(format!(
             "The group {group} has no offsets in {topic}"
         )));
     }
+    let deleted = Json(json!({"deleted": partitions.len()}));
+    if kind.is_share() {
+        let refused = admin.delete_share_group_offsets(&group, &[&topic]).await;
+        return match refused.map(|refused| refused.into_values().next()) {
+            Ok(None) => Ok(deleted),
+            Ok(Some(error)) => Err(needs("Read")(error)),
+            Err(error) if error.code() == Some(ErrorCode::NonEmptyGroup) => Err(has_members(&group)),
+            Err(error) => Err(needs("Delete")(error)),
+        };
+    }
     let refused = admin.delete_group_offsets(&group, &partitions).await;
     match refused.map_err(needs("Delete"))?.into_iter().next() {
-        None => Ok(Json(json!({"deleted": partitions.len()}))),
+        None => Ok(deleted),
         Some((_, code @ ErrorCode::GroupSubscribedToTopic)) => {
             let message = format!("The group {group} is subscribed to {topic}: stop its consumers first");
             Err(Refusal::conflict(code, message))
@@ -51,6 +63,20 @@ async fn forget(
             Err(Refusal::of_code(code, message))
         }
     }
+}
+
+/// A consumer group's committed offsets, or a share group's start offsets, which are unknown until the first fetch.
+async fn current(
+    admin: &Admin,
+    group: &str,
+    kind: &GroupType,
+) -> Result<BTreeMap<TopicPartition, Option<Offset>>, AdminError> {
+    if kind.is_share() {
+        let offsets = admin.list_share_group_offsets(group).await?.into_iter();
+        return Ok(offsets.map(|(key, offset)| (key, offset.start_offset)).collect());
+    }
+    let offsets = admin.list_group_offsets(group).await?.into_iter();
+    Ok(offsets.map(|(key, committed)| (key, Some(committed.offset))).collect())
 }
 
 #[derive(Deserialize)]
@@ -121,14 +147,14 @@ async fn reset(
         return Err(Refusal::bad(format!("Select 1 to {TOPICS_MAX} topics")));
     }
     let admin = client.admin();
-    match admin.describe_group(&group).await {
+    let kind = match admin.describe_group(&group).await {
         Ok(described) if !described.members.is_empty() => return Err(has_members(&group)),
-        Ok(_) => {}
+        Ok(described) => described.group_type,
         // It is created with its first offsets.
-        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {}
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => GroupType::Classic,
         Err(error) => return Err(error.into()),
-    }
-    let changes = changes(&client, &group, &wanted).await?;
+    };
+    let changes = changes(&client, &group, &kind, &wanted).await?;
     if !wanted.dry_run {
         let set = changes.iter().map(|change| {
             let offset = CommittedOffset {
@@ -138,10 +164,23 @@ async fn reset(
             (change.partition.clone(), offset)
         });
         let set: BTreeMap<TopicPartition, CommittedOffset> = set.collect();
-        let refused = match admin.alter_group_offsets(&group, &set).await {
+        let outcome = if kind.is_share() {
+            let starts = set.into_iter().map(|(key, new)| (key, new.offset)).collect();
+            admin.alter_share_group_offsets(&group, &starts).await
+        } else {
+            admin.alter_group_offsets(&group, &set).await
+        };
+        let refused = match outcome {
             Ok(refused) => refused,
             // A consumer has joined in the meantime.
-            Err(error) if error.code() == Some(ErrorCode::UnknownMemberId) => return Err(has_members(&group)),
+            Err(error)
+                if matches!(
+                    error.code(),
+                    Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup)
+                ) =>
+            {
+                return Err(has_members(&group));
+            }
             Err(error) => return Err(needs("Read")(error)),
         };
         if let Some((partition, code)) = refused.first_key_value() {
@@ -160,7 +199,7 @@ async fn reset(
     Ok(Json(json!({"changes": changes.iter().map(change).collect::<Vec<_>>()})))
 }
 
-async fn changes(client: &Client, group: &str, wanted: &Reset) -> Result<Vec<Change>, Refusal> {
+async fn changes(client: &Client, group: &str, kind: &GroupType, wanted: &Reset) -> Result<Vec<Change>, Refusal> {
     let admin = client.admin();
     let (led, partitions) = chosen(client, &wanted.topics).await?;
     let at_time = async {
@@ -173,12 +212,12 @@ async fn changes(client: &Client, group: &str, wanted: &Reset) -> Result<Vec<Cha
         offsets::list(&admin, &led, OffsetSpec::Earliest),
         offsets::list(&admin, &led, OffsetSpec::Latest),
         at_time,
-        admin.list_group_offsets(group),
+        current(&admin, group, kind),
     );
     let committed = committed?;
     let mut changes = Vec::with_capacity(partitions.len());
     for partition in partitions {
-        let from = committed.get(&partition).map(|committed| committed.offset.0);
+        let from = committed.get(&partition).copied().flatten().map(|offset| offset.0);
         let time_is_known = !matches!(at_time.get(&partition), Some(Err(_)));
         let (Some(start), Some(end), true) = (
             offsets::of(&starts, &partition),

@@ -1,4 +1,4 @@
-//! Consumer groups: their names at once, their lag for those that somebody looks at.
+//! Consumer and share groups: their names at once, their lag for those that somebody looks at.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,11 +12,11 @@ use klamm_client::{Client, CommittedOffset, ErrorCode, TopicPartition};
 use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 
-use crate::Shared;
 use crate::input::{Asked, Long};
 use crate::offsets::{self, BROKER_PATIENCE, Offsets, leaders};
 use crate::refusal::{Refusal, needs};
 use crate::topics::must_exist;
+use crate::{Shared, share_groups};
 
 /// Groups whose lag is asked for at once.
 const LAGS_MAX: usize = 100;
@@ -24,7 +24,7 @@ const LAGS_MAX: usize = 100;
 const COUNTED_MAX: usize = 100;
 /// Groups that are asked whether they read a topic.
 const ASKED_MAX: usize = 2000;
-const AT_ONCE: usize = 16;
+pub const AT_ONCE: usize = 16;
 
 type Committed = BTreeMap<TopicPartition, CommittedOffset>;
 
@@ -149,30 +149,43 @@ async fn lags(client: &Client, asked: &Asked) -> Result<Json<Value>, Refusal> {
     let admin = client.admin();
     let committed = committed(&admin, &groups, None).await;
     let ends = ends(&admin, &committed.values().flat_map(BTreeMap::keys).collect()).await?;
+    // Only a group without committed offsets can be a share group.
+    groups.retain(|group| committed.get(*group).is_none_or(BTreeMap::is_empty));
+    let shared = share_groups::lags(&admin, &groups, None).await;
     let lags = committed
         .iter()
-        .map(|(group, committed)| (group.clone(), json!(lag(committed, &ends).map(Long))));
+        .map(|(group, committed)| (group.clone(), lag(committed, &ends)));
+    let lags = lags.chain(shared).map(|(group, lag)| (group, json!(lag.map(Long))));
     Ok(Json(json!({"lags": lags.collect::<Map<_, _>>()})))
 }
 
-/// The groups that have committed offsets in a topic.
+/// The groups that have offsets in a topic.
 async fn of_topic(Extension(client): Extension<Client>, Path(topic): Path<String>) -> Result<Json<Value>, Refusal> {
     must_exist(&client, &topic).await?;
     let groups = all(&client).await?;
-    let asked: Vec<&str> = groups
-        .iter()
-        .take(ASKED_MAX)
-        .map(|group| group.group_id.as_str())
-        .collect();
+    let (mut asked, mut shared) = (Vec::new(), Vec::new());
+    for group in groups.iter().take(ASKED_MAX) {
+        match group.group_type.is_share() {
+            true => shared.push(group.group_id.as_str()),
+            false => asked.push(group.group_id.as_str()),
+        }
+    }
     let admin = client.admin();
-    let committed = committed(&admin, &asked, Some(&topic)).await;
+    let (committed, shared) = tokio::join!(
+        committed(&admin, &asked, Some(&topic)),
+        share_groups::lags(&admin, &shared, Some(&topic))
+    );
     let ends = ends(&admin, &committed.values().flat_map(BTreeMap::keys).collect()).await?;
     let rows = groups.iter().filter_map(|group| {
-        let offsets = committed.get(&group.group_id).filter(|offsets| !offsets.is_empty())?;
+        let offsets = committed.get(&group.group_id).filter(|offsets| !offsets.is_empty());
+        let lag = match offsets {
+            Some(offsets) => lag(offsets, &ends),
+            None => *shared.get(&group.group_id)?,
+        };
         Some(json!({
             "id": group.group_id,
             "state": group.state.to_string(),
-            "lag": lag(offsets, &ends).map(Long),
+            "lag": lag.map(Long),
         }))
     });
     let mut response = json!({"groups": rows.collect::<Vec<_>>()});
@@ -186,10 +199,17 @@ async fn describe(client: &Client, group: &str) -> Result<Json<Value>, Refusal> 
     let admin = client.admin();
     let (described, committed) = tokio::join!(admin.describe_group(group), admin.list_group_offsets(group));
     let described = described.map_err(|error| Refusal::from(error).hidden())?;
-    let committed = committed?;
-    let assigned = described.members.iter().flat_map(|member| &member.assignment);
-    let partitions: BTreeSet<&TopicPartition> = assigned.chain(committed.keys()).collect();
-    let (ends, coordinator) = tokio::join!(ends(&admin, &partitions), admin.group_coordinator(group));
+    let rows = async {
+        if described.group_type.is_share() {
+            return share_groups::rows(&admin, &described).await;
+        }
+        let committed = committed?;
+        let assigned = described.members.iter().flat_map(|member| &member.assignment);
+        let partitions: BTreeSet<&TopicPartition> = assigned.chain(committed.keys()).collect();
+        let ends = ends(&admin, &partitions).await?;
+        Ok(rows(&described, &committed, &ends, &partitions))
+    };
+    let (rows, coordinator) = tokio::join!(rows, admin.group_coordinator(group));
     Ok(Json(json!({
         "id": described.group_id,
         "state": described.state.to_string(),
@@ -197,7 +217,7 @@ async fn describe(client: &Client, group: &str) -> Result<Json<Value>, Refusal> 
         "coordinator": coordinator?.0,
         "assignor": Some(&described.assignor).filter(|name| !name.is_empty()),
         "members": members(&described),
-        "partitions": rows(&described, &committed, &ends?, &partitions),
+        "partitions": rows?,
     })))
 }
 

@@ -25,6 +25,7 @@ mod quotas;
 mod reassignments;
 mod refusal;
 mod settings;
+mod share_groups;
 mod streams;
 mod topics;
 mod transactions;
