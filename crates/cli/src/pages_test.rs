@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use klamm_http::metrics;
-use klamm_metadata::config::{BROKER_SETTINGS, CLUSTER_SETTINGS, GROUP_SETTINGS, Kind, TOPIC_SETTINGS};
+use klamm_metadata::config::{BROKER_SETTINGS, CLUSTER_SETTINGS, GROUP_SETTINGS, TOPIC_SETTINGS};
 use klamm_node::config::SETTINGS;
 
 /// Compares the table that begins with `head` with `rows`. If `KLAMM_WRITE_DOCS` is set, writes the page instead.
@@ -117,15 +117,22 @@ fn settings_of_the_cluster() {
 }
 
 fn settings_of_groups() {
-    let head = "| setting of a group | a node's setting for all others | default | accepted | what it does |\n| --- | --- | --- | --- | --- |\n";
+    let head = "| setting of a group | node or cluster setting for all others | default | accepted | what it does |\n| --- | --- | --- | --- | --- |\n";
     let rows = GROUP_SETTINGS.iter().map(|setting| {
-        let (name, node_name, default) = (setting.name, setting.node_name, setting.default);
-        let (min, max) = setting.range;
-        let accepted = klamm_metadata::config::Bounds::Range(min, max).accepted(Kind::Int);
-        format!(
-            "| `{name}` | `{node_name}` | `{default}` | {accepted} | {} |\n",
-            setting.doc
-        )
+        let code = |text: &str| {
+            if text.is_empty() {
+                String::new()
+            } else {
+                format!("`{text}`")
+            }
+        };
+        let (name, fallback, default) = (
+            setting.name,
+            code(setting.fallback.unwrap_or("")),
+            code(setting.default),
+        );
+        let accepted = setting.bounds.accepted(setting.kind);
+        format!("| `{name}` | {fallback} | {default} | {accepted} | {} |\n", setting.doc)
     });
     has_table(PAGE, head, rows.collect());
 }

@@ -30,6 +30,9 @@ pub const OPERATIONS_LEVEL: u32 = 6;
 /// From this level on, the cluster can mirror topics of other clusters.
 pub const MIRROR_LEVEL: u32 = 7;
 
+/// From this level on, the cluster can have share groups and their settings.
+pub const SHARE_LEVEL: u32 = 8;
+
 /// A metadata level, and what it adds to the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Level {
@@ -75,6 +78,10 @@ pub const LEVELS: &[Level] = &[
     Level {
         number: MIRROR_LEVEL,
         adds: "mirrors of other clusters",
+    },
+    Level {
+        number: SHARE_LEVEL,
+        adds: "share groups and their dead-letter topics",
     },
 ];
 
@@ -192,6 +199,16 @@ impl Image {
     /// Why the cluster cannot have mirrors yet, and what to do.
     pub fn lacks_mirroring(&self) -> Option<String> {
         self.lacks_level(MIRROR_LEVEL, "mirrors")
+    }
+
+    /// Whether every broker of the cluster supports share groups.
+    pub fn has_share_groups(&self) -> bool {
+        self.metadata_level() >= SHARE_LEVEL
+    }
+
+    /// Why the cluster cannot have share groups yet, and what to do.
+    pub fn lacks_share_groups(&self) -> Option<String> {
+        self.lacks_level(SHARE_LEVEL, "share groups")
     }
 
     fn lacks_level(&self, level: u32, subject: &str) -> Option<String> {

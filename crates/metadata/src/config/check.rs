@@ -3,9 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use klamm_types::validate_topic_name;
+
 use super::broker_table::BrokerSetting;
-use super::suggest;
 use super::table::{self, Bounds, Kind, Rule};
+use super::{OffsetReset, group_setting, suggest};
 
 /// The longest value of a broker setting.
 const BROKER_VALUE_BYTES_MAX: usize = 4096;
@@ -83,29 +85,33 @@ pub fn check_topic_settings(settings: &BTreeMap<String, String>) -> Result<(), S
 
 /// Checks a setting of a group and returns the value to store.
 pub fn check_group_setting(name: &str, value: &str) -> Result<String, SettingError> {
-    let Some(setting) = table::group_setting(name) else {
+    let Some(setting) = group_setting(name) else {
         let refused = |reason| SettingError::Refused {
             name: name.into(),
             value: value.into(),
             reason,
         };
         return Err(match name.split('.').next() {
-            Some("share") => refused("share groups are not supported yet"),
             Some("streams") => refused("streams groups are not supported yet"),
             _ => suggest::no_group_setting(name),
         });
     };
-    let (min, max) = setting.range;
-    check_value(name, Kind::Int, Bounds::Range(min, max), value)
+    check_value(name, setting.kind, setting.bounds, value)
 }
 
 /// Checks all settings of a group together.
 pub fn check_group_settings(settings: &BTreeMap<String, String>) -> Result<(), SettingError> {
+    check_heartbeats(settings, "consumer")?;
+    check_heartbeats(settings, "share")
+}
+
+fn check_heartbeats(settings: &BTreeMap<String, String>, protocol: &str) -> Result<(), SettingError> {
     let in_effect = |name: &str| {
         let given = settings.get(name).and_then(|value| value.parse().ok());
-        given.or_else(|| table::group_setting(name).map(|setting| setting.default))
+        given.or_else(|| group_setting(name)?.default.parse::<i64>().ok())
     };
-    let (session, heartbeat) = ("consumer.session.timeout.ms", "consumer.heartbeat.interval.ms");
+    let session = &format!("{protocol}.session.timeout.ms");
+    let heartbeat = &format!("{protocol}.heartbeat.interval.ms");
     match (in_effect(session), in_effect(heartbeat)) {
         (Some(timeout), Some(interval)) if timeout <= interval => Err(SettingError::Contradiction {
             one: format!("{session}={timeout}"),
@@ -172,7 +178,7 @@ fn check_value(name: &str, kind: Kind, bounds: Bounds, value: &str) -> Result<St
         Kind::Long => integer(value, bounds).map(|number| number.to_string()),
         Kind::Double => fraction(value, bounds).then(|| value.to_string()),
         Kind::String if bounds == Bounds::LogFilter => value.split(',').all(is_directive).then(|| value.to_string()),
-        Kind::String => is_one_of(value, bounds).then(|| value.to_string()),
+        Kind::String => is_accepted_text(value, bounds).then(|| value.to_string()),
         Kind::List => list(value, bounds),
     };
     checked.ok_or_else(|| SettingError::BadValue {
@@ -187,7 +193,7 @@ fn integer(value: &str, bounds: Bounds) -> Option<i64> {
     let fits = match bounds {
         Bounds::Range(min, max) => (min..=max).contains(&number),
         Bounds::ValueOrRange(value, min, max) => number == value || (min..=max).contains(&number),
-        Bounds::Any | Bounds::Fraction(..) | Bounds::OneOf(_) | Bounds::Replicas | Bounds::LogFilter => true,
+        _ => true,
     };
     fits.then_some(number)
 }
@@ -202,9 +208,11 @@ fn fraction(value: &str, bounds: Bounds) -> bool {
     }
 }
 
-fn is_one_of(value: &str, bounds: Bounds) -> bool {
+fn is_accepted_text(value: &str, bounds: Bounds) -> bool {
     match bounds {
         Bounds::OneOf(allowed) => allowed.contains(&value),
+        Bounds::OffsetReset => value.parse::<OffsetReset>().is_ok(),
+        Bounds::TopicName => value.is_empty() || (validate_topic_name(value).is_ok() && !value.starts_with("__")),
         _ => true,
     }
 }
@@ -213,7 +221,7 @@ fn list(value: &str, bounds: Bounds) -> Option<String> {
     let mut items: Vec<&str> = Vec::new();
     let mut seen = BTreeSet::new();
     for item in value.split(',').map(str::trim).filter(|item| !item.is_empty()) {
-        if !is_one_of(item, bounds) {
+        if !is_accepted_text(item, bounds) {
             return None;
         }
         if seen.insert(item) {

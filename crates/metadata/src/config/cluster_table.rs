@@ -1,5 +1,6 @@
 //! The table of cluster settings that are not defaults for topics.
 
+use super::group_table::{DELIVERY_COUNTS, LOCK_DURATIONS, RECORD_LOCKS};
 use super::table::{Bounds, ClusterSetting, INT, Kind, POSITIVE};
 
 /// The topic in which the schema registry stores its schemas.
@@ -91,11 +92,88 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         "Whether topics may be deleted.",
     ),
     cluster(
+        "errors.deadletterqueue.auto.create.topics.enable",
+        Kind::Boolean,
+        "false",
+        Bounds::Any,
+        "Whether a share group's dead-letter topic is created automatically when it is first needed.",
+    ),
+    cluster(
+        "errors.deadletterqueue.topic.name.prefix",
+        Kind::String,
+        "dlq.",
+        Bounds::TopicName,
+        "The required prefix of share groups' dead-letter topics. Empty allows any name.",
+    ),
+    cluster(
         "group.initial.rebalance.delay.ms",
         Kind::Int,
         "3000",
         Bounds::Range(0, INT),
         "How long a new group waits for more members before its first assignment.",
+    ),
+    cluster(
+        "group.share.delivery.count.limit",
+        Kind::Int,
+        "5",
+        DELIVERY_COUNTS,
+        "The default for the group setting share.delivery.count.limit.",
+    ),
+    cluster(
+        "group.share.max.delivery.count.limit",
+        Kind::Int,
+        "25",
+        DELIVERY_COUNTS,
+        "The maximum for the group setting share.delivery.count.limit.",
+    ),
+    cluster(
+        "group.share.max.partition.max.record.locks",
+        Kind::Int,
+        "10000",
+        RECORD_LOCKS,
+        "The maximum for the group setting share.partition.max.record.locks.",
+    ),
+    cluster(
+        "group.share.max.record.lock.duration.ms",
+        Kind::Int,
+        "3600000",
+        LOCK_DURATIONS,
+        "The maximum for the group setting share.record.lock.duration.ms.",
+    ),
+    cluster(
+        "group.share.min.delivery.count.limit",
+        Kind::Int,
+        "2",
+        DELIVERY_COUNTS,
+        "The minimum for the group setting share.delivery.count.limit.",
+    ),
+    cluster(
+        "group.share.min.partition.max.record.locks",
+        Kind::Int,
+        "100",
+        RECORD_LOCKS,
+        "The minimum for the group setting share.partition.max.record.locks.",
+    ),
+    cluster(
+        "group.share.min.record.lock.duration.ms",
+        Kind::Int,
+        "100",
+        LOCK_DURATIONS,
+        "The minimum for the group setting share.record.lock.duration.ms.",
+    ),
+    cluster(
+        "group.share.partition.max.record.locks",
+        Kind::Int,
+        "2000",
+        RECORD_LOCKS,
+        "The default for the group setting share.partition.max.record.locks.",
+    ),
+    cluster(
+        "group.share.record.lock.duration.ms",
+        Kind::Int,
+        "30000",
+        LOCK_DURATIONS,
+        "The default for the group setting share.record.lock.duration.ms.",
     ),
     cluster(
         "klamm.max.groups",

@@ -1,6 +1,7 @@
 //! Settings as DescribeConfigs returns them: the effective value, its source, and its synonyms.
 
-use super::table::{self, GROUP_SETTINGS, Kind, TOPIC_SETTINGS};
+use super::group_table::GROUP_SETTINGS;
+use super::table::{self, Kind, TOPIC_SETTINGS};
 use crate::image::{Image, Resource};
 
 /// Where a value comes from, with Kafka's numbers.
@@ -98,13 +99,15 @@ impl Image {
             if let Some(value) = self.config(&resource, setting.name) {
                 synonyms.push(synonym(setting.name, value, ConfigSource::Group));
             }
-            let default = setting.default.to_string();
-            let (value, is_default) = of_node(setting.node_name).unwrap_or_else(|| (default.clone(), true));
-            if !is_default {
-                synonyms.push(synonym(setting.node_name, &value, ConfigSource::Node));
+            if let Some(name) = setting.fallback {
+                if table::cluster_setting(name).is_some() {
+                    synonyms.extend(self.cluster_synonyms(name));
+                } else if let Some((value, false)) = of_node(name) {
+                    synonyms.push(synonym(name, &value, ConfigSource::Node));
+                }
+                synonyms.push(synonym(name, setting.default, ConfigSource::Default));
             }
-            synonyms.push(synonym(setting.node_name, &default, ConfigSource::Default));
-            entry((setting.name, Kind::Int, setting.doc), &default, synonyms)
+            entry((setting.name, setting.kind, setting.doc), setting.default, synonyms)
         });
         entries.collect()
     }

@@ -8,7 +8,9 @@ mod brokers;
 mod check;
 mod cluster_table;
 mod describe;
+mod group_table;
 mod resolve;
+mod share;
 pub mod suggest;
 mod table;
 #[cfg(test)]
@@ -22,7 +24,9 @@ pub use check::{SettingError, check_broker_setting, check_cluster_default, check
 pub use check::{check_node_default, check_topic_setting, check_topic_settings, is_internal_topic};
 pub use cluster_table::{CLUSTER_SETTINGS, HIGHEST_SCHEMA_ID, SCHEMAS_TOPIC};
 pub use describe::{ConfigEntry, ConfigSource, ConfigSynonym};
+pub use group_table::{GROUP_SETTINGS, GroupSetting, group_setting};
 pub(crate) use resolve::min_isr_for;
 pub use resolve::{ClusterConfig, Compression, Durability, GroupConfig, PlanConfig, TimestampType, TopicConfig};
+pub use share::{DEAD_LETTERS_ENABLE, DeadLetterTopicError, OffsetReset, ShareConfig, iso_duration};
 pub use table::{Bounds, ClusterSetting, Kind, LOG_LEVELS, Rule, TOPIC_SETTINGS, TopicSetting};
-pub use table::{GROUP_SETTINGS, GroupSetting, cluster_names, cluster_setting, group_setting, topic_setting};
+pub use table::{cluster_names, cluster_setting, topic_setting};

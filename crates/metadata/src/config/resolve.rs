@@ -98,6 +98,8 @@ pub struct GroupConfig {
     pub consumer_assignment_interval_ms: Option<u32>,
     pub consumer_heartbeat_interval_ms: Option<u32>,
     pub consumer_session_timeout_ms: Option<u32>,
+    pub share_heartbeat_interval_ms: Option<u32>,
+    pub share_session_timeout_ms: Option<u32>,
 }
 
 impl Image {
@@ -111,6 +113,8 @@ impl Image {
                 consumer_assignment_interval_ms: value("consumer.assignment.interval.ms"),
                 consumer_heartbeat_interval_ms: value("consumer.heartbeat.interval.ms"),
                 consumer_session_timeout_ms: value("consumer.session.timeout.ms"),
+                share_heartbeat_interval_ms: value("share.heartbeat.interval.ms"),
+                share_session_timeout_ms: value("share.session.timeout.ms"),
             };
             Some((&**name, config))
         })
@@ -181,14 +185,14 @@ pub(crate) fn min_isr_for(min_insync_replicas: i32, replicas: &[NodeId]) -> usiz
 }
 
 /// The value of a setting of the cluster.
-fn cluster<T: FromStr + Default>(image: &Image, name: &str) -> T {
+pub(super) fn cluster<T: FromStr + Default>(image: &Image, name: &str) -> T {
     let given = image.cluster_default(name);
     let default = table::cluster_setting(name).map_or("", |setting| setting.default);
     read(given.unwrap_or(default), default)
 }
 
 /// The value as a Rust type. One that cannot be read counts as the default, which stands only in the table.
-fn read<T: FromStr + Default>(value: &str, default: &str) -> T {
+pub(super) fn read<T: FromStr + Default>(value: &str, default: &str) -> T {
     let value = value.parse().or_else(|_| default.parse());
     debug_assert!(value.is_ok(), "the table has a default of this type");
     value.unwrap_or_default()

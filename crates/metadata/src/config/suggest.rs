@@ -1,7 +1,8 @@
 //! Suggests the setting that was probably meant if a name does not exist.
 
 use super::check::SettingError;
-use super::table::{self, GROUP_SETTINGS, TOPIC_SETTINGS};
+use super::group_table::GROUP_SETTINGS;
+use super::table::{self, TOPIC_SETTINGS};
 
 /// The least similarity for a suggestion, from 0 to 1.
 const ALIKE_MIN: f64 = 0.6;

@@ -1,7 +1,7 @@
 //! The table of settings: name, type, default, bounds, values that are not supported yet, and a description.
 //!
 //! A topic setting with a cluster-wide default names the key of that default (Kafka's broker-level name), so that both
-//! are declared in one place. The default of a group's setting is a setting of each node.
+//! are declared in one place.
 
 use super::cluster_table::CLUSTER_SETTINGS;
 
@@ -46,6 +46,10 @@ pub enum Bounds {
     Replicas,
     /// A list of LEVEL and MODULE=LEVEL.
     LogFilter,
+    /// `earliest`, `latest`, or `by_duration:` and an ISO 8601 duration.
+    OffsetReset,
+    /// Empty, or a topic name without the prefix of internal topics.
+    TopicName,
 }
 
 impl Bounds {
@@ -62,6 +66,8 @@ impl Bounds {
             (_, Bounds::Fraction(min, max)) => format!("a number from {min} to {max}"),
             (Kind::List, Bounds::OneOf(allowed)) => format!("a list of {}", allowed.join(", ")),
             (_, Bounds::OneOf(allowed)) => format!("one of {}", allowed.join(", ")),
+            (_, Bounds::OffsetReset) => "earliest, latest or by_duration:PnDTnHnMn.nS".into(),
+            (_, Bounds::TopicName) => "empty or a topic name that does not start with two underscores".into(),
             (_, Bounds::Replicas) => "* or a list of PARTITION:BROKER".into(),
             (Kind::Int | Kind::Long | Kind::Double, Bounds::Any) => "a number".into(),
             (Kind::String | Kind::List, Bounds::Any) => "a text".into(),
@@ -178,6 +184,8 @@ pub const TOPIC_SETTINGS: &[TopicSetting] = &[
     setting("delete.retention.ms", Kind::Long, "86400000", NON_NEGATIVE)
         .cluster("log.cleaner.delete.retention.ms")
         .doc("How long compaction keeps tombstones. Accepted without effect on topics that are not compacted."),
+    setting(super::DEAD_LETTERS_ENABLE, Kind::Boolean, "false", Bounds::Any)
+        .doc("Whether share groups may use this topic as their dead-letter topic."),
     setting("file.delete.delay.ms", Kind::Long, "60000", NON_NEGATIVE)
         .cluster("log.segment.delete.delay.ms")
         .doc("How long the renamed files of a deleted segment stay on disk."),
@@ -314,43 +322,6 @@ pub const TOPIC_SETTINGS: &[TopicSetting] = &[
 
 const COMPRESSION_TYPES: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
 
-/// A setting that can be set for a single group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct GroupSetting {
-    pub name: &'static str,
-    /// The smallest and the largest value, in milliseconds.
-    pub range: (i64, i64),
-    /// The node's setting that applies to groups without their own value, and its default.
-    pub node_name: &'static str,
-    pub default: i64,
-    pub doc: &'static str,
-}
-
-/// All settings that can be set for a single group, sorted by name.
-pub const GROUP_SETTINGS: &[GroupSetting] = &[
-    GroupSetting {
-        name: "consumer.assignment.interval.ms",
-        range: (0, 15_000),
-        node_name: "group.consumer.assignment.interval.ms",
-        default: 0,
-        doc: "The minimum time between two assignments. With 0, every change is assigned immediately.",
-    },
-    GroupSetting {
-        name: "consumer.heartbeat.interval.ms",
-        range: (1, INT),
-        node_name: "group.consumer.heartbeat.interval.ms",
-        default: 5_000,
-        doc: "The longest heartbeat interval for the group's members.",
-    },
-    GroupSetting {
-        name: "consumer.session.timeout.ms",
-        range: (1, INT),
-        node_name: "group.consumer.session.timeout.ms",
-        default: 45_000,
-        doc: "How long a member may go without a heartbeat before it is removed.",
-    },
-];
-
 pub fn topic_setting(name: &str) -> Option<&'static TopicSetting> {
     let position = TOPIC_SETTINGS.binary_search_by(|setting| setting.name.cmp(name));
     position.ok().and_then(|position| TOPIC_SETTINGS.get(position))
@@ -380,8 +351,4 @@ pub fn cluster_names() -> impl Iterator<Item = &'static str> {
 /// The topic setting whose default has this cluster-level name.
 pub(super) fn topic_default(name: &str) -> Option<&'static TopicSetting> {
     TOPIC_SETTINGS.iter().find(|setting| setting.cluster_name == Some(name))
-}
-
-pub fn group_setting(name: &str) -> Option<&'static GroupSetting> {
-    GROUP_SETTINGS.iter().find(|setting| setting.name == name)
 }

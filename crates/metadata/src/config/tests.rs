@@ -89,7 +89,7 @@ fn values_are_checked_and_refusals_say_why() {
     assert_eq!(stored("retention.ms", " 007 "), "7");
 }
 
-/// All topic settings of Kafka 4.1, each with a value that Kafka accepts and that is not the default.
+/// Kafka's topic settings, each with a value that Kafka accepts and that is not the default.
 const TAKEN_BY_KAFKA: &[(&str, &str)] = &[
     ("cleanup.policy", "compact"),
     ("compression.gzip.level", "9"),
@@ -97,6 +97,7 @@ const TAKEN_BY_KAFKA: &[(&str, &str)] = &[
     ("compression.type", "zstd"),
     ("compression.zstd.level", "22"),
     ("delete.retention.ms", "0"),
+    ("errors.deadletterqueue.group.enable", "true"),
     ("file.delete.delay.ms", "0"),
     ("flush.messages", "10000"),
     ("flush.ms", "0"),

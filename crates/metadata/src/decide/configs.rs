@@ -183,11 +183,23 @@ fn new_value(image: &Image, resource: &Resource, config: &AlterableConfig) -> Re
 }
 
 fn check(image: &Image, resource: &Resource, name: &str, value: &str) -> Result<String, Refusal> {
+    check_level(image, name)?;
     match resource {
         Resource::Topic(_) => check_topic_setting(name, value).map_err(invalid_config),
-        Resource::Group(_) => check_group_setting(name, value).map_err(invalid_config),
+        Resource::Group(_) => {
+            let value = check_group_setting(name, value).map_err(invalid_config)?;
+            image.check_share_limits(name, &value).map_err(invalid_config)?;
+            Ok(value)
+        }
         Resource::Broker(_) | Resource::ClusterDefaults => broker_configs::check(image, resource, name, value),
     }
+}
+
+/// Refuses a setting that the cluster's metadata level does not include.
+pub(super) fn check_level(image: &Image, name: &str) -> Result<(), Refusal> {
+    image
+        .lacks_setting(name)
+        .map_or(Ok(()), |text| Err(Refusal::new(ErrorCode::InvalidConfig, text)))
 }
 
 fn invalid_config(error: SettingError) -> Refusal {
@@ -203,7 +215,7 @@ fn current_list<'a>(image: &'a Image, resource: &Resource, name: &str) -> Result
             let of_cluster = cluster_setting(name).map(|setting| (setting.kind, setting.default));
             of_cluster.or_else(|| broker_setting(name).map(|setting| (setting.kind, "")))
         }
-        Resource::Group(_) => group_setting(name).map(|_| (Kind::Int, "")),
+        Resource::Group(_) => group_setting(name).map(|setting| (setting.kind, setting.default)),
     };
     match setting {
         Some((Kind::List, default)) => Ok(image.config(resource, name).unwrap_or(default)),

@@ -90,7 +90,7 @@ pub(super) fn create(overlay: &mut Overlay, asked: &CreatableTopic, room: &mut R
     }
     let free = wanted.filter(|_| holder.is_none());
     check_name(overlay.image(), &asked.name)?;
-    let settings = read_settings(asked)?;
+    let settings = read_settings(overlay, asked)?;
     let assignments = if asked.assignments.is_empty() {
         place_replicas(overlay, asked)?
     } else {
@@ -158,7 +158,7 @@ fn name_fault(name: &str, error: TopicNameError) -> String {
 }
 
 /// The settings in the form in which they are stored. If a name occurs twice, the last one wins.
-fn read_settings(asked: &CreatableTopic) -> Result<BTreeMap<String, String>, Refusal> {
+fn read_settings(overlay: &Overlay, asked: &CreatableTopic) -> Result<BTreeMap<String, String>, Refusal> {
     let invalid = |error: SettingError| Refusal::new(ErrorCode::InvalidConfig, error.to_string());
     let mut settings = BTreeMap::new();
     if asked.name == SCHEMAS_TOPIC {
@@ -169,6 +169,7 @@ fn read_settings(asked: &CreatableTopic) -> Result<BTreeMap<String, String>, Ref
         let name = &setting.name;
         let value = setting.value.as_ref();
         let value = value.ok_or_else(|| invalid(SettingError::Null { name: name.clone() }))?;
+        super::configs::check_level(overlay.image(), name)?;
         let stored = check_topic_setting(name, value).map_err(invalid)?;
         settings.insert(name.clone(), stored);
     }

@@ -148,7 +148,7 @@ const CASES: &[((i32, &str), &[Change<'static>], &str)] = &[
     ),
     (
         GROUP,
-        &[("share.auto.offset.reset", SET, Some("earliest"))],
+        &[("share.auto.offset.reset", SET, Some("none"))],
         "INVALID_CONFIG",
     ),
 ];

@@ -1,0 +1,139 @@
+//! The table of settings that can be set for a single group.
+
+use super::table::{Bounds, INT, Kind};
+
+/// A setting that can be set for a single group.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct GroupSetting {
+    pub name: &'static str,
+    pub kind: Kind,
+    pub bounds: Bounds,
+    /// The node or cluster setting that applies to groups without their own value.
+    pub fallback: Option<&'static str>,
+    pub default: &'static str,
+    pub doc: &'static str,
+}
+
+pub(super) const DELIVERY_COUNTS: Bounds = Bounds::Range(2, 25);
+pub(super) const RECORD_LOCKS: Bounds = Bounds::Range(100, 10_000);
+pub(super) const LOCK_DURATIONS: Bounds = Bounds::Range(100, 3_600_000);
+
+/// All settings that can be set for a single group, sorted by name.
+pub const GROUP_SETTINGS: &[GroupSetting] = &[
+    GroupSetting {
+        name: "consumer.assignment.interval.ms",
+        kind: Kind::Int,
+        bounds: Bounds::Range(0, 15_000),
+        fallback: Some("group.consumer.assignment.interval.ms"),
+        default: "0",
+        doc: "The minimum time between two assignments. With 0, every change is assigned immediately.",
+    },
+    GroupSetting {
+        name: "consumer.heartbeat.interval.ms",
+        kind: Kind::Int,
+        bounds: Bounds::Range(1, INT),
+        fallback: Some("group.consumer.heartbeat.interval.ms"),
+        default: "5000",
+        doc: "The longest heartbeat interval for the group's members.",
+    },
+    GroupSetting {
+        name: "consumer.session.timeout.ms",
+        kind: Kind::Int,
+        bounds: Bounds::Range(1, INT),
+        fallback: Some("group.consumer.session.timeout.ms"),
+        default: "45000",
+        doc: "How long a member may go without a heartbeat before it is removed.",
+    },
+    GroupSetting {
+        name: "errors.deadletterqueue.copy.record.enable",
+        kind: Kind::Boolean,
+        bounds: Bounds::Any,
+        fallback: None,
+        default: "false",
+        doc: "Whether a share group's dead letters contain a copy of the record, or only its position.",
+    },
+    GroupSetting {
+        name: "errors.deadletterqueue.topic.name",
+        kind: Kind::String,
+        bounds: Bounds::TopicName,
+        fallback: None,
+        default: "",
+        doc: "The topic for records that a share group rejects or that reach the delivery limit. Empty means none.",
+    },
+    GroupSetting {
+        name: "share.assignment.interval.ms",
+        kind: Kind::Int,
+        bounds: Bounds::Range(0, 15_000),
+        fallback: None,
+        default: "0",
+        doc: "Accepted without effect, because every change in a share group is assigned immediately.",
+    },
+    GroupSetting {
+        name: "share.auto.offset.reset",
+        kind: Kind::String,
+        bounds: Bounds::OffsetReset,
+        fallback: None,
+        default: "latest",
+        doc: "Where a share group starts in a topic that it has not consumed before.",
+    },
+    GroupSetting {
+        name: "share.delivery.count.limit",
+        kind: Kind::Int,
+        bounds: DELIVERY_COUNTS,
+        fallback: Some("group.share.delivery.count.limit"),
+        default: "5",
+        doc: "The maximum number of delivery attempts for a record.",
+    },
+    GroupSetting {
+        name: "share.heartbeat.interval.ms",
+        kind: Kind::Int,
+        bounds: Bounds::Range(1, INT),
+        fallback: Some("group.share.heartbeat.interval.ms"),
+        default: "5000",
+        doc: "The longest heartbeat interval for the members of a share group.",
+    },
+    GroupSetting {
+        name: "share.isolation.level",
+        kind: Kind::String,
+        bounds: Bounds::OneOf(&["read_committed", "read_uncommitted"]),
+        fallback: None,
+        default: "read_uncommitted",
+        doc: "With read_committed, a share group gets no records of open or aborted transactions.",
+    },
+    GroupSetting {
+        name: "share.partition.max.record.locks",
+        kind: Kind::Int,
+        bounds: RECORD_LOCKS,
+        fallback: Some("group.share.partition.max.record.locks"),
+        default: "2000",
+        doc: "How many offsets of a partition can be in flight, counted from the oldest unfinished record.",
+    },
+    GroupSetting {
+        name: "share.record.lock.duration.ms",
+        kind: Kind::Int,
+        bounds: LOCK_DURATIONS,
+        fallback: Some("group.share.record.lock.duration.ms"),
+        default: "30000",
+        doc: "How long a consumer may hold a record before the record is delivered again.",
+    },
+    GroupSetting {
+        name: "share.renew.acknowledge.enable",
+        kind: Kind::Boolean,
+        bounds: Bounds::Any,
+        fallback: None,
+        default: "true",
+        doc: "Whether consumers may renew their record locks.",
+    },
+    GroupSetting {
+        name: "share.session.timeout.ms",
+        kind: Kind::Int,
+        bounds: Bounds::Range(1, INT),
+        fallback: Some("group.share.session.timeout.ms"),
+        default: "45000",
+        doc: "How long a member of a share group may go without a heartbeat before it is removed.",
+    },
+];
+
+pub fn group_setting(name: &str) -> Option<&'static GroupSetting> {
+    GROUP_SETTINGS.iter().find(|setting| setting.name == name)
+}

@@ -1,0 +1,1 @@
+//! Share group settings are checked, limited and resolved.
