@@ -16,6 +16,8 @@ from bench import franz, machine, perf_test
 from bench.cases import CASES, PERF_TEST, Case, Question
 from bench.clusters import KAFKA_HOME, Cluster, Report, System
 
+# Kafka deletes each case's topics before the next case begins.
+KAFKA_SETTINGS = ("log.segment.delete.delay.ms=1000", "log.initial.task.delay.ms=1000")
 TOPIC_PARTITIONS_MAX = 1000
 STEAL_PERCENT_MAX = 5
 DELETION_TIMEOUT_SECONDS = 300
@@ -42,7 +44,7 @@ class Round:
     def run(self, runs: list[Run]) -> None:
         for case, system in runs:
             kafka = None if system.program else self.kafka
-            self._record(case, system, functools.partial(_reused, kafka) if kafka else system.start)
+            self._record(case, system, functools.partial(reused, kafka) if kafka else system.start)
 
     def _record(self, case: Case, system: System, start: Start) -> None:
         """Saves the first try on a calm host, or else the calmest try."""
@@ -74,7 +76,7 @@ class Round:
 
 def warm_up(kafka: Cluster) -> None:
     """Applies load until the JIT compilers calm down. On busy cores, the rate looks steady long before they do."""
-    with _reused(kafka):
+    with reused(kafka):
         for _ in range(JIT_PASSES_MAX):
             jit = machine.JitMeter(kafka.pids)
             for case in CASES:
@@ -95,7 +97,7 @@ def _create_topics(case: Case, cluster: Cluster, settings: list[str]) -> str:
 
 
 @contextlib.contextmanager
-def _reused(kafka: Cluster) -> Iterator[Cluster]:
+def reused(kafka: Cluster) -> Iterator[Cluster]:
     """Afterwards deletes the case's topics, and waits until their files are gone."""
     try:
         yield kafka
