@@ -77,9 +77,15 @@ async fn find_groups(
     topics: &BTreeSet<String>,
     omitted: &mut Vec<Omission>,
 ) -> Result<Vec<String>, Error> {
-    let mut names = BTreeSet::new();
+    let mut names = groups::Names::default();
     groups::list(source, cluster, &mut names).await?;
-    let reads = stream::iter(names)
+    omitted.extend(
+        names
+            .share
+            .iter()
+            .map(|name| Kind::Group.omit(name, groups::SHARE_GROUP)),
+    );
+    let reads = stream::iter(names.consumer)
         .map(|name| async move { (groups::read(source, &name, topics, Pass::Periodic).await, name) });
     let mut reads = reads.buffered(CONCURRENCY);
     let mut found = Vec::new();

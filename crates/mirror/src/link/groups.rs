@@ -37,6 +37,13 @@ pub(super) enum Pass {
     Final,
 }
 
+/// The group ids of a cluster, by kind.
+#[derive(Default)]
+pub(super) struct Names {
+    pub consumer: BTreeSet<String>,
+    pub share: BTreeSet<String>,
+}
+
 /// The inputs that all groups of one pass share.
 struct Scope<'a> {
     round: &'a Round,
@@ -65,10 +72,16 @@ impl Groups {
             pass,
         };
         // No broker lists a group whose coordinator is offline.
-        let mut names: BTreeSet<String> = self.0.keys().cloned().collect();
+        let mut names = Names::default();
+        names.consumer.extend(self.0.keys().cloned());
         let mut outcome = list(&round.source, source, &mut names).await;
+        for name in names.share {
+            names.consumer.remove(&name);
+            self.0.entry(name).or_default().refusal = Some(SHARE_GROUP);
+        }
         let known = &self.0;
-        let copies = stream::iter(names).map(|name| async move { (scope.copy(&name, known.get(&name)).await, name) });
+        let copies =
+            stream::iter(names.consumer).map(|name| async move { (scope.copy(&name, known.get(&name)).await, name) });
         let copies: Vec<_> = copies.buffer_unordered(CONCURRENCY).collect().await;
         for (copied, name) in copies {
             match copied {
@@ -123,12 +136,14 @@ impl Scope<'_> {
 }
 
 pub(super) const UNAUTHORIZED: &str = "the source's user needs DESCRIBE on the group";
+pub(super) const SHARE_GROUP: &str =
+    "share groups are not copied; set the start with `klamm group reset-offsets --share`";
 
 /// Commits the mirrored offsets of these topics again, so that they don't expire while nothing is copied.
 pub(super) async fn keep(local: &Peer, topics: &BTreeSet<String>) -> Result<(), Error> {
-    let mut names = BTreeSet::new();
+    let mut names = Names::default();
     list(local, &local.metadata(&[]).await?, &mut names).await?;
-    let kept = stream::iter(names).map(|name| async move {
+    let kept = stream::iter(names.consumer).map(|name| async move {
         let offsets = read(local, &name, topics, Pass::Periodic).await?;
         commit(local, &name, offsets.unwrap_or_default()).await.map(|_| ())
     });
@@ -137,7 +152,7 @@ pub(super) async fn keep(local: &Peer, topics: &BTreeSet<String>) -> Result<(), 
 }
 
 /// Adds the groups of all brokers that respond. An error means that the list may be incomplete.
-pub(super) async fn list(peer: &Peer, cluster: &Cluster, names: &mut BTreeSet<String>) -> Result<(), Error> {
+pub(super) async fn list(peer: &Peer, cluster: &Cluster, names: &mut Names) -> Result<(), Error> {
     let request = ListGroupsRequest::default();
     let mut outcome = Ok(());
     for reply in join_all(cluster.brokers.values().map(|broker| peer.call(broker, &request))).await {
@@ -145,7 +160,12 @@ pub(super) async fn list(peer: &Peer, cluster: &Cluster, names: &mut BTreeSet<St
             let response = reply
                 .read::<ListGroupsRequest<'_>>()
                 .map_err(|error| peer.failed(error))?;
-            names.extend(response.groups.iter().map(|group| group.group_id.to_owned()));
+            for group in &response.groups {
+                match group.group_type.eq_ignore_ascii_case("share") {
+                    true => names.share.insert(group.group_id.to_owned()),
+                    false => names.consumer.insert(group.group_id.to_owned()),
+                };
+            }
             match code_of(response.error_code) {
                 ErrorCode::None => Ok(()),
                 code => Err(peer.refused("the list of groups", code)),
