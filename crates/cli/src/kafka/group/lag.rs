@@ -2,13 +2,35 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_client::admin::{Admin, GroupMember, OffsetSpec};
+use klamm_client::admin::{Admin, GroupDescription, GroupMember, OffsetSpec};
 use klamm_client::{CommittedOffset, ErrorCode, TopicPartition};
 use serde_json::{Value, json};
 
 use crate::Common;
 use crate::failure::Failure;
 use crate::output::{self, Table};
+
+/// The lag of any kind of group, ready to print.
+pub(super) struct Report {
+    pub total: i64,
+    pub rows: Vec<Value>,
+    pub text: String,
+}
+
+impl Report {
+    /// Also says on standard error which partitions the total omits.
+    pub async fn fetch(admin: &Admin, group: &GroupDescription) -> Result<Report, Failure> {
+        let name = &group.group_id;
+        match group.group_type.is_share() {
+            true => super::share::report(admin, name).await,
+            false => Ok(Lag::fetch(admin, name, &group.members).await?.report(name)),
+        }
+    }
+
+    pub fn print(self, common: &Common) -> Result<(), Failure> {
+        output::print(common.output, &self.rows, |_| self.text)
+    }
+}
 
 /// A partition that is assigned to a member or has a committed offset.
 pub struct PartitionLag<'a> {
@@ -66,14 +88,23 @@ impl<'a> Lag<'a> {
         Ok(Lag { rows, uncommitted })
     }
 
-    pub(super) fn total(&self) -> i64 {
+    fn report(&self, group: &str) -> Report {
+        self.note_omissions(group);
+        Report {
+            total: self.total(),
+            rows: self.to_json(),
+            text: self.to_text(),
+        }
+    }
+
+    fn total(&self) -> i64 {
         self.rows
             .iter()
             .filter_map(PartitionLag::lag)
             .fold(0, i64::saturating_add)
     }
 
-    pub(super) fn to_json(&self) -> Vec<Value> {
+    fn to_json(&self) -> Vec<Value> {
         let value = |row: &PartitionLag<'_>| {
             json!({
                 "topic": &*row.partition.topic,
@@ -87,7 +118,7 @@ impl<'a> Lag<'a> {
         self.rows.iter().map(value).collect()
     }
 
-    pub(super) fn to_text(&self) -> String {
+    fn to_text(&self) -> String {
         let headings = ["TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "OWNER"];
         let fields = ["topic", "partition", "committed", "end", "lag", "owner"];
         format!(
@@ -98,7 +129,7 @@ impl<'a> Lag<'a> {
     }
 
     /// Says on standard error which partitions the total omits.
-    pub(super) fn note_omissions(&self, group: &str) {
+    fn note_omissions(&self, group: &str) {
         let deleted = self
             .rows
             .iter()
@@ -116,17 +147,14 @@ impl<'a> Lag<'a> {
 }
 
 pub(super) async fn run(common: &Common, admin: &Admin, group: &str) -> Result<(), Failure> {
-    let (members, not_found) = match admin.describe_group(group).await {
-        Ok(described) => (described.members, None),
-        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => (Vec::new(), Some(error)),
-        Err(error) => return Err(error.into()),
+    let not_found = match admin.describe_group(group).await {
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => error,
+        described => return Report::fetch(admin, &described?).await?.print(common),
     };
-    let lag = Lag::fetch(admin, group, &members).await?;
     // A group can have offsets without having members.
-    if let Some(error) = not_found.filter(|_| lag.rows.is_empty()) {
-        return Err(error.into());
+    let lag = Lag::fetch(admin, group, &[]).await?;
+    if lag.rows.is_empty() {
+        return Err(not_found.into());
     }
-    output::print(common.output, &lag.to_json(), |_| lag.to_text())?;
-    lag.note_omissions(group);
-    Ok(())
+    lag.report(group).print(common)
 }

@@ -2,6 +2,7 @@
 
 pub mod lag;
 pub mod offsets;
+pub mod share;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use klamm_coordinator::record::partition_for;
 use klamm_types::ErrorCode;
 use serde_json::{Value, json};
 
-use self::lag::Lag;
+use self::lag::Report;
 use super::{all_tried, connect};
 use crate::Common;
 use crate::failure::Failure;
@@ -30,7 +31,7 @@ pub enum Command {
         /// Only groups in this state, such as Stable or Empty.
         #[arg(long)]
         state: Option<String>,
-        /// Only groups of this type: classic or consumer.
+        /// Only groups of this type: classic, consumer or share.
         #[arg(long = "type", value_name = "TYPE")]
         kind: Option<String>,
     },
@@ -41,10 +42,10 @@ pub enum Command {
     },
     /// Show the members of a group and their partitions.
     Members { group: String },
-    /// Show the committed offsets of a group.
+    /// Show the committed offsets of a group, or the start offsets of a share group.
     Offsets { group: String },
     /// Show a group's lag and the assigned member for each partition. Partitions without a committed offset are
-    /// excluded from the total.
+    /// excluded from the total. For a share group, show the records in flight and the redeliveries instead of members.
     Lag { group: String },
     /// Reset the offsets of an inactive group. This is a dry run unless --execute is given.
     ResetOffsets(offsets::ResetArgs),
@@ -53,7 +54,7 @@ pub enum Command {
         #[arg(required = true)]
         groups: Vec<String>,
     },
-    /// Delete a group's committed offsets for a topic that it no longer subscribes to.
+    /// Delete a group's committed offsets for a topic that it no longer subscribes to. A share group must be inactive.
     DeleteOffsets {
         group: String,
         #[arg(long, short)]
@@ -167,7 +168,7 @@ async fn describe(common: &Common, admin: &Admin, names: &[String]) -> Result<()
                 number(group.group_epoch),
                 number(group.assignment_epoch),
                 table(&group.members),
-                lag.as_ref().map(|lag| format!("\n{}", lag.to_text())).unwrap_or_default(),
+                lag.as_ref().map(|lag| format!("\n{}", lag.text)).unwrap_or_default(),
             )
         });
         texts.collect::<Vec<_>>().join("\n")
@@ -178,13 +179,10 @@ async fn describe(common: &Common, admin: &Admin, names: &[String]) -> Result<()
 const LAG_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Describing a group must also work while one of its partitions is offline or not accessible.
-async fn lag_if_available<'a>(admin: &Admin, group: &'a GroupDescription) -> Option<Lag<'a>> {
+async fn lag_if_available(admin: &Admin, group: &GroupDescription) -> Option<Report> {
     let name = &group.group_id;
-    let reason = match tokio::time::timeout(LAG_WAIT_MAX, Lag::fetch(admin, name, &group.members)).await {
-        Ok(Ok(lag)) => {
-            lag.note_omissions(name);
-            return Some(lag);
-        }
+    let reason = match tokio::time::timeout(LAG_WAIT_MAX, Report::fetch(admin, group)).await {
+        Ok(Ok(lag)) => return Some(lag),
         Ok(Err(failure)) => failure.to_string(),
         Err(_) => format!("no answer within {LAG_WAIT_MAX:?}; `klamm group lag` waits longer"),
     };
@@ -214,7 +212,7 @@ fn table(members: &[GroupMember]) -> String {
     table.to_string()
 }
 
-fn to_json(group: &GroupDescription, lag: Option<&Lag<'_>>) -> Value {
+fn to_json(group: &GroupDescription, lag: Option<&Report>) -> Value {
     json!({
         "group": group.group_id,
         "type": group.group_type.to_string(),
@@ -224,8 +222,8 @@ fn to_json(group: &GroupDescription, lag: Option<&Lag<'_>>) -> Value {
         "group_epoch": group.group_epoch,
         "assignment_epoch": group.assignment_epoch,
         "members": group.members.iter().map(member_to_json).collect::<Vec<_>>(),
-        "lag": lag.map(Lag::total),
-        "partitions": lag.map(Lag::to_json),
+        "lag": lag.map(|lag| lag.total),
+        "partitions": lag.map(|lag| &lag.rows),
     })
 }
 

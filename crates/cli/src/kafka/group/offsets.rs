@@ -8,12 +8,16 @@ use klamm_client::{Client, CommittedOffset, TopicPartition};
 use klamm_types::{ErrorCode, Offset, Timestamp};
 use serde_json::{Value, json};
 
+use super::share::{self, is_share_group};
 use crate::Common;
 use crate::failure::Failure;
 use crate::kafka::position::{self, Position};
 use crate::output::{self, Table};
 
 pub async fn offsets(common: &Common, admin: &Admin, group: &str) -> Result<(), Failure> {
+    if is_share_group(admin, group).await? {
+        return share::report(admin, group).await?.print(common);
+    }
     let offsets = admin.list_group_offsets(group).await?;
     let values = offsets.iter().map(|(partition, committed)| {
         json!({
@@ -33,6 +37,9 @@ pub async fn offsets(common: &Common, admin: &Admin, group: &str) -> Result<(), 
 }
 
 pub async fn delete(admin: &Admin, group: &str, topic: &str, partitions: &[i32]) -> Result<(), Failure> {
+    if is_share_group(admin, group).await? {
+        return share::delete(admin, group, topic, partitions).await;
+    }
     let chosen: BTreeSet<_> = if partitions.is_empty() {
         let offsets = admin.list_group_offsets(group).await?;
         offsets
@@ -55,7 +62,7 @@ pub async fn delete(admin: &Admin, group: &str, topic: &str, partitions: &[i32])
 }
 
 /// Fails with a list of the refused partitions and their errors, if there are any.
-fn all_done(doing: &str, refused: &BTreeMap<TopicPartition, ErrorCode>) -> Result<(), Failure> {
+pub(super) fn all_done(doing: &str, refused: &BTreeMap<TopicPartition, ErrorCode>) -> Result<(), Failure> {
     if refused.is_empty() {
         return Ok(());
     }
@@ -80,6 +87,9 @@ pub struct ResetArgs {
     /// Apply the new offsets instead of only showing them.
     #[arg(long)]
     execute: bool,
+    /// If the group does not exist yet, create a share group instead of a consumer group.
+    #[arg(long)]
+    share: bool,
 }
 
 fn target(text: &str) -> Result<Position, &'static str> {
@@ -122,11 +132,15 @@ pub async fn reset(common: &Common, client: &Client, args: ResetArgs) -> Result<
         }
         numbers.clone_from(&args.partition);
     }
-    let committed = admin.list_group_offsets(&args.group).await?;
+    let is_share = args.share || is_share_group(&admin, &args.group).await?;
+    let current = match is_share {
+        true => share::start_offsets(admin.list_share_group_offsets(&args.group).await?),
+        false => committed_offsets(admin.list_group_offsets(&args.group).await?),
+    };
     let mut changes = Vec::with_capacity(numbers.len());
     for number in numbers {
         let partition = TopicPartition::new(args.topic.as_str(), number);
-        let before = committed.get(&partition).map(|committed| committed.offset.0);
+        let before = current.get(&partition).copied();
         if let Some(after) = look_up(&admin, &partition, args.to, before).await? {
             changes.push(Change {
                 partition,
@@ -137,7 +151,10 @@ pub async fn reset(common: &Common, client: &Client, args: ResetArgs) -> Result<
     }
     if args.execute {
         let offsets = changes.iter().map(|change| (change.partition.clone(), change.after));
-        commit(&admin, &args.group, &offsets.collect()).await?;
+        match is_share {
+            true => share::reset(&admin, &args.group, &offsets.collect()).await?,
+            false => commit(&admin, &args.group, &offsets.collect()).await?,
+        }
     } else if admin
         .describe_group(&args.group)
         .await
@@ -148,7 +165,12 @@ pub async fn reset(common: &Common, client: &Client, args: ResetArgs) -> Result<
     print_changes(common, &args, &changes)
 }
 
-fn is_active(group: &str) -> String {
+pub fn committed_offsets(offsets: BTreeMap<TopicPartition, CommittedOffset>) -> BTreeMap<TopicPartition, i64> {
+    let offset = |(partition, committed): (_, CommittedOffset)| (partition, committed.offset.0);
+    offsets.into_iter().map(offset).collect()
+}
+
+pub(super) fn is_active(group: &str) -> String {
     format!("group {group} is active: stop its consumers before resetting its offsets")
 }
 

@@ -17,6 +17,8 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 use super::sample::{Broker, Disk, Figures, Group, Partition, Sample, State, Topic};
+use crate::kafka::group::offsets::committed_offsets;
+use crate::kafka::group::share::start_offsets;
 use crate::kafka::moves::Moves;
 use crate::why::at_http_port;
 use klamm_http_client as http;
@@ -225,20 +227,27 @@ impl Collector {
     async fn look_at_group(&self, listed: &GroupListing) -> (String, Group, Option<String>) {
         let name = &listed.group_id;
         let described = answer(self.admin.describe_group(name));
-        let (described, offsets) = join(described, answer(self.admin.list_group_offsets(name))).await;
+        let mut share_lag = None;
+        let offsets = async {
+            if !listed.group_type.is_share() {
+                return self.admin.list_group_offsets(name).await.map(committed_offsets);
+            }
+            let offsets = self.admin.list_share_group_offsets(name).await?;
+            share_lag = offsets
+                .values()
+                .filter_map(|offset| offset.lag)
+                .reduce(i64::saturating_add);
+            Ok(start_offsets(offsets))
+        };
+        let (described, offsets) = join(described, answer(offsets)).await;
         let trouble = offsets.as_ref().err().map(|reason| format!("group {name}: {reason}"));
-        let committed = offsets.ok().map(|offsets| {
-            let offsets = offsets
-                .into_iter()
-                .map(|(partition, committed)| (partition, committed.offset.0));
-            offsets.collect()
-        });
         let described = described.ok();
         let state = described.as_ref().map_or(&listed.state, |described| &described.state);
         let group = Group {
             state: state.to_string(),
             members: described.as_ref().map(|described| described.members.len()),
-            committed,
+            committed: offsets.ok(),
+            share_lag,
         };
         (name.clone(), group, trouble)
     }

@@ -268,7 +268,7 @@ fn lag(group: &sample::Group, partitions: &Partitions<'_>) -> Option<i64> {
         Some((found.end? - offset).max(0))
     };
     let lags = group.committed.as_ref()?.iter().filter_map(behind);
-    lags.reduce(|one, other| one + other)
+    group.share_lag.or_else(|| lags.reduce(|one, other| one + other))
 }
 
 fn group(

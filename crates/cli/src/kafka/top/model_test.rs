@@ -19,6 +19,7 @@ pub fn partition(number: i32, leader: Option<i32>, in_sync: &[i32], end: i64) ->
 
 fn committed(offset: i64) -> SampleGroup {
     SampleGroup {
+        share_lag: None,
         state: "Stable".to_owned(),
         members: Some(1),
         committed: Some(BTreeMap::from([(TopicPartition::new("orders", 0), offset)])),

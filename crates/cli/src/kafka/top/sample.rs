@@ -112,6 +112,8 @@ pub struct Group {
     pub members: Option<usize>,
     /// `None` if it was not requested or not answered.
     pub committed: Option<BTreeMap<TopicPartition, i64>>,
+    /// The lag that a share group reports. It excludes finished records above the start offsets in `committed`.
+    pub share_lag: Option<i64>,
 }
 
 /// The metrics that `klamm top` uses. Counters start at zero when the node starts.

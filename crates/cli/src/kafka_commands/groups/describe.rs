@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use anyhow::anyhow;
 use klamm_client::admin::{GroupDescription, GroupState};
 use klamm_client::{Client, TopicPartition};
 
@@ -14,6 +15,12 @@ use crate::output;
 pub async fn run(client: &Client, name: &str, args: &Args) -> Result<(), Failure> {
     let admin = client.admin();
     let group = admin.describe_group(name).await?;
+    if group.group_type.is_share() {
+        return Err(Failure::new(
+            Failure::REFUSED,
+            anyhow!("{name} is a share group; use kafka-share-groups"),
+        ));
+    }
     match group.state {
         GroupState::Empty => output::note(format_args!("\nConsumer group '{name}' has no active members.")),
         GroupState::Stable => {}
@@ -22,17 +29,22 @@ pub async fn run(client: &Client, name: &str, args: &Args) -> Result<(), Failure
     let table = if args.members {
         members(&group, args)
     } else if args.state.is_some() {
-        let id = admin.group_coordinator(name).await?;
-        let address = client
-            .cluster()
-            .brokers
-            .get(&id)
-            .map(|broker| format!("{}:{}", broker.host, broker.port));
-        state(&group, &format!("{}  ({id})", or_dash(address)), args)
+        state(&group, &coordinator(client, name).await?, args)
     } else {
         offsets(name, &Lag::fetch(&admin, name, &group.members).await?.rows, args)
     };
     Ok(outln!("\n{table}")?)
+}
+
+/// The address and id of a group's coordinator.
+pub async fn coordinator(client: &Client, group: &str) -> Result<String, Failure> {
+    let id = client.admin().group_coordinator(group).await?;
+    let cluster = client.cluster();
+    let address = cluster
+        .brokers
+        .get(&id)
+        .map(|broker| format!("{}:{}", broker.host, broker.port));
+    Ok(format!("{}  ({id})", or_dash(address)))
 }
 
 fn offsets(group: &str, rows: &[PartitionLag<'_>], args: &Args) -> String {
@@ -83,7 +95,7 @@ fn members(group: &GroupDescription, args: &Args) -> String {
 }
 
 /// Formats partitions as `orders:0,1;payments:2`.
-fn assignment(partitions: &BTreeSet<TopicPartition>) -> String {
+pub fn assignment(partitions: &BTreeSet<TopicPartition>) -> String {
     let partitions = Vec::from_iter(partitions);
     let topics = partitions.chunk_by(|one, next| one.topic == next.topic);
     join(

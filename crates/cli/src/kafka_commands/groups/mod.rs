@@ -1,15 +1,16 @@
-//! `kafka-consumer-groups`: its flags, listing and deletion.
+//! `kafka-consumer-groups`: its flags, listing and deletion, and the parts that `kafka-share-groups` also uses.
 
 mod describe;
 mod reset;
+pub mod share;
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
-use klamm_client::TopicPartition;
 use klamm_client::admin::{Admin, GroupListing, GroupType};
+use klamm_client::{Client, TopicPartition};
 
 use super::Outcome;
 use super::connection::Connection;
@@ -86,11 +87,15 @@ pub struct Args {
 }
 
 pub async fn run(args: Args) -> Outcome {
-    match execute(&args).await {
+    finish("consumer", execute(&args).await)
+}
+
+fn finish(kind: &str, outcome: Result<(), Failure>) -> Outcome {
+    match outcome {
         // Kafka's tool exits with 0 after an error, and scripts rely on that when a group does not exist yet.
         Err(failure) if failure.code == Failure::REFUSED => {
             outln!(
-                "\nError: Executing consumer group command failed due to {}",
+                "\nError: Executing {kind} group command failed due to {}",
                 exception(&failure)
             )?;
         }
@@ -99,13 +104,15 @@ pub async fn run(args: Args) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
+async fn connect(connection: &Connection, timeout_ms: u32) -> Result<Client, Failure> {
+    let mut settings = connection.settings()?;
+    settings.config.api_timeout = Duration::from_millis(timeout_ms.into());
+    let connected = settings.connect().await;
+    connected.map_err(|failure| Failure::new(Failure::UNREACHABLE, failure.error))
+}
+
 async fn execute(args: &Args) -> Result<(), Failure> {
-    let mut settings = args.connection.settings()?;
-    settings.config.api_timeout = Duration::from_millis(args.timeout.into());
-    let client = settings
-        .connect()
-        .await
-        .map_err(|failure| Failure::new(Failure::UNREACHABLE, failure.error))?;
+    let client = connect(&args.connection, args.timeout).await?;
     let admin = client.admin();
     if args.list {
         return list(consumer_groups(&admin).await?, args);
@@ -136,7 +143,7 @@ async fn execute(args: &Args) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Excludes other kinds of groups, such as those of Connect workers.
+/// Excludes other kinds of groups, such as share groups and the groups of Connect workers.
 async fn consumer_groups(admin: &Admin) -> Result<Vec<GroupListing>, Failure> {
     let mut groups = admin.list_groups().await?;
     groups.retain(|group| matches!(group.protocol_type.as_str(), "" | "consumer"));
@@ -153,20 +160,22 @@ const STATES: [&str; 7] = [
     "Dead",
 ];
 
-fn list(mut groups: Vec<GroupListing>, args: &Args) -> Result<(), Failure> {
-    let filter = |flag: &Option<String>, known: &[&str]| {
-        let choices: Vec<_> = known.iter().map(|&name| (name, name)).collect();
-        let names = flag.as_deref().unwrap_or_default().split_terminator(',');
-        let parse = |name: &str| {
-            choose(name.trim(), &choices)
-                .map(str::to_owned)
-                .map_err(|error| format!("{name}: {error}"))
-        };
-        names.map(parse).collect::<Result<Vec<_>, _>>().map_err(Failure::usage)
+/// Parses a comma-separated list of known names.
+fn filter(flag: Option<&str>, known: &[&str]) -> Result<Vec<String>, Failure> {
+    let choices: Vec<_> = known.iter().map(|&name| (name, name)).collect();
+    let names = flag.unwrap_or_default().split_terminator(',');
+    let parse = |name: &str| {
+        choose(name.trim(), &choices)
+            .map(str::to_owned)
+            .map_err(|error| format!("{name}: {error}"))
     };
+    names.map(parse).collect::<Result<Vec<_>, _>>().map_err(Failure::usage)
+}
+
+fn list(mut groups: Vec<GroupListing>, args: &Args) -> Result<(), Failure> {
     let (states, kinds) = (
-        filter(&args.state, &STATES)?,
-        filter(&args.kind, &["Classic", "Consumer"])?,
+        filter(args.state.as_deref(), &STATES)?,
+        filter(args.kind.as_deref(), &["Classic", "Consumer"])?,
     );
     let kind = |group: &GroupListing| match group.group_type {
         GroupType::Classic => "Classic".to_owned(),
@@ -190,28 +199,28 @@ fn list(mut groups: Vec<GroupListing>, args: &Args) -> Result<(), Failure> {
 }
 
 async fn delete(admin: &Admin, groups: &[&str]) -> Result<(), Failure> {
+    let outcomes = admin.delete_groups(groups).await.into_iter();
+    let outcomes = outcomes.map(|(group, outcome)| (group, outcome.map_err(|error| exception(&error.into()))));
+    print_deletions("consumer", outcomes.collect())
+}
+
+fn print_deletions(kind: &str, outcomes: Vec<(String, Result<(), String>)>) -> Result<(), Failure> {
     let (mut deleted, mut failed) = (Vec::new(), Vec::new());
-    for (group, outcome) in admin.delete_groups(groups).await {
+    for (group, outcome) in outcomes {
         match outcome {
             Ok(()) => deleted.push(format!("'{group}'")),
-            Err(error) => failed.push(format!(
-                "* Group '{group}' could not be deleted due to: {}",
-                exception(&error.into())
-            )),
+            Err(cause) => failed.push(format!("* Group '{group}' could not be deleted due to: {cause}")),
         }
     }
     let deleted = join(deleted, ", ");
     if failed.is_empty() {
         return Ok(outln!(
-            "Deletion of requested consumer groups ({deleted}) was successful."
+            "Deletion of requested {kind} groups ({deleted}) was successful."
         )?);
     }
-    outln!(
-        "\nError: Deletion of some consumer groups failed:\n{}",
-        failed.join("\n")
-    )?;
+    outln!("\nError: Deletion of some {kind} groups failed:\n{}", failed.join("\n"))?;
     if !deleted.is_empty() {
-        outln!("\nThese consumer groups were deleted successfully: {deleted}")?;
+        outln!("\nThese {kind} groups were deleted successfully: {deleted}")?;
     }
     Ok(())
 }

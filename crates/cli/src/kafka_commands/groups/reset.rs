@@ -196,6 +196,10 @@ fn print(rows: &[(&str, TopicPartition, i64)], args: &Args) -> anyhow::Result<()
         }
         return output::print_out("");
     }
+    print_table(rows)
+}
+
+pub fn print_table(rows: &[(&str, TopicPartition, i64)]) -> anyhow::Result<()> {
     let mut table = Columns::new(rows);
     table.add("GROUP", 15, &|(group, ..)| (*group).to_owned());
     table.add("TOPIC", 15, &|(_, partition, _)| partition.topic.to_string());

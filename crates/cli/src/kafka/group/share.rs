@@ -1,0 +1,91 @@
+//! The parts of `klamm group` that differ for share groups: their progress, and changes to their offsets.
+
+use std::collections::BTreeMap;
+
+use anyhow::anyhow;
+use klamm_client::admin::{Admin, ShareGroupOffset};
+use klamm_client::{ErrorCode, Offset, TopicPartition};
+use serde_json::{Value, json};
+
+use super::lag::Report;
+use super::offsets::{all_done, is_active};
+use crate::failure::Failure;
+use crate::output::{self, Table};
+
+/// A refusal counts as "no", because the cluster may not support share groups.
+pub(super) async fn is_share_group(admin: &Admin, group: &str) -> Result<bool, Failure> {
+    match admin.describe_share_group(group).await {
+        Err(error) if error.is_retriable() => Err(error.into()),
+        described => Ok(described.is_ok()),
+    }
+}
+
+pub(super) async fn report(admin: &Admin, group: &str) -> Result<Report, Failure> {
+    let offsets = admin.list_share_group_offsets(group).await?;
+    let unknown = offsets.iter().filter(|(_, offset)| offset.lag.is_none());
+    let unknown = super::partitions(unknown.map(|(partition, _)| partition));
+    if !unknown.is_empty() {
+        output::note(format_args!(
+            "the lag of {group} excludes partitions that are unavailable or were never fetched: {unknown}"
+        ));
+    }
+    let rows: Vec<Value> = offsets.iter().map(row).collect();
+    let total = |field: &str| {
+        rows.iter()
+            .filter_map(|row| row[field].as_i64())
+            .reduce(i64::saturating_add)
+    };
+    let headings = ["TOPIC", "PARTITION", "START", "LAG", "IN FLIGHT", "REDELIVERIES"];
+    let fields = ["topic", "partition", "start_offset", "lag", "in_flight", "redeliveries"];
+    let lag = total("lag").unwrap_or(0);
+    let activity = match (total("in_flight"), total("redeliveries")) {
+        (Some(in_flight), Some(redeliveries)) => format!(", in flight {in_flight}, redeliveries {redeliveries}"),
+        _ => String::new(),
+    };
+    let text = format!("{}total lag {lag}{activity}\n", Table::of(&rows, &headings, &fields));
+    Ok(Report { total: lag, rows, text })
+}
+
+fn row((partition, offset): (&TopicPartition, &ShareGroupOffset)) -> Value {
+    json!({
+        "topic": &*partition.topic,
+        "partition": partition.partition.0,
+        "start_offset": offset.start_offset.map(|start| start.0),
+        "lag": offset.lag,
+        "in_flight": offset.in_flight,
+        "redeliveries": offset.redeliveries,
+        "error": offset.error.map(ErrorCode::name),
+    })
+}
+
+pub fn start_offsets(offsets: BTreeMap<TopicPartition, ShareGroupOffset>) -> BTreeMap<TopicPartition, i64> {
+    let start = |(partition, offset): (_, ShareGroupOffset)| Some((partition, offset.start_offset?.0));
+    offsets.into_iter().filter_map(start).collect()
+}
+
+/// Sets the start offsets of a share group that has no members.
+pub async fn reset(admin: &Admin, group: &str, offsets: &BTreeMap<TopicPartition, i64>) -> Result<(), Failure> {
+    let offsets = offsets
+        .iter()
+        .map(|(partition, &offset)| (partition.clone(), Offset(offset)));
+    match admin.alter_share_group_offsets(group, &offsets.collect()).await {
+        Err(error) if error.code() == Some(ErrorCode::NonEmptyGroup) => Err(Failure::new(
+            Failure::REFUSED,
+            anyhow!("{} (NON_EMPTY_GROUP)", is_active(group)),
+        )),
+        refused => all_done("setting offsets", &refused?),
+    }
+}
+
+pub(super) async fn delete(admin: &Admin, group: &str, topic: &str, partitions: &[i32]) -> Result<(), Failure> {
+    if !partitions.is_empty() {
+        return Err(Failure::usage(
+            "a share group's offsets can only be deleted for a whole topic: omit --partition",
+        ));
+    }
+    if let Some((_, error)) = admin.delete_share_group_offsets(group, &[topic]).await?.pop_first() {
+        return Err(error.into());
+    }
+    output::note(format_args!("deleted the offsets of group {group} in {topic}"));
+    Ok(())
+}
