@@ -359,10 +359,14 @@ impl Client {
         Moment(u64::try_from(self.inner.started.elapsed().as_micros()).unwrap_or(u64::MAX))
     }
 
+    pub(crate) fn instant(&self, moment: Moment) -> Instant {
+        self.inner.started + Duration::from_micros(moment.0)
+    }
+
     /// Sleeps until this moment, or for ever.
     pub(crate) async fn sleep_until(&self, moment: Option<Moment>) {
         match moment {
-            Some(at) => tokio::time::sleep_until((self.inner.started + Duration::from_micros(at.0)).into()).await,
+            Some(at) => tokio::time::sleep_until(self.instant(at).into()).await,
             None => std::future::pending().await,
         }
     }

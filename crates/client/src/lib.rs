@@ -9,6 +9,7 @@
 //! * [`TransactionalProducer`]: the same in transactions, which also commit offsets of groups.
 //! * [`Consumer`]: reads partitions and prefetches within a memory limit. The program assigns partitions, or a consumer
 //!   group shares them, by either of Kafka's group protocols, and commits its offsets.
+//! * [`QueueConsumer`]: takes records from a share group, and acknowledges each record separately.
 //! * [`RetryingConsumer`]: calls a function for each record, retries, and writes dead letters.
 //! * [`admin::Admin`]: topics, settings, offsets, groups, transactions, users, access rules, the cluster and its
 //!   quorum.
@@ -31,6 +32,7 @@ mod metadata;
 mod net;
 mod other_ports;
 mod producer;
+mod queue;
 mod raw;
 #[cfg(feature = "schemas")]
 pub mod schemas;
@@ -62,6 +64,7 @@ pub use metadata::{Broker, Cluster, Partition, Topic};
 #[doc(hidden)]
 pub use net::connector::{ByteStream, Connecting, Connector};
 pub use producer::*;
+pub use queue::{AcknowledgeError, AcquireMode, Confirmation, QueueConfig, QueueConsumer, QueueDelivery, QueueError};
 #[doc(hidden)]
 pub use raw::{RawConnection, RawReply};
 pub use security::{PropertiesError, Security, TokenEndpoint, TokenSource};

@@ -5,6 +5,7 @@
 mod admin;
 mod consume;
 mod produce;
+mod queue;
 mod quotas;
 mod support;
 mod transactions;

@@ -1,0 +1,80 @@
+//! The settings of a queue consumer. The start offset, lock duration, delivery limit and isolation level are settings of
+//! the share group, which the cluster stores.
+
+use std::time::Duration;
+
+use klamm_record::DECOMPRESSED_SIZE_MAX;
+
+use super::error::QueueError;
+
+/// Settings of a [`QueueConsumer`](crate::QueueConsumer). Start with [`QueueConfig::new`] and change what you need.
+///
+/// ```
+/// let mut config = klamm_client::QueueConfig::new("video-encoders");
+/// config.prefetch_records_max = 1;
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QueueConfig {
+    /// The share group to join.
+    pub group_id: String,
+    /// The most records to acquire ahead of `receive`, from all brokers together. Default 100. Their locks are already
+    /// running, and an expired lock uses up a delivery attempt, so choose a number that the program processes well
+    /// within the lock duration.
+    pub prefetch_records_max: usize,
+    /// Default [`AcquireMode::RecordLimit`].
+    pub acquire_mode: AcquireMode,
+    /// Acquire only enough records for this many deliveries, after which `receive` returns
+    /// [`QueueError::LimitReached`]. Default `None`. Requires [`AcquireMode::RecordLimit`].
+    pub deliveries_max: Option<u64>,
+    /// The size limit of a fetch response, except for its first batch. The consumer buffers one response per broker.
+    /// Default 1 MiB.
+    pub fetch_bytes_max: usize,
+    /// How long a broker may wait for records. Default 100 ms. Closing the consumer, and fetching a partition that has
+    /// just moved to that broker, can be delayed by this long. Acknowledgements are not delayed.
+    pub fetch_wait_max: Duration,
+    /// The size limit of a decompressed batch, with the same default as in [`ConsumerConfig`](crate::ConsumerConfig).
+    pub decompressed_bytes_max: usize,
+}
+
+/// How strictly brokers apply `prefetch_records_max`, like Kafka's `share.acquire.mode`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AcquireMode {
+    /// Acquire whole batches, even beyond the limit. Each batch then crosses the network only once.
+    BatchOptimized,
+    /// Never exceed the limit.
+    RecordLimit,
+}
+
+impl QueueConfig {
+    /// The default settings for a member of this share group.
+    pub fn new(group_id: impl Into<String>) -> QueueConfig {
+        QueueConfig {
+            group_id: group_id.into(),
+            prefetch_records_max: 100,
+            acquire_mode: AcquireMode::RecordLimit,
+            deliveries_max: None,
+            fetch_bytes_max: 1024 * 1024,
+            fetch_wait_max: Duration::from_millis(100),
+            decompressed_bytes_max: DECOMPRESSED_SIZE_MAX,
+        }
+    }
+
+    pub(super) fn check(&self, topics: &[String]) -> Result<(), QueueError> {
+        let reason = if self.group_id.trim().is_empty() {
+            "the group id is empty"
+        } else if topics.is_empty() {
+            "the list of topics is empty"
+        } else if self.prefetch_records_max == 0 || self.fetch_bytes_max == 0 {
+            "prefetch_records_max and fetch_bytes_max must be at least 1"
+        } else if self.fetch_wait_max < Duration::from_millis(1) {
+            "fetch_wait_max must be at least 1 ms"
+        } else if self.deliveries_max.is_some() && self.acquire_mode != AcquireMode::RecordLimit {
+            "deliveries_max requires AcquireMode::RecordLimit"
+        } else {
+            return Ok(());
+        };
+        Err(QueueError::BadSetting { reason })
+    }
+}

@@ -1,0 +1,334 @@
+//! The share session with one broker: its epoch and partitions, the locks that it holds, and their acknowledgements.
+//!
+//! A session has one request in flight, so an acknowledgement cannot overtake a fetch. A fetch therefore waits at the
+//! broker only if the session holds no lock and has nothing to acknowledge.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use klamm_types::{ErrorCode, Moment, NodeId, Offset};
+
+use super::retry::Retry;
+use super::{
+    Acquired, Answer, CoreConfig, Effect, FINAL_EPOCH, FIRST_EPOCH, Failed, Fetch, Key, Kind, Order, Output,
+    Prefetched, Range, SHORT_WAIT, Ticket,
+};
+use crate::queue::error::AcknowledgeError;
+
+/// A response that is overdue by this much triggers metadata refreshes, in case the partitions have a new leader.
+const OVERDUE_AFTER: Duration = Duration::from_millis(200);
+
+#[derive(Debug)]
+pub(super) struct Session {
+    node: NodeId,
+    /// The epoch of the next request.
+    epoch: i32,
+    /// The assigned partitions that this broker leads.
+    wanted: BTreeSet<Key>,
+    /// The partitions that the broker has in the session.
+    registered: BTreeSet<Key>,
+    buffer: VecDeque<Prefetched>,
+    /// The unacknowledged records, both buffered and delivered.
+    locks: BTreeMap<(Key, Offset), Lock>,
+    unsent: Acknowledgements,
+    in_flight: Option<InFlight>,
+    retry: Retry,
+    /// Paces the fetches that must not wait at the broker.
+    probe_at: Moment,
+    /// The id of the latest fetch. The session with the lowest id fetches next.
+    pub last_fetch: u64,
+}
+
+#[derive(Debug)]
+struct Lock {
+    request: u64,
+    /// Counted from the arrival of the response, so the broker's deadline is slightly earlier.
+    expires: Moment,
+}
+
+/// Ranges by their first offset, each with the waiters for its outcome.
+type Acknowledgements = BTreeMap<(Key, Offset), (Range, Vec<u64>)>;
+
+#[derive(Debug)]
+struct InFlight {
+    id: u64,
+    sent: Moment,
+    overdue: Moment,
+    reserved: usize,
+    acknowledgements: Acknowledgements,
+}
+
+/// The limits for a session's next fetch.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Allowance {
+    pub records_max: usize,
+    pub wait_max: Duration,
+}
+
+impl Session {
+    pub fn new(node: NodeId, config: CoreConfig) -> Session {
+        Session {
+            node,
+            epoch: FIRST_EPOCH,
+            wanted: BTreeSet::new(),
+            registered: BTreeSet::new(),
+            buffer: VecDeque::new(),
+            locks: BTreeMap::new(),
+            unsent: BTreeMap::new(),
+            in_flight: None,
+            retry: Retry::new(config),
+            probe_at: Moment::default(),
+            last_fetch: 0,
+        }
+    }
+
+    pub fn has_partitions(&self) -> bool {
+        !self.wanted.is_empty()
+    }
+
+    pub fn is_finished(&self) -> bool {
+        self.wanted.is_empty() && self.epoch == FIRST_EPOCH && self.in_flight.is_none()
+    }
+
+    pub fn is_failing(&self) -> bool {
+        self.retry.is_failing()
+    }
+
+    /// The records that are buffered, or that the fetch in flight may acquire.
+    pub fn prefetched(&self) -> usize {
+        self.buffer.len() + self.in_flight.as_ref().map_or(0, |request| request.reserved)
+    }
+
+    pub fn oldest_buffered(&self) -> Option<u64> {
+        self.buffer.front().map(|first| first.ticket.request)
+    }
+
+    /// Adopts a new assignment or new leaders. Locks outlive an assignment, but not a leader.
+    pub fn route(&mut self, wanted: BTreeSet<Key>, has_moved: impl Fn(&Key) -> bool) {
+        if wanted != self.wanted {
+            self.wanted = wanted;
+            self.retry.reset();
+        }
+        self.locks.retain(|(key, _), _| !has_moved(key));
+        self.buffer.retain(|buffered| !has_moved(&buffered.ticket.key));
+    }
+
+    /// Removes the first buffered record, and returns it unless its lock has expired.
+    pub fn pop(&mut self, now: Moment) -> Option<Prefetched> {
+        let first = self.buffer.pop_front()?;
+        self.lock_expiry(now, first.ticket).map(|_| first)
+    }
+
+    /// `None` if the lock is lost.
+    pub fn lock_expiry(&self, now: Moment, ticket: Ticket) -> Option<Moment> {
+        let lock = self.locks.get(&(ticket.key, ticket.offset))?;
+        (lock.request == ticket.request && now < lock.expires).then_some(lock.expires)
+    }
+
+    /// Queues an acknowledgement, which replaces an unsent renewal of the same record.
+    pub fn acknowledge(&mut self, (key, offset): (Key, Offset), kind: Kind, waiter: Option<u64>) {
+        if kind != Kind::Renew {
+            self.locks.remove(&(key, offset));
+        }
+        let range = Range {
+            first: offset,
+            last: offset,
+            kind,
+        };
+        let (queued, waiters) = self.unsent.entry((key, offset)).or_insert((range, Vec::new()));
+        *queued = range;
+        waiters.extend(waiter);
+    }
+
+    pub fn release_all(&mut self, now: Moment) {
+        self.buffer.clear();
+        for (place, lock) in std::mem::take(&mut self.locks) {
+            if now < lock.expires {
+                self.acknowledge(place, Kind::Release, None);
+            }
+        }
+    }
+
+    pub fn is_overdue(&self, now: Moment, out: &mut Output) -> bool {
+        self.in_flight
+            .as_ref()
+            .is_some_and(|request| out.is_due(now, request.overdue))
+    }
+
+    /// Sends the next request, if one is due.
+    pub fn poll(&mut self, now: Moment, allowance: Option<Allowance>, out: &mut Output) {
+        if self.in_flight.is_some() || self.is_finished() {
+            return;
+        }
+        let fetch = allowance.and_then(|allowance| self.next_fetch(now, allowance, out));
+        if self.wanted.is_empty() && self.locks.is_empty() {
+            self.epoch = FINAL_EPOCH;
+        } else if fetch.is_none() && self.unsent.is_empty() {
+            return;
+        }
+        let id = out.next_id();
+        if fetch.is_some() {
+            self.last_fetch = id;
+            self.registered.clone_from(&self.wanted);
+        }
+        let acknowledgements = merged(&self.unsent);
+        self.in_flight = Some(InFlight {
+            id,
+            sent: now,
+            overdue: now + fetch.as_ref().map_or(Duration::ZERO, |fetch| fetch.wait_max) + OVERDUE_AFTER,
+            reserved: fetch.as_ref().map_or(0, |fetch| fetch.records_max),
+            acknowledgements: std::mem::take(&mut self.unsent),
+        });
+        let order = Order {
+            epoch: self.epoch,
+            acknowledgements,
+            fetch,
+        };
+        out.effects.push(Effect::Send(self.node, order));
+    }
+
+    fn next_fetch(&self, now: Moment, allowance: Allowance, out: &mut Output) -> Option<Fetch> {
+        // Expired records stay buffered until the program asks for more. Otherwise an inactive consumer would acquire
+        // them again and again, up to the delivery limit.
+        if self.wanted.is_empty() || !self.buffer.is_empty() || !out.is_due(now, self.retry.at) {
+            return None;
+        }
+        // A fetch cannot acquire and renew at once, and it adds every partition that it names to the session.
+        let mut unsent = self.unsent.iter();
+        if unsent.any(|((key, _), (range, _))| range.kind == Kind::Renew || !self.wanted.contains(key)) {
+            return None;
+        }
+        let may_wait = self.locks.is_empty() && self.unsent.is_empty();
+        if !may_wait && self.unsent.is_empty() && !out.is_due(now, self.probe_at) {
+            return None;
+        }
+        Some(Fetch {
+            added: self.wanted.difference(&self.registered).copied().collect(),
+            forgotten: self.registered.difference(&self.wanted).copied().collect(),
+            records_max: allowance.records_max,
+            wait_max: if may_wait { allowance.wait_max } else { Duration::ZERO },
+        })
+    }
+
+    pub fn answered(&mut self, now: Moment, answer: Answer, out: &mut Output) {
+        let Some(mut request) = self.in_flight.take() else {
+            return;
+        };
+        let expires = now + answer.lock_duration;
+        for (place, (range, waiters)) in std::mem::take(&mut request.acknowledgements) {
+            let outcome = match answer.acknowledged.get(&place.0) {
+                Some(ErrorCode::None) => Ok(()),
+                Some(&code) => Err(AcknowledgeError::from_code(code)),
+                None => Err(AcknowledgeError::Unknown(ErrorCode::UnknownServerError)),
+            };
+            if let (Kind::Renew, Ok(()), Some(lock)) = (range.kind, outcome, self.locks.get_mut(&place)) {
+                lock.expires = expires;
+            }
+            out.settle(range.kind, waiters, outcome);
+        }
+        if self.epoch == FINAL_EPOCH {
+            return self.disconnect(AcknowledgeError::UNANSWERED, out);
+        }
+        self.epoch = self.epoch.checked_add(1).unwrap_or(1);
+        self.locks.retain(|_, lock| now < lock.expires);
+        if request.id != self.last_fetch {
+            return;
+        }
+        let mut failure = None;
+        for (key, fetched) in answer.fetched {
+            match fetched {
+                Ok(acquired) => self.admit(key, acquired, &request, expires, out),
+                Err(failed) if self.wanted.contains(&key) => failure = Some(failed),
+                Err(_) => {}
+            }
+        }
+        match failure {
+            Some(failed) => self.retry.failed(now, failed, out),
+            None => self.retry.reset(),
+        }
+        self.probe_at = if self.buffer.is_empty() { now + SHORT_WAIT } else { now };
+        // One failing partition must not slow down the others.
+        self.retry.at = self.retry.at.min(self.probe_at);
+    }
+
+    fn admit(&mut self, key: Key, acquired: Acquired, request: &InFlight, expires: Moment, out: &mut Output) {
+        for range in acquired.missing {
+            self.forget(key, range.first..=range.last, out);
+            self.unsent.insert((key, range.first), (range, Vec::new()));
+        }
+        for (record, delivery_count) in acquired.records {
+            let offset = record.offset;
+            self.forget(key, offset..=offset, out);
+            self.locks.insert(
+                (key, offset),
+                Lock {
+                    request: request.id,
+                    expires,
+                },
+            );
+            self.buffer.push_back(Prefetched {
+                ticket: Ticket {
+                    node: self.node,
+                    key,
+                    offset,
+                    request: request.id,
+                },
+                record,
+                delivery_count,
+                requested: request.sent,
+            });
+        }
+        if acquired.damage.is_some() {
+            out.failure = acquired.damage;
+        }
+    }
+
+    /// Forgets earlier acquisitions of offsets that the broker has handed out again.
+    fn forget(&mut self, key: Key, offsets: std::ops::RangeInclusive<Offset>, out: &mut Output) {
+        let places = (key, *offsets.start())..=(key, *offsets.end());
+        self.locks.extract_if(places.clone(), |_, _| true).for_each(drop);
+        for (_, (range, waiters)) in self.unsent.extract_if(places, |_, _| true) {
+            out.settle(range.kind, waiters, Err(AcknowledgeError::LOCK_LOST));
+        }
+    }
+
+    /// Ends the session after a request failed as a whole, because the broker's epoch is then unknown.
+    pub fn failed(&mut self, now: Moment, failed: Failed, out: &mut Output) {
+        let error = match &failed {
+            Failed::Request(cause) if cause.may_have_had_effect() => AcknowledgeError::UNANSWERED,
+            Failed::Request(_) => AcknowledgeError::LOCK_LOST,
+            Failed::Code(code, _) => AcknowledgeError::from_code(*code),
+        };
+        self.disconnect(error, out);
+        self.retry.failed(now, failed, out);
+    }
+
+    /// Closes the connection, which makes the broker release the locks. Acknowledgements in flight fail with `error`.
+    pub fn disconnect(&mut self, error: AcknowledgeError, out: &mut Output) {
+        let sent = self.in_flight.take().map(|request| request.acknowledgements);
+        for (range, waiters) in sent.unwrap_or_default().into_values() {
+            out.settle(range.kind, waiters, Err(error));
+        }
+        for (range, waiters) in std::mem::take(&mut self.unsent).into_values() {
+            out.settle(range.kind, waiters, Err(AcknowledgeError::LOCK_LOST));
+        }
+        self.epoch = FIRST_EPOCH;
+        self.registered.clear();
+        self.buffer.clear();
+        self.locks.clear();
+        out.effects.push(Effect::Disconnect(self.node));
+    }
+}
+
+/// Joins adjacent ranges of the same kind.
+fn merged(acknowledgements: &Acknowledgements) -> BTreeMap<Key, Vec<Range>> {
+    let mut merged: BTreeMap<Key, Vec<Range>> = BTreeMap::new();
+    for ((key, _), (range, _)) in acknowledgements {
+        let ranges = merged.entry(*key).or_default();
+        match ranges.last_mut() {
+            Some(before) if before.kind == range.kind && before.last.0 == range.first.0 - 1 => before.last = range.last,
+            _ => ranges.push(*range),
+        }
+    }
+    merged
+}

@@ -1,0 +1,258 @@
+//! Turns the core's effects into requests and decodes the responses. The core handles retries.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use klamm_types::{LeaderEpoch, NodeId, PartitionId, TopicId, Uuid};
+use klamm_wire::share_acknowledge_request::{self, AcknowledgePartition, AcknowledgeTopic};
+use klamm_wire::share_fetch_request::{self, FetchPartition, FetchTopic, ForgottenTopic};
+use klamm_wire::share_fetch_response::{NodeEndpoint, PartitionData};
+use klamm_wire::{ApiKey, ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest};
+
+use super::config::{AcquireMode, QueueConfig};
+use super::core::{Answer, FINAL_EPOCH, Failed, Fetch, Key, Kind, Membership, Order, Range};
+use super::records::Unpacker;
+use crate::client::Client;
+use crate::consumer::TopicPartition;
+use crate::consumer::group::find_coordinator;
+use crate::error::{RequestError, code_from_wire};
+use crate::metadata::{Broker, LeaderHint, node};
+use crate::net::{Connection, Reply};
+
+/// The version of ShareFetch and ShareAcknowledge that has record limits and renewals.
+const VERSION: i16 = 2;
+/// Short enough to replace a frozen coordinator well within the default session timeout of 45 s.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) struct Exchange {
+    pub client: Client,
+    pub config: QueueConfig,
+    pub topics: Vec<String>,
+    pub member_id: String,
+}
+
+impl From<RequestError> for Failed {
+    fn from(cause: RequestError) -> Failed {
+        Failed::Request(Arc::new(cause))
+    }
+}
+
+impl Exchange {
+    pub async fn find_coordinator(&self) -> Result<NodeId, Failed> {
+        let ask = |connection: Connection| async move {
+            find_coordinator(&connection, &self.config.group_id, self.timeout()).await
+        };
+        let found = self.client.ask_any(None, ask).await?;
+        check(found.code.code(), Some(&found.message))?;
+        Ok(found.node)
+    }
+
+    pub async fn heartbeat(&self, node: NodeId, epoch: i32) -> Result<Membership, Failed> {
+        let request = ShareGroupHeartbeatRequest {
+            group_id: &self.config.group_id,
+            member_id: &self.member_id,
+            member_epoch: epoch,
+            rack_id: None,
+            // The subscription makes the coordinator repeat the assignment, so a lost response does no harm.
+            subscribed_topic_names: (epoch != FINAL_EPOCH).then(|| self.topics.iter().map(String::as_str).collect()),
+        };
+        let connection = self.client.connection(node).await?;
+        let reply = connection.call(&request, self.timeout().min(HEARTBEAT_TIMEOUT)).await?;
+        let response = reply.read::<ShareGroupHeartbeatRequest<'_>>()?;
+        check(response.error_code, response.error_message)?;
+        let assignment = response.assignment.map(|assignment| {
+            let topics = assignment.topic_partitions.iter();
+            topics
+                .flat_map(|topic| topic.partitions.iter().map(|&index| key(topic.topic_id, index)))
+                .collect()
+        });
+        Ok(Membership {
+            epoch: response.member_epoch,
+            interval: duration(response.heartbeat_interval_ms),
+            assignment,
+        })
+    }
+
+    pub async fn dial(&self, node: NodeId) -> Result<Connection, RequestError> {
+        let address = self.client.cluster().brokers.get(&node).map(Broker::address);
+        let address = address.ok_or(RequestError::UnknownBroker { node: node.0 })?;
+        let connection = self
+            .client
+            .dialer()
+            .dial(&address)
+            .await
+            .map_err(RequestError::Connect)?;
+        if connection.version::<ShareFetchRequest<'_>>(VERSION)? < VERSION {
+            return Err(connection.unsupported(ApiKey::ShareFetch));
+        }
+        Ok(connection)
+    }
+
+    pub async fn send(&self, connection: &Connection, order: &Order) -> Result<Answer, Failed> {
+        let Some(fetch) = &order.fetch else {
+            let request = self.acknowledge_request(order);
+            return read_acknowledge(&connection.call_in(&request, VERSION, self.timeout()).await?);
+        };
+        let (request, timeout) = (
+            self.fetch_request(order, fetch),
+            self.timeout().saturating_add(fetch.wait_max),
+        );
+        self.read_fetch(&connection.call_in(&request, VERSION, timeout).await?)
+    }
+
+    fn timeout(&self) -> Duration {
+        self.client.config().request_timeout
+    }
+
+    fn fetch_request(&self, order: &Order, fetch: &Fetch) -> ShareFetchRequest<'_> {
+        let batch = |range: &Range| share_fetch_request::AcknowledgementBatch {
+            first_offset: range.first.0,
+            last_offset: range.last.0,
+            acknowledge_types: vec![range.kind as i8],
+        };
+        let named = by_topic(fetch.added.iter().chain(order.acknowledgements.keys()), |key| {
+            FetchPartition {
+                partition_index: key.1.0,
+                acknowledgement_batches: order
+                    .acknowledgements
+                    .get(key)
+                    .into_iter()
+                    .flatten()
+                    .map(batch)
+                    .collect(),
+            }
+        });
+        let forgotten = by_topic(fetch.forgotten.iter(), |key| key.1.0);
+        let records_max = i32::try_from(fetch.records_max).unwrap_or(i32::MAX);
+        ShareFetchRequest {
+            group_id: Some(&self.config.group_id),
+            member_id: Some(&self.member_id),
+            share_session_epoch: order.epoch,
+            max_wait_ms: i32::try_from(fetch.wait_max.as_millis()).unwrap_or(i32::MAX),
+            min_bytes: 1,
+            max_bytes: i32::try_from(self.config.fetch_bytes_max).unwrap_or(i32::MAX),
+            max_records: records_max,
+            batch_size: records_max,
+            share_acquire_mode: i8::from(self.config.acquire_mode == AcquireMode::RecordLimit),
+            is_renew_ack: false,
+            topics: named
+                .map(|(topic_id, partitions)| FetchTopic { topic_id, partitions })
+                .collect(),
+            forgotten_topics_data: forgotten
+                .map(|(topic_id, partitions)| ForgottenTopic { topic_id, partitions })
+                .collect(),
+        }
+    }
+
+    fn acknowledge_request(&self, order: &Order) -> ShareAcknowledgeRequest<'_> {
+        let batch = |range: &Range| share_acknowledge_request::AcknowledgementBatch {
+            first_offset: range.first.0,
+            last_offset: range.last.0,
+            acknowledge_types: vec![range.kind as i8],
+        };
+        let named = by_topic(order.acknowledgements.keys(), |key| AcknowledgePartition {
+            partition_index: key.1.0,
+            acknowledgement_batches: order.acknowledgements[key].iter().map(batch).collect(),
+        });
+        ShareAcknowledgeRequest {
+            group_id: Some(&self.config.group_id),
+            member_id: Some(&self.member_id),
+            share_session_epoch: order.epoch,
+            is_renew_ack: order
+                .acknowledgements
+                .values()
+                .flatten()
+                .any(|range| range.kind == Kind::Renew),
+            topics: named
+                .map(|(topic_id, partitions)| AcknowledgeTopic { topic_id, partitions })
+                .collect(),
+        }
+    }
+
+    fn read_fetch(&self, reply: &Reply) -> Result<Answer, Failed> {
+        let response = reply.read::<ShareFetchRequest<'_>>()?;
+        check(response.error_code, response.error_message)?;
+        let mut answer = Answer {
+            lock_duration: duration(response.acquisition_lock_timeout_ms),
+            ..Answer::default()
+        };
+        let (cluster, mut hints) = (self.client.cluster(), Vec::new());
+        for topic in response.responses {
+            let known = cluster.topics.values().find(|known| known.id.0 == topic.topic_id);
+            for data in topic.partitions {
+                let key = key(topic.topic_id, data.partition_index);
+                answer
+                    .acknowledged
+                    .insert(key, code_from_wire(data.acknowledge_error_code));
+                // The topic may have been deleted during the fetch.
+                let Some(known) = known else { continue };
+                if let Err(failed) = check(data.error_code, data.error_message) {
+                    hints.extend(hint(&known.name, &data, &response.node_endpoints));
+                    answer.fetched.push((key, Err(failed)));
+                    continue;
+                }
+                let partition = TopicPartition::new(Arc::clone(&known.name), data.partition_index);
+                let unpacker = Unpacker::new(partition, data.acquired_records, self.config.decompressed_bytes_max);
+                answer.fetched.push((key, Ok(unpacker.unpack(data.records))));
+            }
+        }
+        self.client.take_hints(hints);
+        Ok(answer)
+    }
+}
+
+fn read_acknowledge(reply: &Reply) -> Result<Answer, Failed> {
+    let response = reply.read::<ShareAcknowledgeRequest<'_>>()?;
+    check(response.error_code, response.error_message)?;
+    let mut answer = Answer {
+        lock_duration: duration(response.acquisition_lock_timeout_ms),
+        ..Answer::default()
+    };
+    for topic in response.responses {
+        for data in topic.partitions {
+            answer.acknowledged.insert(
+                key(topic.topic_id, data.partition_index),
+                code_from_wire(data.error_code),
+            );
+        }
+    }
+    Ok(answer)
+}
+
+fn hint(topic: &Arc<str>, data: &PartitionData<'_>, nodes: &[NodeEndpoint<'_>]) -> Option<LeaderHint> {
+    let leader = &data.current_leader;
+    let endpoint = nodes.iter().find(|node| node.node_id == leader.leader_id)?;
+    Some(LeaderHint {
+        topic: Arc::clone(topic),
+        partition: PartitionId(data.partition_index),
+        leader: node(leader.leader_id)?,
+        leader_epoch: LeaderEpoch(leader.leader_epoch),
+        broker: Broker::read(endpoint.node_id, endpoint.host, endpoint.port, endpoint.rack),
+    })
+}
+
+/// Makes one entry for each distinct partition, and groups the entries by topic.
+fn by_topic<'a, T>(
+    keys: impl Iterator<Item = &'a Key>,
+    entry: impl Fn(&Key) -> T,
+) -> impl Iterator<Item = (Uuid, Vec<T>)> {
+    let mut topics: BTreeMap<Uuid, Vec<T>> = BTreeMap::new();
+    for key in keys.collect::<BTreeSet<_>>() {
+        topics.entry(key.0.0).or_default().push(entry(key));
+    }
+    topics.into_iter()
+}
+
+fn key(topic: Uuid, partition: i32) -> Key {
+    (TopicId(topic), PartitionId(partition))
+}
+
+fn duration(millis: i32) -> Duration {
+    Duration::from_millis(u64::try_from(millis).unwrap_or(0))
+}
+
+fn check(code: i16, message: Option<&str>) -> Result<(), Failed> {
+    let message = message.filter(|message| !message.is_empty());
+    crate::client::check(code).map_err(|code| Failed::Code(code, message.map(str::to_owned)))
+}

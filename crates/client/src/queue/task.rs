@@ -1,0 +1,168 @@
+//! The queue consumer's background task: carries out the core's effects and feeds back the results.
+//!
+//! A share session ends with its connection, so each session has a connection of its own. Heartbeats use the client's
+//! shared connections.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::future::{AbortHandle, BoxFuture, abortable};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use klamm_types::NodeId;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, OnceCell, oneshot};
+
+use super::core::{Core, Effect, Event, Kind, Order, Outcome, Ticket};
+use super::exchange::Exchange;
+use crate::client::Client;
+use crate::net::Connection;
+
+/// State shared by the task, the consumer and its deliveries.
+pub(super) struct Shared {
+    pub client: Client,
+    /// Do not hold this lock across an await, or while dropping a delivery.
+    pub state: Mutex<State>,
+    /// Wakes the task: the core may have something to do.
+    pub wake: Notify,
+    /// Wakes the program: there is a record or an error.
+    pub ready: Notify,
+}
+
+pub(super) struct State {
+    pub core: Core,
+    waiters: BTreeMap<u64, oneshot::Sender<Outcome>>,
+    last_waiter: u64,
+}
+
+impl Shared {
+    pub fn new(client: Client, core: Core) -> Shared {
+        Shared {
+            client,
+            state: Mutex::new(State {
+                core,
+                waiters: BTreeMap::new(),
+                last_waiter: 0,
+            }),
+            wake: Notify::new(),
+            ready: Notify::new(),
+        }
+    }
+
+    pub fn acknowledge(&self, ticket: Ticket, kind: Kind) -> oneshot::Receiver<Outcome> {
+        let (sender, receiver) = oneshot::channel();
+        let mut state = self.state.lock();
+        state.last_waiter += 1;
+        let waiter = state.last_waiter;
+        match state.core.acknowledge(self.client.now(), ticket, kind, waiter) {
+            Ok(()) => drop(state.waiters.insert(waiter, sender)),
+            refused => drop(sender.send(refused)),
+        }
+        self.wake.notify_one();
+        receiver
+    }
+}
+
+/// A session's connection, which its first request opens.
+#[derive(Default)]
+struct Link {
+    connection: Arc<OnceCell<Connection>>,
+    request: Option<AbortHandle>,
+}
+
+impl Drop for Link {
+    fn drop(&mut self) {
+        self.request.iter().for_each(AbortHandle::abort);
+        self.connection.get().into_iter().for_each(Connection::close);
+    }
+}
+
+pub(super) struct Task {
+    shared: Arc<Shared>,
+    exchange: Arc<Exchange>,
+    links: BTreeMap<NodeId, Link>,
+    /// An aborted request yields `None`.
+    running: FuturesUnordered<BoxFuture<'static, Option<Event>>>,
+}
+
+impl Task {
+    pub fn new(shared: Arc<Shared>, exchange: Exchange) -> Task {
+        Task {
+            shared,
+            exchange: Arc::new(exchange),
+            links: BTreeMap::new(),
+            running: FuturesUnordered::new(),
+        }
+    }
+
+    /// Runs until the consumer has closed.
+    pub async fn run(mut self) -> Outcome {
+        let shared = Arc::clone(&self.shared);
+        let mut cluster = shared.client.watch_cluster();
+        let mut event = Some(Event::Cluster(shared.client.cluster()));
+        loop {
+            let ((effects, wake_at), has_news, closed) = {
+                let core = &mut shared.state.lock().core;
+                let now = shared.client.now();
+                if let Some(event) = event {
+                    core.handle(now, event);
+                }
+                (core.poll(now), core.has_news(), core.closed())
+            };
+            if has_news {
+                shared.ready.notify_one();
+            }
+            for effect in effects {
+                self.perform(effect);
+            }
+            if let Some(outcome) = closed {
+                return outcome;
+            }
+            event = tokio::select! {
+                Some(event) = self.running.next() => event,
+                Ok(()) = cluster.changed() => Some(Event::Cluster(Arc::clone(&cluster.borrow_and_update()))),
+                () = shared.wake.notified() => None,
+                () = shared.client.sleep_until(wake_at) => None,
+            };
+        }
+    }
+
+    fn perform(&mut self, effect: Effect) {
+        match effect {
+            Effect::FindCoordinator => {
+                let exchange = Arc::clone(&self.exchange);
+                let found = async move { Some(Event::Coordinator(exchange.find_coordinator().await)) };
+                self.running.push(found.boxed());
+            }
+            Effect::Heartbeat { node, epoch } => {
+                let exchange = Arc::clone(&self.exchange);
+                let answered = async move { Some(Event::Heartbeat(exchange.heartbeat(node, epoch).await)) };
+                self.running.push(answered.boxed());
+            }
+            Effect::Send(node, order) => self.send(node, order),
+            Effect::Disconnect(node) => drop(self.links.remove(&node)),
+            Effect::Settle { waiter, outcome } => {
+                if let Some(sender) = self.shared.state.lock().waiters.remove(&waiter) {
+                    // The program may have dropped the confirmation.
+                    let _ = sender.send(outcome);
+                }
+            }
+            Effect::Refresh => self.shared.client.refresh(),
+        }
+    }
+
+    fn send(&mut self, node: NodeId, order: Order) {
+        let link = self.links.entry(node).or_default();
+        let (exchange, connection) = (Arc::clone(&self.exchange), Arc::clone(&link.connection));
+        let (answered, request) = abortable(async move {
+            let connection = connection.get_or_try_init(|| exchange.dial(node)).await?;
+            exchange.send(connection, &order).await
+        });
+        link.request = Some(request);
+        self.running.push(
+            answered
+                .map(move |outcome| Some(Event::Answered(node, outcome.ok()?)))
+                .boxed(),
+        );
+    }
+}
