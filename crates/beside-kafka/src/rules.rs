@@ -48,6 +48,13 @@ const RULES: &[(&str, Rule, &str)] = &[
     ("ConsumerGroupDescribe.groups.members", Rule::Unordered, HASH_MAP),
     (".topic_partitions", Rule::Unordered, "a set"),
     (".topic_partitions.partitions", Rule::Unordered, "a set"),
+    (
+        "DescribeShareGroupOffsets.groups.topics.partitions",
+        Rule::Keyed("partition_index"),
+        HASH_MAP,
+    ),
+    (".in_flight_count", Rule::Ignored, "a tagged field that only Klamm has"),
+    (".redelivery_count", Rule::Ignored, "a tagged field that only Klamm has"),
     ("ListGroups.groups", Rule::Unordered, HASH_MAP),
     ("DeleteGroups.results", Rule::Unordered, HASH_MAP),
     ("OffsetFetch.topics", Rule::Unordered, HASH_MAP),

@@ -1,4 +1,4 @@
-//! Group APIs: coordinators, classic and KIP-848 groups with their members, and their offsets.
+//! Group APIs: coordinators, classic, KIP-848 and share groups with their members, and their offsets.
 
 mod administration;
 mod commit;
@@ -14,6 +14,7 @@ mod living;
 mod members;
 mod migration;
 mod offsets;
+mod share;
 mod sync;
 
 use crate::cases::Cases;
@@ -32,6 +33,7 @@ pub fn cases(cases: &mut Cases) {
         consumer_static::cases,
         consumer_offsets::cases,
         migration::cases,
+        share::cases,
         expiry::cases,
     ]);
 }
