@@ -26,7 +26,7 @@ use crate::{classic, consumer, offsets, share};
 /// At most this many groups are handled in one tick. The next tick follows at once and handles more.
 const GROUPS_PER_TICK_MAX: usize = 64;
 /// This many records fit into one decision even with the longest group id.
-const SHARE_TOMBSTONES_PER_TICK_MAX: usize = 256;
+const SHARE_TOMBSTONES_PER_TICK_MAX: usize = 128;
 
 /// When an event happens, and random bits for it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -19,6 +19,10 @@ use crate::shard::Shard;
 
 const JOINS: i32 = 0;
 const LEAVES: i32 = -1;
+/// Limits the tombstone keys of one group in one tick, so that the tick fits into a decision. More ticks follow at once.
+const EXPIRY_BYTES_MAX: usize = 128 << 10;
+/// The most that a member's key adds to the group id.
+const MEMBER_KEY_BYTES_MAX: usize = 150;
 
 pub(super) fn heartbeat(draft: &mut Draft<'_>, shard: &Shard, call: &Heartbeat) -> Result<Response, Refusal> {
     call.validate(draft.name())?;
@@ -152,7 +156,8 @@ pub(crate) fn tick(draft: &mut Draft<'_>, group: &Group) {
     if group.next_deadline().is_some_and(|end| end <= now) {
         raise_epoch(draft);
     }
-    for (member, _) in group.session_ends.iter().filter(|(_, end)| **end <= now) {
+    let limit = EXPIRY_BYTES_MAX / (2 * (draft.name().len() + MEMBER_KEY_BYTES_MAX));
+    for (member, _) in group.session_ends.iter().filter(|(_, end)| **end <= now).take(limit) {
         remove(draft, member);
         draft.history(Happened::MemberRemoved {
             member: member.clone(),
