@@ -1,10 +1,18 @@
 //! The delivery of one partition's records to one share group (KIP-932). Kafka calls this pair a *share-partition*.
 //!
-//! The partition's leader keeps the locks in memory. The group's coordinator keeps the rest as a [`Stored`] value.
-//! This crate makes the decisions of both sides, and does no I/O.
+//! The partition's leader keeps the locks in a [`SharePartition`]. The group's coordinator keeps the durable state as a
+//! [`Stored`] value. This crate makes the decisions of both sides, and does no I/O.
 
 mod event;
+mod partition;
 mod stored;
+mod window;
 
-pub use event::*;
-pub use stored::*;
+pub use event::{
+    AcknowledgementBatch, AcquireMode, Acquired, Acquisition, Counters, DeadLetter, Effect, Event, Gauges, LogOffsets,
+    Member, Read, Refusal, RequestId, Settings,
+};
+pub use partition::{LEASE, SharePartition, WAITERS_MAX};
+pub use stored::{
+    Cause, DeliveryState, RecordState, StateRange, StoreError, StoreReply, StoreRequest, Stored, WINDOW_MAX,
+};
