@@ -11,6 +11,7 @@ mod mirrors;
 mod producers;
 mod quorum;
 mod records;
+mod shares;
 mod transactions;
 
 use klamm_types::ErrorCode;
@@ -24,6 +25,7 @@ pub use mirrors::{
 pub use producers::Producers;
 pub use quorum::{Endpoint, Quorum, QuorumDescription, QuorumNode, QuorumReplica, VoterChange};
 pub use records::{ProduceTicket, Records};
+pub use shares::{ShareFetch, ShareLimits, SharePart, ShareRequest, ShareResult, SharedRecords, Shares};
 pub use transactions::{TransactionalOffsets, Transactions};
 
 /// Everything that a front end needs from a broker. A request handler uses only the traits for its purpose.
