@@ -1,0 +1,327 @@
+//! Serves waiting fetches in turn. The shell reads first, and only the records that fit into the response are locked.
+
+use std::ops::{ControlFlow, Range};
+
+use klamm_record::BatchHeader;
+use klamm_types::planted::{Bug, is_planted};
+use klamm_types::{ErrorCode, Moment, Offset};
+
+use super::{SharePartition, WAITERS_MAX};
+use crate::window::{Change, State, length, plus};
+use crate::{AcquireMode, Acquired, Acquisition, Effect, LogOffsets, Member, Read, Refusal, RequestId, WINDOW_MAX};
+
+#[derive(Debug)]
+pub(super) struct Waiter {
+    pub id: RequestId,
+    pub revalidation: Change,
+    member: Member,
+    arrived: Moment,
+    /// The log end on arrival. Nobody can have confirmed a later record before the fetch was sent.
+    log_end: Offset,
+}
+
+/// The shell is reading for the first waiter.
+#[derive(Debug)]
+pub(super) enum Turn {
+    /// From the requested offset to the end of the records that were visible at that time.
+    Reading(Range<Offset>),
+    /// A reset or a new isolation level has made the read useless.
+    Outdated,
+}
+
+/// Consecutive available records.
+struct Candidate {
+    offsets: Range<Offset>,
+    delivery_count: i16,
+    /// The size limit of a delivery with these records, if they have failed repeatedly.
+    throttle: Option<u32>,
+}
+
+/// The records that a fetch will lock.
+#[derive(Default)]
+struct Selection {
+    acquisition: Acquisition,
+    /// The throttle of the first record.
+    throttle: Option<u32>,
+}
+
+impl SharePartition {
+    /// Answers [`Effect::Read`] and locks records. `None` means that the batches held nothing to deliver, and that the
+    /// fetch keeps its place. Otherwise the fetch has left the queue, without records if its response had no room.
+    pub fn acquire(
+        &mut self,
+        now: Moment,
+        log: LogOffsets,
+        read: Read<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> Option<Acquisition> {
+        let Some(waiter) = self.waiters.front().filter(|waiter| waiter.id == read.id) else {
+            self.dequeue(read.id);
+            return Some(Acquisition::default());
+        };
+        let member = waiter.member.clone();
+        self.begin_step(now, log, effects);
+        let read_end = read.batches.last().map_or(Offset::NONE, BatchHeader::next_offset);
+        let acquisition = match self.turn.take() {
+            Some(Turn::Reading(offsets)) if read.records_max == 0 || read_end <= offsets.start => {
+                Some(Acquisition::default())
+            }
+            Some(Turn::Reading(offsets)) => Some(self.select(&read, offsets)).filter(|found| found.records > 0),
+            Some(Turn::Outdated) | None => None,
+        };
+        if let Some(acquisition) = &acquisition {
+            self.lock(&member, acquisition);
+            self.waiters.pop_front();
+        }
+        self.finish_step(effects);
+        acquisition
+    }
+
+    pub(super) fn enqueue(&mut self, id: RequestId, member: Member, effects: &mut Vec<Effect>) {
+        if self.waiters.len() >= WAITERS_MAX {
+            let refusal = Refusal {
+                code: ErrorCode::RequestTimedOut,
+                message: "Too many fetches of this group are waiting for the partition.",
+            };
+            effects.push(Effect::FetchFailed { id, refusal });
+            return;
+        }
+        self.waiters.push_back(Waiter {
+            id,
+            revalidation: self.store.revalidation,
+            member,
+            arrived: self.now,
+            log_end: self.log.end,
+        });
+    }
+
+    pub(super) fn dequeue(&mut self, id: RequestId) {
+        if self.waiters.front().is_some_and(|waiter| waiter.id == id) {
+            self.turn = None;
+        }
+        self.waiters.retain(|waiter| waiter.id != id);
+    }
+
+    pub(super) fn fail_fetches_of(&mut self, member: &Member, effects: &mut Vec<Effect>) {
+        let refusal = Refusal {
+            code: ErrorCode::ShareSessionNotFound,
+            message: "The share session was closed.",
+        };
+        while let Some(&Waiter { id, .. }) = self.waiters.iter().find(|waiter| waiter.member == *member) {
+            self.dequeue(id);
+            effects.push(Effect::FetchFailed { id, refusal });
+        }
+    }
+
+    pub(super) fn take_back(&mut self, member: &Member, unsent: &[Acquired]) {
+        for acquired in unsent {
+            for span in self.window.select(&acquired.offsets) {
+                if span.is_held_by(member) && span.delivery_count == acquired.delivery_count {
+                    span.state = State::Available {
+                        after: Change::default(),
+                    };
+                    if !is_planted(Bug::CountUnsentDelivery) {
+                        span.delivery_count -= 1;
+                    }
+                }
+            }
+        }
+    }
+
+    pub(super) fn outdate_turn(&mut self) {
+        if self.turn.is_some() {
+            self.turn = Some(Turn::Outdated);
+        }
+    }
+
+    pub(super) fn give_turn(&mut self, effects: &mut Vec<Effect>) {
+        if let Some((waiter, offsets)) = self.next_turn()
+            && waiter.revalidation <= self.store.committed
+            && self.lease_covers(waiter, offsets.start)
+        {
+            let id = waiter.id;
+            self.turn = Some(Turn::Reading(offsets.start..self.visible_end()));
+            effects.push(Effect::Read { id, offsets });
+        }
+    }
+
+    pub(super) fn needs_lease(&self) -> bool {
+        self.next_turn()
+            .is_some_and(|(waiter, offsets)| !self.lease_covers(waiter, offsets.start))
+    }
+
+    /// The offsets from the first available record to the end of the window, unless there are none.
+    pub(super) fn deliverable(&self) -> Option<Range<Offset>> {
+        let first = self.candidate_from(self.window.start).offsets.start;
+        Some(first..self.window_limit().min(self.visible_end()))
+            .filter(|offsets| self.is_started() && !offsets.is_empty())
+    }
+
+    fn next_turn(&self) -> Option<(&Waiter, Range<Offset>)> {
+        Some((
+            self.waiters.front().filter(|_| self.turn.is_none())?,
+            self.deliverable()?,
+        ))
+    }
+
+    fn lease_covers(&self, waiter: &Waiter, from: Offset) -> bool {
+        waiter.arrived <= self.store.lease_end || waiter.log_end <= from || is_planted(Bug::DeliverWithoutLease)
+    }
+
+    fn visible_end(&self) -> Offset {
+        if self.settings.read_committed {
+            self.log.last_stable
+        } else {
+            self.log.high_watermark
+        }
+    }
+
+    /// Records from this offset on are acquired only to complete a batch.
+    fn window_limit(&self) -> Offset {
+        let configured = plus(self.window.start, self.settings.record_locks_max);
+        configured
+            .max(self.window.end())
+            .min(plus(self.window.start, WINDOW_MAX))
+    }
+
+    /// The first available offsets at or after `from`. All offsets beyond the window are available.
+    fn candidate_from(&self, from: Offset) -> Candidate {
+        let rest = from..Offset(i64::MAX);
+        let Some(span) = self
+            .window
+            .overlapping(&rest)
+            .find(|span| span.is_available(self.store.committed))
+        else {
+            return Candidate {
+                offsets: from.max(self.window.end())..rest.end,
+                delivery_count: 0,
+                throttle: None,
+            };
+        };
+        // A record that crashes its consumer must not take its neighbours to the limit. As in Kafka, deliveries shrink
+        // once half of the attempts (and at least two) are used, and the last attempt has a single record.
+        let (used, limit) = (span.delivery_count, self.settings.delivery_limit);
+        let size = if used >= limit - 1 {
+            1
+        } else {
+            (span.delivery_size / 2).max(1)
+        };
+        Candidate {
+            offsets: from.max(span.offsets.start)..span.offsets.end,
+            delivery_count: used,
+            throttle: (used >= (limit - limit / 2).max(2)).then_some(size),
+        }
+    }
+
+    /// Chooses records among `offsets`, and finishes the offsets on the way that have no record to deliver.
+    fn select(&mut self, read: &Read<'_>, offsets: Range<Offset>) -> Acquisition {
+        let mut selection = Selection::default();
+        let mut next = offsets.start;
+        for (index, batch) in read.batches.iter().enumerate() {
+            let within = batch.base_offset.clamp(next, offsets.end)..batch.next_offset().clamp(next, offsets.end);
+            let is_hidden = self.is_hidden(batch, read);
+            self.skip(next..if is_hidden { within.end } else { within.start });
+            next = within.end;
+            if !is_hidden && self.select_in_batch(read, index, within, &mut selection).is_break() {
+                break;
+            }
+        }
+        selection.acquisition
+    }
+
+    fn is_hidden(&self, batch: &BatchHeader, read: &Read<'_>) -> bool {
+        let is_aborted = || {
+            let mut own = read
+                .aborted
+                .iter()
+                .filter(|aborted| aborted.producer_id == batch.producer_id);
+            own.any(|aborted| (aborted.first_offset..aborted.last_offset).contains(&batch.base_offset))
+        };
+        batch.records_count == 0
+            || batch.attributes.is_control()
+            || (self.settings.read_committed && batch.attributes.is_transactional() && is_aborted())
+    }
+
+    fn skip(&mut self, offsets: Range<Offset>) {
+        if offsets.is_empty() {
+            return;
+        }
+        self.window.extend_to(offsets.end);
+        for span in self.window.select(&offsets) {
+            if matches!(span.state, State::Available { .. }) {
+                span.finish();
+                self.store.change();
+            }
+        }
+    }
+
+    /// Breaks if an available record of the batch has to stay behind.
+    fn select_in_batch(
+        &self,
+        read: &Read<'_>,
+        index: usize,
+        mut rest: Range<Offset>,
+        selection: &mut Selection,
+    ) -> ControlFlow<()> {
+        loop {
+            let candidate = self.candidate_from(rest.start);
+            let first = candidate.offsets.start;
+            if first >= rest.end {
+                return ControlFlow::Continue(());
+            }
+            let delivery_count = candidate.delivery_count.saturating_add(1);
+            let found = &mut selection.acquisition;
+            match found.acquired.first() {
+                None => selection.throttle = candidate.throttle,
+                Some(_) if selection.throttle.or(candidate.throttle).is_none() => {}
+                Some(earlier) if earlier.delivery_count == delivery_count => {}
+                Some(_) => return ControlFlow::Break(()),
+            }
+            let room = |max: u32| plus(first, max.saturating_sub(found.records));
+            let is_new_batch = found.batches.last() != Some(&index);
+            let mut limit = room(read.records_max).min(self.window_limit());
+            if read.mode == AcquireMode::BatchOptimized && (first < limit || !is_new_batch) {
+                limit = plus(self.window.start, WINDOW_MAX);
+            }
+            let end = limit
+                .min(selection.throttle.map_or(limit, room))
+                .min(candidate.offsets.end)
+                .min(rest.end);
+            if end <= first {
+                return ControlFlow::Break(());
+            }
+            let may_split = read.mode == AcquireMode::BatchOptimized && is_new_batch;
+            let is_full = |last: &Acquired| may_split && length(&last.offsets) >= u64::from(read.batch_size);
+            match found.acquired.last_mut() {
+                Some(last) if (last.offsets.end, last.delivery_count) == (first, delivery_count) && !is_full(last) => {
+                    last.offsets.end = end
+                }
+                _ => found.acquired.push(Acquired {
+                    offsets: first..end,
+                    delivery_count,
+                }),
+            }
+            found.records += length(&(first..end)) as u32;
+            found.batches.extend(is_new_batch.then_some(index));
+            rest.start = end;
+        }
+    }
+
+    fn lock(&mut self, member: &Member, acquisition: &Acquisition) {
+        let until = self.now + self.settings.lock_duration;
+        for acquired in &acquisition.acquired {
+            self.window.extend_to(acquired.offsets.end);
+            for span in self.window.select(&acquired.offsets) {
+                span.state = State::Locked {
+                    member: member.clone(),
+                    until,
+                };
+                (span.delivery_count, span.delivery_size) = (acquired.delivery_count, acquisition.records);
+            }
+            if acquired.delivery_count > 1 {
+                self.counters.redelivered += length(&acquired.offsets);
+            }
+        }
+        self.counters.delivered += u64::from(acquisition.records);
+    }
+}

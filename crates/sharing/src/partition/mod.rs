@@ -1,0 +1,256 @@
+//! A share-partition on its leader, for one leader epoch.
+//!
+//! | a record that is | becomes | when |
+//! | --- | --- | --- |
+//! | available | locked | a fetch acquires it |
+//! | available | finished | it turns out to be a marker, aborted or compacted |
+//! | locked | finished | its holder accepts it, or reports a gap |
+//! | locked | available | its holder releases it or leaves, or the lock expires |
+//! | locked | archiving | its holder rejects it, or its last delivery ends |
+//! | archiving | finished | its dead letter is written, or the group has no dead-letter topic |
+//!
+//! Changes apply in memory at once and are never rolled back. Confirmations, redeliveries and dead letters wait until
+//! the coordinator has committed the change.
+
+mod acknowledge;
+mod acquire;
+mod dead_letters;
+mod store;
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use klamm_types::{EpochStarts, ErrorCode, LeaderEpoch, Moment};
+
+use self::acknowledge::Unconfirmed;
+use self::acquire::{Turn, Waiter};
+use self::dead_letters::Writer;
+use self::store::{Phase, Store};
+use crate::window::{State, Window, length};
+use crate::{Counters, Effect, Event, Gauges, LogOffsets, Refusal, RequestId, Settings};
+
+/// How long after the start of a committed load or write a leader may assume that no successor has confirmed anything.
+pub const LEASE: Duration = Duration::from_millis(50);
+
+/// The maximum number of waiting fetches, and of acknowledgements that wait for the coordinator.
+pub const WAITERS_MAX: usize = 4096;
+
+/// The locks, waiting requests and delivery state of one group in one partition.
+#[derive(Debug)]
+pub struct SharePartition {
+    leader_epoch: LeaderEpoch,
+    epochs: EpochStarts,
+    settings: Settings,
+    /// The time and the log's offsets in the latest step.
+    now: Moment,
+    log: LogOffsets,
+    phase: Phase,
+    store: Store,
+    window: Window,
+    /// In the order of arrival. Only the first waiter can have the turn.
+    waiters: VecDeque<Waiter>,
+    turn: Option<Turn>,
+    unconfirmed: VecDeque<Unconfirmed>,
+    dead_letter_writer: Writer,
+    counters: Counters,
+}
+
+impl SharePartition {
+    /// `epochs` are the leader epochs of the log. The first step starts loading the state.
+    pub fn new(leader_epoch: LeaderEpoch, epochs: EpochStarts, settings: Settings) -> SharePartition {
+        SharePartition {
+            leader_epoch,
+            epochs,
+            settings,
+            now: Moment::default(),
+            log: LogOffsets::default(),
+            phase: Phase::Loading,
+            store: Store::default(),
+            window: Window::default(),
+            waiters: VecDeque::new(),
+            turn: None,
+            unconfirmed: VecDeque::new(),
+            dead_letter_writer: Writer::Idle,
+            counters: Counters::default(),
+        }
+    }
+
+    pub fn step(&mut self, now: Moment, log: LogOffsets, event: Event, effects: &mut Vec<Effect>) {
+        if let Phase::Closed(refusal) = self.phase {
+            match event {
+                Event::Fetch { id, .. } => effects.push(Effect::FetchFailed { id, refusal }),
+                Event::Acknowledge { id, .. } => effects.push(Effect::Acknowledged {
+                    id,
+                    result: Err(refusal),
+                }),
+                _ => {}
+            }
+            return;
+        }
+        self.begin_step(now, log, effects);
+        match event {
+            Event::Fetch { id, member } => self.enqueue(id, member, effects),
+            Event::Cancel(id) => self.dequeue(id),
+            Event::Acknowledge { id, member, batches } => self.acknowledge(id, &member, &batches, effects),
+            Event::Unsent { member, acquired } => self.take_back(&member, &acquired),
+            Event::SessionOpened => self.store.revalidation = self.store.change(),
+            Event::SessionClosed(member) => {
+                self.fail_fetches_of(&member, effects);
+                self.counters.released += self.release_where(|span| span.is_held_by(&member));
+            }
+            Event::Stored(result) => self.on_stored(result, effects),
+            Event::StartFound(start) => self.on_start_found(start),
+            Event::DeadLettersWritten(written) => self.on_dead_letters_written(&written),
+            Event::Configured(settings) => {
+                if settings.read_committed != self.settings.read_committed {
+                    self.outdate_turn();
+                }
+                self.settings = settings;
+            }
+            Event::Tick => {}
+            Event::Close(code) => self.close(code, effects),
+        }
+        self.finish_step(effects);
+    }
+
+    /// When the next [`Event::Tick`] is due.
+    pub fn deadline(&self) -> Option<Moment> {
+        let locks = self.window.spans.iter().filter_map(|span| match span.state {
+            State::Locked { until, .. } => Some(until),
+            _ => None,
+        });
+        locks
+            .chain(self.confirmation_deadline())
+            .chain(self.dead_letter_writer.deadline())
+            .min()
+    }
+
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    pub fn has_waiters(&self) -> bool {
+        !self.waiters.is_empty()
+    }
+
+    /// Whether the start offset is committed. No fetch may succeed earlier, not even without records.
+    pub fn is_started(&self) -> bool {
+        matches!(self.phase, Phase::Active { started } if started <= self.store.committed)
+    }
+
+    /// Whether this fetch waits for the coordinator or for a read, and not for records. The shell holds such a fetch
+    /// beyond its maximum wait; otherwise a consumer with short waits would never get a record.
+    pub fn is_preparing(&self, id: RequestId) -> bool {
+        self.waiters
+            .iter()
+            .find(|waiter| waiter.id == id)
+            .is_some_and(|waiter| {
+                !self.is_started() || waiter.revalidation > self.store.committed || self.deliverable().is_some()
+            })
+    }
+
+    /// Whether the share-partition can be dropped without losing anything.
+    pub fn is_idle(&self) -> bool {
+        let mut states = self.window.spans.iter().map(|span| &span.state);
+        self.waiters.is_empty()
+            && self.unconfirmed.is_empty()
+            && (self.phase == Phase::Loading || self.store.committed == self.store.latest)
+            && states.all(|state| matches!(state, State::Available { .. } | State::Finished))
+    }
+
+    /// The counts since the previous call.
+    pub fn take_counters(&mut self) -> Counters {
+        std::mem::take(&mut self.counters)
+    }
+
+    /// `None` until the start offset is committed.
+    pub fn gauges(&self, log: LogOffsets) -> Option<Gauges> {
+        let start = self.window.start.max(log.start);
+        let mut gauges = Gauges {
+            start,
+            lag: length(&(start..log.high_watermark)),
+            ..Gauges::default()
+        };
+        for span in &self.window.spans {
+            let records = length(&(span.offsets.start.max(start)..span.offsets.end.min(log.high_watermark)));
+            match span.state {
+                State::Available { .. } if span.delivery_count == 0 => {}
+                State::Available { .. } => gauges.retrying += records,
+                State::Locked { .. } => {
+                    gauges.locked += records;
+                    gauges.retrying += if span.delivery_count > 1 { records } else { 0 };
+                }
+                State::Archiving { .. } => gauges.archiving += records,
+                State::Finished => gauges.lag -= records,
+            }
+        }
+        self.is_started().then_some(gauges)
+    }
+
+    /// Checks the internal state after a step.
+    ///
+    /// # Errors
+    /// Names the first rule that is broken.
+    pub fn validate(&self) -> Result<(), &'static str> {
+        if self.store.committed > self.store.latest {
+            return Err("a change is committed that was never made");
+        }
+        if self.turn.is_some() && self.waiters.is_empty() {
+            return Err("a turn has no fetch");
+        }
+        if self.deadline().is_some_and(|deadline| deadline < self.now) {
+            return Err("a deadline was missed");
+        }
+        if self.has_waiters() && self.deliverable().is_some() && self.turn.is_none() && !self.store.is_busy() {
+            return Err("a fetch waits although records are available");
+        }
+        self.window.validate()
+    }
+
+    fn begin_step(&mut self, now: Moment, log: LogOffsets, effects: &mut Vec<Effect>) {
+        (self.now, self.log) = (now, log);
+        // The log may not list the current epoch until it has a batch.
+        self.epochs.assign(self.leader_epoch, log.end);
+        self.follow_log_start(effects);
+        self.counters.expired +=
+            self.release_where(|span| matches!(span.state, State::Locked { until, .. } if until <= now));
+    }
+
+    fn finish_step(&mut self, effects: &mut Vec<Effect>) {
+        self.follow_log_start(effects);
+        self.archive(effects);
+        self.window.normalize();
+        self.confirm(effects);
+        // The write goes first, so that it is under way while the shell reads.
+        self.send_to_store(effects);
+        self.give_turn(effects);
+    }
+
+    /// Forgets deleted records, including locked ones. Their acknowledgements still succeed.
+    fn follow_log_start(&mut self, effects: &mut Vec<Effect>) {
+        if matches!(self.phase, Phase::Active { .. }) && self.window.start < self.log.start {
+            self.store.change();
+            for span in self.window.advance_to(self.log.start) {
+                dead_letters::report_discarded(&span, &mut self.counters, effects);
+            }
+        }
+    }
+
+    fn close(&mut self, code: ErrorCode, effects: &mut Vec<Effect>) {
+        let refusal = Refusal {
+            code,
+            message: code.sentence(),
+        };
+        self.fail_unconfirmed(refusal, effects);
+        effects.extend(
+            self.waiters
+                .drain(..)
+                .map(|waiter| Effect::FetchFailed { id: waiter.id, refusal }),
+        );
+        self.phase = Phase::Closed(refusal);
+        self.turn = None;
+        self.window = Window::default();
+        self.dead_letter_writer = Writer::Idle;
+        effects.push(Effect::Closed(code));
+    }
+}
