@@ -23,10 +23,13 @@ pub enum Kind {
     WrongTotal,
     Unprocessed,
     Unfounded,
+    QueueRedelivery,
+    QueueSkip,
+    TwoHolders,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 12] = [
+    pub const ALL: [Kind; 15] = [
         Kind::LostWrite,
         Kind::G1a,
         Kind::InconsistentOffsets,
@@ -39,6 +42,9 @@ impl Kind {
         Kind::WrongTotal,
         Kind::Unprocessed,
         Kind::Unfounded,
+        Kind::QueueRedelivery,
+        Kind::QueueSkip,
+        Kind::TwoHolders,
     ];
 
     pub fn name(self) -> &'static str {
@@ -55,6 +61,9 @@ impl Kind {
             Kind::WrongTotal => "wrong-total",
             Kind::Unprocessed => "unprocessed",
             Kind::Unfounded => "unfounded",
+            Kind::QueueRedelivery => "queue-redelivery",
+            Kind::QueueSkip => "queue-skip",
+            Kind::TwoHolders => "two-holders",
         }
     }
 
@@ -73,6 +82,9 @@ impl Kind {
             Kind::WrongTotal => "a transfer between accounts was read that changes their sum",
             Kind::Unprocessed => "a committed record that the workers have not processed, or have passed over",
             Kind::Unfounded => "a worker's result for a record that was not committed, or is another one",
+            Kind::QueueRedelivery => "a share group got a record again after its acknowledgement was confirmed",
+            Kind::QueueSkip => "a share group never got a record, or never got an unfinished record again",
+            Kind::TwoHolders => "a broker delivered a record that a member of the share group still held",
         }
     }
 }
@@ -92,6 +104,9 @@ impl Kind {
             Kind::TornTransaction | Kind::WrongTotal => Invariant::TransactionWhole,
             Kind::Unprocessed => Invariant::OffsetsWithTransaction,
             Kind::Unfounded => Invariant::ReadConsistency,
+            Kind::QueueRedelivery => Invariant::ConfirmedNeverReturns,
+            Kind::QueueSkip => Invariant::NoneSkipped,
+            Kind::TwoHolders => Invariant::SingleHolder,
         }
     }
 }
@@ -200,6 +215,19 @@ pub enum Anomaly {
         value: String,
         offset: i64,
     },
+    QueueRedelivery {
+        partition: i32,
+        offset: i64,
+    },
+    QueueSkip {
+        partition: i32,
+        offset: i64,
+    },
+    TwoHolders {
+        partition: i32,
+        offset: i64,
+        broker: i32,
+    },
 }
 
 impl Anomaly {
@@ -217,6 +245,9 @@ impl Anomaly {
             Anomaly::WrongTotal { .. } => Kind::WrongTotal,
             Anomaly::Unprocessed { .. } => Kind::Unprocessed,
             Anomaly::Unfounded { .. } => Kind::Unfounded,
+            Anomaly::QueueRedelivery { .. } => Kind::QueueRedelivery,
+            Anomaly::QueueSkip { .. } => Kind::QueueSkip,
+            Anomaly::TwoHolders { .. } => Kind::TwoHolders,
         }
     }
 
@@ -233,7 +264,10 @@ impl Anomaly {
             | Anomaly::TornTransaction { partition, .. }
             | Anomaly::WrongTotal { partition, .. }
             | Anomaly::Unprocessed { partition, .. }
-            | Anomaly::Unfounded { partition, .. } => *partition,
+            | Anomaly::Unfounded { partition, .. }
+            | Anomaly::QueueRedelivery { partition, .. }
+            | Anomaly::QueueSkip { partition, .. }
+            | Anomaly::TwoHolders { partition, .. } => *partition,
         }
     }
 }
@@ -275,6 +309,9 @@ impl fmt::Display for Anomaly {
             }
             Anomaly::Unprocessed { value, offset, .. } => write!(f, "{value} at {offset} has no receipt"),
             Anomaly::Unfounded { value, offset, .. } => write!(f, "{value} at {offset}, where no such record was read"),
+            Anomaly::QueueRedelivery { offset, .. } => write!(f, "offset {offset} returned after its confirmation"),
+            Anomaly::QueueSkip { offset, .. } => write!(f, "the share group skipped offset {offset}"),
+            Anomaly::TwoHolders { offset, broker, .. } => write!(f, "broker {broker} locked offset {offset} twice"),
         }
     }
 }

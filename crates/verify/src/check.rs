@@ -60,8 +60,8 @@ impl Verdict {
     pub fn add(&mut self, findings: &Findings) {
         for (&kind, &count) in findings.counts() {
             *match kind {
-                Kind::LostWrite | Kind::Unseen | Kind::Unprocessed => &mut self.lost,
-                Kind::Duplicate => &mut self.doubled,
+                Kind::LostWrite | Kind::Unseen | Kind::Unprocessed | Kind::QueueSkip => &mut self.lost,
+                Kind::Duplicate | Kind::QueueRedelivery | Kind::TwoHolders => &mut self.doubled,
                 Kind::NonmonotonicSend | Kind::NonmonotonicPoll => &mut self.reordered,
                 Kind::TornTransaction => &mut self.torn,
                 Kind::G1a | Kind::InconsistentOffsets | Kind::PollSkip | Kind::WrongTotal | Kind::Unfounded => {

@@ -17,6 +17,7 @@ mod mark;
 pub mod mirror;
 mod monitor;
 mod outage;
+mod queue;
 mod report;
 mod transactions;
 mod workload;
@@ -29,8 +30,10 @@ pub use judge::{Audiences, Ending, Event, Judge, Limits, Totals};
 pub use mark::{Mark, MarkError};
 pub use monitor::{Bucket, Latencies, LatencySummary, Monitor, Snapshot, Timeline};
 pub use outage::{Gap, GapSummary, Outage, Outages, longest_gap, summarize};
-pub use report::{Description, Report, Transactions, Unavailability, to_html};
+pub use queue::{QueueJudge, QueueTotals};
+pub use report::{Description, Queue, Report, Transactions, Unavailability, to_html};
 pub use transactions::{TransactionJudge, TransactionTotals};
 pub use workload::{
-    Live, Load, Progress, Recorder, Run, TransactionMonitor, TransactionRun, WhenCut, Workload, WorkloadError,
+    Live, Load, Progress, QueueMonitor, QueueRun, Recorder, Run, TransactionMonitor, TransactionRun, WhenCut, Workload,
+    WorkloadError,
 };

@@ -17,6 +17,7 @@ pub fn to_html(report: &Report) -> String {
         timeline(report),
         anomalies(report),
         transactions(report),
+        queue(report),
         troubles(report),
         outages(report),
         causes(report),
@@ -157,8 +158,32 @@ fn transactions(report: &Report) -> String {
             milliseconds(transactions.longest_gap_ms),
         ),
     ];
+    figures("Transactions", &rows)
+}
+
+fn queue(report: &Report) -> String {
+    let Some(queue) = &report.queue else {
+        return String::new();
+    };
+    let rows = [
+        ("deliveries", count(queue.totals.delivered)),
+        ("repeated deliveries", count(queue.totals.redelivered)),
+        ("accepted", count(queue.totals.accepted)),
+        ("released", count(queue.totals.released)),
+        ("rejected", count(queue.totals.rejected)),
+        ("refused acknowledgements", count(queue.totals.refused)),
+        ("acknowledgements with an unknown outcome", count(queue.totals.unknown)),
+        (
+            "longest gap in a partition's deliveries",
+            milliseconds(queue.longest_gap_ms),
+        ),
+    ];
+    figures("Queue", &rows)
+}
+
+fn figures(title: &str, rows: &[(&str, String)]) -> String {
     let row = |(name, value): &(&str, String)| format!("<tr><td>{name}</td><td class=\"number\">{value}</td></tr>\n");
-    table("Transactions", "", rows.iter().map(row), 0)
+    table(title, "", rows.iter().map(row), 0)
 }
 
 fn troubles(report: &Report) -> String {

@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::anomaly::{Anomaly, Kind};
+use crate::anomaly::{Anomaly, Findings, Kind};
 use crate::changes::{Cause, Change, Changes};
 use crate::judge::Totals;
 use crate::mark::Mark;
 use crate::monitor::{Bucket, LatencySummary, Monitor, Timeline, millis};
 use crate::outage::{Outage, Outages, as_millis, summarize};
+use crate::queue::QueueTotals;
 use crate::transactions::TransactionTotals;
-use crate::workload::TransactionMonitor;
+use crate::workload::{QueueMonitor, TransactionMonitor};
 
 pub use html::to_html;
 
@@ -71,10 +72,19 @@ pub struct Transactions {
     pub longest_gap_ms: f64,
 }
 
+/// The results of the share group.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Queue {
+    #[serde(flatten)]
+    pub totals: QueueTotals,
+    /// The longest time in which a partition delivered no new record.
+    pub longest_gap_ms: f64,
+}
+
 /// All results of a run.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Report {
-    /// `good`, `anomalies`, or `nothing acknowledged`.
+    /// `good`, `anomalies`, `nothing acknowledged`, `no transactions` or `queue unchecked`.
     pub verdict: &'static str,
     pub run: Description,
     pub totals: Totals,
@@ -85,6 +95,8 @@ pub struct Report {
     pub latency_ms: Option<LatencySummary>,
     /// `None` if there were none.
     pub transactions: Option<Transactions>,
+    /// `None` without a share group.
+    pub queue: Option<Queue>,
     pub unavailability: Unavailability,
     pub changes: Vec<Change>,
     pub changes_not_listed: u64,
@@ -113,6 +125,7 @@ impl Report {
             examples: findings.examples().cloned().collect(),
             latency_ms: monitor.latencies.summary(),
             transactions: None,
+            queue: None,
             unavailability: unavailability(&monitor.outages, Duration::from_secs_f64(run.seconds)),
             changes: changes.list().to_vec(),
             changes_not_listed: changes.dropped(),
@@ -126,14 +139,7 @@ impl Report {
 
     /// Adds transactions that ran at the same time. Their judge must have finished.
     pub fn add_transactions(&mut self, monitor: &TransactionMonitor) {
-        let findings = monitor.judge.findings();
-        for (&kind, count) in findings.counts() {
-            *self.anomalies.entry(kind).or_default() += count;
-        }
-        self.examples.extend(findings.examples().cloned());
-        if !findings.is_empty() {
-            self.verdict = "anomalies";
-        }
+        self.add_findings(&monitor.judge.findings());
         let totals = monitor.judge.totals();
         if totals.committed == 0 && self.verdict == "good" {
             self.verdict = "no transactions";
@@ -144,6 +150,29 @@ impl Report {
             commit_ms: monitor.latencies.summary(),
             longest_gap_ms: millis(monitor.commits.longest(Duration::ZERO)),
         });
+    }
+
+    /// Adds a share group that consumed the topic.
+    pub fn add_queue(&mut self, monitor: &QueueMonitor) {
+        self.add_findings(monitor.judge.findings());
+        let totals = monitor.judge.totals();
+        if self.is_good() && (!monitor.is_complete || totals.accepted == 0) {
+            self.verdict = "queue unchecked";
+        }
+        self.queue = Some(Queue {
+            totals,
+            longest_gap_ms: millis(monitor.deliveries.longest(Duration::ZERO)),
+        });
+    }
+
+    fn add_findings(&mut self, findings: &Findings) {
+        for (&kind, count) in findings.counts() {
+            *self.anomalies.entry(kind).or_default() += count;
+        }
+        self.examples.extend(findings.examples().cloned());
+        if !findings.is_empty() {
+            self.verdict = "anomalies";
+        }
     }
 
     pub fn is_good(&self) -> bool {
@@ -163,13 +192,18 @@ impl Report {
                 } else {
                     ""
                 };
-                format!("nothing acknowledged was lost, doubled or reordered{whole}{unchecked}")
+                let queue = self
+                    .queue
+                    .as_ref()
+                    .map_or("", |_| "; the queue skipped no record and repeated no confirmed one");
+                format!("nothing acknowledged was lost, doubled or reordered{whole}{queue}{unchecked}")
             }
             "anomalies" => {
                 let found = self.anomalies.iter().filter(|(_, count)| **count > 0);
                 let found: Vec<_> = found.map(|(kind, count)| format!("{count} {}", kind.name())).collect();
                 format!("the cluster broke its word: {}{unchecked}", found.join(", "))
             }
+            "queue unchecked" => "the share group did not finish, so the queue was not fully checked".to_owned(),
             "no transactions" => "no transaction was committed, so none was checked".to_owned(),
             _ => "no write was acknowledged, so there is nothing to check".to_owned(),
         }

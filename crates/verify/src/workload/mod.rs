@@ -8,6 +8,7 @@
 
 mod member;
 mod producer;
+mod queue;
 mod reader;
 mod recorder;
 mod run;
@@ -17,9 +18,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_client::admin::AdminError;
-use klamm_client::{Client, GroupProtocol, MetadataError, ProducerConfigError, Security};
+use klamm_client::{Client, GroupProtocol, MetadataError, ProducerConfigError, QueueError, Security};
 use tokio::time::Instant;
 
+pub use queue::{QueueMonitor, QueueRun};
 pub use recorder::{Live, Progress, Recorder};
 pub use run::Run;
 pub use transactions::{TransactionMonitor, TransactionRun};
@@ -126,6 +128,10 @@ pub enum WorkloadError {
         waited: Duration,
         reason: String,
     },
+    #[error("configuring the share group")]
+    PrepareQueue(#[source] AdminError),
+    #[error("consuming the queue")]
+    Queue(#[from] QueueError),
     #[error("a task of the workload failed")]
     Task(#[from] tokio::task::JoinError),
 }

@@ -148,16 +148,7 @@ impl Run {
     /// Waits until all readers have reached the current ends of the partitions. Returns an error for each one that has
     /// not.
     pub async fn read_to_end(&mut self) -> Result<Vec<WorkloadError>, WorkloadError> {
-        let mut ends = Vec::new();
-        for partition in 0..self.shared.load.partitions {
-            let (topic, partition) = (&self.shared.load.topic, PartitionId(partition));
-            let end = self
-                .client
-                .admin()
-                .list_offset(topic, partition, OffsetSpec::Latest)
-                .await?;
-            ends.push(end.map_or(0, |end| end.offset.0));
-        }
+        let ends = end_offsets(&self.client, &self.shared.load).await?;
         let _ = self.read_until.send(Some(Arc::new(ends)));
         let mut unread = Vec::new();
         while let Some(ended) = self.readers.join_next().await {
@@ -165,6 +156,15 @@ impl Run {
         }
         Ok(unread)
     }
+}
+
+pub(super) async fn end_offsets(client: &Client, load: &Load) -> Result<Vec<i64>, WorkloadError> {
+    let (admin, mut ends) = (client.admin(), Vec::new());
+    for partition in (0..load.partitions).map(PartitionId) {
+        let end = admin.list_offset(&load.topic, partition, OffsetSpec::Latest).await?;
+        ends.push(end.map_or(0, |end| end.offset.0));
+    }
+    Ok(ends)
 }
 
 pub(super) async fn create_topic(client: &Client, load: &Load) -> Result<(), WorkloadError> {

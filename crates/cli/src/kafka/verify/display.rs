@@ -150,6 +150,14 @@ pub fn to_text(report: &Report) -> String {
             totals.committed, totals.aborted, totals.unknown, totals.entries, totals.receipts, transactions.longest_gap_ms
         ));
     }
+    if let Some(queue) = &report.queue {
+        let totals = &queue.totals;
+        lines.push(format!(
+            "queue: {} deliveries ({} repeated), {} accepted, {} released, {} rejected, {} unconfirmed, longest gap {:.0} ms",
+            totals.delivered, totals.redelivered, totals.accepted, totals.released, totals.rejected,
+            totals.refused + totals.unknown, queue.longest_gap_ms
+        ));
+    }
     let spans = match (away.p50_ms, away.p99_ms, away.max_ms) {
         (Some(p50), Some(p99), Some(max)) => {
             let spans = away.spans as u64 + away.not_listed;

@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::Context;
 use klamm_client::{Client, GroupProtocol};
 use klamm_verify::{
-    Audiences, Description, Ending, Judge, Limits, Live, Load, Monitor, Outages, Report, Run, TransactionRun,
+    Audiences, Description, Ending, Judge, Limits, Live, Load, Monitor, Outages, QueueRun, Report, Run, TransactionRun,
     WorkloadError, to_html,
 };
 
@@ -71,6 +71,10 @@ pub struct Args {
     #[arg(long, value_name = "PER_SECOND", num_args = 0..=1, require_equals = true, default_missing_value = "100",
           value_parser = clap::value_parser!(u32).range(1..=100_000))]
     transactions: Option<u32>,
+    /// Also consume the topic as a queue, with a share group of this many consumers (16 if no number is given).
+    #[arg(long, value_name = "CONSUMERS", num_args = 0..=1, require_equals = true, default_missing_value = "16",
+          value_parser = clap::value_parser!(u32).range(1..=200))]
+    queue: Option<u32>,
     /// Count a partition as unavailable after this long without an acknowledged write. The threshold is raised at low
     /// rates.
     #[arg(long, default_value_t = 200, value_name = "MS")]
@@ -134,27 +138,20 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
             return Err(Failure::from(anyhow::Error::new(error).context("starting the load")));
         }
     };
-    let transactions = match transactions(&args, &load).await {
-        Ok(transactions) => transactions,
-        Err(error) => {
-            drop(run);
-            if !args.keep_topic {
-                let _ = clean_up(&client, &load).await;
-            }
-            return Err(Failure::from(
-                anyhow::Error::new(error).context("starting transactions"),
-            ));
-        }
+    let mut running = Running {
+        run,
+        transactions: None,
+        queue: None,
     };
-    let mut running = Running { run, transactions };
+    if let Err(error) = running.start_others(&args).await {
+        if !args.keep_topic {
+            running.clean_up(&client, &load).await;
+        }
+        return Err(Failure::from(error));
+    }
     let mut report = watched(common, &args, &client, &mut running, &live, &mut stop).await;
     if !args.keep_topic {
-        let Running { run, transactions } = running;
-        drop(run);
-        report.troubles.extend(clean_up(&client, &load).await);
-        if let Some(mut transactions) = transactions {
-            report.troubles.extend(transactions.clean_up().await);
-        }
+        report.troubles.extend(running.clean_up(&client, &load).await);
     }
     conclude(common, &args, &report)
 }
@@ -163,9 +160,37 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
 struct Running {
     run: Run,
     transactions: Option<TransactionRun>,
+    queue: Option<QueueRun>,
 }
 
 impl Running {
+    async fn start_others(&mut self, args: &Args) -> anyhow::Result<()> {
+        let load = self.run.load();
+        if let Some(consumers) = args.queue {
+            self.queue = Some(
+                QueueRun::start(load.clone(), consumers)
+                    .await
+                    .context("starting the queue")?,
+            );
+        }
+        self.transactions = transactions(args, load).await.context("starting transactions")?;
+        Ok(())
+    }
+
+    /// Deletes the topics and groups of all loads. Returns a warning for each that remains.
+    async fn clean_up(self, client: &Client, load: &Load) -> Vec<String> {
+        drop(self.run);
+        let mut left = Vec::new();
+        if let Some(mut queue) = self.queue {
+            left.extend(queue.clean_up().await);
+        }
+        left.extend(clean_up(client, load).await);
+        if let Some(mut transactions) = self.transactions {
+            left.extend(transactions.clean_up().await);
+        }
+        left
+    }
+
     /// Ends all loads and reads everything. Returns what could not be read.
     async fn finish(&mut self) -> Vec<WorkloadError> {
         let read = async {
@@ -175,6 +200,9 @@ impl Running {
         let mut unread = read.await.unwrap_or_else(|error| vec![error]);
         if let Some(transactions) = &mut self.transactions {
             unread.extend(transactions.finish().await.err());
+        }
+        if let Some(queue) = &mut self.queue {
+            unread.extend(queue.finish().await.err());
         }
         unread
     }
@@ -256,6 +284,7 @@ async fn watched(
                 let mut snapshot = live.monitor().snapshot(run.elapsed());
                 let transactions = running.transactions.as_ref();
                 snapshot.anomalies += transactions.map_or(0, |one| one.monitor().anomalies());
+                snapshot.anomalies += running.queue.as_ref().map_or(0, |one| one.monitor().judge.findings().total());
                 display.show(run.elapsed(), &snapshot);
                 marks.look();
             }
@@ -285,6 +314,9 @@ async fn watched(
             transactions.judge.finish(ending);
         }
         report.add_transactions(&transactions);
+    }
+    if let Some(queue) = &running.queue {
+        report.add_queue(&queue.monitor());
     }
     report
 }
