@@ -27,6 +27,8 @@ pub enum Target {
     Coordinator,
     /// The coordinator of a producer's transactions; it may also be a leader or the active controller.
     TransactionCoordinator,
+    /// The coordinator of the share group; it may also be a leader or the active controller.
+    QueueCoordinator,
     /// A leader and another broker.
     TwoNodes,
     /// Every broker except the fourth.
@@ -218,6 +220,10 @@ pub enum Step {
     /// Runs that consumer until it reaches the end of the load's topic.
     ReadToEnd,
     Move(Move),
+    /// Waits until every partition has delivered another record to the share group.
+    DeliveriesBack,
+    /// Adds a consumer to the share group, and sends it SIGKILL while it holds records.
+    KillConsumer,
 }
 
 /// An action or check that concerns moving replicas of the load's topic.
@@ -295,6 +301,8 @@ pub struct Fault {
     pub members: Option<GroupProtocol>,
     /// Transactions run as well, and are judged.
     pub with_transactions: bool,
+    /// The size of a share group that also consumes the load's topic; 0 for no group.
+    pub queue_consumers: u32,
     /// A compacted topic is written as well, and checked on every replica. Needs the rack-aware replica selector.
     pub with_compaction: bool,
     /// Settings of all nodes; only for Klamm.
@@ -329,6 +337,7 @@ impl Fault {
             with_client: false,
             members: None,
             with_transactions: false,
+            queue_consumers: 0,
             with_compaction: false,
             settings: &[],
             loss: Loss::Nothing,

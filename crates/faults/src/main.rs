@@ -12,7 +12,9 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Parser;
-use klamm_faults::{CHECKLIST, ClientArgs, Line, MemberArgs, faults, page, run_client, run_member};
+use klamm_faults::{
+    CHECKLIST, ClientArgs, HolderArgs, Line, MemberArgs, faults, page, run_client, run_holder, run_member,
+};
 
 use runs::{RunArgs, WrongWord};
 
@@ -38,6 +40,9 @@ enum Command {
     /// Run a group member in its own process.
     #[command(hide = true)]
     Member(MemberArgs),
+    /// Run a queue consumer in its own process, which holds its records.
+    #[command(hide = true)]
+    Holder(HolderArgs),
     /// Turn records into a page.
     Page {
         /// Files written with --record.
@@ -69,6 +74,7 @@ fn perform(command: Command) -> anyhow::Result<ExitCode> {
         }
         Command::Client(args) => runtime()?.block_on(run_client(args)),
         Command::Member(args) => runtime()?.block_on(run_member(args)),
+        Command::Holder(args) => runtime()?.block_on(run_holder(args)),
         Command::Run(args) => {
             let network = runs::own_network(&args);
             let kept = runtime()?.block_on(runs::all(*args, network))?;

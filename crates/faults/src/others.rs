@@ -1,5 +1,5 @@
 //! What runs beside the load: a client and group members in their own processes, for faults that hit clients;
-//! transactions; a compacted topic; a consumer with a rack; moves; and clock jumps.
+//! transactions; a share group; a compacted topic; a consumer with a rack; moves; and clock jumps.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +14,7 @@ use crate::compacted::Compacted;
 use crate::fault::{Fault, Step};
 use crate::members::Members;
 use crate::moves::Moves;
+use crate::queue::Queue;
 use crate::rack_reader::RackReader;
 use crate::scene::Scene;
 use crate::transactions::Transactions;
@@ -23,6 +24,7 @@ pub struct Others {
     client: Option<ClientProcess>,
     members: Option<Members>,
     transactions: Option<Transactions>,
+    queue: Option<Queue>,
     compacted: Option<Compacted>,
     rack_reader: Option<RackReader>,
     before_jumps: Option<Baseline>,
@@ -49,6 +51,10 @@ impl Others {
                 true => Some(Transactions::start(run.load()).await?),
                 false => None,
             },
+            queue: match fault.queue_consumers {
+                0 => None,
+                consumers => Some(Queue::start(run.load(), consumers).await?),
+            },
             compacted: match fault.with_compaction {
                 true => Some(Compacted::start(run.client(), topic).await?),
                 false => None,
@@ -59,7 +65,7 @@ impl Others {
         })
     }
 
-    /// Carries out a step that concerns moves, clocks, compaction or the consumer with a rack.
+    /// Carries out a step that concerns moves, clocks, compaction, the share group or the consumer with a rack.
     pub async fn perform(&mut self, step: Step, scene: Scene<'_>) -> anyhow::Result<()> {
         match step {
             Step::Move(step) => self.moves.perform(step, scene).await,
@@ -78,6 +84,12 @@ impl Others {
             }
             Step::ReadFromVictim => self.rack_reader(scene).await?.read_from_victim(scene).await,
             Step::ReadToEnd => self.rack_reader(scene).await?.read_to_end().await,
+            Step::DeliveriesBack => self.queue()?.deliveries_back().await,
+            Step::KillConsumer => {
+                self.queue()?
+                    .kill_consumer(&scene.client.config().bootstrap, scene.topic)
+                    .await
+            }
             _ => bail!("the step has no implementation"),
         }
     }
@@ -97,6 +109,10 @@ impl Others {
     pub fn members(&mut self) -> anyhow::Result<&mut Members> {
         let members = self.members.as_mut();
         members.context("this fault has no member processes")
+    }
+
+    pub fn queue(&mut self) -> anyhow::Result<&mut Queue> {
+        self.queue.as_mut().context("this fault has no share group")
     }
 
     /// The coordinator of the transactions.
@@ -122,6 +138,9 @@ impl Others {
         }
         if let Some(transactions) = self.transactions.take() {
             figures.append(&mut transactions.finish(verdict).await?);
+        }
+        if let Some(queue) = self.queue.take() {
+            figures.append(&mut queue.finish(verdict).await?);
         }
         if let Some(client) = self.client.take() {
             let told = client.finish().await;

@@ -28,7 +28,7 @@ fn head(lines: &[Line]) -> String {
         "# Failure record\n\nThis page lists the faults that were injected into real clusters, and their effect on \
          acknowledged records. `scripts/prove failures` runs them and generates the page. It covers {} runs ({days}), \
          with all nodes and the load on one machine ({machines}; load average {:.1} to {:.1}).\n\n\
-         Each run has three brokers (four in rows 34, 49 and 50), \
+         Each run has three brokers (four in rows 34, 49, 50 and 56), \
          replication factor 3, `acks=all` and `min.insync.replicas=2`. Four idempotent \
          producers send 2,000 records/s of 1 KiB to 12 partitions, and each partition has one consumer. At the end, all \
          records are read back and checked as by `klamm verify`.\n\n\
@@ -37,6 +37,9 @@ fn head(lines: &[Line]) -> String {
          transactions per second that move money between 12 accounts; three workers process the entries transactionally.\n\
          * **Write gap**: for each affected partition, the time from the last acknowledgement before the fault to the first \
          one after it: median / 99th percentile / maximum.\n\
+         * **Delivery gap**: the longest time in a run in which a partition delivered no new record to a share group. Rows 53 \
+         to 56 send 600 records/s to three members (12 in `queue-kill-consumer`), checked as by `klamm verify --queue`. \
+         **Unconfirmed** counts their acknowledgements that were refused or have an unknown outcome.\n\
          * **Healed after** includes a `cluster.self.healing.delay.ms` of 3 s.\n\
          * **Failed**: runs in which writes or replicas did not recover in time.\n\n\
          Systems: {systems}.\n\n\

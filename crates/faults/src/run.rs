@@ -47,6 +47,7 @@ pub async fn run(fault: &Fault, ground: &mut Ground, round: usize) -> anyhow::Re
     let victims = match fault.target {
         Target::Coordinator => vec![coordinator(&admin, &topic).await?],
         Target::TransactionCoordinator => vec![others.transaction_coordinator(&admin).await?],
+        Target::QueueCoordinator => vec![coordinator(&admin, &others.queue()?.group()).await?],
         _ => victims,
     };
     let asker = Asker::prepare(run.load(), fault.steps).await?;
@@ -102,8 +103,8 @@ fn warm_up(fault: &Fault, ground: &Ground) -> u64 {
     }
 }
 
-async fn coordinator(admin: &Admin, topic: &str) -> anyhow::Result<i32> {
-    let coordinator = admin.group_coordinator(topic).await;
+async fn coordinator(admin: &Admin, group: &str) -> anyhow::Result<i32> {
+    let coordinator = admin.group_coordinator(group).await;
     Ok(coordinator.context("the group's coordinator")?.0)
 }
 
@@ -205,7 +206,9 @@ fn plan(target: Target, cast: &Cast, partitions: i32, round: usize) -> Plan {
         Target::Follower => (vec![other(0)], without(other(0))),
         Target::Controller => (vec![controller], without(controller)),
         Target::LeaderAndController => (vec![controller], brokers.clone()),
-        Target::Coordinator | Target::TransactionCoordinator => (Vec::new(), brokers.clone()),
+        Target::Coordinator | Target::TransactionCoordinator | Target::QueueCoordinator => {
+            (Vec::new(), brokers.clone())
+        }
         Target::TwoNodes => (vec![other(0), other(1)], brokers.clone()),
         Target::EmptyBroker | Target::FourthBroker => (vec![FOURTH_BROKER], brokers.clone()),
         Target::AllNodes => (brokers.clone(), brokers.clone()),

@@ -218,7 +218,11 @@ fn missing(fault: &Fault, args: &RunArgs, program: &Program, network: &Result<()
             "needs nodes with settings of its own"
         }
         _ if args.peer.is_some() && fault.loss != Loss::Nothing => "the peer does not tell of what it loses",
-        _ if args.tls && (fault.with_client || fault.members.is_some()) => "its clients have no TLS",
+        _ if args.tls
+            && (fault.with_client || fault.members.is_some() || fault.steps.contains(&Step::KillConsumer)) =>
+        {
+            "its clients have no TLS"
+        }
         (Need::Network | Need::BreakableDisks, Err(reason)) => reason,
         (Need::BreakableDisks, Ok(())) if !Path::new("/dev/fuse").exists() => "/dev/fuse is missing",
         (Need::SmallDisks, _) if !is_root => "needs to be root",

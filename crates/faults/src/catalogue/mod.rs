@@ -5,6 +5,7 @@ mod disks;
 mod network;
 mod operations;
 mod processes;
+mod queues;
 mod transactions;
 
 use crate::fault::Fault;
@@ -18,6 +19,7 @@ pub fn faults() -> impl Iterator<Item = &'static Fault> {
         disks::FAULTS,
         operations::FAULTS,
         transactions::FAULTS,
+        queues::FAULTS,
     ];
     let mut all: Vec<&Fault> = lists.into_iter().flatten().collect();
     all.sort_by_key(|fault| fault.number);
@@ -100,6 +102,10 @@ pub const CHECKLIST: &[Entry] = &[
     entry(50, "a broker is lost for good", "self-healing rebuilds its replicas on the other brokers"),
     entry(51, "a leader's disk fills up and stays full", "leadership moves, and writes continue on the other replicas"),
     entry(52, "a follower that serves a consumer is partitioned from the other nodes", "the consumer continues on the leader without an offset reset, and returns later"),
+    entry(53, "a leader of a queue is killed or paused", "deliveries continue; no confirmed record returns, and none is skipped"),
+    entry(54, "the coordinator of a share group is killed", "deliveries continue; confirmed acknowledgements survive"),
+    entry(55, "a queue consumer is killed while it holds records", "another member gets the records: at once if it shares the partition, otherwise after the session timeout"),
+    entry(56, "the partitions of a queue move to another broker", "deliveries continue; no confirmed record returns, and none is skipped"),
 ];
 
 #[cfg(test)]
@@ -229,6 +235,6 @@ mod tests {
     #[test]
     fn every_number_is_there_once() {
         let numbers: Vec<u32> = CHECKLIST.iter().map(|line| line.number).collect();
-        assert_eq!(numbers, (0..=52).collect::<Vec<_>>());
+        assert_eq!(numbers, (0..=56).collect::<Vec<_>>());
     }
 }
