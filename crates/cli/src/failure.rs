@@ -7,7 +7,7 @@ use std::fmt;
 use klamm_client::admin::AdminError;
 use klamm_client::{
     AddressError, CommitError, ConnectError, ConsumeError, ErrorCode, GroupError, MetadataError, Obstacle,
-    ProduceError, ProducerConfigError, PropertiesError, RequestError, SecurityError, SendError,
+    ProduceError, ProducerConfigError, PropertiesError, QueueError, RequestError, SecurityError, SendError,
 };
 use klamm_node::config::ConfigError;
 
@@ -85,6 +85,7 @@ fn of_cause(cause: &(dyn std::error::Error + 'static)) -> Option<u8> {
         cause.downcast_ref().map(of_send),
         cause.downcast_ref().map(of_produce),
         cause.downcast_ref().map(of_consume),
+        cause.downcast_ref().map(of_queue),
         cause.downcast_ref().map(of_commit),
         cause.downcast_ref().map(of_group),
         cause.downcast_ref().map(of_request),
@@ -182,6 +183,16 @@ fn of_consume(error: &ConsumeError) -> u8 {
         | ConsumeError::TopicReplaced { .. }
         | ConsumeError::Damaged { .. }
         | ConsumeError::NotAssigned { .. } => Failure::FAILED,
+    }
+}
+
+fn of_queue(error: &QueueError) -> u8 {
+    match error {
+        QueueError::BadSetting { .. } => Failure::USAGE,
+        QueueError::Refused { code, .. } => of_code(*code),
+        QueueError::Request(cause) => of_request(cause),
+        QueueError::Unavailable { .. } => Failure::UNREACHABLE,
+        _ => Failure::FAILED,
     }
 }
 

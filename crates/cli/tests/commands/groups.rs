@@ -195,3 +195,37 @@ fn offsets_outlive_the_coordinator_that_is_killed() {
     let (fetched, committed) = (&report["fetched_ms"]["max"], &report["committed_ms"]["max"]);
     assert!(fetched.as_f64().unwrap() < committed.as_f64().unwrap(), "{report}");
 }
+
+#[test]
+fn a_queue_consumer_accepts_exactly_the_records_that_it_prints() {
+    let (_folder, dev) = Dev::with_orders();
+    dev.klamm(&[
+        "config",
+        "alter",
+        "--group",
+        "workers",
+        "share.auto.offset.reset=earliest",
+    ])
+    .good();
+    produce(&dev, "1\n2\n3\n4\n5\n6\n7\n");
+    let consume = ["consume", "orders", "--share-group", "workers"];
+    let with = |flag: &str| dev.klamm(&[&consume[..], &[flag]].concat());
+    let full = OpenOptions::new().write(true).open("/dev/full").unwrap();
+    assert_eq!(
+        dev.begin(&consume, full.into(), Stdio::null()).wait().unwrap().code(),
+        Some(1)
+    );
+    // If each run took more than it printed, the last records would exceed the limit of five deliveries.
+    let mut printed: Vec<_> = (0..7).map(|_| with("--max=1").good()).collect();
+    printed.sort();
+    assert_eq!(printed.concat(), "1\n2\n3\n4\n5\n6\n7\n");
+    for (flag, hint) in [
+        ("--from-beginning", "share.auto.offset.reset"),
+        ("--committed", "share.isolation.level"),
+        ("--stop-at-end", "--max"),
+        ("--partition=0", "cannot be used with"),
+    ] {
+        let refused = with(flag);
+        assert!(refused.code == 2 && refused.stderr.contains(hint), "{refused:?}");
+    }
+}

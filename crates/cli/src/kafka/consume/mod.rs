@@ -1,6 +1,7 @@
 //! `klamm consume`: prints the records of a topic from a given position until it is stopped: with a template for
 //! people, as JSON for programs.
 
+mod queue;
 mod reading;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,7 @@ use klamm_client::{
 use klamm_types::{Offset, PartitionId, Timestamp};
 use serde_json::json;
 
+use self::queue::QueueReading;
 pub use self::reading::Reading;
 use super::position::{self, Position};
 use super::registry::{Decoder, PayloadFormat, RegistryArgs};
@@ -33,13 +35,17 @@ pub struct Args {
     /// must then be beginning or end, and applies only to partitions without a committed offset.
     #[arg(long, short, conflicts_with = "partition")]
     group: Option<String>,
+    /// Take records from this share group's queue, and accept each record after printing it. The group's settings
+    /// decide the start position and the isolation level.
+    #[arg(long, value_name = "GROUP", conflicts_with_all = ["group", "protocol", "partition", "rack"])]
+    share_group: Option<String>,
     /// The group's protocol.
     #[arg(long, requires = "group", value_enum, default_value_t = Protocol::Classic)]
     protocol: Protocol,
     /// Where to start: beginning, end, an offset, a date such as 2026-01-31 or 2026-01-31T09:30 (UTC by default),
-    /// @MILLISECONDS since the epoch, or -N for the last N offsets of each partition.
-    #[arg(long, default_value = "end", value_parser = origin, allow_negative_numbers = true)]
-    from: Origin,
+    /// @MILLISECONDS since the epoch, or -N for the last N offsets of each partition [default: end].
+    #[arg(long, value_parser = origin, allow_negative_numbers = true)]
+    from: Option<Origin>,
     /// The same as --from beginning.
     #[arg(long, conflicts_with = "from")]
     from_beginning: bool,
@@ -65,9 +71,9 @@ pub struct Args {
     /// Stop after this many records.
     #[arg(long, short, visible_alias = "max-messages")]
     max: Option<u64>,
-    /// The isolation level for transactional records.
-    #[arg(long, value_enum, default_value_t = Isolation::ReadUncommitted)]
-    isolation: Isolation,
+    /// The isolation level for transactional records [default: read-uncommitted].
+    #[arg(long, value_enum)]
+    isolation: Option<Isolation>,
     /// The same as --isolation read-committed.
     #[arg(long, conflicts_with = "isolation")]
     committed: bool,
@@ -97,7 +103,7 @@ impl Args {
         if self.from_beginning {
             Origin::At(Start::Earliest)
         } else {
-            self.from
+            self.from.unwrap_or(Origin::At(Start::Latest))
         }
     }
 
@@ -116,6 +122,23 @@ impl Args {
 
     fn decoder(&self, common: &Common) -> Result<Decoder, Failure> {
         Decoder::new(common, &self.registry, (self.key_format, self.value_format))
+    }
+
+    /// Refuses the flags that a single member of a share group cannot honour.
+    fn check_for_queue(&self, group: &str) -> Result<(), Failure> {
+        let alter = format!("klamm config alter --group {group}");
+        Err(Failure::usage(if self.from.is_some() || self.from_beginning {
+            format!(
+                "--from does not apply to a share group: run `{alter} share.auto.offset.reset=earliest` for a new group, \
+                 or `klamm group reset-offsets {group}` for an existing one"
+            )
+        } else if self.isolation.is_some() || self.committed {
+            format!("a share group has one isolation level: run `{alter} share.isolation.level=read_committed`")
+        } else if self.stop_at_end {
+            "--stop-at-end does not apply to a share group, whose records can return at any time: use --max".to_owned()
+        } else {
+            return Ok(());
+        }))
     }
 
     /// Where a group starts in partitions without a committed offset.
@@ -177,7 +200,31 @@ async fn assign(consumer: &mut Consumer, args: &Args) -> Result<(), ConsumeError
     Ok(())
 }
 
+async fn run_queue(common: &Common, args: &Args, group: &str) -> Result<ExitCode, Failure> {
+    args.check_for_queue(group)?;
+    let (decoder, topic) = (args.decoder(common)?, args.topic.as_str());
+    let client = connect(common).await?;
+    if is_missing(&client, topic).await? {
+        eprintln!("klamm: {}; waiting for it", not_found(topic));
+    }
+    let mut stop = crate::runtime::stop_signals()?;
+    let mut reading = QueueReading::start(&client, (topic, group), args.max, decoder)?;
+    let printer = Printer {
+        format: common.output,
+        template: &args.format,
+    };
+    let outcome = tokio::select! {
+        outcome = reading.pump(&printer) => outcome,
+        () = stop.recv() => Ok(()),
+    };
+    outcome.and(reading.close().await)?;
+    Ok(ExitCode::SUCCESS)
+}
+
 pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
+    if let Some(group) = &args.share_group {
+        return run_queue(common, &args, group).await;
+    }
     let decoder = args.decoder(common)?;
     let client = connect(common).await?;
     if args.group.is_none() || args.stop_at_end {
@@ -189,7 +236,7 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
     let config = ConsumerConfig {
         offset_reset: args.reset()?,
         group: args.group_config(),
-        isolation: if args.committed || args.isolation == Isolation::ReadCommitted {
+        isolation: if args.committed || args.isolation == Some(Isolation::ReadCommitted) {
             IsolationLevel::ReadCommitted
         } else {
             IsolationLevel::ReadUncommitted
