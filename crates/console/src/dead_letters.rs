@@ -146,8 +146,29 @@ async fn send(
     read: Result<ConsumerRecord, Refusal>,
     to: Option<&str>,
 ) -> Result<DeliveryFuture, Refusal> {
-    let record = targets.aim(client, &read?, to).await?;
+    let record = targets.aim(client, &completed(client, read?).await?, to).await?;
     Ok(producer.send(record).await?)
+}
+
+/// Completes a share group's dead letter from its source topic, unless the dead letter has its own copy.
+async fn completed(client: &Client, record: ConsumerRecord) -> Result<ConsumerRecord, Refusal> {
+    let Some((source, offset)) = DeadLetter::uncopied_origin(&record) else {
+        return Ok(record);
+    };
+    must_exist(client, &source.topic).await?;
+    let original = read_one(
+        client,
+        &source.topic,
+        source.partition.0,
+        offset.0,
+        IsolationLevel::ReadUncommitted,
+    )
+    .await?;
+    DeadLetter::with_original(&record, original).ok_or_else(|| {
+        Refusal::not_found(format!(
+            "The dead letter has no copy, and offset {offset} of {source} has a newer record"
+        ))
+    })
 }
 
 /// Topics that are known to exist, with their numbers of partitions. A producer might create others.

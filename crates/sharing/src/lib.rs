@@ -4,6 +4,7 @@
 //! [`Stored`] value. This crate makes the decisions of both sides, and does no I/O.
 
 mod event;
+mod letters;
 mod partition;
 mod stored;
 mod window;
@@ -12,6 +13,7 @@ pub use event::{
     AcknowledgementBatch, AcquireMode, Acquired, Acquisition, Counters, DeadLetter, Effect, Event, Gauges, LogOffsets,
     Member, Read, Refusal, RequestId, Settings,
 };
+pub use letters::{LetterBatch, PendingLetters};
 pub use partition::{LEASE, SharePartition, WAITERS_MAX};
 pub use stored::{
     Cause, DeliveryState, RecordState, StateRange, StoreError, StoreReply, StoreRequest, Stored, WINDOW_MAX,

@@ -1,18 +1,23 @@
 //! The headers of dead letters: where a record comes from, and why it could not be processed. Reads those of Kafka
-//! Connect and of Spring, writes those of Connect, and takes them off again. Pure.
+//! Connect, Spring and share groups, writes those of Connect, and takes them off again. Pure.
 
 use std::sync::Arc;
 
 use klamm_record::Header;
 use klamm_types::{Offset, PartitionId};
 
-use crate::consumer::ConsumerRecord;
+use crate::consumer::{ConsumerRecord, TopicPartition};
 use crate::producer::ProducerRecord;
 
 /// Kafka Connect's names begin with this. All of its values are text, numbers too.
 const CONNECT: &str = "__connect.errors.";
 /// Connect has no name for this one.
 const CONNECT_TRIES: &str = "tries";
+
+/// The prefix of the headers that brokers write for share groups (KIP-1191). Their values are text, like Connect's.
+const SHARE: &str = "__dlq.errors.";
+/// How far a producer's clock may be ahead of the broker that wrote the dead letter.
+const CLOCK_SKEW_MS: i64 = 60_000;
 
 /// Spring's names begin with one of these: the first one if a listener's error handler wrote the dead letter, the
 /// others if the record went through retry topics.
@@ -31,7 +36,8 @@ const MESSAGE_BYTES_MAX: usize = 2000;
 /// Whose headers a dead letter has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum DeadLetterKind {
-    /// Those of Kafka Connect's sink connectors, which this library writes as well.
+    /// Those of Kafka Connect's sink connectors, which this library writes as well. Share groups use the same format
+    /// with other names; see [`DeadLetter::from_share_group`].
     Connect,
     /// Those of Spring for Apache Kafka.
     Spring,
@@ -69,6 +75,8 @@ pub struct DeadLetter {
     pub tries: Option<u32>,
     /// Who failed: a consumer group, or a connector.
     pub reader: Option<String>,
+    /// Whether a broker wrote this dead letter for the share group named in `reader`.
+    pub from_share_group: bool,
 }
 
 impl DeadLetter {
@@ -83,6 +91,7 @@ impl DeadLetter {
             message: Some(message.into()),
             tries: None,
             reader: None,
+            from_share_group: false,
         }
     }
 
@@ -90,12 +99,46 @@ impl DeadLetter {
     /// header counts: the record failed more than once.
     pub fn of(record: &ConsumerRecord) -> Option<DeadLetter> {
         let headers = Headers(&record.headers);
-        let kind = record.headers.iter().rev().find_map(kind_of)?;
-        let letter = match kind {
+        let last = record.headers.iter().rfind(|header| kind_of(header).is_some())?;
+        let letter = match kind_of(last)? {
+            DeadLetterKind::Connect if is_share_header(last) => headers.share(),
             DeadLetterKind::Connect => headers.connect(),
             DeadLetterKind::Spring => headers.spring(),
         };
         Some(letter)
+    }
+
+    /// Where to read the failed record, if this dead letter has no copy of it. Share groups copy records only with
+    /// `errors.deadletterqueue.copy.record.enable`. Complete such a dead letter before you replay it:
+    ///
+    /// ```
+    /// # use klamm_client::{ConsumerRecord, DeadLetter, Offset, ProducerRecord, TopicPartition};
+    /// # fn replay(mut letter: ConsumerRecord, read: fn(TopicPartition, Offset) -> ConsumerRecord) -> Option<ProducerRecord> {
+    /// if let Some((partition, offset)) = DeadLetter::uncopied_origin(&letter) {
+    ///     letter = DeadLetter::with_original(&letter, read(partition, offset))?;
+    /// }
+    /// Some(DeadLetter::replayed(&letter, "jobs"))
+    /// # }
+    /// ```
+    pub fn uncopied_origin(record: &ConsumerRecord) -> Option<(TopicPartition, Offset)> {
+        if record.key.is_some() || record.value.is_some() || !record.headers.iter().all(is_share_header) {
+            return None;
+        }
+        let letter = DeadLetter::of(record)?;
+        Some((TopicPartition::new(letter.topic?, letter.partition?.0), letter.offset?))
+    }
+
+    /// Adds the key, value and headers of the record at [`DeadLetter::uncopied_origin`] to a dead letter. `None` if
+    /// `original` has another offset, or is more than a minute newer than the dead letter, as in a recreated topic.
+    pub fn with_original(record: &ConsumerRecord, original: ConsumerRecord) -> Option<ConsumerRecord> {
+        let (_, offset) = DeadLetter::uncopied_origin(record)?;
+        let is_older = original.timestamp.0 <= record.timestamp.0.saturating_add(CLOCK_SKEW_MS);
+        (original.offset == offset && is_older).then(|| ConsumerRecord {
+            key: original.key,
+            value: original.value,
+            headers: [original.headers, record.headers.clone()].concat(),
+            ..record.clone()
+        })
     }
 
     /// The record to send to a dead-letter topic: key, value and headers of the failed one, followed by the headers of
@@ -145,13 +188,17 @@ impl DeadLetter {
 /// Whose header this is; `None` if it does not belong to a dead letter.
 fn kind_of(header: &Header) -> Option<DeadLetterKind> {
     let begins = |prefix: &&str| header.key.starts_with(prefix.as_bytes());
-    if begins(&CONNECT) {
+    if begins(&CONNECT) || is_share_header(header) {
         Some(DeadLetterKind::Connect)
     } else if SPRING.iter().any(begins) {
         Some(DeadLetterKind::Spring)
     } else {
         None
     }
+}
+
+fn is_share_header(header: &Header) -> bool {
+    header.key.starts_with(SHARE.as_bytes())
 }
 
 fn shortened(message: &str) -> String {
@@ -187,6 +234,22 @@ impl Headers<'_> {
             message: text("exception.message"),
             tries: text(CONNECT_TRIES).and_then(|text| text.parse().ok()),
             reader: text("connector.name"),
+            from_share_group: false,
+        }
+    }
+
+    fn share(&self) -> DeadLetter {
+        let text = |name: &str| self.text(&[&format!("{SHARE}{name}")]);
+        DeadLetter {
+            kind: DeadLetterKind::Connect,
+            topic: text("topic"),
+            partition: text("partition").and_then(|text| partition(text.parse().ok()?)),
+            offset: text("offset").and_then(|text| offset(text.parse().ok()?)),
+            error: None,
+            message: text("message"),
+            tries: text("delivery.count").and_then(|text| text.parse().ok()),
+            reader: text("group"),
+            from_share_group: true,
         }
     }
 
@@ -205,6 +268,7 @@ impl Headers<'_> {
             message: text("exception-message").or_else(|| text("key-exception-message")),
             tries: self.last(&[SPRING_TRIES]).and_then(spring_tries),
             reader: text("original-consumer-group"),
+            from_share_group: false,
         }
     }
 }
@@ -326,6 +390,7 @@ mod tests {
             message: Some("Listener failed".to_owned()),
             tries: None,
             reader: Some("billing".to_owned()),
+            from_share_group: false,
         };
         assert_eq!(DeadLetter::of(&record(headers("kafka_dlt-"))), Some(expected.clone()));
         let mut retried = headers("kafka_");

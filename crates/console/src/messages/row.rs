@@ -234,8 +234,10 @@ fn dead_letter(record: &ConsumerRecord) -> serde_json::Value {
         "error": preview(&letter.error),
         "message": preview(&letter.message),
         "tries": letter.tries,
+        "copied": DeadLetter::uncopied_origin(record).is_none(),
         "reader": preview(&letter.reader),
         "kind": match letter.kind {
+            _ if letter.from_share_group => "share",
             DeadLetterKind::Connect => "connect",
             DeadLetterKind::Spring => "spring",
         },

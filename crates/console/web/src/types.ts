@@ -185,6 +185,7 @@ export interface DeadLetter {
   error: string | null;
   message: string | null;
   tries: number | null;
+  copied: boolean;
   kind: string;
 }
 
@@ -226,6 +227,7 @@ export interface Entry<Happened = ClusterHappened> {
 export interface History<Happened = ClusterHappened> {
   keeps_history?: boolean;
   entries: Entry<Happened>[];
+copied: boolean;
   left_out?: number;
 }
 

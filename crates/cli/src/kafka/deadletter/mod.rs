@@ -70,6 +70,10 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
             registry,
         } => {
             let mut record = scan::read_one(&client, &topic, PartitionId(partition), Offset(offset)).await?;
+            match scan::completed(&client, &record).await {
+                Ok(complete) => record = complete.unwrap_or(record),
+                Err(failure) => eprintln!("klamm: {}", printable(&failure.to_string())),
+            }
             let formats = (PayloadFormat::Auto, PayloadFormat::Auto);
             Decoder::new(common, &registry, formats)?.decode(&mut record).await;
             show(common, &client, &record).await?;
@@ -110,6 +114,7 @@ impl Row {
             "message": letter.and_then(|letter| letter.message.as_ref()),
             "tries": letter.and_then(|letter| letter.tries),
             "kind": letter.map(|letter| match letter.kind {
+                _ if letter.from_share_group => "share",
                 DeadLetterKind::Connect => "connect",
                 DeadLetterKind::Spring => "spring",
             }),

@@ -248,7 +248,7 @@ impl Replay {
                     self.tally.sent += 1;
                     self.tell(&record, &copy.topic, None);
                 }
-                Decision::Send(copy) => match self.send(copy).await {
+                Decision::Send(copy) => match self.send(&record, copy).await {
                     Ok(delivery) => sent.push((first, record, delivery)),
                     Err(error) => {
                         failure = self.refused(&record, error).err();
@@ -291,7 +291,11 @@ impl Replay {
         Ok(())
     }
 
-    async fn send(&mut self, mut copy: ProducerRecord) -> Result<klamm_client::DeliveryFuture, Failure> {
+    async fn send(
+        &mut self,
+        record: &ConsumerRecord,
+        mut copy: ProducerRecord,
+    ) -> Result<klamm_client::DeliveryFuture, Failure> {
         if !self.known.iter().any(|known| **known == *copy.topic) {
             if self.missing.iter().any(|missing| **missing == *copy.topic) {
                 return Err(Failure::new(Failure::REFUSED, anyhow!(not_found(&copy.topic))));
@@ -303,6 +307,9 @@ impl Replay {
                 return Err(failure);
             }
             self.known.push(copy.topic.to_string());
+        }
+        if let Some(complete) = scan::completed(&self.client, record).await? {
+            copy = DeadLetter::replayed(&complete, copy.topic);
         }
         let topic = self.client.topic(&copy.topic).await.context("looking up the topic")?;
         // The topic may have been created anew with fewer partitions.

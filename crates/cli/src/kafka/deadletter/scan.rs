@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use klamm_client::{
-    Client, Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, Offset, OffsetReset, PartitionId, Start,
-    TopicPartition,
+    Client, ConsumeError, Consumer, ConsumerConfig, ConsumerRecord, DeadLetter, IsolationLevel, Offset, OffsetReset,
+    PartitionId, Start, TopicPartition,
 };
 
 use super::super::ensure_topic;
@@ -96,4 +96,37 @@ pub async fn read_one(
         }
     }
     Err(missing())
+}
+
+/// Completes a share group's dead letter from its source topic. `None` if the dead letter has its own copy.
+pub async fn completed(client: &Client, record: &ConsumerRecord) -> Result<Option<ConsumerRecord>, Failure> {
+    let Some((source, offset)) = DeadLetter::uncopied_origin(record) else {
+        return Ok(None);
+    };
+    ensure_topic(client, &source.topic).await?;
+    let one = ConsumerConfig {
+        isolation: IsolationLevel::ReadUncommitted,
+        partition_fetch_bytes_max: 1,
+        poll_records_max: 1,
+        fetch_wait_max: Duration::ZERO,
+        ..ConsumerConfig::default()
+    };
+    let doing = || format!("reading the original record from {source}");
+    let mut fetched = client
+        .fetch(&[(source.clone(), offset)].into(), &one)
+        .await
+        .with_context(doing)?;
+    let original = match fetched.remove(&source) {
+        Some(Err(ConsumeError::OffsetOutOfRange { .. })) | None => None,
+        Some(found) => found.with_context(doing)?.records.into_iter().next(),
+    };
+    match original.and_then(|original| DeadLetter::with_original(record, original)) {
+        None => {
+            let text = format!(
+                "the dead letter has no copy, and offset {offset} of {source} is deleted or has a newer record"
+            );
+            Err(Failure::new(Failure::REFUSED, anyhow!(text)))
+        }
+        complete => Ok(complete),
+    }
 }

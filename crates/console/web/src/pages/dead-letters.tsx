@@ -57,8 +57,8 @@ function Choice({ topics, chosen }: { topics: TopicRow[]; chosen: string | undef
       </div>
       {chosen === undefined && (
         <Empty title={usual.length > 0 ? "Choose a topic" : "No topic name suggests a dead-letter topic"}>
-          Kafka Connect, Spring and Klamm's client library write failed records to a dead-letter topic, with the error in their
-          headers.
+          Share groups, Kafka Connect, Spring and Klamm's client library write failed records to a dead-letter topic, with the
+          error in their headers.
         </Empty>
       )}
     </>

@@ -105,7 +105,7 @@ function Row({ record, fields, isOpen, onToggle }: RowProps): JSX.Element {
         <Preview of={record.value} />
       </td>
       <td class="format" title={`Key: ${formatOf(record.key)}. Value: ${formatOf(record.value)}.`}>
-        {record.value === null ? "Tombstone" : formatName(record.value.format)}
+        {record.deadLetter?.copied === false ? "Not copied" : record.value === null ? "Tombstone" : formatName(record.value.format)}
       </td>
     </tr>
   );
@@ -175,6 +175,7 @@ function DeadLetterFacts({ of }: { of: NonNullable<Message["deadLetter"]> }): JS
     <div class="letter">
       <p>
         <strong>{message ?? "No error message"}</strong>
+        {!of.copied && " The record was not copied; a replay reads it from the source."}
       </p>
       <Facts
         of={[
