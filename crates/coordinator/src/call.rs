@@ -208,7 +208,7 @@ pub struct CommitInTransaction {
     /// part of the transaction, which is necessary before version 5. If the transaction has ended since, the offsets
     /// would belong to none, and are refused.
     pub last_marker: Option<u64>,
-    /// As in an OffsetCommit of version 9.
+    /// As in an OffsetCommit of version 9, or of version 10 if the request has topic ids (KIP-1319).
     pub offsets: CommitOffsets,
 }
 

@@ -227,7 +227,8 @@ fn validate(
 }
 
 /// Like [`validate`], with two differences that Kafka's clients rely on: a producer that names no member is not
-/// checked, and ILLEGAL_GENERATION stands for every outdated membership, because a producer gives up at other errors.
+/// checked, and before KIP-1319 ILLEGAL_GENERATION stands for every outdated membership, because older producers give up
+/// at other errors.
 fn validate_in_transaction(
     draft: &mut Draft<'_>,
     offsets: &Offsets,
@@ -238,7 +239,9 @@ fn validate_in_transaction(
         return Ok(());
     }
     match validate(draft, offsets, call, answer) {
-        Err(ErrorCode::StaleMemberEpoch | ErrorCode::GroupIdNotFound) => Err(ErrorCode::IllegalGeneration),
+        Err(ErrorCode::StaleMemberEpoch | ErrorCode::GroupIdNotFound) if call.version < 10 => {
+            Err(ErrorCode::IllegalGeneration)
+        }
         // The member has the generation, and its offsets are those from before the rebalance.
         Err(ErrorCode::RebalanceInProgress) => Ok(()),
         other => other,

@@ -258,6 +258,17 @@ fn members_are_told_of_a_rebalance_so_that_they_go_on() {
     );
     assert_eq!(served.commit(of("n", joined.member_epoch)), ErrorCode::UnknownMemberId);
     assert_eq!(served.commit(of("", -1)), FINE, "old clients name no member");
+    for (group, error) in [
+        (test_world::GROUP, ErrorCode::StaleMemberEpoch),
+        ("absent", ErrorCode::GroupIdNotFound),
+    ] {
+        let with_topic_ids = CommitOffsets {
+            group: group.into(),
+            version: 10,
+            ..of_member("m", joined.member_epoch + 1)
+        };
+        assert_eq!(served.commit(in_transaction(producer(1, 0), with_topic_ids)), error);
+    }
 }
 
 #[test]

@@ -28,9 +28,8 @@ pub(crate) fn answer(client: &Client, request: &Request, served: Served) -> Answ
     }
     let body = request.body();
     let asked: ApiVersionsRequest<'_> = request.decode(&body)?;
-    let named = is_name(asked.client_software_name) && is_name(asked.client_software_version);
-    if request.version >= SOFTWARE_FROM && !named {
-        let error_code = ErrorCode::InvalidRequest.code();
+    if let Err(code) = check(client, &asked, request.version) {
+        let error_code = code.code();
         return request.answer(&ApiVersionsResponse {
             error_code,
             ..Default::default()
@@ -43,6 +42,22 @@ pub(crate) fn answer(client: &Client, request: &Request, served: Served) -> Answ
         response.api_keys.retain(|api| api.api_key < ApiKey::ManagePlan.code());
     }
     request.answer(&response)
+}
+
+/// A client may name the cluster and node that it expects. If another node has taken over the address, the client must
+/// bootstrap again (KIP-1242).
+fn check(client: &Client, asked: &ApiVersionsRequest<'_>, version: i16) -> Result<(), ErrorCode> {
+    let named = is_name(asked.client_software_name) && is_name(asked.client_software_version);
+    if version >= SOFTWARE_FROM && !named {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    let own = client.local_node();
+    match (asked.cluster_id, asked.node_id) {
+        (None, -1) => Ok(()),
+        (None, _) | (Some(_), -1) => Err(ErrorCode::InvalidRequest),
+        (Some(cluster), node) if cluster == own.cluster_id() && node == own.node_id().0 => Ok(()),
+        (Some(_), _) => Err(ErrorCode::RebootstrapRequired),
+    }
 }
 
 fn response(image: &Image, version: i16) -> ApiVersionsResponse<'_> {

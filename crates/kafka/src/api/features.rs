@@ -28,6 +28,7 @@ const ONE_ERROR_FROM: i16 = 2;
 const TYPES_FROM: i16 = 1;
 /// How many updates a request may have. Old versions repeat the error message for each update.
 const UPDATES_MAX: usize = 100;
+const SHARE_VERSION: &str = "share.version";
 
 /// One of Kafka's features. It has its highest level as soon as the cluster's metadata level is high enough.
 struct KafkaFeature {
@@ -48,8 +49,8 @@ impl KafkaFeature {
     }
 }
 
-/// From `metadata.version` tools infer the version of Kafka. Features for groups are left out, because clients change
-/// their behaviour if they are listed.
+/// From `metadata.version` tools infer the version of Kafka. `group.version` is left out, because clients change their
+/// behaviour if it is listed.
 const KAFKA_FEATURES: &[KafkaFeature] = &[
     KafkaFeature {
         name: "eligible.leader.replicas.version",
@@ -67,6 +68,20 @@ const KAFKA_FEATURES: &[KafkaFeature] = &[
         name: "metadata.version",
         min: 7,
         max: 30,
+        metadata_level: 0,
+    },
+    // Level 2 adds dead-letter topics.
+    KafkaFeature {
+        name: SHARE_VERSION,
+        min: 0,
+        max: 2,
+        metadata_level: feature::SHARE_LEVEL,
+    },
+    // Kafka Streams runs with classic groups.
+    KafkaFeature {
+        name: "streams.version",
+        min: 0,
+        max: 0,
         metadata_level: 0,
     },
     // From level 2 on, producers leave it to the brokers to add partitions to their transactions.
@@ -161,6 +176,12 @@ async fn carry_out(client: &Client, asked: &UpdateFeaturesRequest<'_>, version: 
     for update in &asked.feature_updates {
         let upgrade_type = upgrade_type(update, version)?;
         if let Some(known) = KAFKA_FEATURES.iter().find(|known| known.name == update.feature) {
+            // Scripts for Kafka 4.1 enable share groups by upgrading to level 1, which level 2 includes.
+            let enables = upgrade_type == UpgradeType::Upgrade && (1..=known.max).contains(&update.max_version_level);
+            if known.name == SHARE_VERSION && enables {
+                image.lacks_share_groups().map_or(Ok(()), |text| Err(refused(text)))?;
+                continue;
+            }
             check_fixed(known, known.finalized(&image), update.max_version_level)?;
             continue;
         }

@@ -7,7 +7,7 @@ use klamm_coordinator::call::{CommitOffsets, CommitPartition, CommitTopic};
 use klamm_coordinator::reply::CommittedTopic;
 use klamm_coordinator::transactions::Generation;
 use klamm_metadata::access::Operation;
-use klamm_types::ErrorCode;
+use klamm_types::{ErrorCode, TopicId};
 use klamm_wire::txn_offset_commit_response::{TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic};
 use klamm_wire::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
@@ -23,43 +23,48 @@ use super::transactions::producer;
 const ADDS_FROM: i16 = 5;
 /// Before this version, clients don't know COORDINATOR_LOAD_IN_PROGRESS here.
 const LOADING_FROM: i16 = 2;
-/// The version of OffsetCommit with the same fields.
-const COMMIT_VERSION: i16 = 9;
+/// From this version on, topics are identified by id (KIP-1319).
+const IDS_FROM: i16 = 6;
 
-/// The errors by topic name.
-type Answered = BTreeMap<String, Vec<(i32, ErrorCode)>>;
+/// The errors by topic. A response has either the name or the id.
+type Answered = BTreeMap<(String, TopicId), Vec<(i32, ErrorCode)>>;
 
 pub(crate) async fn commit(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let asked: TxnOffsetCommitRequest<'_> = request.decode(&body)?;
-    let (known, mut answered) = sort(client, &asked);
+    let (known, mut answered) = sort(client, &asked, request.version);
     if !known.is_empty() {
         match commit_known(client, request.version, &asked, known.clone()).await {
             Ok(committed) => {
                 for topic in committed {
-                    answered.entry(topic.name).or_default().extend(topic.partitions);
+                    answered
+                        .entry((topic.name, topic.id))
+                        .or_default()
+                        .extend(topic.partitions);
                 }
             }
             Err(code) => {
                 let code = told(code, request.version);
                 for topic in known {
                     let partitions = topic.partitions.iter().map(|part| (part.partition, code));
-                    answered.entry(topic.name).or_default().extend(partitions);
+                    answered.entry((topic.name, topic.id)).or_default().extend(partitions);
                 }
             }
         }
     }
-    let topics = answered.iter().map(|(name, partitions)| TxnOffsetCommitResponseTopic {
-        name,
-        topic_id: Default::default(),
-        partitions: partitions
-            .iter()
-            .map(|(partition, code)| TxnOffsetCommitResponsePartition {
-                partition_index: *partition,
-                error_code: code.code(),
-            })
-            .collect(),
-    });
+    let topics = answered
+        .iter()
+        .map(|((name, id), partitions)| TxnOffsetCommitResponseTopic {
+            name,
+            topic_id: id.0,
+            partitions: partitions
+                .iter()
+                .map(|(partition, code)| TxnOffsetCommitResponsePartition {
+                    partition_index: *partition,
+                    error_code: code.code(),
+                })
+                .collect(),
+        });
     request.answer(&TxnOffsetCommitResponse {
         topics: topics.collect(),
         ..Default::default()
@@ -67,16 +72,17 @@ pub(crate) async fn commit(client: &Client, request: &Request) -> Answer {
 }
 
 /// The partitions that exist and that the client may read, and errors for the others.
-fn sort(client: &Client, asked: &TxnOffsetCommitRequest<'_>) -> (Vec<CommitTopic>, Answered) {
+fn sort(client: &Client, asked: &TxnOffsetCommitRequest<'_>, version: i16) -> (Vec<CommitTopic>, Answered) {
     let (image, access) = (client.image(), client.access());
     let id = Resource::TransactionalId(asked.transactional_id);
     let permitted = access.check(Operation::Write, id);
     let permitted = permitted.and_then(|()| access.check(Operation::Read, Resource::Group(asked.group_id)));
     let (mut known, mut answered) = (Vec::new(), Answered::new());
     for topic in &asked.topics {
-        let key = TopicKey::Name(topic.name);
+        let key = TopicKey::new(version, IDS_FROM, topic.name, topic.topic_id);
         let found = permitted.and_then(|()| key.find(&image, &access, Operation::Read));
-        let refused = answered.entry(topic.name.to_owned()).or_default();
+        let (name, id) = found.map_or((topic.name, TopicId(topic.topic_id)), |found| (&*found.name, found.id));
+        let refused = answered.entry((name.to_owned(), id)).or_default();
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for part in &topic.partitions {
             match found.and_then(|found| topics::partition(found, part.partition_index)) {
@@ -89,10 +95,10 @@ fn sort(client: &Client, asked: &TxnOffsetCommitRequest<'_>) -> (Vec<CommitTopic
                 Err(code) => refused.push((part.partition_index, code)),
             }
         }
-        if let Some(found) = found.ok().filter(|_| !partitions.is_empty()) {
+        if !partitions.is_empty() {
             known.push(CommitTopic {
-                name: topic.name.to_owned(),
-                id: found.id,
+                name: name.to_owned(),
+                id,
                 partitions,
             });
         }
@@ -119,7 +125,8 @@ async fn commit_known(
             member: asked.member_id.to_owned(),
             instance: owned(asked.group_instance_id),
             retention_ms: -1,
-            version: COMMIT_VERSION,
+            // The version of OffsetCommit with the same fields.
+            version: if version >= IDS_FROM { 10 } else { 9 },
             topics,
         },
     };

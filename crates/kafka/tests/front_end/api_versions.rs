@@ -49,7 +49,7 @@ async fn every_version_lists_what_is_served() {
             max_version: row.listed.max,
         })
         .collect();
-    for version in 0..=4 {
+    for version in 0..=5 {
         let mut expected = ApiVersionsResponse {
             api_keys: api_keys.clone(),
             ..Default::default()
@@ -72,9 +72,14 @@ async fn every_version_lists_what_is_served() {
                 .supported_features
                 .insert(0, supported("eligible.leader.replicas.version", 0, 1));
             expected.supported_features.insert(1, supported("kraft.version", 0, 1));
-            expected
-                .supported_features
-                .insert(3, supported("transaction.version", 0, 2));
+            expected.supported_features.splice(
+                3..3,
+                [
+                    supported("share.version", 0, 2),
+                    supported("streams.version", 0, 0),
+                    supported("transaction.version", 0, 2),
+                ],
+            );
         }
         let reply = front.call(&asked(), version).await;
         assert_eq!(reply.read::<ApiVersionsRequest<'_>>(), expected, "version {version}");
@@ -85,7 +90,7 @@ async fn every_version_lists_what_is_served() {
 #[tokio::test]
 async fn an_unknown_version_is_answered_in_version_0() {
     let front = Front::start(Fake::new(World::three())).await;
-    for version in [5i16, 99, i16::MAX, -1] {
+    for version in [6i16, 99, i16::MAX, -1] {
         let mut client = front.client().await;
         let mut frame = vec![0, 0, 0, 16, 0, 18];
         frame.extend_from_slice(&version.to_be_bytes());
@@ -93,7 +98,7 @@ async fn an_unknown_version_is_answered_in_version_0() {
         frame.extend_from_slice(&[0, 0, 0, 7, 0, 1, b'x', 0xff, 0xff, 0xff, 0xff, 0xff]);
         client.send_bytes(&frame).await;
         let reply = client.receive(0).await.unwrap();
-        let expected = [0, 0, 0, 7, 0, 0x23, 0, 0, 0, 1, 0, 0x12, 0, 0, 0, 4];
+        let expected = [0, 0, 0, 7, 0, 0x23, 0, 0, 0, 1, 0, 0x12, 0, 0, 0, 5];
         assert_eq!(reply.bytes[..], expected, "version {version}");
         // The connection stays open for the client's next attempt.
         client.call(&asked(), 3).await;
@@ -115,5 +120,36 @@ async fn a_client_must_name_its_software_properly() {
             ..Default::default()
         };
         assert_eq!(reply.read::<ApiVersionsRequest<'_>>(), expected, "{name:?} {version:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_client_that_expects_another_node_must_bootstrap_again() {
+    let front = Front::start(Fake::new(World::three())).await;
+    let own = klamm_types::ClusterId::from_u128(crate::fake::CLUSTER).to_string();
+    let own = Some(own.as_str());
+    for (cluster_id, node_id, code) in [
+        (own, 1, 0),
+        (own, 2, 129),
+        (Some("other"), 1, 129),
+        (own, -1, 42),
+        (None, 1, 42),
+    ] {
+        let reply = front
+            .call(
+                &ApiVersionsRequest {
+                    cluster_id,
+                    node_id,
+                    ..asked()
+                },
+                5,
+            )
+            .await;
+        let reply = reply.read::<ApiVersionsRequest<'_>>();
+        assert_eq!(
+            (reply.error_code, reply.api_keys.is_empty()),
+            (code, code != 0),
+            "{cluster_id:?} {node_id}"
+        );
     }
 }

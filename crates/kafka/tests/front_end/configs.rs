@@ -184,7 +184,8 @@ async fn groups_loggers_and_client_metrics() {
         (own("consumer.heartbeat.interval.ms"), own("5000"), 5, false),
         (own("consumer.session.timeout.ms"), own("50000"), 8, false),
     ];
-    assert_eq!(values(&reply), expected);
+    assert_eq!(values(&reply)[..3], expected);
+    assert!(values(&reply).contains(&(own("share.auto.offset.reset"), own("latest"), 5, false)));
     let response = reply.read::<DescribeConfigsRequest<'_>>();
     assert_eq!(
         response.results[0].configs[2].synonyms,

@@ -173,3 +173,20 @@ async fn the_finalized_level_is_the_clusters() {
     let supported = supported.map(|key| (key.min_version, key.max_version));
     assert_eq!(supported, Some((1, METADATA_LEVEL_MAX as i16)));
 }
+
+#[tokio::test]
+async fn scripts_may_enable_share_groups_once_the_metadata_level_has_them() {
+    for (metadata_level, codes) in [(7, [0, 95, 95, 95]), (8, [95, 0, 0, 95])] {
+        let mut world = World::three();
+        world.level(metadata_level);
+        let front = Front::start(Fake::new(world)).await;
+        for (level, code) in (0..).zip(codes) {
+            let reply = front.call(&asked(&[("share.version", level)]), 2).await;
+            assert_eq!(
+                reply.read::<UpdateFeaturesRequest<'_>>().error_code,
+                code,
+                "{metadata_level}, {level}"
+            );
+        }
+    }
+}

@@ -390,7 +390,7 @@ async fn groups_are_listed_with_what_the_version_can_tell() {
 
 #[tokio::test]
 async fn groups_are_deleted_one_by_one() {
-    for version in 0..=2 {
+    for version in 0..=3 {
         let front = front([
             Ok(Reply::DeleteGroup(ErrorCode::NonEmptyGroup)),
             Err(ErrorCode::NotCoordinator),

@@ -269,3 +269,42 @@ async fn a_batch_carries_its_transaction_to_the_partition() {
         );
     }
 }
+
+#[tokio::test]
+async fn offsets_are_committed_by_topic_id() {
+    use txn_offset_commit_request::{TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic};
+    let front = front([]).await;
+    let [unknown, known] = [19, 20].map(|id| klamm_types::TopicId::from_u128(id).0);
+    let partitions = [9, 0].map(|partition_index| TxnOffsetCommitRequestPartition {
+        partition_index,
+        ..Default::default()
+    });
+    let topics = [unknown, known].map(|topic_id| TxnOffsetCommitRequestTopic {
+        topic_id,
+        partitions: partitions.to_vec(),
+        ..Default::default()
+    });
+    let asked = TxnOffsetCommitRequest {
+        transactional_id: "tx",
+        group_id: "g",
+        topics: topics.into(),
+        ..Default::default()
+    };
+    let reply = front.call(&asked, 6).await;
+    let topics = reply.read::<TxnOffsetCommitRequest<'_>>().topics;
+    let codes: Vec<(_, Vec<_>)> = topics
+        .iter()
+        .map(|topic| {
+            (
+                topic.topic_id,
+                topic.partitions.iter().map(|one| one.error_code).collect(),
+            )
+        })
+        .collect();
+    assert_eq!(codes, [(unknown, vec![100, 100]), (known, vec![3, 0])]);
+    let offsets = front
+        .fake
+        .with(|state| state.transactional_offsets.pop().unwrap())
+        .offsets;
+    assert_eq!((offsets.version, offsets.topics[0].name.as_str()), (10, "t"));
+}
