@@ -60,7 +60,8 @@ pub const TABLE: &[(Class, &str)] = &[
          offsets.topic.num.partitions offsets.topic.replication.factor transaction.max.timeout.ms \
          transaction.state.log.num.partitions transaction.state.log.replication.factor transactional.id.expiration.ms \
          group.min.session.timeout.ms group.max.session.timeout.ms group.max.size group.consumer.assignment.interval.ms \
-         group.consumer.heartbeat.interval.ms group.consumer.max.size group.consumer.session.timeout.ms"),
+         group.consumer.heartbeat.interval.ms group.consumer.max.size group.consumer.session.timeout.ms \
+         group.share.heartbeat.interval.ms group.share.max.share.sessions group.share.max.size group.share.session.timeout.ms"),
     (Renamed("rack"), "broker.rack"),
     (Renamed("connections_idle_ms_max"), "connections.max.idle.ms"),
     (Renamed("connections_max"), "max.connections"),
@@ -76,7 +77,12 @@ pub const TABLE: &[(Class, &str)] = &[
          log.index.interval.bytes log.index.size.max.bytes log.message.timestamp.after.max.ms \
          log.message.timestamp.before.max.ms log.message.timestamp.type log.retention.bytes log.retention.ms \
          log.roll.jitter.ms log.roll.ms log.segment.bytes log.segment.delete.delay.ms message.max.bytes min.insync.replicas \
-         num.partitions replica.lag.time.max.ms unclean.leader.election.enable klamm.durability"),
+         num.partitions replica.lag.time.max.ms unclean.leader.election.enable klamm.durability \
+         group.share.delivery.count.limit group.share.min.delivery.count.limit group.share.max.delivery.count.limit \
+         group.share.partition.max.record.locks group.share.min.partition.max.record.locks \
+         group.share.max.partition.max.record.locks group.share.record.lock.duration.ms \
+         group.share.min.record.lock.duration.ms group.share.max.record.lock.duration.ms \
+         errors.deadletterqueue.auto.create.topics.enable errors.deadletterqueue.topic.name.prefix"),
     (ClusterAlias(&["log.retention.ms"], MINUTE), "log.retention.minutes"),
     (ClusterAlias(&["log.retention.ms"], HOUR), "log.retention.hours"),
     (ClusterAlias(&["log.roll.ms"], HOUR), "log.roll.hours"),
@@ -99,11 +105,12 @@ pub const TABLE: &[(Class, &str)] = &[
         "log.flush.* log.cleaner.* log.dir.failure.timeout.ms log.initial.task.delay.ms log.message.downconversion.enable \
          log.message.format.version log.preallocate"),
     (NoEffect("Klamm's coordinators have no such option"),
-        "group.consumer.* group.coordinator.* offsets.* transaction.* producer.id.expiration.* add.partitions.to.txn.*"),
+        "group.consumer.* group.coordinator.* offsets.* transaction.* producer.id.expiration.* add.partitions.to.txn.* \
+         group.share.* share.coordinator.*"),
     (NoEffect("quotas and throttles use token buckets with a fixed burst"),
         "*quota.window.num *quota.window.size.seconds"),
     (NoEffect("they tune features that Klamm lacks"),
-        "group.share.* share.coordinator.* group.streams.* remote.* log.local.retention.* \
+        "group.streams.* remote.* log.local.retention.* \
          follower.fetch.last.tiered.offset.enable delegation.token.* \
          sasl.kerberos.* telemetry.max.bytes"),
     (NoEffect("nodes do not connect to each other's Kafka listeners"),
@@ -138,8 +145,7 @@ pub const TABLE: &[(Class, &str)] = &[
         "client.quota.callback.class quota.consumer.default quota.producer.default max.connection.creation.rate"),
     (Refused("max.connections.per.ip applies to all addresses", &[]), "max.connections.per.ip.overrides"),
     (Refused("Klamm lacks this feature; remove the setting to run without it", &["false"]),
-        "remote.log.storage.system.enable transaction.two.phase.commit.enable group.share.enable \
-         zookeeper.metadata.migration.enable"),
+        "remote.log.storage.system.enable transaction.two.phase.commit.enable zookeeper.metadata.migration.enable"),
     (Refused("set it while the broker runs, with klamm config alter --broker ID", &[]), "cordoned.log.dirs"),
     (Refused("compaction is always on; change the topics' cleanup.policy instead", &["true"]), "log.cleaner.enable"),
 ];

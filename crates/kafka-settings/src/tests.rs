@@ -319,3 +319,19 @@ fn only_the_rack_aware_replica_selector_takes_effect() {
         &format!("replica_selector_class={class}"),
     );
 }
+
+#[test]
+fn a_compose_file_for_share_groups_runs_unchanged() {
+    let queues = "KAFKA_GROUP_SHARE_ENABLE=true | KAFKA_GROUP_COORDINATOR_REBALANCE_PROTOCOLS=classic,consumer,share \
+                  | KAFKA_UNSTABLE_API_VERSIONS_ENABLE=true | KAFKA_SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR=1 \
+                  | KAFKA_GROUP_SHARE_MAX_SIZE=500 | KAFKA_GROUP_SHARE_RECORD_LOCK_DURATION_MS=2000 \
+                  | KAFKA_ERRORS_DEADLETTERQUEUE_TOPIC_NAME_PREFIX=";
+    let out = gives(&[KRAFT, queues], "group_share_max_size=500");
+    let defaults = out.get("cluster_defaults").unwrap();
+    for expected in [
+        "group.share.record.lock.duration.ms=2000",
+        "errors.deadletterqueue.topic.name.prefix=",
+    ] {
+        assert!(defaults.contains(expected), "{defaults}");
+    }
+}

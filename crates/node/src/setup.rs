@@ -88,7 +88,7 @@ impl Setup {
         let request = SetUpRequest {
             cluster_name: self.cluster_name.clone().filter(|_| image.cluster_name().is_none()),
             // Only a broker knows, from its registration, that its image is current.
-            defaults: Some(self.defaults()).filter(|own| !is_broker || !image.has_node_defaults(own)),
+            defaults: Some(self.defaults(&image)).filter(|own| !is_broker || !image.has_node_defaults(own)),
             credentials,
             rules: rules
                 .filter(|rule| !image.has_created(InitialItem::Rule(rule)))
@@ -99,6 +99,7 @@ impl Setup {
         self.submit(request).await?;
         self.create_topics().await?;
         self.progress.send_replace(Progress::Done);
+        self.submit_deferred_defaults(&image).await?;
         Ok(spawn_blocking(move || warn_of_differences(&self.config, &self.published.image())).await?)
     }
 
@@ -110,8 +111,32 @@ impl Setup {
             || !self.config.initial_acls.0.is_empty()
     }
 
-    fn defaults(&self) -> NodeDefaults {
-        let settings = self.config.cluster_defaults.0.iter().map(|default| NodeDefault {
+    /// Submits the defaults that the metadata level of `earlier` did not include, once the level has been raised.
+    async fn submit_deferred_defaults(&self, earlier: &Image) -> Result<(), SetupError> {
+        let lacking = |image: &Image| {
+            self.config
+                .cluster_defaults
+                .0
+                .iter()
+                .find_map(|default| image.lacks_setting(&default.name))
+        };
+        let Some(advice) = lacking(earlier) else {
+            return Ok(());
+        };
+        tracing::warn!("some settings have no effect yet: {advice}");
+        let image = self.until(|image| lacking(image).is_none()).await;
+        self.submit(SetUpRequest {
+            defaults: Some(self.defaults(&image)),
+            ..SetUpRequest::default()
+        })
+        .await
+    }
+
+    /// Leaves out the defaults that an older controller would refuse.
+    fn defaults(&self, image: &Image) -> NodeDefaults {
+        let settings = self.config.cluster_defaults.0.iter();
+        let settings = settings.filter(|default| image.lacks_setting(&default.name).is_none());
+        let settings = settings.map(|default| NodeDefault {
             name: default.name.clone(),
             value: default.value.clone(),
         });

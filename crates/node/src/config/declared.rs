@@ -317,6 +317,14 @@ settings! {
     group_consumer_max_size: usize = i32::MAX as usize, "members", "1 or more", |&count| count > 0;
     /// The minimum time between two assignments of a KIP-848 group. With 0, every change is assigned immediately.
     group_consumer_assignment_interval_ms: u64 = 0, "ms", "0 to 15000", |&ms| ms <= 15_000;
+    /// How long a member of a share group may go without a heartbeat before it is removed.
+    group_share_session_timeout_ms: u64 = 45_000, "ms", "1 to 2147483647", |&ms| (1..=2_147_483_647).contains(&ms);
+    /// The longest heartbeat interval for members of a share group.
+    group_share_heartbeat_interval_ms: u64 = 5_000, "ms", "1 to 2147483647", |&ms| (1..=2_147_483_647).contains(&ms);
+    /// The maximum number of members in a share group.
+    group_share_max_size: usize = 200, "members", "1 to 1000", |&count| (1..=1000).contains(&count);
+    /// The maximum number of share sessions. A share consumer has one session on each broker that it fetches from.
+    group_share_max_share_sessions: usize = 2_000, "sessions", "1 or more", |&count| count > 0;
     /// The number of recent joins, leaves, removals and rebalances kept in each group's history.
     group_history_entries: u32 = 200, "entries", "1 to 100000", |&count| (1..=100_000).contains(&count);
     /// How long the entries of a group's history are kept.

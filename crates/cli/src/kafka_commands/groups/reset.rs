@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::Context;
 use klamm_client::admin::{Admin, GroupState};
 use klamm_client::{ErrorCode, TopicPartition};
+use klamm_metadata::config::iso_duration;
 use klamm_text::Encodings;
-use regex::Regex;
 
 use super::{Args, named_partitions};
 use crate::failure::Failure;
@@ -39,7 +39,7 @@ pub struct Target {
     #[arg(long, value_parser = |text: &str| position::date(text).ok_or("expected YYYY-MM-DDThh:mm:ss.sss"))]
     to_datetime: Option<i64>,
     /// Reset to this long ago, such as PT30M or P1DT12H.
-    #[arg(long, value_parser = |text: &str| duration(text).ok_or("expected PnDTnHnMnS"))]
+    #[arg(long, value_parser = |text: &str| iso_duration(text).ok_or("expected PnDTnHnMnS"))]
     by_duration: Option<Duration>,
     /// Reset to the offsets in a CSV file written by --export.
     #[arg(long, value_name = "FILE")]
@@ -63,19 +63,6 @@ impl Target {
             Position::End
         })
     }
-}
-
-/// Parses an ISO 8601 duration of days, hours, minutes and seconds.
-fn duration(text: &str) -> Option<Duration> {
-    let syntax =
-        Regex::new(r"(?i)^P(?:(\d+)D)?(?:T(?:(\d+)H)?(?:(\d+)M)?(?:([\d.]+)S)?)?$").expect("the pattern is valid");
-    let mut seconds = None;
-    for (part, unit) in syntax.captures(text)?.iter().skip(1).zip([86_400.0, 3600.0, 60.0, 1.0]) {
-        if let Some(part) = part {
-            *seconds.get_or_insert(0.0) += part.as_str().parse::<f64>().ok()? * unit;
-        }
-    }
-    Duration::try_from_secs_f64(seconds?).ok()
 }
 
 /// A line of a reset plan.
@@ -214,9 +201,9 @@ mod tests {
 
     #[test]
     fn durations_need_a_number_with_a_fixed_unit() {
-        assert_eq!(duration("P1DT1H1M1.5S"), Some(Duration::from_millis(90_061_500)));
+        assert_eq!(iso_duration("P1DT1H1M1.5S"), Some(Duration::from_millis(90_061_500)));
         for bad in ["PT", "P1M", "30", "P99999999999999999999D"] {
-            assert_eq!(duration(bad), None, "{bad}");
+            assert_eq!(iso_duration(bad), None, "{bad}");
         }
     }
 

@@ -341,3 +341,18 @@ fn throttled_replicas_are_listed_or_all() {
     assert!(!throttled.leader.contains(PartitionId(3), NodeId(2)));
     assert!(throttled.follower.contains(PartitionId(3), NodeId(2)));
 }
+
+#[test]
+fn share_settings_need_their_level_and_stay_within_the_clusters_limits() {
+    let limit = |value| [("share.delivery.count.limit", SET, Some(value))];
+    assert_eq!(alter(&mut World::at_level(7), GROUP, &limit("9")), "INVALID_CONFIG");
+    let mut world = World::with_brokers(1);
+    let limits = |world: &World| ["g", "other"].map(|group| world.image.share_config(group).delivery_limit);
+    assert_eq!(alter(&mut world, GROUP, &limit("9")), "NONE");
+    assert_eq!(limits(&world), [9, 5]);
+    world.run("set cluster group.share.delivery.count.limit=3 group.share.max.delivery.count.limit=7");
+    assert_eq!(limits(&world), [7, 3]);
+    assert_eq!(alter(&mut world, GROUP, &limit("8")), "INVALID_CONFIG");
+    let below_heartbeat = [("share.session.timeout.ms", SET, Some("4000"))];
+    assert_eq!(alter(&mut world, GROUP, &below_heartbeat), "INVALID_CONFIG");
+}
