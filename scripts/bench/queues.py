@@ -17,14 +17,15 @@ from bench.machine import JitMeter, StealMeter
 from bench.rounds import JIT_PERCENT_MAX
 
 TIMEOUT_SECONDS = 300
+BACKLOG_RECORDS_MIN, BACKLOG_RECORDS_MAX = 20_000, 1_500_000
 
 
 @dataclass
 class Driver:
     process: subprocess.Popen[str]
     log: Path
-    latency_seconds: int
-    backlog_records: int
+    # The intended duration of a latency measurement, and of a drain.
+    seconds: int
 
     def warm_up(self, cluster: Cluster, consumers: int, seconds_max: float) -> None:
         """Repeats the measurement until the JIT compilers of the brokers and of the client calm down."""
@@ -50,17 +51,24 @@ class Driver:
         # Earlier writes must not reach the disk during a measurement.
         os.sync()
         steal, brokers, client = StealMeter(), JitMeter(cluster.pids), JitMeter([str(self.process.pid)])
-        p50, p99 = self._ask("latency", self.latency_seconds)
-        self._ask("fill", self.backlog_records)
-        os.sync()
+        p50, p99 = self._ask("latency", self.seconds)
+        # A trial run sizes the backlog, because a cold JVM would need minutes for the largest one.
+        backlog = int(self._drain(BACKLOG_RECORDS_MIN) * self.seconds)
+        backlog = min(max(backlog, BACKLOG_RECORDS_MIN), BACKLOG_RECORDS_MAX)
         return {
-            "records_per_second": self._ask("drain")[0],
+            "records_per_second": self._drain(backlog),
+            "backlog_records": backlog,
             "p50_ms": p50,
             "p99_ms": p99,
             "steal_percent": steal.percent(),
             "jit_percent": brokers.percent(),
             "client_jit_percent": client.percent(),
         }
+
+    def _drain(self, records: int) -> float:
+        self._ask("fill", records)
+        os.sync()
+        return self._ask("drain")[0]
 
     @contextlib.contextmanager
     def _group(self, cluster: Cluster, consumers: int, backoff_ms: int = 0) -> Iterator[int]:
@@ -82,7 +90,7 @@ class Driver:
 
 
 @contextlib.contextmanager
-def start_driver(*, latency_seconds: int, backlog_records: int) -> Iterator[Driver]:
+def start_driver(seconds: int) -> Iterator[Driver]:
     subprocess.run([PEER, "setup"], check=True)
     command = ["java", "-Xms1g", "-Xmx1g", f"-Dlog4j.configurationFile={KAFKA_HOME}/log4j2.properties"]
     command += ["-cp", f"{KAFKA_HOME}/lib/*", f"{HERE}/Queues.java"]
@@ -91,7 +99,7 @@ def start_driver(*, latency_seconds: int, backlog_records: int) -> Iterator[Driv
         subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True) as process,
     ):
         try:
-            yield Driver(process, Path(log.name), latency_seconds, backlog_records)
+            yield Driver(process, Path(log.name), seconds)
         finally:
             process.kill()
 

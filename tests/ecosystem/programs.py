@@ -1,4 +1,5 @@
 """Runs each check, and prints a table of the results. See `run`."""
+import fnmatch
 import subprocess
 import sys
 import tempfile
@@ -8,12 +9,15 @@ from pathlib import Path
 
 import connect
 import mirror
+import share_tools
 import word_count
 from kafka_clients import CLIENTS, pinned
 from running import JARS
+from share_consumers import check_franz_go_tests, check_kills
 
 HERE = Path(__file__).parent
 KAFKA = next(JARS.glob("lib/kafka-clients-*.jar")).stem.removeprefix("kafka-clients-")
+NEWER_KAFKA = "4.4.0"
 
 
 def client_test(environment: str, passed: str) -> Callable[[str, Path], str]:
@@ -32,6 +36,8 @@ KILLED = "counts words while each broker is killed and started again"
 RESTORED = "counts words exactly once; killed, and its state restored from the changelog"
 SECURED = "writes and reads over each security protocol and login"
 TOOLS = "; `kafka-configs` and `kafka-acls` create a user and its rights"
+SHARED = "three share consumers accept and release records while each broker is killed and restarted"
+SHARE_TOOLS = "`VerifiableShareConsumer`, `kafka-console-share-consumer` and `kafka-share-groups` in every mode"
 # Name, program, version, what is checked, and the check: it returns what to say about a success, and raises otherwise.
 CHECKS: list[tuple[str, str, str, str, Callable[[str, Path], str]]] = [
     ("streams", "Kafka Streams", KAFKA, f"at least once: {KILLED}", lambda *at: word_count.check(*at, "at_least_once")),
@@ -41,17 +47,25 @@ CHECKS: list[tuple[str, str, str, str, Callable[[str, Path], str]]] = [
     ("quixstreams", "Quix Streams", pinned("quixstreams", "quixstreams"), RESTORED, client_test("quixstreams", "all counts exact")),
     ("java", "Kafka's console producer and consumer", KAFKA, SECURED + TOOLS, client_test("java", "each way works")),
     ("franz-go", "franz-go", CLIENTS["franz-go"].version, SECURED, client_test("franz-go", "each way works")),
+    ("share-java", "Java client", KAFKA, SHARED, lambda *at: check_kills(*at, "java")),
+    ("share-java-newer", "Java client", NEWER_KAFKA, SHARED, lambda *at: check_kills(*at, "java", NEWER_KAFKA)),
+    ("share-confluent-kafka", "confluent-kafka", CLIENTS["confluent-kafka"].version, SHARED, lambda *at: check_kills(*at, "confluent-kafka")),
+    ("share-franz-go", "franz-go", CLIENTS["franz-go"].version, SHARED, lambda *at: check_kills(*at, "franz-go")),
+    ("share-franz-go-tests", "franz-go", CLIENTS["franz-go"].version, "its own `TestShareGroup…` tests", check_franz_go_tests),
+    ("share-tools", "Kafka's Java tools", KAFKA, SHARE_TOOLS, share_tools.check),
+    ("share-tools-newer", "Kafka's Java tools", NEWER_KAFKA, SHARE_TOOLS, lambda *at: share_tools.check(*at, NEWER_KAFKA)),
 ]
 
 
 def main() -> None:
-    klamm, wanted = sys.argv[1], sys.argv[2:] or [check[0] for check in CHECKS]
-    if unknown := set(wanted) - {check[0] for check in CHECKS}:
-        sys.exit(f"no such check: {', '.join(sorted(unknown))}")
+    klamm, wanted = sys.argv[1], sys.argv[2:] or ["*"]
+    names = [check[0] for check in CHECKS]
+    if unknown := [pattern for pattern in wanted if not fnmatch.filter(names, pattern)]:
+        sys.exit(f"no such check: {', '.join(unknown)}; the checks are {', '.join(names)}")
     failed = False
     print("| program | version | what is checked | result |\n| --- | --- | --- | --- |", flush=True)
     for name, program, its_version, what, check in CHECKS:
-        if name not in wanted:
+        if not any(fnmatch.fnmatch(name, pattern) for pattern in wanted):
             continue
         folder, began = Path(tempfile.mkdtemp(prefix=f"klamm-{name}-")), time.monotonic()
         try:
