@@ -8,6 +8,8 @@ use crate::{Error, Files, Input, Translation};
 const PROPERTIES_MAX: usize = 4096;
 const VALUE_BYTES_MAX: usize = 1 << 20;
 const LISTENER_PREFIX: &str = "listener.name.";
+/// An empty value of this setting allows every topic name, so it differs from the default.
+const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 
 /// The prefixes with which a listener's setting applies to one SASL mechanism.
 pub(crate) const MECHANISM_PREFIXES: [&str; 5] =
@@ -106,7 +108,7 @@ impl Properties {
             return Err(property.invalid(reason));
         }
         // An empty value unsets a setting, but an empty cleanup policy means that records are kept forever.
-        if property.value.is_empty() && key != "log.cleanup.policy" {
+        if property.value.is_empty() && key != "log.cleanup.policy" && key != DEAD_LETTER_PREFIX {
             self.global.remove(&key);
         } else {
             self.global.insert(key, property);
@@ -199,7 +201,7 @@ fn key_of_property(name: &str) -> Result<String, Error> {
 
 fn key_of_variable(name: &str, value: &str) -> Option<String> {
     // Compose passes an undefined `${NAME}` as an empty variable.
-    if value.trim().is_empty() || is_service_link(name, value) {
+    if (value.trim().is_empty() && !dotted(name).ends_with(DEAD_LETTER_PREFIX)) || is_service_link(name, value) {
         return None;
     }
     let rest = match name {

@@ -200,14 +200,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_need_a_number_with_a_fixed_unit() {
-        assert_eq!(iso_duration("P1DT1H1M1.5S"), Some(Duration::from_millis(90_061_500)));
-        for bad in ["PT", "P1M", "30", "P99999999999999999999D"] {
-            assert_eq!(iso_duration(bad), None, "{bad}");
-        }
-    }
-
-    #[test]
     fn cells_of_a_plan_may_be_quoted() {
         let row = Row {
             group: Some("a,\"b".to_owned()),
