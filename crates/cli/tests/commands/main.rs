@@ -17,6 +17,7 @@ mod schemas;
 mod security;
 mod settings;
 mod shapes;
+mod share_dead_letters;
 mod shell;
 mod support;
 mod traces;

@@ -27,6 +27,7 @@ async fn the_pages_get_what_they_ask_for() {
     groups::lag(&api).await;
     groups::offsets(&api).await;
     dead_letters(&api).await;
+    dead_letters_without_a_copy(&api).await;
     transactions(&api).await;
     cluster_and_users(&api).await;
     reading_only(&api).await;
@@ -179,6 +180,30 @@ async fn dead_letters(api: &Api) {
         status == 400 && message.starts_with("Replayed: 1; failed: 1 (0/2)"),
         "{message}"
     );
+}
+
+async fn dead_letters_without_a_copy(api: &Api) {
+    api.topic("tasks", 1).await;
+    api.topic("dlq.tasks", 1).await;
+    api.send(ProducerRecord::to("tasks").value("one")).await;
+    let letter = ProducerRecord::to("dlq.tasks")
+        .header("__dlq.errors.topic", "tasks")
+        .header("__dlq.errors.partition", "0")
+        .header("__dlq.errors.offset", "0");
+    let of_deleted_topic = ProducerRecord {
+        timestamp: Some(klamm_client::Timestamp(1)),
+        ..letter.clone()
+    };
+    for (offset, record, status) in [("0", letter, 200), ("1", of_deleted_topic, 404)] {
+        api.send(record).await;
+        let wanted = json!({"topic": "dlq.tasks", "records": [{"partition": 0, "offset": offset}]});
+        assert_eq!(api.post("/api/dead-letters/replay", &wanted).await.0, status);
+    }
+    let page = api.page("/api/dead-letters?topic=dlq.tasks&from=oldest").await;
+    let letter = &page.records[0]["deadLetter"];
+    assert_eq!((&letter["kind"], &letter["copied"]), (&json!("share"), &json!(false)));
+    let back = api.page("/api/topics/tasks/messages?from=oldest").await;
+    assert_eq!(back.values().collect::<Vec<_>>(), ["one", "one"]);
 }
 
 async fn transactions(api: &Api) {

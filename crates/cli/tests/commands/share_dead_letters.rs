@@ -1,0 +1,152 @@
+//! Brokers write a share group's dead letters, and `klamm deadletter` lists and replays them.
+
+use std::time::{Duration, Instant};
+
+use klamm_broker::metrics::Value as Sample;
+use klamm_client::{Client, ClientConfig, QueueConfig};
+use klamm_testkit::Cluster;
+use serde_json::{Value, json};
+use tokio::runtime::Runtime;
+
+use crate::support::{Done, klamm_with};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+struct Queue {
+    cluster: Cluster,
+    runtime: Runtime,
+}
+
+impl Queue {
+    fn run_with(&self, input: &str, line: &str) -> Done {
+        let words = ["--bootstrap", self.cluster.bootstrap()]
+            .into_iter()
+            .chain(line.split(' '));
+        klamm_with(input, &words.collect::<Vec<_>>())
+    }
+
+    fn run(&self, line: &str) -> String {
+        self.run_with("", line).good()
+    }
+
+    /// Releases partition 0's record up to the delivery limit, and rejects the other two records.
+    fn fail_all(&self, group: &str, settings: &str) {
+        self.run(&format!(
+            "config alter --group {group} share.auto.offset.reset=earliest share.delivery.count.limit=2 \
+             errors.deadletterqueue.topic.name=dlq.{group} {settings}"
+        ));
+        self.runtime.block_on(async {
+            let client = Client::connect(ClientConfig::new(self.cluster.bootstrap()))
+                .await
+                .unwrap();
+            let mut queue = client.queue_consumer(["jobs"], QueueConfig::new(group)).unwrap();
+            for _ in 0..4 {
+                let delivery = tokio::time::timeout(PATIENCE, queue.receive()).await.unwrap().unwrap();
+                match delivery.record().partition.0 {
+                    0 => delivery.release().await.unwrap(),
+                    _ => delivery.reject().await.unwrap(),
+                }
+            }
+            queue.close().await.unwrap();
+        });
+    }
+
+    /// Waits until a counter's sum over all nodes reaches `count`.
+    fn wait_for(&self, metric: &str, count: u64) {
+        let start = Instant::now();
+        loop {
+            let families = self
+                .cluster
+                .nodes()
+                .flat_map(|node| self.runtime.block_on(node.metrics()));
+            let samples = families
+                .filter(|family| family.definition.name.starts_with(metric))
+                .flat_map(|family| family.samples);
+            let counts = samples.map(|sample| {
+                if let Sample::Count(count) = sample.value {
+                    count
+                } else {
+                    0
+                }
+            });
+            if counts.sum::<u64>() >= count {
+                return;
+            }
+            assert!(start.elapsed() < PATIENCE, "{metric} stays below {count}");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
+    fn read(&self, topic: &str, format: &str) -> Vec<String> {
+        let text = self.run(&format!(
+            "consume {topic} --from beginning --stop-at-end --format {format}\\n"
+        ));
+        let mut lines: Vec<_> = text.lines().map(str::to_owned).collect();
+        lines.sort();
+        lines.dedup();
+        lines
+    }
+}
+
+#[test]
+fn dead_letters_wait_for_their_topic_and_are_replayed_with_or_without_a_copy() {
+    let runtime = Runtime::new().unwrap();
+    let cluster = runtime.block_on(Cluster::with_nodes(3)).unwrap();
+    let queue = Queue { cluster, runtime };
+    // Each broker leads one partition, so two of the brokers write to a remote dead-letter partition.
+    queue.run("topic create jobs --partitions 3");
+    let large: String = (0..5000).map(|number| number.to_string()).collect();
+    for (partition, value) in ["released", "rejected", &large].iter().enumerate() {
+        queue
+            .run_with(
+                &format!("{value}\n"),
+                &format!("produce jobs --partition {partition} --header trace=7"),
+            )
+            .good();
+    }
+
+    queue.fail_all("copies", "errors.deadletterqueue.copy.record.enable=true");
+    queue.wait_for("klamm_coordinator_dead_letter_failures", 3);
+    queue.run("topic create dlq.copies --partitions 1 --config errors.deadletterqueue.group.enable=true --config max.message.bytes=2000");
+    queue.wait_for("klamm_share_dead_lettered_records", 3);
+    queue.wait_for("klamm_coordinator_dead_letters_uncopied", 1);
+    assert_eq!(queue.read("dlq.copies", "%v"), ["", "rejected", "released"]);
+    let listed: Value =
+        serde_json::from_str(&queue.run("--output json deadletter list dlq.copies --error exceeded")).unwrap();
+    let fields = [
+        "kind",
+        "reader",
+        "original_topic",
+        "original_partition",
+        "original_offset",
+        "tries",
+    ];
+    assert_eq!(
+        json!(fields.map(|field| &listed[0][field])),
+        json!(["share", "copies", "jobs", 0, 0, 2])
+    );
+
+    queue.run("config alter --cluster errors.deadletterqueue.auto.create.topics.enable=true");
+    queue.fail_all("positions", "errors.deadletterqueue.copy.record.enable=false");
+    queue.wait_for("klamm_share_dead_lettered_records", 6);
+    assert_eq!(queue.read("dlq.positions", "%v"), [""]);
+    assert!(
+        queue
+            .run("deadletter show dlq.positions 0 0")
+            .contains("header trace: 7")
+    );
+    for group in ["copies", "positions"] {
+        queue.run(&format!("topic create {group} --partitions 1"));
+        queue.run(&format!("deadletter replay dlq.{group} --all --to {group}"));
+        assert_eq!(queue.read(group, "%v%h"), queue.read("jobs", "%v%h"));
+    }
+
+    queue.run("topic delete-records jobs --before end");
+    let partial = queue.run_with("", "deadletter replay dlq.copies --all --again");
+    assert!(
+        partial.code != 0 && partial.stderr.contains("offset 0 of jobs-2 is deleted"),
+        "{partial:?}"
+    );
+    assert_eq!(queue.read("jobs", "%v"), ["rejected", "released"]);
+    queue.runtime.block_on(queue.cluster.stop());
+}
