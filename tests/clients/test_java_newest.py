@@ -1,0 +1,61 @@
+"""Kafka 4.4's Java client and tools, which use ApiVersions 5, DeleteGroups 3 and TxnOffsetCommit 6."""
+
+import os
+import re
+import socket
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from kafka_clients import java
+
+
+@contextmanager
+def new_cluster(folder: Path, addresses: list[str]) -> Iterator[None]:
+    kafka, grpc, http = addresses
+    settings = ["node_id=1", f"data_dir={folder}", f"listeners=HOST://{kafka}", f"controllers=1@{grpc}"]
+    settings += [f"grpc_bind={grpc}", f"http_bind={http}"]
+    with subprocess.Popen([os.environ["KLAMM"], "server", *(f"--set={setting}" for setting in settings)]) as node:
+        try:
+            yield
+        finally:
+            node.kill()
+
+
+def test_transactions_group_deletion_and_rebootstrap(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(3)]
+        addresses = [f"127.0.0.1:{one.getsockname()[1]}" for one in sockets]
+    command = ["java", "-ea", "-XX:TieredStopAtLevel=1", "-Dlog4j2.level=DEBUG", "-cp", f"{os.environ['KAFKA_HOME']}/lib/*"]
+    command += [str(Path(__file__).with_name("NewestVersions.java")), addresses[0]]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as client, ExitStack() as stack:
+        stack.callback(client.kill)
+        before = ""
+        with new_cluster(tmp_path / "first", addresses):
+            for line in client.stdout or ():
+                before += line
+                if line == "replace the cluster\n":
+                    break
+        with new_cluster(tmp_path / "second", addresses):
+            after, _ = client.communicate("\n")
+    assert client.returncode == 0
+    for api, version in (("API_VERSIONS", 5), ("DELETE_GROUPS", 3), ("TXN_OFFSET_COMMIT", 6)):
+        assert set(re.findall(rf"apiKey={api}, apiVersion=(\d+)", before)) == {str(version)}
+    rebootstrap_required = "ApiVersionsResponseData(errorCode=129"
+    assert (rebootstrap_required in before, rebootstrap_required in after) == (False, True)
+
+
+def test_tools_set_up_a_queue(topic_name: str) -> None:
+    def tool(name: str, line: str) -> str:
+        return b"\n".join(java(f"org.apache.kafka.tools.{name}", os.environ["BOOTSTRAP"], os.devnull, *line.split())).decode()
+
+    assert "was upgraded" in tool("FeatureCommand", "upgrade --feature share.version=1")
+    features = tool("FeatureCommand", "describe")
+    assert re.search(r"share\.version.*FinalizedVersionLevel: 2", features), features
+    assert re.search(r"streams\.version.*FinalizedVersionLevel: 0", features), features
+    tool("TopicCommand", f"--create --topic dlq.{topic_name} --config errors.deadletterqueue.group.enable=true")
+    settings = [f"errors.deadletterqueue.topic.name=dlq.{topic_name}", "share.auto.offset.reset=by_duration:PT1H"]
+    tool("ConfigCommand", f"--group {topic_name} --alter --add-config {','.join(settings)}")
+    described = tool("ConfigCommand", f"--group {topic_name} --describe")
+    assert all(setting in described for setting in settings), described
