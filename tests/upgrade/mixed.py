@@ -11,6 +11,7 @@ import sys
 import time
 
 import operations
+import queues
 import secure
 import wire
 from cluster import HOSTS, PATIENCE, Cluster, say, until
@@ -56,7 +57,8 @@ class Upgrade:
     def start(self, number, version):
         self.runs[number] = version
         self.cluster.nodes[number].klamm = self.programs[version]
-        self.cluster.start(number)
+        defaults = [queues.DEFAULT] if version == "today" else []
+        self.cluster.start(number, f"controllers={self.cluster.voters()}", *defaults)
 
     def step(self, what, act):
         """Performs a step on a healthy cluster, and waits until the cluster is healthy again."""
@@ -135,8 +137,10 @@ class Upgrade:
 
     def raise_level(self):
         """Gives the upgraded cluster what the released version did not have."""
+        queues.are_refused(self.cluster)
         operations.are_refused(self.cluster)
         self.cluster.run("cluster", "upgrade", "--http", self.cluster.nodes[1].http)
+        queues.work(self.cluster)
         operations.work(self.cluster)
         self.offsets_are_kept()
         report = self.cluster.json("bench", "transactions", "--seconds", "2")
@@ -172,6 +176,7 @@ def main():
             # controller, and must run different versions.
             upgrade.replace(2, "today")
             upgrade.both_lead()
+            queues.are_refused(cluster)
             operations.are_refused(cluster)
             upgrade.replace(1, "today")
             upgrade.replace(3, "today")
