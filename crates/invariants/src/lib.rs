@@ -10,6 +10,7 @@ mod groups;
 mod logs;
 mod mirrors;
 mod records;
+mod shares;
 #[cfg(test)]
 mod tests;
 mod transactions;
@@ -21,6 +22,7 @@ pub use logs::{
 };
 pub use mirrors::{Author, SameOffsets, SealSeparates};
 pub use records::{NoDuplicate, Order, Stamp, no_acknowledged_loss, read_consistency};
+pub use shares::{ArchiveRules, Delivery, Holder, ShareDeliveries, Verdict};
 pub use transactions::{Ending, OffsetsWithTransaction, OpenTransactions, TransactionWhole};
 
 use std::fmt;

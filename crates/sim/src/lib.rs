@@ -9,7 +9,7 @@
 //! everything must become healthy again.
 //!
 //! In some seeds, partitions also move: by hand, through the planner, and by self-healing after a broker is lost.
-//! The topic may also begin as a mirror of a modelled cluster.
+//! The topic may also begin as a mirror of a modelled cluster, and a share group may consume it.
 //!
 //! Not simulated: the quorum below the metadata, real sockets and real files. Other tests cover them.
 
@@ -19,6 +19,7 @@ mod clients;
 mod metadata;
 mod mirror;
 mod plan;
+mod shares;
 mod shrink;
 mod transactions;
 mod weather;

@@ -43,6 +43,12 @@ struct Arguments {
     /// Turn mirroring on or off for all seeds. By default, one seed in eight has a mirror.
     #[arg(long, value_enum)]
     mirroring: Option<Switch>,
+    /// With --seeds: skip the seeds without a share group.
+    #[arg(long)]
+    only_share_groups: bool,
+    /// Turn the share group on or off for all seeds. By default, one seed in five has a share group.
+    #[arg(long, value_enum)]
+    sharing: Option<Switch>,
     /// Run only this seed, and print its whole timeline.
     #[arg(long)]
     seed: Option<u64>,
@@ -76,6 +82,7 @@ impl Arguments {
             steps: self.steps,
             durability_changes: self.durability_changes,
             mirroring: self.mirroring,
+            sharing: self.sharing,
             #[cfg(feature = "planted-bugs")]
             bug: self.bug()?,
         })
@@ -101,6 +108,11 @@ impl Arguments {
         steps.push_str(match self.mirroring {
             Some(Switch::On) => " --mirroring on",
             Some(Switch::Off) => " --mirroring off",
+            None => "",
+        });
+        steps.push_str(match self.sharing {
+            Some(Switch::On) => " --sharing on",
+            Some(Switch::Off) => " --sharing off",
             None => "",
         });
         #[cfg(feature = "planted-bugs")]
@@ -202,7 +214,10 @@ fn run_all(seeds: std::ops::Range<u64>, options: Options, arguments: &Arguments)
                         return;
                     }
                     let setup = Plan::draw(seed, &options).setup;
-                    if (arguments.only_moves && !setup.moves) || (arguments.only_mirrors && !setup.mirroring) {
+                    if (arguments.only_moves && !setup.moves)
+                        || (arguments.only_mirrors && !setup.mirroring)
+                        || (arguments.only_share_groups && !setup.sharing)
+                    {
                         continue;
                     }
                     let outcome = run(seed, options, Keep::Nothing);

@@ -59,6 +59,16 @@ const NEED_MIRRORING: [Bug; 5] = [
     Bug::PromoteAtZeroLag,
     Bug::TrustSourceLog,
 ];
+/// The same for share groups.
+const NEED_SHARING: [Bug; 7] = [
+    Bug::CountUnsentDelivery,
+    Bug::KeepStartInMemory,
+    Bug::ConfirmBeforeStored,
+    Bug::TrustDeposedShareLeader,
+    Bug::DeliverWithoutLease,
+    Bug::DropLocksOnReload,
+    Bug::ArchiveBeforeDeadLetter,
+];
 const THREADS: usize = 2;
 
 /// The results for one bug. No more seeds are run once enough of them have caught it.
@@ -78,12 +88,11 @@ impl Caught {
 }
 
 fn hunt(bug: Bug) -> Caught {
+    let only_for = |bugs: &[Bug]| Some(if bugs.contains(&bug) { Switch::On } else { Switch::Off });
     let options = Options {
         bug: Some(bug),
-        mirroring: Some(match NEED_MIRRORING.contains(&bug) {
-            true => Switch::On,
-            false => Switch::Off,
-        }),
+        mirroring: only_for(&NEED_MIRRORING),
+        sharing: only_for(&NEED_SHARING),
         ..Options::default()
     };
     let mut caught = Caught {

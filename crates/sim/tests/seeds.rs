@@ -31,6 +31,8 @@ fn a_set_of_seeds_is_clean_and_stormy() {
     assert!(count(|it| it.lost_brokers > 0) > 0);
     assert!(count(|it| it.throttle_waits > 0) > 0);
     assert!(count(|it| it.redirected_fetches > 0) * 4 >= outcomes.len());
+    assert!(count(|it| it.share_confirmations > 0 && it.share_redeliveries > 0) * 10 >= outcomes.len());
+    assert!(count(|it| it.share_consumer_crashes > 0 && it.dead_letters > 0) > 0);
 }
 
 #[test]

@@ -69,6 +69,8 @@ fn settings() -> Settings {
         consumer_heartbeat_interval: Duration::from_millis(40),
         consumer_reconcile_interval: Duration::from_millis(10),
         consumer_resting_interval: Duration::from_millis(40),
+        share_session_timeout: Duration::from_millis(400),
+        share_heartbeat_interval: Duration::from_millis(80),
         ..Settings::default()
     }
 }
@@ -435,6 +437,7 @@ impl World {
         let delay = self.chance.delay(200, 10 * MS);
         let answer = Box::new(MemberAnswer { result, is_current });
         let heard = match caller {
+            GroupCaller::Share(caller) => return self.answer_share_caller(here.broker, caller, answer.result),
             GroupCaller::Member { member, attempt } => Happening::MemberHears {
                 member,
                 attempt,

@@ -17,6 +17,7 @@ use super::coordinating::Coordinating;
 use super::serving::Fetch;
 use crate::mirror::Copying;
 use crate::plan::Time;
+use crate::shares::Leading;
 use crate::world::ConnectionId;
 
 /// Identifies a replica by the numbers of its broker and partition.
@@ -124,6 +125,7 @@ pub struct Hosted {
     /// The coordinator of the offsets partition, while this replica leads it.
     pub shard: Option<Box<Coordinating>>,
     pub copying: Option<Box<Copying>>,
+    pub sharing: Option<Box<Leading>>,
 }
 
 /// A broker's process with all its replicas, by partition.
@@ -205,6 +207,7 @@ impl Hosted {
             tick_at: None,
             shard: None,
             copying: None,
+            sharing: None,
         }
     }
 

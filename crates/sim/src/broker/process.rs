@@ -97,6 +97,7 @@ impl World {
             AtReplica::Written(written) => self.write_in_transaction(here, *written),
             AtReplica::Marked(marked) => self.write_marker(here, *marked),
             AtReplica::Copier(what) => self.at_copier(here, *what),
+            AtReplica::Share(what) => self.at_share_leader(here, *what),
             AtReplica::Fetch(fetch) => self.fetch(here, fetch),
             AtReplica::Called(asked) => self.called(here, *asked),
             AtReplica::ShardLoads { run } => self.shard_loads(here, run),

@@ -57,6 +57,7 @@ impl World {
         klamm_partition::keep_producers(&mut here.own.log, &here.own.named.name, here.own.replica.producers());
         self.check_replica(here);
         self.set_tick(here);
+        self.wake_share_partition(here);
     }
 
     fn perform(&mut self, here: &mut Here<'_>, effect: Effect) -> Option<Event> {

@@ -91,6 +91,7 @@ impl World {
                     for batch in &batches {
                         let is_new = batch.base_offset() >= self.ledgers[here.partition].committed_end();
                         if is_new {
+                            self.watch_shared_batch(here.partition, batch);
                             let mirrored = self.check_mirrored(here.partition, batch);
                             self.hold(mirrored.map_err(|broken| broken.at(here.replica_id())));
                         }

@@ -24,6 +24,8 @@ pub struct Options {
     pub durability_changes: Switch,
     /// Turns mirroring on or off for all seeds. With `None`, each seed decides.
     pub mirroring: Option<Switch>,
+    /// The same for the share group.
+    pub sharing: Option<Switch>,
     /// A known bug to put back into the cores.
     #[cfg(feature = "planted-bugs")]
     pub bug: Option<klamm_types::planted::Bug>,
@@ -35,6 +37,7 @@ impl Default for Options {
             steps: 4000,
             durability_changes: Switch::On,
             mirroring: None,
+            sharing: None,
             #[cfg(feature = "planted-bugs")]
             bug: None,
         }

@@ -49,6 +49,8 @@ pub struct Setup {
     pub nearest_reads: bool,
     /// The producers' topic begins as a mirror of another cluster.
     pub mirroring: bool,
+    /// A share group consumes the producers' topic. It needs `groups` to be at least 1.
+    pub sharing: bool,
 }
 
 impl Setup {
@@ -100,7 +102,12 @@ impl Setup {
                 Some(switch) => switch == Switch::On,
                 None => Chance::new(seed ^ 0x3130_0000).per_mille(125),
             },
+            sharing: match options.sharing {
+                Some(switch) => switch == Switch::On,
+                None => Chance::new(seed ^ 0x5a18_0000).per_mille(200),
+            },
         };
+        setup.groups = setup.groups.max(usize::from(setup.sharing));
         if setup.moves {
             setup.brokers = [4, 5, 5][chance.below(3) as usize];
             setup.self_healing = setup.disk_losses_max > 0 || chance.per_mille(300);
@@ -157,6 +164,7 @@ impl Setup {
             ("self-healing", u8::from(self.self_healing).to_string()),
             ("nearest-reads", u8::from(self.nearest_reads).to_string()),
             ("mirroring", u8::from(self.mirroring).to_string()),
+            ("sharing", u8::from(self.sharing).to_string()),
         ]
     }
 
@@ -183,6 +191,7 @@ impl Setup {
             "self-healing" => self.self_healing = number()? > 0,
             "nearest-reads" => self.nearest_reads = number()? > 0,
             "mirroring" => self.mirroring = number()? > 0,
+            "sharing" => self.sharing = number()? > 0,
             "disk-losses-max" => self.disk_losses_max = number()? as u32,
             "durability" => {
                 self.durability = match value {

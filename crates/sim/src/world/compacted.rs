@@ -111,6 +111,12 @@ impl CommittedRecords {
         }
     }
 
+    pub fn may_lack(&self, offset: Offset, now: Timestamp) -> bool {
+        self.records
+            .get(&offset)
+            .is_none_or(|record| self.may_be_gone(record, now))
+    }
+
     /// Whether a newer record has the key, its transaction was aborted, or it is a tombstone after its time.
     fn may_be_gone(&self, record: &Record, now: Timestamp) -> bool {
         let newest = record.key.as_ref().and_then(|key| self.newest.get(key));

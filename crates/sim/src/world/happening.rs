@@ -15,6 +15,7 @@ use crate::broker::{Fetch, ReplicaId, Retiring};
 use crate::metadata::{AtController, Registration};
 use crate::mirror::{AtCopier, MirrorRequest};
 use crate::plan::Time;
+use crate::shares::{AtConsumer, AtLeader, ShareCaller};
 use crate::transactions::{AtTransactions, Marked, Written};
 use crate::weather::{Ambush, MoveStep};
 
@@ -91,6 +92,7 @@ pub enum Happening {
     Transactions(AtTransactions),
     MirrorTick,
     MirrorRequest(Box<MirrorRequest>),
+    ShareConsumer(usize, Box<AtConsumer>),
     /// The next fault of the plan.
     Fault,
     Ambush(Ambush),
@@ -191,6 +193,14 @@ pub enum Whose {
 }
 
 impl AtProcess {
+    /// Whether this event counts towards the length of a run. Frequent, cheap events would leave less time for faults.
+    pub fn is_step(&self) -> bool {
+        !matches!(
+            self,
+            AtProcess::Look | AtProcess::StartFlushes | AtProcess::Replica(_, AtReplica::Share(_))
+        )
+    }
+
     pub fn is_for(&self) -> Whose {
         match self {
             AtProcess::Entry | AtProcess::Beat | AtProcess::Look | AtProcess::RegisterAgain => Whose::Others,
@@ -238,6 +248,7 @@ pub enum AtReplica {
     /// The end of a transaction.
     Marked(Box<Marked>),
     Copier(Box<AtCopier>),
+    Share(Box<AtLeader>),
     Fetch(Fetch),
     Latest,
     /// A call from a group member to its coordinator.
@@ -272,6 +283,7 @@ pub struct ProduceAsked {
 /// Who waits for the answer of a group coordinator.
 #[derive(Clone, Copy, Debug)]
 pub enum GroupCaller {
+    Share(ShareCaller),
     Member {
         member: usize,
         attempt: u64,

@@ -150,6 +150,7 @@ impl World {
             .or_else(|| self.what_the_mirror_lacks())
             .or_else(|| self.who_waits())
             .or_else(|| self.what_groups_lack())
+            .or_else(|| self.what_the_share_group_lacks())
             .or_else(|| self.what_transactions_lack())
             .or_else(|| {
                 Some(format!(

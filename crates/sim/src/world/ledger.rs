@@ -69,6 +69,15 @@ impl Ledger {
         self.records.is_some()
     }
 
+    /// Whether a log may have deleted or compacted the committed record at this offset.
+    pub fn may_lack(&self, offset: Offset, now: Timestamp) -> bool {
+        offset < self.front.deletable()
+            || self
+                .records
+                .as_ref()
+                .is_some_and(|records| records.may_lack(offset, now))
+    }
+
     pub fn committed_end(&self) -> Offset {
         self.log.end()
     }

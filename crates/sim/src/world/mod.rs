@@ -33,6 +33,7 @@ use crate::clients::{GroupLedger, Member, Producer, Reader, draw_members};
 use crate::metadata::{Metadata, Registration, Session};
 use crate::mirror::Mirror;
 use crate::plan::{Fault, MS, Options, Plan, Setup, Time, Weather};
+use crate::shares::Shares;
 use crate::transactions::Transactions;
 
 /// The index of the controllers in the table of links.
@@ -97,6 +98,7 @@ pub struct World {
     pub groups: Vec<GroupLedger>,
     pub transactions: Transactions,
     pub mirror: Mirror,
+    pub shares: Shares,
     pub attempts: u64,
     /// By partition.
     pub ledgers: Vec<Ledger>,
@@ -185,6 +187,7 @@ impl World {
             groups: (0..plan.setup.groups).map(|_| GroupLedger::default()).collect(),
             transactions: Transactions::new(&plan.setup),
             mirror: Mirror::new(&plan),
+            shares: Shares::new(&plan),
             attempts: 0,
             ledgers: ledgers(controller.partitions_count(), &plan.setup),
             controller,
@@ -216,6 +219,7 @@ impl World {
         }
         self.follow_scratch_topic();
         self.begin_groups();
+        self.begin_share_group();
         match self.plan.setup.mirroring {
             true => self.tick_mirror(),
             false => self.begin_transactions(),
@@ -277,7 +281,7 @@ impl World {
             }
             Happening::Process { broker, what, .. } => {
                 if self.brokers[broker].process.is_some() {
-                    self.counts.steps += u64::from(!matches!(what, AtProcess::Look | AtProcess::StartFlushes));
+                    self.counts.steps += u64::from(what.is_step());
                     self.at_process(broker, what);
                 }
             }
@@ -306,6 +310,7 @@ impl World {
             } => self.member_hears(member, attempt, answer),
             Happening::Transactions(what) => self.at_transactions(what),
             Happening::MirrorTick => self.tick_mirror(),
+            Happening::ShareConsumer(consumer, what) => self.at_share_consumer(consumer, *what),
             Happening::Fault => self.fault(),
             Happening::Ambush(ambush) => self.ambush(ambush),
             Happening::MoveStep { partition, step } => self.take_move_step(partition, step),

@@ -87,6 +87,14 @@ counts! {
     /// The source's transactions that a failover aborted.
     failover_aborts
     batches_after_seal
+    share_deliveries
+    share_redeliveries
+    /// Records whose acceptance or rejection was confirmed.
+    share_confirmations
+    share_consumer_crashes
+    /// Loads of a share-partition that were refused because a later leader had loaded it.
+    fenced_share_leaders
+    dead_letters
     committed_batches
     acknowledged
 }

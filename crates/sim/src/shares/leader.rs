@@ -1,0 +1,380 @@
+//! The shell around a leader's share-partition. Reads take time, responses may stay unsent, requests to the coordinator
+//! may be lost or overtaken, and an idle share-partition may be evicted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use klamm_coordinator::{Call, share};
+use klamm_invariants::{Holder, core_orderings};
+use klamm_replication::{Isolation, ReadFrom};
+use klamm_sharing::{
+    AcknowledgementBatch, AcquireMode, DeadLetter, Effect, Event, LogOffsets, Member, Read, RequestId, SharePartition,
+    StoreError, StoreReply, StoreRequest,
+};
+use klamm_types::{ErrorCode, LeaderEpoch, Moment, Offset};
+
+use super::watch::each;
+use super::{AtConsumer, GROUP, ShareCaller};
+use crate::broker::Here;
+use crate::plan::{MS, Time};
+use crate::world::World;
+
+const STORE_TIMEOUT: Time = 70 * MS;
+/// How long a fetch may wait for the coordinator.
+const PREPARATION_MAX: Time = 70 * MS;
+
+/// One share-partition, until it is evicted or its leader epoch ends.
+#[derive(Debug)]
+pub struct Leading {
+    core: SharePartition,
+    leader_epoch: LeaderEpoch,
+    /// The offsets that the core saw last.
+    log: LogOffsets,
+    members: BTreeSet<u64>,
+    fetches: BTreeMap<RequestId, Fetch>,
+    /// The accepted and rejected offsets of each unanswered request.
+    unconfirmed: BTreeMap<RequestId, Vec<Offset>>,
+    /// The attempts in flight.
+    store: Option<(u64, StoreRequest)>,
+    dead_letters: Option<u64>,
+    tick_at: Option<Time>,
+    is_closed: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Fetch {
+    pub consumer: usize,
+    pub member: u64,
+    pub attempt: u64,
+    pub sent_at: Time,
+    pub wait: Time,
+    pub mode: AcquireMode,
+    pub records_max: u32,
+}
+
+/// An event for a leader's shell.
+#[derive(Debug)]
+pub enum AtLeader {
+    /// With the acknowledgement type of each offset.
+    Fetch(Fetch, Vec<(Offset, i8)>),
+    /// The session of this member has ended.
+    Disconnected(u64),
+    Read(RequestId, Offset),
+    WaitEnds(RequestId),
+    /// These two results begin with the id of their attempt.
+    Stored(u64, Result<StoreReply, StoreError>),
+    DeadLettersWritten(u64, Vec<Range<Offset>>),
+    Tick,
+}
+
+impl Leading {
+    fn holder(&self, member: u64) -> Holder {
+        Holder {
+            member,
+            leader_epoch: self.leader_epoch,
+        }
+    }
+}
+
+fn member_id(member: u64) -> Member {
+    member.to_string().into()
+}
+
+fn log_offsets(here: &Here<'_>) -> LogOffsets {
+    let replica = &here.own.replica;
+    LogOffsets {
+        start: replica.log_start().into(),
+        last_stable: replica.fetch_bound(Isolation::ReadCommitted),
+        high_watermark: replica.fetch_bound(Isolation::ReadUncommitted),
+        end: replica.log_end(),
+    }
+}
+
+/// The leader epoch, if this replica serves consumers.
+fn served_epoch(here: &Here<'_>) -> Option<LeaderEpoch> {
+    let replica = &here.own.replica;
+    replica
+        .check_read(LeaderEpoch::NONE, ReadFrom::Leader)
+        .ok()
+        .map(|_| replica.leader_epoch())
+}
+
+impl World {
+    /// Tells the share-partition if a step of the replica has changed the log or the role.
+    pub fn wake_share_partition(&mut self, here: &Here<'_>) {
+        if let Some(own) = &here.own.sharing
+            && (served_epoch(here) != Some(own.leader_epoch)
+                || (own.core.has_waiters() && own.log != log_offsets(here)))
+        {
+            self.tell_share_leader(here.replica_id(), 0, AtLeader::Tick);
+        }
+    }
+
+    pub fn at_share_leader(&mut self, here: &mut Here<'_>, what: AtLeader) {
+        let epoch = served_epoch(here);
+        if let Some(mut deposed) = here.own.sharing.take_if(|own| Some(own.leader_epoch) != epoch) {
+            self.step_share(here, &mut deposed, Event::Close(ErrorCode::NotLeaderOrFollower));
+        }
+        let mut own = match (here.own.sharing.take(), &what, epoch) {
+            (Some(own), ..) => own,
+            (None, AtLeader::Fetch(..), Some(epoch)) => self.open_share_partition(here, epoch),
+            (None, AtLeader::Fetch(fetch, _), None) => return self.answer_share_fetch(*fetch, None),
+            (None, ..) => return,
+        };
+        self.handle_share(here, &mut own, what);
+        // Frequent evictions before the first delivery test whether the start offset is decided only once.
+        let evictions = if self.counts.share_deliveries == 0 { 400 } else { 20 };
+        if own.is_closed || (own.core.is_idle() && self.share_fault(evictions)) {
+            return;
+        }
+        let due = own.core.deadline().map(|due| here.host.time_of(due).max(self.now + 50));
+        if let Some(at) = due.filter(|at| own.tick_at.is_none_or(|set| *at < set)) {
+            own.tick_at = Some(at);
+            self.tell_share_leader(here.replica_id(), at - self.now, AtLeader::Tick);
+        }
+        here.own.sharing = Some(own);
+    }
+
+    fn open_share_partition(&self, here: &Here<'_>, leader_epoch: LeaderEpoch) -> Box<Leading> {
+        let epochs = here
+            .own
+            .log
+            .epochs()
+            .iter()
+            .map(|entry| (entry.epoch, entry.start))
+            .collect();
+        Box::new(Leading {
+            core: SharePartition::new(leader_epoch, epochs, self.shares.settings),
+            leader_epoch,
+            log: log_offsets(here),
+            members: BTreeSet::new(),
+            fetches: BTreeMap::new(),
+            unconfirmed: BTreeMap::new(),
+            store: None,
+            dead_letters: None,
+            tick_at: None,
+            is_closed: false,
+        })
+    }
+
+    fn handle_share(&mut self, here: &mut Here<'_>, own: &mut Leading, what: AtLeader) {
+        match what {
+            AtLeader::Fetch(fetch, acknowledgements) => {
+                let (id, member) = (RequestId(fetch.attempt), member_id(fetch.member));
+                if own.members.insert(fetch.member) {
+                    self.step_share(here, own, Event::SessionOpened);
+                }
+                if !acknowledgements.is_empty() {
+                    self.acknowledge_share(here, own, fetch, &acknowledgements);
+                }
+                own.fetches.insert(id, fetch);
+                self.step_share(here, own, Event::Fetch { id, member });
+                self.tell_share_leader(here.replica_id(), fetch.wait, AtLeader::WaitEnds(id));
+            }
+            AtLeader::Disconnected(member) => {
+                own.members.remove(&member);
+                self.shares.watches[here.partition].deliveries.left(own.holder(member));
+                self.step_share(here, own, Event::SessionClosed(member_id(member)));
+            }
+            AtLeader::Read(id, from) => self.read_share(here, own, id, from),
+            AtLeader::WaitEnds(id) => self.end_share_wait(here, own, id),
+            AtLeader::Stored(attempt, result) => {
+                if let Some((_, request)) = own.store.take_if(|(id, _)| *id == attempt) {
+                    self.watch_store(here.partition, &request, &result);
+                    self.step_share(here, own, Event::Stored(result));
+                }
+            }
+            AtLeader::DeadLettersWritten(attempt, written) => {
+                for offset in written.iter().flat_map(each) {
+                    self.counts.dead_letters += 1;
+                    self.shares.watches[here.partition].deliveries.dead_lettered(offset);
+                }
+                if own.dead_letters.take_if(|id| *id == attempt).is_some() {
+                    self.step_share(here, own, Event::DeadLettersWritten(written));
+                }
+            }
+            AtLeader::Tick => {
+                own.tick_at.take_if(|at| *at <= self.now);
+                self.step_share(here, own, Event::Tick);
+            }
+        }
+    }
+
+    fn acknowledge_share(&mut self, here: &Here<'_>, own: &mut Leading, fetch: Fetch, sent: &[(Offset, i8)]) {
+        let (id, member) = (RequestId(fetch.attempt), member_id(fetch.member));
+        let batches = sent
+            .chunk_by(|lower, upper| lower.0.0 + 1 == upper.0.0)
+            .map(|run| AcknowledgementBatch {
+                first: run[0].0,
+                last: run[run.len() - 1].0,
+                types: run.iter().map(|(_, kind)| *kind).collect(),
+            });
+        let effects = self.decide_share(
+            here,
+            own,
+            Event::Acknowledge {
+                id,
+                member,
+                batches: batches.collect(),
+            },
+        );
+        let is_refusal =
+            |effect: &Effect| matches!(effect, Effect::Acknowledged { id: of, result: Err(_) } if *of == id);
+        if !effects.iter().any(is_refusal) {
+            let ended = self.watch_acknowledgements(here, own.holder(fetch.member), sent);
+            own.unconfirmed.insert(id, ended);
+        }
+        self.perform_share(here, own, effects);
+    }
+
+    fn end_share_wait(&mut self, here: &Here<'_>, own: &mut Leading, id: RequestId) {
+        let Some(&fetch) = own.fetches.get(&id) else { return };
+        if own.core.is_preparing(id) && self.now < fetch.sent_at + PREPARATION_MAX {
+            return self.tell_share_leader(here.replica_id(), 4 * MS, AtLeader::WaitEnds(id));
+        }
+        if own.core.is_started() {
+            let committed = self.ledgers[here.partition].committed_end();
+            self.shares.watches[here.partition].deliveries.started_by(committed);
+        }
+        own.fetches.remove(&id);
+        self.answer_share_fetch(fetch, own.core.is_started().then(Vec::new));
+        self.step_share(here, own, Event::Cancel(id));
+    }
+
+    fn read_share(&mut self, here: &mut Here<'_>, own: &mut Leading, id: RequestId, from: Offset) {
+        let Some(&fetch) = own.fetches.get(&id) else { return };
+        let bound = here.own.replica.fetch_bound(self.shares.isolation());
+        let is_readable = (log_offsets(here).start..bound).contains(&from);
+        let aborted = is_readable
+            .then(|| here.own.log.aborted(from).run(bound).ok())
+            .flatten();
+        let batches = aborted.as_ref().and_then(|_| self.read_for_client(here, from, bound));
+        let headers: Vec<_> = batches.iter().flatten().map(|batch| *batch.header()).collect();
+        let read = Read {
+            id,
+            batches: &headers,
+            aborted: &aborted.unwrap_or_default(),
+            mode: fetch.mode,
+            records_max: fetch.records_max,
+            batch_size: 4,
+        };
+        let mut effects = Vec::new();
+        let acquisition = own
+            .core
+            .acquire(here.host.moment(self.now), log_offsets(here), read, &mut effects);
+        self.say(
+            format_args!("{}", here.replica_id()),
+            format_args!("share: {id:?} acquires {acquisition:?}"),
+        );
+        self.perform_share(here, own, effects);
+        let Some(mut acquired) = acquisition.map(|found| found.acquired) else {
+            return;
+        };
+        own.fetches.remove(&id);
+        if self.share_fault(50) {
+            let (member, acquired) = (member_id(fetch.member), std::mem::take(&mut acquired));
+            self.step_share(here, own, Event::Unsent { member, acquired });
+        }
+        self.watch_deliveries(here, own.holder(fetch.member), fetch.sent_at, &acquired);
+        self.answer_share_fetch(
+            fetch,
+            Some(acquired.iter().flat_map(|range| each(&range.offsets)).collect()),
+        );
+    }
+
+    fn step_share(&mut self, here: &Here<'_>, own: &mut Leading, event: Event) {
+        let effects = self.decide_share(here, own, event);
+        self.perform_share(here, own, effects);
+    }
+
+    fn decide_share(&mut self, here: &Here<'_>, own: &mut Leading, event: Event) -> Vec<Effect> {
+        self.say(
+            format_args!("{}", here.replica_id()),
+            format_args!("share <- {event:?}"),
+        );
+        let mut effects = Vec::new();
+        own.log = log_offsets(here);
+        own.core.step(here.host.moment(self.now), own.log, event, &mut effects);
+        effects
+    }
+
+    fn perform_share(&mut self, here: &Here<'_>, own: &mut Leading, effects: Vec<Effect>) {
+        self.hold(own.core.validate().map_err(core_orderings));
+        let replica_id = here.replica_id();
+        for effect in effects {
+            self.say(format_args!("{replica_id}"), format_args!("share    -> {effect:?}"));
+            match effect {
+                Effect::Store(request) => {
+                    let attempt = self.next_share_attempt();
+                    own.store = Some((attempt, request.clone()));
+                    let store = share::Store {
+                        group: GROUP.to_owned(),
+                        partition: here.own.named.id,
+                        request,
+                    };
+                    self.call_share_coordinator(
+                        ShareCaller::Leader { replica_id, attempt },
+                        Call::ShareStore(Box::new(store)),
+                    );
+                    self.tell_share_leader(
+                        replica_id,
+                        STORE_TIMEOUT,
+                        AtLeader::Stored(attempt, Err(StoreError::Unavailable)),
+                    );
+                }
+                Effect::FindStart => {
+                    let start = if self.shares.starts_at_latest {
+                        own.log.high_watermark
+                    } else {
+                        own.log.start
+                    };
+                    self.step_share(here, own, Event::StartFound(start));
+                }
+                Effect::Read { id, offsets } => {
+                    let delay = self.shares.chance.delay(100, 20 * MS);
+                    self.tell_share_leader(replica_id, delay, AtLeader::Read(id, offsets.start));
+                }
+                Effect::FetchFailed { id, .. } => {
+                    if let Some(fetch) = own.fetches.remove(&id) {
+                        self.answer_share_fetch(fetch, None);
+                    }
+                }
+                Effect::Acknowledged { id, result } => {
+                    for offset in own
+                        .unconfirmed
+                        .remove(&id)
+                        .filter(|_| result.is_ok())
+                        .unwrap_or_default()
+                    {
+                        self.counts.share_confirmations += 1;
+                        self.shares.watches[here.partition]
+                            .deliveries
+                            .confirmed(offset, Moment(self.now));
+                    }
+                }
+                Effect::WriteDeadLetters(letters) => own.dead_letters = Some(self.write_dead_letters(here, letters)),
+                Effect::Discarded(_) => {}
+                Effect::Closed(_) => own.is_closed = true,
+            }
+        }
+    }
+
+    /// Returns the id of the attempt, which may fail in part or completely.
+    fn write_dead_letters(&mut self, here: &Here<'_>, letters: Vec<DeadLetter>) -> u64 {
+        let (attempt, delay) = (self.next_share_attempt(), self.share_delay());
+        let written = letters
+            .into_iter()
+            .filter(|_| !self.share_fault(50))
+            .map(|letter| letter.offsets)
+            .collect();
+        self.tell_share_leader(here.replica_id(), delay, AtLeader::DeadLettersWritten(attempt, written));
+        attempt
+    }
+
+    fn answer_share_fetch(&mut self, fetch: Fetch, acquired: Option<Vec<Offset>>) {
+        if !self.is_lost_now() {
+            let delay = self.share_delay();
+            self.tell_consumer(fetch.consumer, delay, AtConsumer::Fetched(fetch.attempt, acquired));
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Compares the share group's deliveries and stored states with the committed log.
+//!
+//! After an unclean election in the partition or in `__consumer_offsets`, only progress is checked.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use klamm_invariants::{ArchiveRules, Broken, Delivery, Holder, Invariant, ShareDeliveries, Verdict};
+use klamm_record::{Batch, DECOMPRESSED_SIZE_MAX, EndTxnMarker, TxnResult};
+use klamm_sharing::{AcknowledgementBatch, Acquired, RecordState, StoreError, StoreReply, StoreRequest, Stored};
+use klamm_types::{ErrorCode, Moment, Offset, ProducerId};
+
+use crate::broker::Here;
+use crate::plan::Time;
+use crate::world::World;
+
+/// The observer's view of one partition.
+#[derive(Debug, Default)]
+pub struct Watch {
+    pub deliveries: ShareDeliveries,
+    /// The committed records that the group must get, now or when their transaction commits.
+    records: BTreeSet<Offset>,
+    /// Markers and placeholders; with `read_committed`, also aborted and undecided batches. By first offset.
+    hidden: BTreeMap<Offset, Offset>,
+    /// The batches of each open transaction.
+    open: BTreeMap<ProducerId, Vec<Range<Offset>>>,
+    /// The start offset in the latest successful load or write.
+    stored_start: Offset,
+}
+
+pub fn each(offsets: &Range<Offset>) -> impl Iterator<Item = Offset> + use<> {
+    (offsets.start.0..offsets.end.0).map(Offset)
+}
+
+impl World {
+    /// A batch is committed for the first time.
+    pub fn watch_shared_batch(&mut self, partition: usize, batch: &Batch) {
+        let Some(watch) = self.shares.watches.get_mut(partition) else {
+            return;
+        };
+        let (header, offsets) = (batch.header(), batch.base_offset()..batch.next_offset());
+        if let Some(marker) = EndTxnMarker::from_batch(batch) {
+            for ended in watch.open.remove(&header.producer_id).unwrap_or_default() {
+                if marker.result == TxnResult::Commit {
+                    watch.hidden.remove(&ended.start);
+                } else {
+                    watch.records.retain(|offset| !ended.contains(offset));
+                }
+            }
+        }
+        if header.attributes.is_control() || header.records_count == 0 {
+            watch.hidden.insert(offsets.start, offsets.end);
+            return;
+        }
+        let records = batch.records(DECOMPRESSED_SIZE_MAX).into_iter().flatten().flatten();
+        watch.records.extend(records.map(|record| record.offset));
+        if self.shares.settings.read_committed && header.attributes.is_transactional() {
+            watch.hidden.insert(offsets.start, offsets.end);
+            watch.open.entry(header.producer_id).or_default().push(offsets);
+        }
+    }
+
+    /// After healing, the stored start offset must reach the end of the readable records.
+    pub fn what_the_share_group_lacks(&self) -> Option<String> {
+        self.shares.watches.iter().enumerate().find_map(|(partition, watch)| {
+            let leader = self.brokers[self.leader_index(partition)?]
+                .process
+                .as_ref()?
+                .replica(partition)?;
+            let (start, end) = (watch.stored_start, leader.fetch_bound(self.shares.isolation()));
+            (start < end || start > leader.log_end())
+                .then(|| format!("the share group is at {start} of {end} in partition {partition}"))
+        })
+    }
+
+    pub(super) fn watch_deliveries(&mut self, here: &Here<'_>, holder: Holder, sent_at: Time, acquired: &[Acquired]) {
+        for (offset, count) in acquired
+            .iter()
+            .flat_map(|range| each(&range.offsets).map(|offset| (offset, range.delivery_count)))
+        {
+            self.counts.share_deliveries += 1;
+            self.counts.share_redeliveries += u64::from(count > 1);
+            let delivery = Delivery {
+                offset,
+                count,
+                holder,
+                fetch_sent_at: Moment(sent_at),
+                locked_at: Moment(self.now),
+                locked_until: self.lock_end(here),
+            };
+            let watch = &mut self.shares.watches[here.partition];
+            let result = match watch.hidden.range(..=offset).next_back() {
+                Some((_, end)) if offset < *end => Err(Broken {
+                    invariant: Invariant::ReadConsistency,
+                    what: format!("offset {offset} is acquired, but has no record that the group may read"),
+                }),
+                _ => watch.deliveries.delivered(delivery),
+            };
+            self.hold_share(here.partition, result);
+        }
+    }
+
+    /// Returns the accepted and rejected offsets.
+    pub(super) fn watch_acknowledgements(
+        &mut self,
+        here: &Here<'_>,
+        holder: Holder,
+        taken: &[(Offset, i8)],
+    ) -> Vec<Offset> {
+        let (until, mut ended) = (self.lock_end(here), Vec::new());
+        let deliveries = &mut self.shares.watches[here.partition].deliveries;
+        for &(offset, kind) in taken {
+            let verdict = match kind {
+                AcknowledgementBatch::RENEW => {
+                    deliveries.renewed(holder, offset, until);
+                    continue;
+                }
+                AcknowledgementBatch::RELEASE => Verdict::Release,
+                AcknowledgementBatch::REJECT => Verdict::Reject,
+                _ => Verdict::Accept,
+            };
+            deliveries.acknowledged(holder, offset, verdict);
+            ended.extend((verdict != Verdict::Release).then_some(offset));
+        }
+        ended
+    }
+
+    /// Checks every record that a committed state lists as finished.
+    pub(super) fn watch_store(
+        &mut self,
+        partition: usize,
+        request: &StoreRequest,
+        result: &Result<StoreReply, StoreError>,
+    ) {
+        self.counts.fenced_share_leaders +=
+            u64::from(*result == Err(StoreError::Refused(ErrorCode::NotLeaderOrFollower)));
+        let ((StoreRequest::Write { state, .. }, Ok(_))
+        | (_, Ok(StoreReply::Loaded(Stored { state: Some(state), .. })))) = (request, result)
+        else {
+            return;
+        };
+        let (settings, ledger, now) = (self.shares.settings, &self.ledgers[partition], self.true_wall());
+        let rules = ArchiveRules {
+            delivery_limit: settings.delivery_limit,
+            needs_dead_letter: settings.dead_letters,
+        };
+        let watch = &mut self.shares.watches[partition];
+        let passed = std::mem::replace(&mut watch.stored_start, state.start).min(state.start)..state.start;
+        let finished = state.ranges.iter().filter(|range| range.state == RecordState::Finished);
+        let result = std::iter::once(passed)
+            .chain(finished.map(|range| range.offsets.clone()))
+            .flat_map(|offsets| watch.records.range(offsets))
+            .filter(|&&offset| !ledger.may_lack(offset, now))
+            .try_for_each(|&offset| watch.deliveries.finished(offset, rules));
+        self.hold_share(partition, result);
+    }
+
+    /// When a lock that begins now expires on the leader's drifting clock, less a margin for rounding.
+    fn lock_end(&self, here: &Here<'_>) -> Moment {
+        Moment(
+            here.host
+                .time_of(here.host.moment(self.now) + self.shares.settings.lock_duration)
+                - 5,
+        )
+    }
+
+    fn hold_share(&mut self, partition: usize, result: Result<(), Broken>) {
+        if !self.has_lost_by_permission(partition) && !self.has_lost_by_permission(self.controller.offsets_partition())
+        {
+            self.hold(result.map_err(|broken| broken.at(format!("the share group in partition {partition}"))));
+        }
+    }
+}
