@@ -22,8 +22,8 @@ use crate::metadata::Cluster;
 
 /// The fetch interval while a session must stay responsive.
 const SHORT_WAIT: Duration = Duration::from_millis(20);
-/// The interval between metadata refreshes while a response is overdue.
-const OVERDUE_REFRESH: Duration = Duration::from_millis(50);
+/// The interval between metadata refreshes while a response is overdue or a leader is unavailable.
+const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 /// The time limit for leaving the group. The coordinator removes a silent member anyway.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -86,7 +86,9 @@ impl Output {
     }
 
     fn refresh(&mut self) {
-        self.effects.push(Effect::Refresh);
+        if !self.effects.contains(&Effect::Refresh) {
+            self.effects.push(Effect::Refresh);
+        }
     }
 
     fn next_id(&mut self) -> u64 {
@@ -263,10 +265,9 @@ impl Core {
             .count();
         // A waiting fetch must not delay a broker that needs its turn, or a partition that is about to arrive.
         let takes_turns = fetching > 1 && (limit < fetching || limit == left);
-        let is_failing = self.leaderless.is_some() || self.sessions.values().any(Session::is_failing);
         let allowance = Allowance {
             records_max: (limit / fetching.max(1)).max(1),
-            wait_max: match takes_turns || is_failing {
+            wait_max: match takes_turns || self.is_failing() {
                 true => self.config.fetch_wait_max.min(SHORT_WAIT),
                 false => self.config.fetch_wait_max,
             },
@@ -281,7 +282,12 @@ impl Core {
         }
     }
 
+    fn is_failing(&self) -> bool {
+        self.leaderless.is_some() || self.sessions.values().any(Session::is_failing)
+    }
+
     fn look_for_leaders(&mut self, now: Moment) {
+        let is_failing = self.is_failing();
         let out = &mut self.out;
         if let Some(retry) = &mut self.leaderless
             && out.is_due(now, retry.at)
@@ -289,8 +295,9 @@ impl Core {
             retry.hindered(now, Obstacle::NoLeader, out);
             out.wake(retry.at);
         }
-        if self.sessions.values().any(|session| session.is_overdue(now, out)) && out.is_due(now, self.refresh_at) {
-            self.refresh_at = now + OVERDUE_REFRESH;
+        let is_overdue = self.sessions.values().any(|session| session.is_overdue(now, out));
+        if (is_failing || is_overdue) && out.is_due(now, self.refresh_at) {
+            self.refresh_at = now + REFRESH_INTERVAL;
             out.refresh();
             out.wake(self.refresh_at);
         }

@@ -253,7 +253,10 @@ fn a_lost_session_is_reopened_and_reported_only_if_the_failure_lasts() {
     scene.poll();
     assert_eq!(scene.step(lost()), [Effect::Disconnect(ONE), Effect::Refresh]);
     assert!(!scene.core.has_news());
-    assert_eq!(scene.after(LOCK), [send(ONE, 0, &[], fetch(&[KEY], 10, SHORT_WAIT))]);
+    assert_eq!(
+        scene.after(LOCK),
+        [send(ONE, 0, &[], fetch(&[KEY], 10, SHORT_WAIT)), Effect::Refresh]
+    );
     scene.step(lost());
     assert!(matches!(
         scene.core.take_failure(),
