@@ -11,8 +11,8 @@ use klamm_broker::api::{
 };
 use klamm_broker::backend::{
     Backend, DataDirectory, Groups, LocalNode, Metadata, MirrorSlot, NodeSetting, ProduceTicket, Producers, Quorum,
-    QuorumDescription, Records, RequestError, SettingKind, StoredReplica, TransactionalOffsets, Transactions,
-    VoterChange,
+    QuorumDescription, Records, RequestError, SettingKind, ShareRequest, ShareResult, Shares, StoredReplica,
+    TransactionalOffsets, Transactions, VoterChange,
 };
 use klamm_broker::controllers::Controllers;
 use klamm_broker::coordinator::Coordinators;
@@ -199,6 +199,20 @@ impl Records for NodeBackend {
     ) -> BoxFuture<'static, Result<LogStartOffset, PartitionError>> {
         let partitions = self.partitions.clone();
         async move { partitions.delete_records(request).await }.boxed()
+    }
+}
+
+impl Shares for NodeBackend {
+    fn share(&self, request: ShareRequest) -> BoxFuture<'static, Vec<ShareResult>> {
+        self.partitions.share(request).boxed()
+    }
+
+    fn release_locks(&self, group: &Arc<str>, member: &Arc<str>, partitions: &[TopicPartition]) {
+        self.partitions.release_locks(group, member, partitions);
+    }
+
+    fn lock_duration(&self, group: &str) -> Duration {
+        self.partitions.image().share_config(group).lock_duration
     }
 }
 

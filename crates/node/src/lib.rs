@@ -28,6 +28,7 @@ mod quorum;
 mod quorum_port;
 mod recovered;
 mod setup;
+mod share_group_metrics;
 mod shared_metrics;
 mod start;
 mod start_error;

@@ -15,7 +15,7 @@ use klamm_security::Expiry;
 use klamm_types::Offset;
 
 use super::group_lag::Committed;
-use super::{Broker, Node};
+use super::{Broker, Node, share_group_metrics};
 
 klamm_broker::definitions! {
     "klamm_";
@@ -111,7 +111,12 @@ pub fn definitions() -> Vec<&'static Definition> {
     let counted = metrics::Metrics::DEFINITIONS
         .iter()
         .chain(coordinator::Metrics::DEFINITIONS);
-    DEFINITIONS.iter().copied().chain(counted).collect()
+    DEFINITIONS
+        .iter()
+        .chain(share_group_metrics::DEFINITIONS)
+        .copied()
+        .chain(counted)
+        .collect()
 }
 
 impl Node {
@@ -137,6 +142,8 @@ impl Node {
             if let Ok(statuses) = asked.await {
                 families.extend(replicas(&statuses));
                 families.extend(led(&image, &statuses));
+                let shares = tokio::time::timeout(ANSWER_MAX, share_group_metrics::families(&broker.partitions));
+                families.extend(shares.await.unwrap_or_default());
             }
             let oldest = broker.partitions.oldest_flush().unwrap_or_default();
             families.push(Family::single(&OLDEST_FLUSH, Value::Gauge(oldest.as_secs_f64())));

@@ -20,6 +20,10 @@ crate::metrics! {
     fetch_redirects: Counter, "redirects";
     /// Fetches that had to wait for records.
     fetches_parked: Counter, "requests";
+    /// Time from a share-partition's load or write until the group's coordinator has committed it.
+    share_state_write_seconds: Histogram, "seconds";
+    /// Loads and writes of share-partitions that found no coordinator within five seconds.
+    share_state_failures: Counter, "requests";
     /// Bytes of batches sent to followers.
     pushed_bytes: Counter, "bytes";
     /// Reads that were served from disk.

@@ -16,9 +16,10 @@ use super::state::command::{Command, HostedLog};
 use super::state::config::PartitionsConfig;
 use super::state::hosting::Hosting;
 use super::state::log_starts::LogStarts;
+use super::state::mailbox::Mailbox;
 use super::state::shared::Shared;
+use super::state::shares::Sharing;
 use super::state::threads::Threads;
-use super::state::unverified::UnverifiedQueue;
 use super::state::workers::Workers;
 use super::to_controller::ToController;
 use super::upkeep::housekeeping::keep_house;
@@ -120,7 +121,8 @@ fn make_shared(config: PartitionsConfig, data: Arc<DataDir>) -> Result<Shared, S
         throttling: Mutex::default(),
         retiring: Mutex::default(),
         to_controller: ToController::default(),
-        unverified: UnverifiedQueue::default(),
+        unverified: Mailbox::default(),
+        sharing: Sharing::default(),
         config,
     })
 }

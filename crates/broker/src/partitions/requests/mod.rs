@@ -6,3 +6,4 @@ pub(crate) mod fetch;
 mod mirror;
 pub(crate) mod produce;
 pub(crate) mod queries;
+mod share;

@@ -21,6 +21,7 @@ use crate::api::{
 use crate::partitions::state::fetches::Fetch;
 use crate::partitions::state::inbox::Admission;
 use crate::partitions::state::produce_trace::ProduceTrace;
+use crate::partitions::state::shares::ShareCommand;
 use crate::replica::followers::FollowerPair;
 
 /// Held by everything that an image has triggered. When the last holder drops it, the image has been applied.
@@ -71,6 +72,7 @@ pub(crate) enum Command {
     Fetch(Box<Fetch>),
     /// A fetch must stop waiting here, because another worker has replied to it or its caller is gone.
     EndWait(RequestId),
+    Share(Box<ShareCommand>),
     ListOffset(Box<ListOffsetCommand>),
     EpochEnd(Box<EpochEndCommand>),
     /// Describe the producers that a replica remembers.
@@ -107,6 +109,10 @@ pub(crate) enum Command {
 }
 
 impl Command {
+    pub fn share(command: ShareCommand) -> Command {
+        Command::Share(Box::new(command))
+    }
+
     /// An event for one partition.
     pub fn event(partition: TopicPartition, event: Event) -> Command {
         Command::Events(Box::new(Events {

@@ -42,6 +42,8 @@ pub(crate) struct Context {
     /// `None` if a thread writes the journal.
     pub ring: Option<WorkerRing>,
     pub fetches: WaitingFetches,
+    /// The partitions that have changed since their share-partitions last looked.
+    pub share_news: BTreeSet<TopicPartition>,
     pub broker_epoch: BrokerEpoch,
     /// The partitions that have a backlog and room for it, in the order of their turns.
     pub turns: VecDeque<TopicPartition>,
@@ -64,6 +66,7 @@ impl Context {
             flusher: Flusher::new(syncs::Limits::default()),
             ring: None,
             fetches: WaitingFetches::default(),
+            share_news: BTreeSet::new(),
             broker_epoch: BrokerEpoch::NONE,
             turns: VecDeque::new(),
             throughputs: Throughputs::default(),
@@ -136,6 +139,13 @@ impl Context {
         if !hosted.touched {
             hosted.touched = true;
             self.touched.push(hosted.id);
+        }
+    }
+
+    /// Has the partition's share-partitions look at the replica at the end of the round.
+    pub fn notify_share_groups(&mut self, hosted: &Hosted) {
+        if hosted.has_share_groups {
+            self.share_news.insert(hosted.id);
         }
     }
 

@@ -125,6 +125,8 @@ pub(crate) struct Hosted {
     pub touched: bool,
     /// When a client last fetched from this replica.
     pub fetched_at: Option<Moment>,
+    /// Share-partitions may be loaded, and must hear of changes.
+    pub has_share_groups: bool,
     /// Whether a compaction run is in progress.
     pub compaction: Compaction,
     pub log_config: LogConfig,
@@ -183,6 +185,7 @@ impl Hosted {
             deadline: None,
             touched: true,
             fetched_at: None,
+            has_share_groups: false,
             compaction: Compaction::Resting,
             log_config,
             mark_gate: Arc::default(),

@@ -7,8 +7,11 @@ pub(crate) mod config;
 pub(crate) mod fetches;
 pub(crate) mod inbox;
 pub(crate) mod log_starts;
+pub(crate) mod mailbox;
 pub(crate) mod produce_trace;
 pub(crate) mod roles;
+pub(crate) mod share_call;
+pub(crate) mod shares;
 pub(crate) mod unverified;
 
 // The messages to a worker.

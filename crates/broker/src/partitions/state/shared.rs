@@ -19,8 +19,10 @@ use crate::partitions::state::config::PartitionsConfig;
 use crate::partitions::state::hosted::MarkGate;
 use crate::partitions::state::hosting::Hosting;
 use crate::partitions::state::log_starts::LogStarts;
+use crate::partitions::state::mailbox::Mailbox;
+use crate::partitions::state::shares::Sharing;
 use crate::partitions::state::threads::Threads;
-use crate::partitions::state::unverified::UnverifiedQueue;
+use crate::partitions::state::unverified::Unverified;
 use crate::partitions::state::workers::Workers;
 use crate::partitions::to_controller::ToController;
 use crate::partitions::to_controller::suspects::Suspicion;
@@ -70,7 +72,8 @@ pub struct Shared {
     /// The queue of the job that retires replicas; `None` while no such job runs.
     pub(crate) retiring: Mutex<Option<Vec<Retiring>>>,
     pub(crate) to_controller: ToController,
-    pub(crate) unverified: UnverifiedQueue,
+    pub(crate) unverified: Mailbox<Unverified>,
+    pub(crate) sharing: Sharing,
 }
 
 impl Shared {

@@ -43,6 +43,7 @@ pub(super) fn step(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, event:
     log.set_cache_demand(ctx.cache_demand(hosted));
     ctx.note_deadline(hosted);
     ctx.offer_turn(hosted);
+    ctx.notify_share_groups(hosted);
 }
 
 struct Step<'a> {

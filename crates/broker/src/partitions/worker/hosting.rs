@@ -159,6 +159,7 @@ impl Worker {
         if let Some(Slot::Ready(hosted, _)) = &mut slot {
             delay_ms.get_or_insert(hosted.log_config.file_delete_delay_ms);
             self.ctx.forget_deadline(hosted);
+            self.ctx.notify_share_groups(hosted);
             for request in hosted.replica.parked_fetches() {
                 self.ctx.fetches.wake(request);
             }
@@ -218,6 +219,7 @@ impl Worker {
             return;
         };
         self.ctx.forget_deadline(&mut hosted);
+        self.ctx.notify_share_groups(&hosted);
         let (shared, stopped) = (Arc::clone(&self.ctx.shared), self.stopped.clone());
         // Thousands of logs may close at once, and no other flushes are running, so both thread pools help.
         let pools = [&self.ctx.shared.threads.background, &self.ctx.shared.threads.flushes];

@@ -23,6 +23,7 @@ use klamm_types::{BrokerEpoch, TopicPartition};
 
 use crate::partitions::read::offsets;
 use crate::partitions::replicate::{push, subscriptions};
+use crate::partitions::share::SharePartitions;
 use crate::partitions::state::command::{
     Applying, Command, DeleteRecordsCommand, Events, ProduceCommand, PushReadOutcome, ViewChange,
 };
@@ -42,6 +43,7 @@ const ROUND_TIME_MAX: Duration = Duration::from_millis(10);
 pub(crate) struct Worker {
     slots: Slots,
     ctx: Context,
+    shares: SharePartitions,
     /// `Stop` was received: logs are being closed, or a background thread still has them.
     stopping: bool,
     /// Dropped when every log is closed.
@@ -60,6 +62,7 @@ impl Worker {
         Worker {
             slots: Slots::default(),
             ctx,
+            shares: SharePartitions::default(),
             stopping: false,
             stopped: None,
             cooling: Vec::new(),
@@ -73,7 +76,8 @@ impl Worker {
         let inbox = self.ctx.inbox();
         let mut commands = VecDeque::new();
         while !(self.stopping && self.slots.is_empty()) {
-            let deadline = self.ctx.next_deadline();
+            let of_shares = self.shares.next_deadline().map(|at| self.ctx.shared.clock.instant(at));
+            let deadline = self.ctx.next_deadline().into_iter().chain(of_shares).min();
             self.ctx.rest();
             // `take_all` waits only if nothing has arrived meanwhile. The thread's other tasks have their turn anyway.
             let has_backlog = !self.ctx.turns.is_empty();
@@ -103,6 +107,7 @@ impl Worker {
         while self.has_work(commands) {
             self.round(commands);
             self.start_flushes();
+            self.shares.follow_replicas(&mut self.slots, &mut self.ctx);
             if self.has_work(commands) {
                 self.ctx.rest();
                 tokio::task::yield_now().await;
@@ -111,7 +116,7 @@ impl Worker {
     }
 
     fn has_work(&self, commands: &VecDeque<Command>) -> bool {
-        !commands.is_empty() || self.ctx.fetches.has_ready()
+        !commands.is_empty() || self.ctx.fetches.has_ready() || !self.ctx.share_news.is_empty()
     }
 
     /// Handles commands for a moment. The other tasks of the thread wait meanwhile.
@@ -137,6 +142,7 @@ impl Worker {
     fn tick(&mut self) {
         self.ctx.begin();
         self.ctx.fetches.expire(self.ctx.now.moment);
+        self.shares.tick(&mut self.slots, &mut self.ctx);
         let due: Vec<TopicPartition> = std::iter::from_fn(|| self.ctx.take_due()).collect();
         for partition in due {
             match self.slots.get_mut(&partition) {
@@ -171,6 +177,7 @@ impl Worker {
             }
             Command::Fetch(fetch) => self.fetch(fetch),
             Command::EndWait(request) => self.ctx.fetches.end(request),
+            Command::Share(command) => self.shares.handle(&mut self.slots, &mut self.ctx, *command),
             Command::ListOffset(command) => offsets::list_offset(&mut self.slots, &mut self.ctx, *command),
             Command::EpochEnd(command) => offsets::epoch_end(&self.slots, &self.ctx, *command),
             Command::Producers { partition, reply } => {
@@ -413,6 +420,7 @@ impl Worker {
     /// advance. Closes the files of partitions that were not touched since the last call.
     fn checkpoint(&mut self) {
         self.report_broken();
+        self.shares.evict(&mut self.slots, &mut self.ctx);
         self.ctx.flusher.sync_overdue(self.ctx.now.moment, &self.slots);
         let touched = self.ctx.take_touched();
         for partition in std::mem::replace(&mut self.cooling, touched.clone()) {

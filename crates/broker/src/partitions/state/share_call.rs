@@ -1,0 +1,194 @@
+//! A ShareFetch or ShareAcknowledge request in progress.
+//!
+//! The workers acquire records while they hold the call's mutex, and the caller takes the results under the same mutex.
+//! All workers therefore share one budget, and no record is locked for a response that has already left.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use klamm_sharing::{Member, RequestId};
+use klamm_types::{ErrorCode, TopicPartition};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::api::PartitionError;
+use crate::backend::{ShareFetch, ShareLimits, ShareRequest, ShareResult, SharedRecords};
+
+/// How long a fetch waits for the coordinator or the disk, even if its maximum wait is shorter.
+const PREPARATION_MAX: Duration = Duration::from_secs(5);
+/// Longer than a share-partition's own timeout, so this limit applies only if a worker is stuck.
+const ACKNOWLEDGEMENT_MAX: Duration = Duration::from_secs(11);
+
+pub(crate) struct ShareCall {
+    pub id: RequestId,
+    pub group: Arc<str>,
+    pub member: Member,
+    pub limits: ShareLimits,
+    /// The partitions to fetch, in the order in which they are visited.
+    pub route: Vec<Stop>,
+    /// Signals a change of [`Progress::due`].
+    pub changed: Notify,
+    /// `None` once the caller has taken the results.
+    progress: Mutex<Option<Progress>>,
+}
+
+/// A partition on the route of a fetch.
+#[derive(Clone, Copy)]
+pub(crate) struct Stop {
+    pub partition: TopicPartition,
+    /// The partition's place in the request.
+    pub index: usize,
+    pub worker: usize,
+    pub fetch: ShareFetch,
+}
+
+pub(crate) struct Progress {
+    /// Both lists have the order of the request.
+    pub results: Vec<ShareResult>,
+    pub stages: Vec<Stage>,
+    pub room: Room,
+    max_wait: Duration,
+    open_acknowledgements: usize,
+    preparing: usize,
+}
+
+/// How far the fetch of one partition has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// The fetch waits for the worker, the coordinator or the disk.
+    Preparing,
+    /// The partition has nothing to deliver at the moment.
+    Waiting,
+    Done,
+}
+
+/// The room that is left in a response.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Room {
+    pub bytes: usize,
+    pub records: u32,
+    /// The first batch of a response is returned whatever its size.
+    pub is_untouched: bool,
+}
+
+impl Room {
+    pub fn is_used_up(self) -> bool {
+        self.records == 0 || (self.bytes == 0 && !self.is_untouched)
+    }
+}
+
+impl ShareCall {
+    pub fn new(id: RequestId, request: &ShareRequest, route: Vec<Stop>) -> ShareCall {
+        let (parts, limits) = (&request.partitions, request.limits);
+        let results = parts.iter().map(|part| ShareResult {
+            partition: part.partition,
+            acknowledged: match part.acknowledgements.is_empty() {
+                true => Ok(()),
+                false => Err(ErrorCode::RequestTimedOut.into()),
+            },
+            fetched: Ok(SharedRecords::default()),
+        });
+        let stages = parts.iter().map(|part| match part.fetch {
+            ShareFetch::No => Stage::Done,
+            ShareFetch::First | ShareFetch::Again => Stage::Preparing,
+        });
+        let can_deliver = !route.is_empty() && limits.max_records > 0;
+        let progress = Progress {
+            results: results.collect(),
+            stages: stages.collect(),
+            room: Room {
+                bytes: limits.max_bytes,
+                records: limits.max_records,
+                is_untouched: true,
+            },
+            max_wait: if can_deliver { limits.max_wait } else { Duration::ZERO },
+            open_acknowledgements: parts.iter().filter(|part| !part.acknowledgements.is_empty()).count(),
+            preparing: route.len(),
+        };
+        ShareCall {
+            id,
+            group: Arc::clone(&request.group),
+            member: Arc::clone(&request.member),
+            limits,
+            route,
+            changed: Notify::new(),
+            progress: Mutex::new(Some(progress)),
+        }
+    }
+
+    /// Calls `change` unless the call has ended.
+    pub fn update<T>(&self, change: impl FnOnce(&mut Progress) -> T) -> Option<T> {
+        let mut guard = self.progress.lock();
+        let progress = guard.as_mut()?;
+        let due = progress.due();
+        let result = change(progress);
+        if progress.due() != due {
+            drop(guard);
+            self.changed.notify_one();
+        }
+        Some(result)
+    }
+
+    /// `None` if the call has ended.
+    pub fn room(&self) -> Option<Room> {
+        self.progress.lock().as_ref().map(|progress| progress.room)
+    }
+
+    pub fn due(&self) -> Duration {
+        self.progress.lock().as_ref().map_or(Duration::ZERO, Progress::due)
+    }
+
+    pub fn end(&self) -> Option<Progress> {
+        self.progress.lock().take()
+    }
+}
+
+impl Progress {
+    /// The age at which the call is answered, unless it makes further progress.
+    pub fn due(&self) -> Duration {
+        let unfinished = match (self.open_acknowledgements, self.preparing) {
+            (0, 0) => Duration::ZERO,
+            (0, _) => PREPARATION_MAX,
+            _ => ACKNOWLEDGEMENT_MAX,
+        };
+        unfinished.max(self.max_wait)
+    }
+
+    pub fn acknowledged(&mut self, index: usize, result: Result<(), PartitionError>) {
+        self.results[index].acknowledged = result;
+        self.open_acknowledgements -= 1;
+    }
+
+    pub fn advance(&mut self, index: usize, stage: Stage) {
+        if std::mem::replace(&mut self.stages[index], stage) == Stage::Preparing {
+            self.preparing -= 1;
+        }
+    }
+
+    /// Ends the wait, and adds `count` acquired records to the response.
+    pub fn deliver(&mut self, index: usize, records: SharedRecords, count: u32) {
+        let bytes = records.records.iter().map(|piece| piece.len()).sum();
+        self.room = Room {
+            bytes: self.room.bytes.saturating_sub(bytes),
+            records: self.room.records.saturating_sub(count),
+            is_untouched: self.room.is_untouched && count == 0,
+        };
+        self.max_wait = Duration::ZERO;
+        self.results[index].fetched = Ok(records);
+        self.advance(index, Stage::Done);
+    }
+
+    /// Java's consumer throws on most error codes, and fetches again without a backoff after the others. This method
+    /// therefore returns only codes that it retries, and lets only a change of the leader end the wait.
+    pub fn fail(&mut self, index: usize, mut error: PartitionError) {
+        match error.code {
+            ErrorCode::ShareSessionNotFound => return self.deliver(index, SharedRecords::default(), 0),
+            ErrorCode::NotLeaderOrFollower => self.max_wait = Duration::ZERO,
+            ErrorCode::KafkaStorageError | ErrorCode::UnknownTopicOrPartition => {}
+            ErrorCode::GroupIdNotFound => error.code = ErrorCode::UnknownTopicOrPartition,
+            _ => error.code = ErrorCode::OffsetNotAvailable,
+        }
+        self.results[index].fetched = Err(error);
+        self.advance(index, Stage::Done);
+    }
+}
