@@ -117,6 +117,11 @@ async fn handle(client: &Client, request: &Request, served: Served) -> Answer {
         ApiKey::DeleteGroups => api::groups::delete(client, request).await,
         ApiKey::ConsumerGroupHeartbeat => api::group_members::consumer_heartbeat(client, request).await,
         ApiKey::ConsumerGroupDescribe => api::groups::describe_consumer_groups(client, request).await,
+        ApiKey::ShareGroupHeartbeat => api::share_groups::heartbeat(client, request).await,
+        ApiKey::ShareGroupDescribe => api::share_groups::describe(client, request).await,
+        ApiKey::DescribeShareGroupOffsets => api::share_offsets::describe(client, request).await,
+        ApiKey::AlterShareGroupOffsets => api::share_offsets::alter(client, request).await,
+        ApiKey::DeleteShareGroupOffsets => api::share_offsets::delete(client, request).await,
         ApiKey::DescribeQuorum => api::quorum::describe(client, request).await,
         ApiKey::UpdateFeatures => api::features::update(client, request).await,
         ApiKey::ManagePlan => api::plans::manage(client, request).await,
@@ -130,9 +135,11 @@ async fn handle(client: &Client, request: &Request, served: Served) -> Answer {
 /// Most of these responses have no field for a message, so the log names the setting.
 fn log_limit_refusal(client: &Client, key: ApiKey, answer: &Answer) {
     let (refused, setting) = match key {
-        ApiKey::JoinGroup | ApiKey::ConsumerGroupHeartbeat | ApiKey::OffsetCommit | ApiKey::TxnOffsetCommit => {
-            ("group", "klamm.max.groups")
-        }
+        ApiKey::JoinGroup
+        | ApiKey::ConsumerGroupHeartbeat
+        | ApiKey::ShareGroupHeartbeat
+        | ApiKey::OffsetCommit
+        | ApiKey::TxnOffsetCommit => ("group", "klamm.max.groups"),
         ApiKey::InitProducerId => ("transactional id", "klamm.max.transactional.ids"),
         _ => return,
     };

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use klamm_broker::api::topic_partition;
+use klamm_broker::coordinator::Coordinators;
+use klamm_coordinator::{Call, Reply, share};
 use klamm_metadata::Image;
 use klamm_types::{NodeId, TopicId, TopicPartition};
 use tokio::time::timeout;
@@ -15,12 +17,14 @@ use super::Node;
 /// A leader that takes longer is left out, so that it cannot fail the scrape.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
-/// A group's committed offset in one partition.
+/// A group's committed offset, or a share group's start offset, in one partition.
 pub(super) struct Committed {
     pub group: String,
     pub topic: String,
     pub partition: i32,
     pub offset: i64,
+    /// The number of offsets above `offset` that a share group has finished.
+    pub finished: i64,
 }
 
 impl Committed {
@@ -52,11 +56,36 @@ impl Node {
     }
 }
 
+/// A share group's start offsets; none if the group has just been deleted or moved.
+pub(super) async fn share_starts(coordinators: &Coordinators, image: &Image, group: &str) -> Vec<Committed> {
+    let call = Call::share(group, share::Request::DescribeOffsets);
+    let Ok(Reply::Share(result)) = coordinators.call(call).await else {
+        return Vec::new();
+    };
+    let Ok(share::Response::Offsets(partitions)) = *result else {
+        return Vec::new();
+    };
+    let started = partitions.into_iter().filter_map(|(key, progress)| {
+        Some(Committed {
+            group: group.to_owned(),
+            topic: image.topic(key.topic)?.name.to_string(),
+            partition: key.partition.0,
+            offset: progress?.start.0,
+            finished: progress?.finished,
+        })
+    });
+    started.collect()
+}
+
 fn sum<'a>(image: &Image, offsets: &'a [Committed], ends: &BTreeMap<TopicPartition, i64>) -> Lags<'a> {
     let mut lags = Lags::new();
     for committed in offsets {
         let Some(key) = committed.key(image) else { continue };
-        let lag = ends.get(&key).map(|end| end.saturating_sub(committed.offset).max(0));
+        let lag = ends.get(&key).map(|end| {
+            end.saturating_sub(committed.offset)
+                .saturating_sub(committed.finished)
+                .max(0)
+        });
         let total = lags.entry((&committed.group, &committed.topic)).or_insert(Some(0));
         *total = total.zip(lag).map(|(total, lag)| total.saturating_add(lag));
     }
@@ -86,10 +115,11 @@ mod tests {
             topic: topic.into(),
             partition: 0,
             offset,
+            finished: 2,
         });
         let ends = [(offsets[0].key(&image).unwrap(), 45)].into();
         let expected = [
-            (("a", "orders"), Some(5)),
+            (("a", "orders"), Some(3)),
             (("a", "silent"), None),
             (("b", "orders"), Some(0)),
         ];

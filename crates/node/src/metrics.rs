@@ -308,7 +308,8 @@ fn lag(status: &PartitionStatus, written: Option<Offset>) -> f64 {
 
 async fn groups(node: &Node, broker: &Broker) -> Vec<Family> {
     let coordinators = &broker.backend.coordinators;
-    let asked = tokio::time::timeout(ANSWER_MAX, survey(coordinators));
+    let image = node.image();
+    let asked = tokio::time::timeout(ANSWER_MAX, survey(coordinators, &image));
     let Ok(Some((mut families, committed))) = asked.await else {
         return Vec::new();
     };

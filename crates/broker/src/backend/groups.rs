@@ -1,10 +1,12 @@
-//! The part of the backend for consumer groups.
+//! The part of the backend for consumer groups and share groups.
+
+use std::collections::BTreeMap;
 
 use futures_util::future::BoxFuture;
 use klamm_coordinator::call::ListGroups;
 use klamm_coordinator::reply::ListedGroup;
 use klamm_coordinator::{Call, Reply};
-use klamm_types::{ErrorCode, NodeId};
+use klamm_types::{ErrorCode, NodeId, Offset, TopicPartition};
 
 /// Finds and calls group coordinators.
 pub trait Groups: Send + Sync {
@@ -19,4 +21,20 @@ pub trait Groups: Send + Sync {
 
     /// The groups that this broker coordinates, ordered by name.
     fn list_groups(&self, filter: ListGroups) -> BoxFuture<'static, Result<Vec<ListedGroup>, ErrorCode>>;
+
+    /// Asks the leaders of these partitions about a share group, wherever they are.
+    fn share_activity(&self, group: &str, partitions: Vec<TopicPartition>) -> BoxFuture<'static, ShareActivities>;
 }
+
+/// A leader's view of a share-partition. The counts are 0 unless the leader has loaded the share-partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ShareActivity {
+    /// The high watermark.
+    pub end: Offset,
+    /// Records that are locked now.
+    pub in_flight: u64,
+    /// Repeated deliveries since the leader loaded the share-partition.
+    pub redeliveries: u64,
+}
+
+pub type ShareActivities = BTreeMap<TopicPartition, Result<ShareActivity, ErrorCode>>;

@@ -16,7 +16,7 @@ mod transactions;
 
 use klamm_types::ErrorCode;
 
-pub use groups::Groups;
+pub use groups::{Groups, ShareActivities, ShareActivity};
 pub use local_node::{DataDirectory, LocalNode, NodeSetting, SettingKind, StoredReplica};
 pub use metadata::Metadata;
 pub use mirrors::{

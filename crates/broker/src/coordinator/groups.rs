@@ -241,8 +241,13 @@ fn of_group(settings: &Settings, own: &GroupConfig) -> Settings {
             settings.consumer_assignment_interval,
         ),
         consumer_heartbeat_interval: or(own.consumer_heartbeat_interval_ms, settings.consumer_heartbeat_interval),
-        consumer_resting_interval: or(own.consumer_heartbeat_interval_ms, settings.consumer_resting_interval),
+        consumer_resting_interval: or(
+            own.consumer_heartbeat_interval_ms.or(own.share_heartbeat_interval_ms),
+            settings.consumer_resting_interval,
+        ),
         consumer_session_timeout: or(own.consumer_session_timeout_ms, settings.consumer_session_timeout),
+        share_heartbeat_interval: or(own.share_heartbeat_interval_ms, settings.share_heartbeat_interval),
+        share_session_timeout: or(own.share_session_timeout_ms, settings.share_session_timeout),
         ..settings.clone()
     }
 }

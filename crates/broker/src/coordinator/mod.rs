@@ -12,7 +12,8 @@
 //!
 //! * `shards`, `shard`, `load`: the same for groups and transactions; `kind`: what differs, in `groups`, `transactions`;
 //! * `markers`, `verification`: what leaders of partitions and coordinators of transactions ask each other, within this
-//!   broker or by `peers` and `service`.
+//!   broker or by `peers` and `service`;
+//! * `share_store`, `share_activity`, `share_messages`: the same for the coordinators of share groups.
 
 mod groups;
 mod historian;
@@ -26,6 +27,9 @@ mod peers;
 mod service;
 mod shard;
 mod shards;
+mod share_activity;
+mod share_messages;
+mod share_store;
 mod supervisor;
 mod topics;
 mod transactions;
@@ -48,7 +52,7 @@ use klamm_types::{ErrorCode, NodeId, TopicPartition};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc, watch};
 
-use crate::backend::TransactionalOffsets;
+use crate::backend::{ShareActivities, TransactionalOffsets};
 use crate::controllers::Controllers;
 use crate::partitions::Partitions;
 use crate::producer_ids::ProducerIds;
@@ -151,6 +155,7 @@ impl Coordinators {
         });
         parts.data_runtime.spawn(supervisor::run(Arc::downgrade(&inner)));
         parts.data_runtime.spawn(verification::run(Arc::downgrade(&inner)));
+        parts.data_runtime.spawn(share_store::run(Arc::downgrade(&inner)));
         let historian = historian::Historian::new(Arc::downgrade(&inner));
         parts.data_runtime.spawn(historian.run(entries));
         Coordinators(inner)
@@ -185,6 +190,11 @@ impl Coordinators {
         }
         groups.sort_by(|one, other| one.group.cmp(&other.group));
         Ok(groups)
+    }
+
+    /// Asks the leaders of these partitions about a share group.
+    pub async fn share_activity(&self, group: &str, partitions: &[TopicPartition]) -> ShareActivities {
+        share_activity::collect(&self.0, group, partitions).await
     }
 
     /// What happened in a group, oldest first. NOT_LEADER_OR_FOLLOWER if another broker coordinates the group,

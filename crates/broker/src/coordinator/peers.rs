@@ -1,4 +1,4 @@
-//! Requests about transactions to other brokers. Connections are kept open.
+//! Requests about transactions and share groups to other brokers. Connections are kept open.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,17 +8,25 @@ use klamm_coordinator::Marker;
 use klamm_coordinator::transactions::Generation;
 use klamm_proto::peer::v1 as proto;
 use klamm_proto::peer::v1::peer_client::PeerClient;
+use klamm_sharing::StoreRequest;
 use klamm_types::{ErrorCode, NodeId, TopicPartition};
 use parking_lot::Mutex;
 use tonic::transport::Channel;
 
 use super::PublishedImage;
+use super::share_messages::{activity_of, outcome_of, request_message};
+use super::share_store::Outcome;
 use super::verification::Question;
+use crate::backend::ShareActivity;
 use crate::grpc;
 
 /// Longer than the other broker takes to answer that something takes too long.
 const MARKERS_TIMEOUT: Duration = Duration::from_secs(4);
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(8);
+const STORE_TIMEOUT: Duration = Duration::from_secs(8);
+const ACTIVITY_TIMEOUT: Duration = Duration::from_secs(2);
+/// The size of the largest request or reply.
+pub(super) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// See the module.
 pub(super) struct Peers {
@@ -96,6 +104,46 @@ impl Peers {
         }
     }
 
+    /// Sends loads and writes to a share group's coordinator. `None` if no valid reply arrived.
+    pub async fn store_share_state(
+        &self,
+        coordinator: NodeId,
+        group: &str,
+        requests: Vec<(TopicPartition, StoreRequest)>,
+    ) -> Option<Vec<Outcome>> {
+        let calls = requests.into_iter().map(|(partition, request)| proto::ShareStoreCall {
+            partition: Some(partition_message(&partition)),
+            request: Some(request_message(request)),
+        });
+        let request = proto::StoreShareStateRequest {
+            node_id: coordinator.0,
+            group: group.to_owned(),
+            calls: calls.collect(),
+        };
+        let stored = self.ask(coordinator, STORE_TIMEOUT, async |mut client| {
+            client.store_share_state(request).await
+        });
+        stored.await.ok()?.results.into_iter().map(outcome_of).collect()
+    }
+
+    /// Asks a leader about a share group. Returns a result for each partition.
+    pub async fn share_activity(
+        &self,
+        leader: NodeId,
+        group: &str,
+        partitions: &[TopicPartition],
+    ) -> Result<Vec<Result<ShareActivity, ErrorCode>>, ErrorCode> {
+        let request = proto::DescribeShareActivityRequest {
+            node_id: leader.0,
+            group: group.to_owned(),
+            partitions: partitions.iter().map(partition_message).collect(),
+        };
+        let described = self.ask(leader, ACTIVITY_TIMEOUT, async |mut client| {
+            client.describe_share_activity(request).await
+        });
+        Ok(described.await?.partitions.into_iter().map(activity_of).collect())
+    }
+
     async fn ask<T>(
         &self,
         node: NodeId,
@@ -106,7 +154,7 @@ impl Peers {
         match tokio::time::timeout(timeout, call(client)).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
             Ok(Err(status)) => {
-                tracing::debug!(%node, error = status.message(), "asking a broker about a transaction failed");
+                tracing::debug!(%node, error = status.message(), "a request to another broker failed");
                 Err(ErrorCode::NetworkException)
             }
             Err(_) => Err(ErrorCode::RequestTimedOut),
@@ -127,7 +175,7 @@ impl Peers {
         let channel = grpc::data_channel(&self.dialer, node, address);
         let channel =
             channel.inspect_err(|error| tracing::warn!(%node, address, %error, "not the address of a broker"));
-        let client = PeerClient::new(channel.ok()?);
+        let client = PeerClient::new(channel.ok()?).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let connection = Connection {
             address: address.clone(),
             client: client.clone(),
@@ -151,7 +199,7 @@ fn generation_number(generation: Generation) -> i32 {
     }
 }
 
-fn code_of(number: i32) -> ErrorCode {
+pub(super) fn code_of(number: i32) -> ErrorCode {
     let code = i16::try_from(number).ok().and_then(ErrorCode::from_code);
     code.unwrap_or(ErrorCode::UnknownServerError)
 }

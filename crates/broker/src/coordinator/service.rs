@@ -1,4 +1,4 @@
-//! Answers other brokers' requests about transactions.
+//! Answers other brokers' requests about transactions and share groups.
 
 use std::sync::{Arc, OnceLock};
 
@@ -9,8 +9,10 @@ use klamm_proto::peer::v1::peer_server::{Peer, PeerServer};
 use klamm_types::{ErrorCode, PartitionId, ProducerEpoch, ProducerId, TopicId, TopicPartition};
 use tonic::{Request, Response, Status};
 
+use super::peers::MESSAGE_BYTES_MAX;
+use super::share_messages::{activity_message, outcome_message, request_of};
 use super::verification::Question;
-use super::{Coordinators, Inner, markers, verification};
+use super::{Coordinators, Inner, markers, share_activity, share_store, verification};
 
 /// The coordinators of a node, once they have been started.
 pub type Started = Arc<OnceLock<Coordinators>>;
@@ -20,7 +22,7 @@ pub(crate) struct PeerService(Started);
 
 impl PeerService {
     pub fn server(started: Started) -> PeerServer<PeerService> {
-        PeerServer::new(PeerService(started))
+        PeerServer::new(PeerService(started)).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// The coordinators, if they have started and this is the node that is meant.
@@ -83,6 +85,35 @@ impl Peer for PeerService {
         let answer = verification::ask_here(inner, &question).await;
         Ok(Response::new(proto::VerifyTransactionReply {
             error_code: i32::from(answer.err().unwrap_or(ErrorCode::None).code()),
+        }))
+    }
+
+    async fn store_share_state(
+        &self,
+        request: Request<proto::StoreShareStateRequest>,
+    ) -> Result<Response<proto::StoreShareStateReply>, Status> {
+        let request = request.into_inner();
+        let inner = self.inner(request.node_id)?;
+        let read = |call: proto::ShareStoreCall| Some((partition_of(&call.partition?)?, request_of(call.request?)?));
+        let calls: Option<Vec<_>> = request.calls.into_iter().map(read).collect();
+        let calls = calls.ok_or_else(|| Status::invalid_argument("a load or write is malformed"))?;
+        let outcomes = share_store::store_here(inner, &request.group, calls).await;
+        Ok(Response::new(proto::StoreShareStateReply {
+            results: outcomes.into_iter().map(outcome_message).collect(),
+        }))
+    }
+
+    async fn describe_share_activity(
+        &self,
+        request: Request<proto::DescribeShareActivityRequest>,
+    ) -> Result<Response<proto::DescribeShareActivityReply>, Status> {
+        let request = request.into_inner();
+        let inner = self.inner(request.node_id)?;
+        let partitions: Option<Vec<TopicPartition>> = request.partitions.iter().map(partition_of).collect();
+        let partitions = partitions.ok_or_else(|| Status::invalid_argument("a topic id has 16 bytes"))?;
+        let results = share_activity::collect_here(inner, &request.group, &partitions).await;
+        Ok(Response::new(proto::DescribeShareActivityReply {
+            partitions: results.into_iter().map(activity_message).collect(),
         }))
     }
 }

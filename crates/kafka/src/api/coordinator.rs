@@ -1,8 +1,7 @@
 //! FindCoordinator (10) finds the broker that coordinates a group or a transactional id; the other APIs of groups share
 //! what is below it.
 //!
-//! Share groups have no coordinator yet. The answer is COORDINATOR_NOT_AVAILABLE, as in a Kafka cluster without the
-//! internal topic for them.
+//! A share-partition's state lives with its group, so its key leads to the group's coordinator.
 
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use futures_util::future::join_all;
 use klamm_broker::coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use klamm_coordinator::{Call, Reply};
 use klamm_metadata::access::Operation;
-use klamm_types::ErrorCode;
+use klamm_types::{ErrorCode, Uuid};
 use klamm_wire::find_coordinator_request::FindCoordinatorRequest;
 use klamm_wire::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 
@@ -146,14 +145,17 @@ fn locate(
     let permitted = match kind {
         KeyType::Group => access.check(Operation::Describe, Resource::Group(key)),
         KeyType::Transaction => access.check(Operation::Describe, Resource::TransactionalId(key)),
-        KeyType::Share => Ok(()),
+        KeyType::Share if version < SHARE_FROM => Err(ErrorCode::InvalidRequest),
+        KeyType::Share => access.check(Operation::ClusterAction, Resource::Cluster),
     };
     permitted.map_err(told)?;
     let located = match kind {
         KeyType::Group => client.groups().locate_group(key),
         KeyType::Transaction => client.transactions().locate_transaction(key),
-        KeyType::Share if version >= SHARE_FROM => return Err(told(ErrorCode::CoordinatorNotAvailable)),
-        KeyType::Share => return Err(told(ErrorCode::InvalidRequest)),
+        KeyType::Share => match group_of_share_key(key) {
+            Some(group) => client.groups().locate_group(group),
+            None => Err(ErrorCode::InvalidRequest),
+        },
     };
     let node = located.map_err(told)?;
     let image = client.image();
@@ -163,6 +165,14 @@ fn locate(
         host: endpoint.host,
         port: endpoint.port,
     })
+}
+
+/// The key is `GROUP:TOPIC_ID:PARTITION`, and the group id may contain colons.
+fn group_of_share_key(key: &str) -> Option<&str> {
+    let (rest, partition) = key.rsplit_once(':')?;
+    let (group, topic) = rest.rsplit_once(':')?;
+    let is_valid = !group.trim().is_empty() && topic.parse::<Uuid>().is_ok() && partition.parse::<i32>().is_ok();
+    is_valid.then_some(group)
 }
 
 /// Sends a call to the coordinator of its group, if the client may do this with the group.

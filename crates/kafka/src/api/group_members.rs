@@ -317,7 +317,7 @@ fn consumer_call(client: &Client, request: &Request, asked: &ConsumerGroupHeartb
 }
 
 /// The client's id and host, as shown for group members.
-fn caller(client: &Client, request: &Request) -> GroupClient {
+pub(super) fn caller(client: &Client, request: &Request) -> GroupClient {
     GroupClient {
         id: request.client_id().unwrap_or_default().to_owned(),
         host: format!("/{}", client.peer.ip().to_canonical()),

@@ -96,7 +96,8 @@ fn to_wire(group: &DescribedGroup, version: i16, operations: i32) -> describe_gr
 }
 
 // Kafka's own words, because scripts search for them.
-const HAS_HIDDEN_TOPICS: &str = "The group has described topic(s) that the client is not authorized to describe.";
+pub(super) const HAS_HIDDEN_TOPICS: &str =
+    "The group has described topic(s) that the client is not authorized to describe.";
 
 /// State and members of KIP-848 groups.
 pub(crate) async fn describe_consumer_groups(client: &Client, request: &Request) -> Answer {

@@ -28,6 +28,8 @@ pub(crate) mod quotas;
 pub(crate) mod reassignments;
 pub(crate) mod replicas;
 pub(crate) mod sasl;
+pub(crate) mod share_groups;
+pub(crate) mod share_offsets;
 pub(crate) mod topic_changes;
 pub(crate) mod transaction_admin;
 pub(crate) mod transaction_offsets;

@@ -4,6 +4,7 @@ mod mirrors;
 mod plans;
 mod quotas;
 mod replicas;
+mod share_offsets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -70,6 +71,8 @@ pub(super) fn reader(key: ApiKey) -> Option<fn(&Exchange) -> Changes> {
         ApiKey::LeaveGroup => remove_members,
         ApiKey::OffsetCommit => set_offsets,
         ApiKey::OffsetDelete => delete_offsets,
+        ApiKey::AlterShareGroupOffsets => share_offsets::set,
+        ApiKey::DeleteShareGroupOffsets => share_offsets::delete,
         ApiKey::AlterUserScramCredentials => change_users,
         ApiKey::AlterClientQuotas => quotas::change_quotas,
         ApiKey::CreateAcls => create_rules,

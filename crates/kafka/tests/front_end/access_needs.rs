@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_util::future::{FutureExt, LocalBoxFuture};
-use klamm_coordinator::Reply;
 use klamm_coordinator::reply::{DeletedOffsets, FetchedOffsets};
+use klamm_coordinator::{Reply, share};
 use klamm_metadata::access::CLUSTER_NAME;
 use klamm_metadata::access::Operation::{self, *};
 use klamm_metadata::access::ResourceType::{self, *};
@@ -68,7 +68,11 @@ impl Case {
     pub async fn ask(&self, front: &Front) -> Answer {
         // Some APIs add their own errors to what the coordinator answers.
         let (error, topics) = (ErrorCode::None, Vec::new());
+        let of_share_group = |response| Reply::Share(Box::new(Ok(response)));
         let reply = match self.api {
+            ApiKey::DescribeShareGroupOffsets => of_share_group(share::Response::Offsets([].into())),
+            ApiKey::AlterShareGroupOffsets => of_share_group(share::Response::Altered),
+            ApiKey::DeleteShareGroupOffsets => of_share_group(share::Response::Deleted([].into())),
             ApiKey::OffsetDelete => Reply::DeleteOffsets(DeletedOffsets { error, topics }),
             _ => Reply::FetchOffsets(FetchedOffsets {
                 error,
@@ -234,6 +238,32 @@ fn of_groups() -> Vec<Case> {
     };
     cases.push(case(member, 1, &[(Read, Group), (Describe, Topic)]));
     cases
+}
+
+#[allow(clippy::needless_update)]
+fn of_share_groups() -> Vec<Case> {
+    let described = describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic {
+        topic_name: "t",
+        partitions: vec![0],
+    };
+    let described = describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup {
+        group_id: "g",
+        topics: Some(vec![described]),
+    };
+    let altered = alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic {
+        topic_name: "t",
+        partitions: one(),
+    };
+    let deleted = delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic { topic_name: "t" };
+    cases! {
+        FindCoordinatorRequest { key_type: 2, coordinator_keys: vec!["g"] } 6 needs ClusterAction Cluster;
+        ShareGroupHeartbeatRequest { group_id: "g", member_id: "m", subscribed_topic_names: Some(vec!["t"]) } 1
+            needs Read Group, Describe Topic;
+        ShareGroupDescribeRequest { group_ids: vec!["g"] } 1 needs Describe Group;
+        DescribeShareGroupOffsetsRequest { groups: vec![described] } 1 needs Describe Group, Describe Topic;
+        AlterShareGroupOffsetsRequest { group_id: "g", topics: vec![altered] } 0 needs Read Group, Read Topic;
+        DeleteShareGroupOffsetsRequest { group_id: "g", topics: vec![deleted] } 0 needs Delete Group, Read Topic;
+    }
 }
 
 #[allow(clippy::needless_update)]

@@ -13,7 +13,8 @@ use klamm_broker::api::{
 };
 use klamm_broker::backend::{
     Backend, DataDirectory, Groups, LocalNode, Metadata, MirrorSlot, NodeSetting, ProduceTicket, Producers, Quorum,
-    QuorumDescription, Records, RequestError, SettingKind, TransactionalOffsets, Transactions, VoterChange,
+    QuorumDescription, Records, RequestError, SettingKind, ShareActivities, TransactionalOffsets, Transactions,
+    VoterChange,
 };
 use klamm_coordinator::call::ListGroups;
 use klamm_coordinator::reply::{CommittedTopic, ListedGroup};
@@ -370,6 +371,10 @@ impl Groups for FakeBackend {
                 .unwrap_or(Err(ErrorCode::NotCoordinator))
         });
         std::future::ready(reply).boxed()
+    }
+
+    fn share_activity(&self, _: &str, partitions: Vec<TopicPartition>) -> BoxFuture<'static, ShareActivities> {
+        std::future::ready(partitions.into_iter().map(crate::share_groups::activity).collect()).boxed()
     }
 
     fn list_groups(&self, filter: ListGroups) -> BoxFuture<'static, Result<Vec<ListedGroup>, ErrorCode>> {

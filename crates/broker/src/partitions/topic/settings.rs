@@ -2,11 +2,15 @@
 
 use klamm_log::{CompactionRules, LogConfig};
 use klamm_metadata::Image;
-use klamm_metadata::config::{Compression as TopicCodec, TimestampType as TopicTimestamps, TopicConfig};
+use klamm_metadata::config::{Compression as TopicCodec, OFFSETS_TOPIC, TimestampType as TopicTimestamps, TopicConfig};
 use klamm_record::{Compression, CompressionLevel, TimestampType};
 use klamm_replication::Access;
 
 use crate::partitions::topic::check::{ProduceRules, TopicCompression, TopicKeys};
+
+/// A new coordinator replays the active segment, which is never compacted, and every acknowledgement of a share group
+/// adds a record to it. Unlike `segment.bytes`, this cap does not limit the size of a batch.
+const OFFSETS_SEGMENT_BYTES_MAX: u64 = 4 << 20;
 
 /// The effective settings of one topic's partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,9 +23,13 @@ impl TopicSettings {
     /// The settings of the topic `name` in `image`; `tail_bytes_max` is the node's own.
     pub fn of(image: &Image, name: &str, tail_bytes_max: usize) -> TopicSettings {
         let topic = image.effective_config(name);
+        let mut log = log_config(&topic, tail_bytes_max);
+        if name == OFFSETS_TOPIC {
+            log.segment_bytes = log.segment_bytes.min(OFFSETS_SEGMENT_BYTES_MAX);
+        }
         TopicSettings {
             produce: produce_rules(&topic),
-            log: log_config(&topic, tail_bytes_max),
+            log,
         }
     }
 
