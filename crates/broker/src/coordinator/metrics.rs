@@ -26,6 +26,10 @@ crate::metrics! {
     history_lost: Counter, "entries";
     /// Partitions with committed offsets that stayed unassigned for too long.
     unowned_partitions: Counter, "partitions";
+    /// Failed attempts to write a share group's dead letters; the records are kept and retried.
+    dead_letter_failures: Counter, "attempts";
+    /// Dead letters written without the requested copy, because the record was too large, deleted or unreadable.
+    dead_letters_uncopied: Counter, "records";
     /// Committed transactions.
     transactions_committed: Counter, "transactions";
     /// Transactions aborted by their producer or by a timeout.

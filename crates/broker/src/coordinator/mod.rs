@@ -11,10 +11,12 @@
 //! coordinator can append. The core makes all decisions, not this code.
 //!
 //! * `shards`, `shard`, `load`: the same for groups and transactions; `kind`: what differs, in `groups`, `transactions`;
+//! * `dead_letters`: writes the records that share groups have given up on to their dead-letter topics;
 //! * `markers`, `verification`: what leaders of partitions and coordinators of transactions ask each other, within this
 //!   broker or by `peers` and `service`;
 //! * `share_store`, `share_activity`, `share_messages`: the same for the coordinators of share groups.
 
+mod dead_letters;
 mod groups;
 mod historian;
 mod internal_topics;
@@ -57,6 +59,7 @@ use crate::controllers::Controllers;
 use crate::partitions::Partitions;
 use crate::producer_ids::ProducerIds;
 use crate::published_image::PublishedImage;
+use dead_letters::DeadLetterWriter;
 use groups::Groups;
 use internal_topics::InternalTopics;
 use peers::Peers;
@@ -126,6 +129,7 @@ pub(crate) struct Inner {
     transactions: Shards<Transactions>,
     producer_ids: ProducerIds,
     peers: Peers,
+    dead_letters: DeadLetterWriter,
     stopping: watch::Sender<bool>,
     history: mpsc::Sender<history::Entry>,
     /// Held while somebody's question about a group is answered.
@@ -145,6 +149,7 @@ impl Coordinators {
             partitions: parts.partitions,
             published: parts.published,
             internal_topics,
+            dead_letters: DeadLetterWriter::new(parts.controllers),
             groups: Shards::default(),
             transactions: Shards::default(),
             producer_ids: parts.producer_ids,
@@ -156,6 +161,7 @@ impl Coordinators {
         parts.data_runtime.spawn(supervisor::run(Arc::downgrade(&inner)));
         parts.data_runtime.spawn(verification::run(Arc::downgrade(&inner)));
         parts.data_runtime.spawn(share_store::run(Arc::downgrade(&inner)));
+        parts.data_runtime.spawn(dead_letters::run(Arc::downgrade(&inner)));
         let historian = historian::Historian::new(Arc::downgrade(&inner));
         parts.data_runtime.spawn(historian.run(entries));
         Coordinators(inner)

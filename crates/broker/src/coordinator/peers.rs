@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use klamm_controller::Dialer;
 use klamm_coordinator::Marker;
 use klamm_coordinator::transactions::Generation;
@@ -14,9 +15,11 @@ use parking_lot::Mutex;
 use tonic::transport::Channel;
 
 use super::PublishedImage;
+use super::dead_letters;
 use super::share_messages::{activity_of, outcome_of, request_message};
 use super::share_store::Outcome;
 use super::verification::Question;
+use crate::api::PartitionError;
 use crate::backend::ShareActivity;
 use crate::grpc;
 
@@ -75,6 +78,32 @@ impl Peers {
             }
             Ok(_) => vec![ErrorCode::UnknownServerError; partitions.len()],
             Err(code) => vec![code; partitions.len()],
+        }
+    }
+
+    /// Has a leader append a batch of dead letters, and waits until the batch is committed.
+    pub async fn write_dead_letters(
+        &self,
+        leader: NodeId,
+        partition: TopicPartition,
+        batch: Bytes,
+    ) -> Result<(), PartitionError> {
+        let request = proto::WriteDeadLettersRequest {
+            node_id: leader.0,
+            partition: Some(partition_message(&partition)),
+            batch,
+        };
+        let timeout = dead_letters::WRITE_TIMEOUT + Duration::from_secs(1);
+        let written = self.ask(leader, timeout, async |mut client| {
+            client.write_dead_letters(request).await
+        });
+        let reply = written.await?;
+        match code_of(reply.error_code) {
+            ErrorCode::None => Ok(()),
+            code => Err(PartitionError {
+                message: Some(reply.error_message).filter(|message| !message.is_empty()),
+                ..code.into()
+            }),
         }
     }
 

@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 use super::peers::MESSAGE_BYTES_MAX;
 use super::share_messages::{activity_message, outcome_message, request_of};
 use super::verification::Question;
-use super::{Coordinators, Inner, markers, share_activity, share_store, verification};
+use super::{Coordinators, Inner, dead_letters, markers, share_activity, share_store, verification};
 
 /// The coordinators of a node, once they have been started.
 pub type Started = Arc<OnceLock<Coordinators>>;
@@ -62,6 +62,22 @@ impl Peer for PeerService {
         let codes = markers::write(inner, marker, generation, &partitions).await;
         Ok(Response::new(proto::WriteMarkersReply {
             error_codes: codes.into_iter().map(|code| i32::from(code.code())).collect(),
+        }))
+    }
+
+    async fn write_dead_letters(
+        &self,
+        request: Request<proto::WriteDeadLettersRequest>,
+    ) -> Result<Response<proto::WriteDeadLettersReply>, Status> {
+        let request = request.into_inner();
+        let inner = self.inner(request.node_id)?;
+        let partition = request.partition.as_ref().and_then(partition_of);
+        let partition = partition.ok_or_else(|| Status::invalid_argument("a topic id has 16 bytes"))?;
+        let outcome = dead_letters::append(inner, partition, request.batch).await;
+        let error = outcome.err().unwrap_or(ErrorCode::None.into());
+        Ok(Response::new(proto::WriteDeadLettersReply {
+            error_code: i32::from(error.code.code()),
+            error_message: error.message.unwrap_or_default(),
         }))
     }
 

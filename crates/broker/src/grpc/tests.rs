@@ -9,6 +9,7 @@ use klamm_controller::{IdentityService, NodeIdentity};
 use klamm_proto::peer::v1::peer_client::PeerClient;
 use klamm_proto::peer::v1::peer_server::{Peer, PeerServer};
 use klamm_proto::peer::v1::{VerifyTransactionReply, VerifyTransactionRequest, WriteMarkersReply, WriteMarkersRequest};
+use klamm_proto::peer::v1::{WriteDeadLettersReply, WriteDeadLettersRequest};
 use klamm_proto::quorum::v1::IdentifyRequest;
 use klamm_proto::quorum::v1::identity_client::IdentityClient;
 use klamm_security::Principal;
@@ -41,6 +42,13 @@ impl Peer for Names {
     ) -> Result<Response<WriteMarkersReply>, Status> {
         let error_codes = vec![caller(&request).map_or(-1, |node| node.0)];
         Ok(Response::new(WriteMarkersReply { error_codes }))
+    }
+
+    async fn write_dead_letters(
+        &self,
+        _: Request<WriteDeadLettersRequest>,
+    ) -> Result<Response<WriteDeadLettersReply>, Status> {
+        Err(Status::unimplemented("not asked here"))
     }
 
     async fn verify_transaction(
