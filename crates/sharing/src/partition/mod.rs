@@ -16,6 +16,8 @@ mod acknowledge;
 mod acquire;
 mod dead_letters;
 mod store;
+#[cfg(test)]
+mod tests;
 
 use std::collections::VecDeque;
 use std::time::Duration;
