@@ -11,8 +11,8 @@ use klamm_broker::api::{
 };
 use klamm_broker::backend::{
     Backend, DataDirectory, Groups, LocalNode, Metadata, MirrorSlot, NodeSetting, ProduceTicket, Producers, Quorum,
-    QuorumDescription, Records, RequestError, SettingKind, ShareRequest, ShareResult, Shares, StoredReplica,
-    TransactionalOffsets, Transactions, VoterChange,
+    QuorumDescription, Records, RequestError, SettingKind, ShareActivities, ShareRequest, ShareResult, Shares,
+    StoredReplica, TransactionalOffsets, Transactions, VoterChange,
 };
 use klamm_broker::controllers::Controllers;
 use klamm_broker::coordinator::Coordinators;
@@ -240,6 +240,11 @@ impl Groups for NodeBackend {
         let coordinators = self.coordinators.clone();
         let span = current().map(|parent| parent.child("coordinate", Kind::Internal));
         in_span(span, async move { coordinators.call(call).await })
+    }
+
+    fn share_activity(&self, group: &str, partitions: Vec<TopicPartition>) -> BoxFuture<'static, ShareActivities> {
+        let (coordinators, group) = (self.coordinators.clone(), group.to_owned());
+        async move { coordinators.share_activity(&group, &partitions).await }.boxed()
     }
 
     fn list_groups(&self, filter: ListGroups) -> BoxFuture<'static, Result<Vec<ListedGroup>, ErrorCode>> {

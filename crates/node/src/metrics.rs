@@ -9,12 +9,12 @@ use klamm_broker::metrics::{self, Definition, Family, Value};
 use klamm_broker::space::{Level, Room};
 use klamm_coordinator::call::{FetchOffsets, ListGroups, Stability};
 use klamm_coordinator::transactions::TransactionFilter;
-use klamm_coordinator::{Call, Reply};
+use klamm_coordinator::{Call, Reply, share};
 use klamm_metadata::Image;
 use klamm_security::Expiry;
 use klamm_types::Offset;
 
-use super::group_lag::Committed;
+use super::group_lag::{Committed, share_starts};
 use super::{Broker, Node, share_group_metrics};
 
 klamm_broker::definitions! {
@@ -343,7 +343,7 @@ async fn transactions(broker: &Broker) -> Option<Family> {
 }
 
 /// Returns `None` while a shard is loading.
-async fn survey(coordinators: &Coordinators) -> Option<(Vec<Family>, Vec<Committed>)> {
+async fn survey(coordinators: &Coordinators, image: &Image) -> Option<(Vec<Family>, Vec<Committed>)> {
     let listed = coordinators.list(ListGroups::default()).await.ok()?;
     let mut states: BTreeMap<String, u64> = BTreeMap::new();
     for group in &listed {
@@ -355,7 +355,10 @@ async fn survey(coordinators: &Coordinators) -> Option<(Vec<Family>, Vec<Committ
         if begun.elapsed() >= SURVEY_MAX {
             break;
         }
-        let committed = committed(coordinators, &listed.group).await;
+        let committed = match listed.kind.as_str() {
+            share::KIND => share_starts(coordinators, image, &listed.group).await,
+            _ => committed(coordinators, &listed.group).await,
+        };
         if offsets.len() + committed.len() <= GROUP_SAMPLES_MAX {
             offsets.extend(committed);
             told += 1;
@@ -385,6 +388,7 @@ async fn committed(coordinators: &Coordinators, group: &str) -> Vec<Committed> {
             topic: topic.name.clone(),
             partition: partition.partition,
             offset: partition.offset,
+            finished: 0,
         })
     });
     samples.collect()
