@@ -243,3 +243,30 @@ fn a_quota_change_names_its_entity() {
         ["change quotas Quota:user=<default> (delete producer_byte_rate): done"]
     );
 }
+
+#[test]
+fn a_share_group_reset_lists_the_partitions_that_changed() {
+    use klamm_wire::{alter_share_group_offsets_request as request, alter_share_group_offsets_response as response};
+    let partitions = [0, 1].map(|partition_index| request::AlterShareGroupOffsetsRequestPartition {
+        partition_index,
+        start_offset: 7,
+    });
+    let topics = vec![request::AlterShareGroupOffsetsRequestTopic {
+        topic_name: "jobs",
+        partitions: partitions.into(),
+    }];
+    let results = [3, 0].map(|error_code| response::AlterShareGroupOffsetsResponsePartition {
+        error_code,
+        ..Default::default()
+    });
+    let responses = vec![response::AlterShareGroupOffsetsResponseTopic {
+        partitions: results.into(),
+        ..Default::default()
+    }];
+    let asked = request::AlterShareGroupOffsetsRequest { group_id: "g", topics };
+    let answered = response::AlterShareGroupOffsetsResponse {
+        responses,
+        ..Default::default()
+    };
+    assert_eq!(changes(0, &asked, &answered), ["set offsets Group:g (jobs-1=7): done"]);
+}

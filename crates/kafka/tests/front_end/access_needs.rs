@@ -151,6 +151,7 @@ pub fn cases() -> Vec<Case> {
     ];
     cases.extend(of_topics());
     cases.extend(of_groups());
+    cases.extend(of_share_groups());
     cases.extend(of_transactions());
     cases.extend(of_the_cluster());
     cases

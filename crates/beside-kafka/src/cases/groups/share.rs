@@ -16,7 +16,7 @@ use klamm_wire::{
 use super::living::{self, Member, topic_and_group};
 use super::{administration, commit, heartbeat, offsets};
 use crate::batches;
-use crate::cases::produce::{part, produce};
+use crate::cases::produce::{part, request as produce};
 use crate::cases::{ALL, Cases, from};
 use crate::cluster::{list, number};
 use crate::session::Session;
