@@ -1,6 +1,5 @@
 //! `kafka-console-consumer`.
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use klamm_client::{
 use super::Outcome;
 use super::connection::{Connection, Settings};
 use super::flags::class_name;
-use super::formatter::Formatter;
+use super::formatter::FormatArgs;
 use super::properties::{Properties, choose};
 use crate::kafka::consume::Reading;
 use crate::kafka::key_value;
@@ -56,22 +55,8 @@ pub struct Args {
     /// A consumer property; may be repeated.
     #[arg(long, alias = "consumer-property", value_name = "KEY=VALUE", value_parser = key_value)]
     command_property: Vec<(String, String)>,
-    /// DefaultMessageFormatter or NoOpMessageFormatter.
-    #[arg(long, value_name = "CLASS", default_value = "DefaultMessageFormatter")]
-    formatter: String,
-    /// How to print records: print.key, print.value, print.timestamp, print.partition, print.offset, print.epoch,
-    /// print.headers, key.separator, line.separator, headers.separator or null.literal; may be repeated.
-    #[arg(long, alias = "property", value_name = "KEY=VALUE", value_parser = key_value)]
-    formatter_property: Vec<(String, String)>,
-    /// A file of formatter properties.
-    #[arg(long, value_name = "FILE")]
-    formatter_config: Option<PathBuf>,
-    /// The deserializer for keys: one of Kafka's for strings or numbers.
-    #[arg(long, value_name = "CLASS")]
-    key_deserializer: Option<String>,
-    /// The deserializer for values: one of Kafka's for strings or numbers.
-    #[arg(long, value_name = "CLASS")]
-    value_deserializer: Option<String>,
+    #[command(flatten)]
+    format: FormatArgs,
     /// Skip records that cannot be deserialized.
     #[arg(long)]
     skip_message_on_error: bool,
@@ -90,7 +75,8 @@ fn start(text: &str) -> Result<Start, &'static str> {
 }
 
 pub async fn run(args: Args) -> Outcome {
-    let formatter = formatter(&args)?;
+    let mut formatter = args.format.formatter()?;
+    formatter.skips_errors = args.skip_message_on_error;
     let mut properties = args.connection.properties(&args.command_property)?;
     properties.set("group.id", args.group.as_deref());
     properties.set("isolation.level", args.isolation_level.as_deref());
@@ -132,15 +118,6 @@ pub async fn run(args: Args) -> Outcome {
     output::note(format_args!("Processed a total of {} messages", reading.printed));
     outcome.and(reading.close().await)?;
     Ok(ExitCode::SUCCESS)
-}
-
-fn formatter(args: &Args) -> anyhow::Result<Formatter> {
-    let mut properties = Properties::load(args.formatter_config.as_deref(), &args.formatter_property)?;
-    properties.set("key.deserializer", args.key_deserializer.as_deref());
-    properties.set("value.deserializer", args.value_deserializer.as_deref());
-    let mut formatter = Formatter::new(&args.formatter, properties)?;
-    formatter.skips_errors = args.skip_message_on_error;
-    Ok(formatter)
 }
 
 fn consumer_config(args: &Args, properties: &mut Properties) -> anyhow::Result<ConsumerConfig> {

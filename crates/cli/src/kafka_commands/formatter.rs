@@ -1,4 +1,6 @@
-//! The output format of `kafka-console-consumer`.
+//! The output format of `kafka-console-consumer` and `kafka-console-share-consumer`.
+
+use std::path::PathBuf;
 
 use anyhow::Context;
 use bytes::Bytes;
@@ -7,8 +9,38 @@ use klamm_client::{ConsumerRecord, TimestampType};
 use super::flags::class_name;
 use super::properties::{Properties, choose};
 use crate::kafka::consume::Render;
+use crate::kafka::key_value;
 use crate::kafka::registry::{PayloadFormat, plain};
 use crate::output;
+
+#[derive(clap::Args)]
+pub struct FormatArgs {
+    /// DefaultMessageFormatter or NoOpMessageFormatter.
+    #[arg(long, value_name = "CLASS", default_value = "DefaultMessageFormatter")]
+    formatter: String,
+    /// How to print records: print.key, print.value, print.timestamp, print.partition, print.offset, print.epoch,
+    /// print.delivery, print.headers, key.separator, line.separator, headers.separator or null.literal; may be repeated.
+    #[arg(long, alias = "property", value_name = "KEY=VALUE", value_parser = key_value)]
+    formatter_property: Vec<(String, String)>,
+    /// A file of formatter properties.
+    #[arg(long, value_name = "FILE")]
+    formatter_config: Option<PathBuf>,
+    /// The deserializer for keys: one of Kafka's for strings or numbers.
+    #[arg(long, value_name = "CLASS")]
+    key_deserializer: Option<String>,
+    /// The deserializer for values: one of Kafka's for strings or numbers.
+    #[arg(long, value_name = "CLASS")]
+    value_deserializer: Option<String>,
+}
+
+impl FormatArgs {
+    pub fn formatter(&self) -> anyhow::Result<Formatter> {
+        let mut properties = Properties::load(self.formatter_config.as_deref(), &self.formatter_property)?;
+        properties.set("key.deserializer", self.key_deserializer.as_deref());
+        properties.set("value.deserializer", self.value_deserializer.as_deref());
+        Formatter::new(&self.formatter, properties)
+    }
+}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Field {
@@ -69,7 +101,7 @@ pub struct Formatter {
 }
 
 impl Formatter {
-    pub fn new(class: &str, mut properties: Properties) -> anyhow::Result<Formatter> {
+    fn new(class: &str, mut properties: Properties) -> anyhow::Result<Formatter> {
         let prints = choose(
             class_name(class),
             &[("DefaultMessageFormatter", true), ("NoOpMessageFormatter", false)],
@@ -99,7 +131,7 @@ impl Formatter {
         Ok(formatter)
     }
 
-    fn field(&self, field: Field, record: &ConsumerRecord) -> Option<Bytes> {
+    fn field(&self, field: Field, record: &ConsumerRecord, delivery_count: Option<u16>) -> Option<Bytes> {
         let payload = |deserialize: Deserializer, bytes: &Option<Bytes>| {
             bytes.as_ref().map_or_else(|| Some(self.null.clone()), deserialize)
         };
@@ -110,8 +142,10 @@ impl Formatter {
             Field::Timestamp => format!("LogAppendTime:{}", record.timestamp.0).into(),
             Field::Partition => format!("Partition:{}", record.partition).into(),
             Field::Offset => format!("Offset:{}", record.offset).into(),
-            // Only share groups count deliveries.
-            Field::Delivery => "Delivery:NOT_PRESENT".into(),
+            Field::Delivery => match delivery_count {
+                Some(count) => format!("Delivery:{count}").into(),
+                None => "Delivery:NOT_PRESENT".into(),
+            },
             Field::Epoch => format!("Epoch:{}", record.leader_epoch.0).into(),
             Field::Headers if record.headers.is_empty() => "NO_HEADERS".into(),
             Field::Headers => {
@@ -125,11 +159,19 @@ impl Formatter {
             Field::Value => payload(self.value, &record.value)?,
         })
     }
-}
 
-impl Render for Formatter {
-    fn render(&self, record: &ConsumerRecord, out: &mut Vec<u8>) -> anyhow::Result<()> {
-        let fields: Option<Vec<Bytes>> = self.fields.iter().map(|&field| self.field(field, record)).collect();
+    /// Only records from a share group have a delivery count.
+    pub fn format(
+        &self,
+        record: &ConsumerRecord,
+        delivery_count: Option<u16>,
+        out: &mut Vec<u8>,
+    ) -> anyhow::Result<()> {
+        let fields: Option<Vec<Bytes>> = self
+            .fields
+            .iter()
+            .map(|&field| self.field(field, record, delivery_count))
+            .collect();
         let ConsumerRecord {
             topic,
             partition,
@@ -148,5 +190,11 @@ impl Render for Formatter {
             Err(error) => return Err(error),
         }
         Ok(())
+    }
+}
+
+impl Render for Formatter {
+    fn render(&self, record: &ConsumerRecord, out: &mut Vec<u8>) -> anyhow::Result<()> {
+        self.format(record, None, out)
     }
 }

@@ -18,6 +18,7 @@ mod properties;
 mod quotas;
 mod reassign;
 mod server;
+mod share_consumer;
 mod text;
 mod topics;
 
@@ -35,11 +36,14 @@ type Outcome = Result<ExitCode, Failure>;
 /// Takes the whole command line, including the program's name.
 type Tool = fn(&[OsString]) -> Outcome;
 
-const TOOLS: [(&str, Tool); 15] = [
+const TOOLS: [(&str, Tool); 16] = [
     ("kafka-topics", |line| block_on(topics::run(parse(line)))),
     ("kafka-console-producer", |line| block_on(producer::run(parse(line)))),
     ("kafka-console-consumer", |line| block_on(consumer::run(parse(line)))),
     ("kafka-consumer-groups", |line| block_on(groups::run(parse(line)))),
+    ("kafka-console-share-consumer", |line| {
+        block_on(share_consumer::run(parse(line)))
+    }),
     ("kafka-share-groups", |line| block_on(groups::share::run(parse(line)))),
     ("kafka-configs", |line| {
         block_on(configs::run(configs::Args::from_line(line)))

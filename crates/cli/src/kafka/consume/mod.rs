@@ -1,7 +1,7 @@
 //! `klamm consume`: prints the records of a topic from a given position until it is stopped: with a template for
 //! people, as JSON for programs.
 
-mod queue;
+pub mod queue;
 mod reading;
 
 use std::collections::BTreeMap;
@@ -12,12 +12,12 @@ use anyhow::Context;
 use klamm_client::admin::OffsetSpec;
 use klamm_client::{
     Client, ConsumeError, Consumer, ConsumerConfig, ConsumerRecord, GroupConfig, GroupProtocol, IsolationLevel,
-    OffsetReset, Start, TopicPartition,
+    OffsetReset, QueueConfig, QueueDelivery, Start, TopicPartition,
 };
 use klamm_types::{Offset, PartitionId, Timestamp};
 use serde_json::json;
 
-use self::queue::QueueReading;
+use self::queue::{Acknowledge, BATCH_MAX, QueueReading};
 pub use self::reading::Reading;
 use super::position::{self, Position};
 use super::registry::{Decoder, PayloadFormat, RegistryArgs};
@@ -202,19 +202,28 @@ async fn assign(consumer: &mut Consumer, args: &Args) -> Result<(), ConsumeError
 
 async fn run_queue(common: &Common, args: &Args, group: &str) -> Result<ExitCode, Failure> {
     args.check_for_queue(group)?;
-    let (decoder, topic) = (args.decoder(common)?, args.topic.as_str());
+    let (mut decoder, topic) = (args.decoder(common)?, args.topic.as_str());
     let client = connect(common).await?;
     if is_missing(&client, topic).await? {
         eprintln!("klamm: {}; waiting for it", not_found(topic));
     }
     let mut stop = crate::runtime::stop_signals()?;
-    let mut reading = QueueReading::start(&client, (topic, group), args.max, decoder)?;
+    let mut config = QueueConfig::new(group);
+    config.prefetch_records_max = BATCH_MAX;
+    config.deliveries_max = args.max;
+    let mut reading = QueueReading::start(&client, topic, config)?;
     let printer = Printer {
         format: common.output,
         template: &args.format,
     };
+    let render = async |delivery: &QueueDelivery, out: &mut Vec<u8>| {
+        let mut record = delivery.record().clone();
+        decoder.decode(&mut record).await;
+        printer.render(&record, out)?;
+        Ok(QueueDelivery::accept as Acknowledge)
+    };
     let outcome = tokio::select! {
-        outcome = reading.pump(&printer) => outcome,
+        outcome = reading.pump(render) => outcome,
         () = stop.recv() => Ok(()),
     };
     outcome.and(reading.close().await)?;
@@ -323,10 +332,17 @@ impl Render for Printer<'_> {
 fn print(renderer: &dyn Render, records: &[&ConsumerRecord]) -> anyhow::Result<Printed> {
     let mut text = Vec::new();
     let rendered = records.iter().try_for_each(|record| renderer.render(record, &mut text));
+    match write_out(&text)? {
+        Printed::All => rendered.map(|()| Printed::All),
+        Printed::NobodyReads => Ok(Printed::NobodyReads),
+    }
+}
+
+fn write_out(text: &[u8]) -> anyhow::Result<Printed> {
     let mut out = std::io::stdout().lock();
-    match out.write_all(&text).and_then(|()| out.flush()) {
+    match out.write_all(text).and_then(|()| out.flush()) {
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(Printed::NobodyReads),
-        other => other.context("printing").and(rendered).map(|()| Printed::All),
+        other => other.context("printing").map(|()| Printed::All),
     }
 }
 

@@ -1,58 +1,72 @@
-//! Prints records as a member of a share group. A record is accepted only after it has been written to standard output.
+//! Prints records as a member of a share group. A record is acknowledged only after it has been printed.
+
+use std::time::Duration;
 
 use anyhow::Context;
 use klamm_client::{Client, Confirmation, QueueConfig, QueueConsumer, QueueDelivery, QueueError};
 
-use super::super::registry::Decoder;
-use super::{Printed, Render, print};
+use super::{Printed, write_out};
 use crate::failure::Failure;
 
-/// The most records that are prefetched, and that are printed together.
-const BATCH_MAX: usize = 500;
+/// The most records that are printed together.
+pub const BATCH_MAX: usize = 500;
+
+/// Accepts, releases or rejects a delivery.
+pub type Acknowledge = fn(QueueDelivery) -> Confirmation;
 
 pub struct QueueReading {
     consumer: QueueConsumer,
-    decoder: Decoder,
     unconfirmed: Vec<Confirmation>,
+    /// Stop when no record has arrived for this long.
+    pub idle_max: Duration,
+    /// The number of acknowledged records.
+    pub processed: usize,
 }
 
 impl QueueReading {
-    /// Joins the group. The consumer acquires no more than `max` records.
-    pub fn start(
-        client: &Client,
-        (topic, group): (&str, &str),
-        max: Option<u64>,
-        decoder: Decoder,
-    ) -> Result<QueueReading, Failure> {
-        let mut config = QueueConfig::new(group);
-        config.prefetch_records_max = BATCH_MAX;
-        config.deliveries_max = max;
+    /// Joins the group.
+    pub fn start(client: &Client, topic: &str, config: QueueConfig) -> Result<QueueReading, Failure> {
         Ok(QueueReading {
             consumer: client
                 .queue_consumer([topic], config)
                 .context("joining the share group")?,
-            decoder,
             unconfirmed: Vec::new(),
+            idle_max: Duration::MAX,
+            processed: 0,
         })
     }
 
-    /// Prints records until the limit is reached, or until the reader closes the pipe.
-    pub async fn pump(&mut self, renderer: &dyn Render) -> Result<(), Failure> {
+    /// Prints records until a limit is reached, or until the reader closes the pipe. `render` appends a record's text
+    /// and chooses its acknowledgement; after an error, that record and the following ones are released.
+    pub async fn pump(
+        &mut self,
+        mut render: impl AsyncFnMut(&QueueDelivery, &mut Vec<u8>) -> anyhow::Result<Acknowledge>,
+    ) -> Result<(), Failure> {
         loop {
-            let mut deliveries = match self.consumer.receive().await {
-                Err(QueueError::LimitReached) => return Ok(()),
-                received => vec![received.context("reading")?],
+            let mut deliveries = match tokio::time::timeout(self.idle_max, self.consumer.receive()).await {
+                Err(_) | Ok(Err(QueueError::LimitReached)) => return Ok(()),
+                Ok(received) => vec![received.context("reading")?],
             };
             deliveries.extend(std::iter::from_fn(|| self.consumer.try_receive()).take(BATCH_MAX - 1));
-            let mut records: Vec<_> = deliveries.iter().map(|delivery| delivery.record().clone()).collect();
-            for record in &mut records {
-                self.decoder.decode(record).await;
+            let (mut text, mut rendered, mut outcome) = (Vec::new(), Vec::new(), Ok(()));
+            for delivery in deliveries {
+                match render(&delivery, &mut text).await {
+                    Ok(acknowledge) => rendered.push((acknowledge, delivery)),
+                    Err(error) => {
+                        outcome = Err(error);
+                        break;
+                    }
+                }
             }
-            if print(renderer, &records.iter().collect::<Vec<_>>())? == Printed::NobodyReads {
+            if write_out(&text)? == Printed::NobodyReads {
                 return Ok(());
             }
-            self.unconfirmed
-                .extend(deliveries.into_iter().map(QueueDelivery::accept));
+            self.processed += rendered.len();
+            let confirmations = rendered
+                .into_iter()
+                .map(|(acknowledge, delivery)| acknowledge(delivery));
+            self.unconfirmed.extend(confirmations);
+            outcome?;
             self.confirm().await;
         }
     }
