@@ -189,3 +189,32 @@ groups:
         annotations:
           summary: "Mirror {{ $labels.mirror }} is more than 10 minutes behind"
           description: A failover would lose the newer records. Resume the mirror, or raise its rate.
+      - alert: KlammShareRecordsDiscarded
+        expr: >
+          count by (group, topic) (increase(klamm_share_discarded_records_total[15m]) > 0
+          or (klamm_share_discarded_records_total > 0 unless klamm_share_discarded_records_total offset 15m))
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.group }} has discarded records of {{ $labels.topic }}"
+          description: They were rejected or reached the delivery limit, and the group has no dead-letter topic.
+      - alert: KlammShareDeadLettersStuck
+        expr: sum by (group, topic) (klamm_share_archiving_records) > 0 unless sum by (group, topic) (rate(klamm_share_dead_lettered_records_total[5m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.group }} cannot write the dead letters of {{ $labels.topic }}"
+          description: Deliveries stop once the in-flight limit is reached. The broker's log gives the cause.
+      - alert: KlammShareLocksExpiring
+        expr: sum by (group, topic) (rate(klamm_share_expired_records_total[5m])) > 0.01 * sum by (group, topic) (rate(klamm_share_delivered_records_total[5m]))
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.group }} keeps losing its locks on {{ $labels.topic }}"
+          description: Records are processed again because consumers acknowledge too late.
+      - alert: KlammShareStateFailing
+        expr: rate(klamm_broker_share_state_failures_total[2m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot store the state of share groups"
+          description: Acknowledgements fail. Check the partitions of __consumer_offsets.

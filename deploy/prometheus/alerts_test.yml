@@ -362,3 +362,62 @@ tests:
             exp_annotations:
               summary: Mirror old is more than 10 minutes behind
               description: A failover would lose the newer records. Resume the mirror, or raise its rate.
+  - name: KlammShareRecordsDiscarded notices a counter that starts above zero
+    interval: 1m
+    input_series:
+      - {series: 'klamm_share_discarded_records_total{group="workers",topic="jobs"}', values: '_x30 1x30'}
+      - {series: 'klamm_share_discarded_records_total{group="earlier",topic="jobs"}', values: '0x10 1x50'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: KlammShareRecordsDiscarded}
+      - eval_time: 40m
+        alertname: KlammShareRecordsDiscarded
+        exp_alerts:
+          - exp_labels: {severity: warning, group: workers, topic: jobs}
+            exp_annotations:
+              summary: workers has discarded records of jobs
+              description: They were rejected or reached the delivery limit, and the group has no dead-letter topic.
+  - name: KlammShareDeadLettersStuck ignores a group that makes progress
+    interval: 1m
+    input_series:
+      - {series: 'klamm_share_archiving_records{group="workers",topic="jobs"}', values: '1x60'}
+      - {series: 'klamm_share_archiving_records{group="busy",topic="jobs"}', values: '9x60'}
+      - {series: 'klamm_share_dead_lettered_records_total{group="busy",topic="jobs"}', values: '0+9x60'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: KlammShareDeadLettersStuck}
+      - eval_time: 40m
+        alertname: KlammShareDeadLettersStuck
+        exp_alerts:
+          - exp_labels: {severity: warning, group: workers, topic: jobs}
+            exp_annotations:
+              summary: workers cannot write the dead letters of jobs
+              description: Deliveries stop once the in-flight limit is reached. The broker's log gives the cause.
+  - name: KlammShareLocksExpiring ignores rare expiries
+    interval: 1m
+    input_series:
+      - {series: 'klamm_share_expired_records_total{group="workers",topic="jobs"}', values: '0+50x60'}
+      - {series: 'klamm_share_delivered_records_total{group="workers",topic="jobs"}', values: '0+1000x60'}
+      - {series: 'klamm_share_expired_records_total{group="busy",topic="jobs"}', values: '0+1x60'}
+      - {series: 'klamm_share_delivered_records_total{group="busy",topic="jobs"}', values: '0+1000x60'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: KlammShareLocksExpiring}
+      - eval_time: 40m
+        alertname: KlammShareLocksExpiring
+        exp_alerts:
+          - exp_labels: {severity: warning, group: workers, topic: jobs}
+            exp_annotations:
+              summary: workers keeps losing its locks on jobs
+              description: Records are processed again because consumers acknowledge too late.
+  - name: KlammShareStateFailing ignores a failover
+    interval: 1m
+    input_series:
+      - {series: 'klamm_broker_share_state_failures_total{instance="a"}', values: '0+5x60'}
+      - {series: 'klamm_broker_share_state_failures_total{instance="b"}', values: '0x38 5x20'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: KlammShareStateFailing}
+      - eval_time: 40m
+        alertname: KlammShareStateFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: a cannot store the state of share groups
+              description: Acknowledgements fail. Check the partitions of __consumer_offsets.
