@@ -227,7 +227,6 @@ export interface Entry<Happened = ClusterHappened> {
 export interface History<Happened = ClusterHappened> {
   keeps_history?: boolean;
   entries: Entry<Happened>[];
-copied: boolean;
   left_out?: number;
 }
 
