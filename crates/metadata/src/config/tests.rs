@@ -159,7 +159,7 @@ fn unknown_names_lead_to_the_nearest() {
     assert_eq!(text, "there is no setting segment.byte; did you mean segment.bytes?");
     assert_eq!(
         meant(check_group_setting("session.timeout.ms", "1")),
-        Some("consumer.session.timeout.ms")
+        Some("share.session.timeout.ms")
     );
 }
 
