@@ -34,6 +34,7 @@ def test_transactions_group_deletion_and_rebootstrap(tmp_path: Path) -> None:
         before = ""
         with new_cluster(tmp_path / "first", addresses):
             for line in client.stdout or ():
+                print(line, end="")
                 before += line
                 if line == "replace the cluster\n":
                     break

@@ -46,6 +46,7 @@ CHECKS: list[tuple[str, str, str, str, Callable[[str, Path], str]]] = [
     ("mirror", "MirrorMaker 2", KAFKA, "copies a topic and a group's offsets to a second cluster", mirror.check),
     ("quixstreams", "Quix Streams", pinned("quixstreams", "quixstreams"), RESTORED, client_test("quixstreams", "all counts exact")),
     ("java", "Kafka's console producer and consumer", KAFKA, SECURED + TOOLS, client_test("java", "each way works")),
+    ("java-newer", "Java client and tools", NEWER_KAFKA, "the newest API versions", client_test("java-4.4.0", "all work")),
     ("franz-go", "franz-go", CLIENTS["franz-go"].version, SECURED, client_test("franz-go", "each way works")),
     ("share-java", "Java client", KAFKA, SHARED, lambda *at: check_kills(*at, "java")),
     ("share-java-newer", "Java client", NEWER_KAFKA, SHARED, lambda *at: check_kills(*at, "java", NEWER_KAFKA)),
