@@ -36,7 +36,7 @@ def test_transactions_group_deletion_and_rebootstrap(tmp_path: Path) -> None:
             for line in client.stdout or ():
                 print(line, end="")
                 before += line
-                if line == "replace the cluster\n":
+                if "replace the cluster" in line:
                     break
         with new_cluster(tmp_path / "second", addresses):
             after, _ = client.communicate("\n")
