@@ -8,8 +8,11 @@ use klamm_controller::tls::caller;
 use klamm_controller::{IdentityService, NodeIdentity};
 use klamm_proto::peer::v1::peer_client::PeerClient;
 use klamm_proto::peer::v1::peer_server::{Peer, PeerServer};
+use klamm_proto::peer::v1::{
+    DescribeShareActivityReply, DescribeShareActivityRequest, StoreShareStateReply, StoreShareStateRequest,
+    WriteDeadLettersReply, WriteDeadLettersRequest,
+};
 use klamm_proto::peer::v1::{VerifyTransactionReply, VerifyTransactionRequest, WriteMarkersReply, WriteMarkersRequest};
-use klamm_proto::peer::v1::{WriteDeadLettersReply, WriteDeadLettersRequest};
 use klamm_proto::quorum::v1::IdentifyRequest;
 use klamm_proto::quorum::v1::identity_client::IdentityClient;
 use klamm_security::Principal;
@@ -48,6 +51,20 @@ impl Peer for Names {
         &self,
         _: Request<WriteDeadLettersRequest>,
     ) -> Result<Response<WriteDeadLettersReply>, Status> {
+        Err(Status::unimplemented("not asked here"))
+    }
+
+    async fn store_share_state(
+        &self,
+        _: Request<StoreShareStateRequest>,
+    ) -> Result<Response<StoreShareStateReply>, Status> {
+        Err(Status::unimplemented("not asked here"))
+    }
+
+    async fn describe_share_activity(
+        &self,
+        _: Request<DescribeShareActivityRequest>,
+    ) -> Result<Response<DescribeShareActivityReply>, Status> {
         Err(Status::unimplemented("not asked here"))
     }
 
