@@ -39,6 +39,8 @@ const fn seeds_for(bug: Bug) -> u64 {
         Bug::TrustSourceLog => 4 * SEEDS,
         // Show only in a race of a few milliseconds, once per seed.
         Bug::AcceptLateCopy | Bug::PromoteAtZeroLag => 4 * SEEDS,
+        // Show only if consumers return to a leader that does not know that it is deposed.
+        Bug::TrustDeposedShareLeader | Bug::DeliverWithoutLease => 2 * SEEDS,
         _ => SEEDS,
     }
 }

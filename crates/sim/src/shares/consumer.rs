@@ -145,11 +145,8 @@ impl World {
     }
 
     fn send_share_fetch(&mut self, consumer: usize, partition: usize, session: &mut Session) {
-        // A client also learns of a new leader from its periodic metadata requests.
-        if self.share_fault(100) {
-            session.broker = None;
-        }
-        let broker = *session.broker.get_or_insert_with(|| self.guess_target(partition));
+        session.broker = self.choose_share_leader(partition, session.broker);
+        let Some(broker) = session.broker else { return };
         let attempt = self.next_share_attempt();
         session.fetch = Some((attempt, self.now + FETCH_TIMEOUT));
         let held = std::mem::take(&mut session.held);
@@ -177,6 +174,23 @@ impl World {
                 delay,
                 AtLeader::Fetch(fetch, acknowledgements),
             );
+        }
+    }
+
+    /// `None` if the chosen broker refuses the connection.
+    fn choose_share_leader(&mut self, partition: usize, previous: Option<usize>) -> Option<usize> {
+        // A client also learns of a new leader from its periodic metadata requests.
+        let previous = previous.filter(|_| !self.share_fault(100));
+        let broker = previous.unwrap_or_else(|| self.guess_target(partition));
+        match self
+            .shares
+            .stranded
+            .clone()
+            .filter(|it| it.leader.partition == partition)
+        {
+            Some(it) if self.now < it.reachable.start && broker == it.leader.broker => None,
+            Some(it) if it.reachable.contains(&self.now) && self.share_fault(300) => Some(it.leader.broker),
+            _ => Some(broker),
         }
     }
 

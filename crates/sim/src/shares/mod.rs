@@ -8,6 +8,7 @@ mod consumer;
 mod leader;
 mod watch;
 
+use std::ops::Range;
 use std::time::Duration;
 
 use klamm_coordinator::{Call, Reply};
@@ -38,6 +39,16 @@ pub struct Shares {
     consumers: Vec<Consumer>,
     /// By partition.
     watches: Vec<Watch>,
+    pub stranded: Option<Stranded>,
+    /// An ambush keeps other faults away until this time, so its steps do not count towards the length of the run.
+    pub ambush_until: Time,
+}
+
+/// The victim of an ambush. Fetches to this leader fail at first; later, stale metadata lead consumers back.
+#[derive(Clone, Debug)]
+pub struct Stranded {
+    pub leader: ReplicaId,
+    pub reachable: Range<Time>,
 }
 
 /// Who waits for the coordinator's reply.
@@ -74,6 +85,8 @@ impl Shares {
             starts_at_latest,
             consumers: (0..3 * partitions).map(|_| Consumer::default()).collect(),
             watches,
+            stranded: None,
+            ambush_until: 0,
             chance,
         }
     }

@@ -11,7 +11,7 @@ use klamm_sharing::{AcknowledgementBatch, Acquired, RecordState, StoreError, Sto
 use klamm_types::{ErrorCode, Moment, Offset, ProducerId};
 
 use crate::broker::Here;
-use crate::plan::Time;
+use crate::plan::{MS, Time};
 use crate::world::World;
 
 /// The observer's view of one partition.
@@ -26,6 +26,7 @@ pub struct Watch {
     open: BTreeMap<ProducerId, Vec<Range<Offset>>>,
     /// The start offset in the latest successful load or write.
     stored_start: Offset,
+    delivered_at: Option<Time>,
 }
 
 pub fn each(offsets: &Range<Offset>) -> impl Iterator<Item = Offset> + use<> {
@@ -60,6 +61,19 @@ impl World {
         }
     }
 
+    /// Whether the partition has just delivered records, and could go on after the loss of any broker.
+    pub fn is_share_group_served(&self, partition: usize) -> bool {
+        let is_in_sync = |partition| {
+            self.controller
+                .state(partition)
+                .is_some_and(|state| state.isr.len() == state.replicas.len())
+        };
+        let delivered_at = self.shares.watches.get(partition).and_then(|watch| watch.delivered_at);
+        delivered_at.is_some_and(|at| self.now < at + 20 * MS)
+            && is_in_sync(partition)
+            && is_in_sync(self.controller.offsets_partition())
+    }
+
     /// After healing, the stored start offset must reach the end of the readable records.
     pub fn what_the_share_group_lacks(&self) -> Option<String> {
         self.shares.watches.iter().enumerate().find_map(|(partition, watch)| {
@@ -89,6 +103,7 @@ impl World {
                 locked_until: self.lock_end(here),
             };
             let watch = &mut self.shares.watches[here.partition];
+            watch.delivered_at = Some(self.now);
             let result = match watch.hidden.range(..=offset).next_back() {
                 Some((_, end)) if offset < *end => Err(Broken {
                     invariant: Invariant::ReadConsistency,

@@ -7,10 +7,11 @@
 use klamm_metadata::config::Durability;
 use klamm_replication::AlterPartition;
 
-use crate::broker::{DiskState, End};
+use crate::broker::{DiskState, End, ReplicaId};
 use crate::chance::Chance;
 use crate::metadata::TOPIC;
 use crate::plan::{Fault, MS, Time};
+use crate::shares::Stranded;
 use crate::world::{CONTROLLER, Happening, World};
 
 /// The brokers that an ambush involves.
@@ -33,6 +34,10 @@ pub enum Ambush {
     Vanish(Plot),
     /// The current leader of the partition dies.
     Strike(usize),
+    /// Waits, at most until this time, for a healthy cluster in which to strand the leader of a share-partition.
+    Lurk(usize, Time),
+    /// This broker is fenced, and does not learn of it until this time.
+    Strand(usize, Time),
 }
 
 impl World {
@@ -51,6 +56,9 @@ impl World {
     /// another replica leads, or until the follower has restarted again. No other fault happens in between.
     pub(super) fn lay_ambush(&mut self, fault: &Fault, chance: &mut Chance) {
         let partition = self.partition_of(fault);
+        if self.plan.setup.sharing && self.shares.stranded.is_none() && chance.per_mille(600) {
+            return self.lay_share_ambush(partition % self.plan.setup.partitions, self.now + 800 * MS);
+        }
         let leader = self
             .leader_index(partition)
             .filter(|&leader| self.may_be_ambushed(leader));
@@ -88,6 +96,28 @@ impl World {
         self.at(strike, Happening::Ambush(Ambush::Strike(partition)));
     }
 
+    /// Share consumers lose their leader, which collects a backlog and is then deposed without knowing it. Some
+    /// consumers return to that leader after its successor has confirmed the backlog.
+    fn lay_share_ambush(&mut self, partition: usize, give_up_at: Time) {
+        let is_ready = |&leader: &usize| {
+            self.cut_links.is_empty() && self.may_be_ambushed(leader) && self.is_share_group_served(partition)
+        };
+        let leader = self.leader_index(partition).filter(is_ready);
+        let until = self.now + if leader.is_some() { 550 * MS } else { 20 * MS };
+        (self.quiet_until, self.shares.ambush_until) = (until.max(self.quiet_until), until);
+        let Some(broker) = leader else {
+            if until < give_up_at {
+                self.after(10 * MS, Happening::Ambush(Ambush::Lurk(partition, give_up_at)));
+            }
+            return;
+        };
+        self.shares.stranded = Some(Stranded {
+            leader: ReplicaId { broker, partition },
+            reachable: self.now + 350 * MS..until,
+        });
+        self.after(60 * MS, Happening::Ambush(Ambush::Strand(broker, until)));
+    }
+
     fn may_be_ambushed(&self, leader: usize) -> bool {
         let lives = |broker: &crate::broker::Broker| {
             broker.is_gone || (broker.process.is_some() && broker.acts() && broker.disk_state == DiskState::Whole)
@@ -113,6 +143,17 @@ impl World {
                     let soon = self.chance.between(MS, 5 * MS);
                     self.power_cut(plot.follower, soon);
                 }
+            }
+            Ambush::Lurk(partition, give_up_at) => self.lay_share_ambush(partition, give_up_at),
+            Ambush::Strand(broker, until) => {
+                self.hold_link(broker, CONTROLLER, until - self.now);
+                // A leader that reaches the coordinator is stopped by fencing. Any other leader needs the lease.
+                if self.chance.per_mille(500) {
+                    for other in (0..self.brokers.len()).filter(|&other| other != broker) {
+                        self.hold_link(broker, other, until - self.now);
+                    }
+                }
+                self.suspect(broker);
             }
             Ambush::Strike(partition) => {
                 // Like any other fault, it must not happen before the controller has noticed all power cuts that took

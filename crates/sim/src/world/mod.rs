@@ -281,7 +281,7 @@ impl World {
             }
             Happening::Process { broker, what, .. } => {
                 if self.brokers[broker].process.is_some() {
-                    self.counts.steps += u64::from(what.is_step());
+                    self.counts.steps += u64::from(what.is_step() && self.now >= self.shares.ambush_until);
                     self.at_process(broker, what);
                 }
             }
