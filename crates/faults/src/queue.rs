@@ -58,7 +58,9 @@ impl Queue {
     async fn wait_for(&self, what: &str, holds: impl Fn(&QueueMonitor) -> bool) -> anyhow::Result<()> {
         let deadline = Instant::now() + BACK_MAX;
         while !holds(&self.run.monitor()) {
-            if let Some(failure) = self.run.monitor().failure.clone() {
+            if let Some(failure) = self.run.monitor().failure.clone()
+                && !failure.is_retriable()
+            {
                 return Err(failure).with_context(|| format!("waiting for {what}"));
             }
             ensure!(

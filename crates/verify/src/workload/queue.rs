@@ -34,7 +34,7 @@ pub struct QueueMonitor {
     pub judge: QueueJudge,
     /// The times between first deliveries in each partition.
     pub deliveries: Outages,
-    /// An error that a retry does not fix, if no record has arrived since.
+    /// The consumers' latest error, if no record has arrived since.
     pub failure: Option<QueueError>,
     /// Whether the run has ended with the check for skipped records.
     pub is_complete: bool,
@@ -122,7 +122,7 @@ impl QueueRun {
     /// Drains the queue, stops the consumers and completes the check. The producers must have stopped.
     ///
     /// # Errors
-    /// The end offsets are unavailable, or the cluster refuses the consumers. Skipped records are then not checked.
+    /// The cluster is unavailable, or refuses the consumers. Skipped records are then not checked.
     #[inline(never)]
     pub fn finish(&mut self) -> BoxFuture<'_, Result<(), WorkloadError>> {
         Box::pin(async move {
@@ -145,7 +145,9 @@ impl QueueRun {
         while !self.monitor().judge.has_reached(&ends) && progressed.elapsed() < SILENCE_MAX {
             sleep(LOOK_INTERVAL).await;
             let monitor = self.monitor();
-            if let Some(failure) = &monitor.failure {
+            if let Some(failure) = &monitor.failure
+                && (!failure.is_retriable() || progressed.elapsed() >= SILENCE_MAX)
+            {
                 return Err(failure.clone().into());
             }
             let totals = monitor.judge.totals();
@@ -187,7 +189,6 @@ impl Shared {
                 Some(()) = unconfirmed.next() => {}
                 received = consumer.receive(), if unconfirmed.len() < UNCONFIRMED_MAX => match received {
                     Ok(delivery) => unconfirmed.push(self.process(delivery)),
-                    Err(error) if error.is_retriable() => {}
                     Err(error) => self.monitor.lock().failure = Some(error),
                 },
             }
