@@ -17,11 +17,14 @@ public class NewestVersions {
             commitInTransactions(address, admin);
             admin.deleteConsumerGroups(List.of("copier")).all().get();
             assert admin.listGroups().all().get().isEmpty();
-
-            String first = admin.describeCluster().clusterId().get();
+        }
+        // Producers and consumers name the cluster that they expect; the admin client does not.
+        Map<String, Object> settings = Map.of("bootstrap.servers", address, "reconnect.backoff.ms", 0, "reconnect.backoff.max.ms", 0);
+        try (var producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer())) {
+            producer.send(new ProducerRecord<>("input", "value")).get();
             System.out.println("replace the cluster");
             System.in.read();
-            assert !admin.describeCluster().clusterId().get().equals(first);
+            assert producer.send(new ProducerRecord<>("fresh", "value")).get().offset() == 0;
         }
     }
 

@@ -2,8 +2,10 @@
 
 import os
 import re
+import signal
 import socket
 import subprocess
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -18,6 +20,9 @@ def new_cluster(folder: Path, addresses: list[str]) -> Iterator[None]:
     settings += [f"grpc_bind={grpc}", f"http_bind={http}"]
     with subprocess.Popen([os.environ["KLAMM"], "server", *(f"--set={setting}" for setting in settings)]) as node:
         try:
+            while subprocess.run([os.environ["KLAMM"], "healthcheck", "--address", http], capture_output=True).returncode:
+                assert node.poll() is None
+                time.sleep(0.05)
             yield
         finally:
             node.kill()
@@ -38,8 +43,12 @@ def test_transactions_group_deletion_and_rebootstrap(tmp_path: Path) -> None:
                 before += line
                 if "replace the cluster" in line:
                     break
+            # A client that finds the address unreachable would bootstrap again without being told.
+            client.send_signal(signal.SIGSTOP)
         with new_cluster(tmp_path / "second", addresses):
+            client.send_signal(signal.SIGCONT)
             after, _ = client.communicate("\n")
+            print(after)
     assert client.returncode == 0
     for api, version in (("API_VERSIONS", 5), ("DELETE_GROUPS", 3), ("TXN_OFFSET_COMMIT", 6)):
         assert set(re.findall(rf"apiKey={api}, apiVersion=(\d+)", before)) == {str(version)}
