@@ -58,7 +58,7 @@ fn has_codes(message: &Message, found: &Struct) -> bool {
 }
 
 fn is_code(field: &Field) -> bool {
-    field.name == ERROR_CODE && field.ty == Type::Int16
+    [ERROR_CODE, "AcknowledgeErrorCode"].contains(&field.name.as_str()) && field.ty == Type::Int16
 }
 
 /// The struct that the field or its array items consist of, if any.
