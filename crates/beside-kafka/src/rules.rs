@@ -28,6 +28,7 @@ const RULES: &[(&str, Rule, &str)] = &[
     (".port", Rule::Sign, "addresses differ"),
     (".error_message", Rule::Presence, "texts are our own"),
     (".batch_index_error_message", Rule::Presence, "texts are our own"),
+    (".acknowledge_error_message", Rule::Presence, "texts are our own"),
     (".documentation", Rule::Presence, "texts are our own"),
     (".controller_id", Rule::Broker, "any live broker will do"),
     (

@@ -40,7 +40,7 @@ pub fn cases(cases: &mut Cases) {
             )
         });
     }
-    for version in [5_i16, 99, -1, i16::MAX, i16::MIN] {
+    for version in [6_i16, 99, -1, i16::MAX, i16::MIN] {
         cases.add(
             format!("version {version}, which does not exist"),
             0..=0,

@@ -14,6 +14,7 @@ mod list_offsets;
 mod metadata;
 mod produce;
 mod produce_batches;
+mod share_fetch;
 mod topics;
 
 use std::ops::RangeInclusive;
@@ -104,6 +105,7 @@ pub fn all() -> Vec<Case> {
         configs::cases,
         metadata::quorum,
         groups::cases,
+        share_fetch::cases,
         api_versions::no_requests,
     ]);
     cases.list
