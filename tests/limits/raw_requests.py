@@ -73,6 +73,13 @@ def consumer_group_heartbeat(group: str) -> bytes:
     return header(68, 0) + b"\0" + compact(group) + member + b"\2" + compact("t") + b"\0\1\0"
 
 
+def share_fetch(partitions: int) -> bytes:
+    """Opens a share session with the partitions of an unknown topic."""
+    entries = varint(partitions + 1) + b"".join(pack(">ibb", number, 1, 0) for number in range(partitions))
+    fields = compact("queue") + compact("member") + pack(">6i", 0, 0, 0, 1024, 1, 1)
+    return header(78, 1) + b"\0" + fields + b"\2" + b"\7" * 16 + entries + b"\0\1\0"
+
+
 def init_producer_id(transactional_id: str) -> bytes:
     return header(22, 0) + string(transactional_id) + pack(">i", 10_000)
 
@@ -91,6 +98,7 @@ def with_many_entries(count: int) -> dict[str, bytes]:
     return {
         "Produce": header(0, 3) + pack(">hhi", -1, 1, 30_000) + partitions(pack(">i", -1)),
         "Fetch": header(1, 4) + pack(">iiiib", -1, 0, 0, 1024, 0) + partitions(pack(">qi", 0, 1024)),
+        "ShareFetch": share_fetch(count),
         "ListOffsets": header(2, 1) + pack(">i", -1) + partitions(pack(">q", -1)),
         "Metadata": header(3, 4) + names + b"\0",
         "OffsetFetch": offset_fetch("a", range(count)),
