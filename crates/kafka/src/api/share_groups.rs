@@ -130,7 +130,10 @@ pub(crate) async fn describe(client: &Client, request: &Request) -> Answer {
         Err(failure) => DescribedGroup {
             group_id,
             error_code: failure.error.code(),
-            error_message: failure.message.as_deref(),
+            error_message: match failure.error {
+                ErrorCode::InvalidGroupId | ErrorCode::GroupAuthorizationFailed => None,
+                _ => Some(failure.text()),
+            },
             ..Default::default()
         },
     });

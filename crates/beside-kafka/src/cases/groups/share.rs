@@ -140,7 +140,7 @@ fn other_kinds(cases: &mut Cases) {
 }
 
 fn described_offsets(cases: &mut Cases) {
-    cases.add("lag, and partitions without state", ALL, |session, version| {
+    cases.add("lag, and an unknown topic", ALL, |session, version| {
         let topic = living::topic(session)?;
         session
             .to(1)
@@ -233,7 +233,7 @@ fn describe(group: &str) -> ShareGroupDescribeRequest<'_> {
 fn offsets_of<'a>(group_id: &'a str, topics: Option<&[&'a str]>) -> DescribeShareGroupOffsetsRequest<'a> {
     let topic = |&topic_name: &&'a str| DescribeShareGroupOffsetsRequestTopic {
         topic_name,
-        partitions: vec![0, 9],
+        partitions: vec![0, 1],
     };
     let topics = topics.map(|topics| topics.iter().map(topic).collect());
     DescribeShareGroupOffsetsRequest {
