@@ -381,6 +381,7 @@ fn front_end_settings(config: &NodeConfig) -> anyhow::Result<Settings> {
         request_memory_bytes_max: config.request_memory_bytes_max,
         idle_max: std::time::Duration::from_millis(config.connections_idle_ms_max),
         fetch_sessions_max: config.max_incremental_fetch_session_cache_slots,
+        share_sessions_max: config.group_share_max_share_sessions,
         ..Settings::default()
     })
 }

@@ -1,10 +1,13 @@
 //! The context of a request: the broker, the settings, and the listener and connection of the client.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use klamm_broker::backend::{Backend, Groups, LocalNode, Metadata, Mirrors, Producers, Quorum, Records, Transactions};
+use klamm_broker::backend::{
+    Backend, Groups, LocalNode, Metadata, Mirrors, Producers, Quorum, Records, Shares, Transactions,
+};
 use klamm_broker::connection_limit::ConnectionLimit;
 use klamm_metadata::Image;
 use klamm_metadata::config::BrokerOverrides;
@@ -28,6 +31,7 @@ use crate::quotas::{Account, Buckets};
 use crate::refused_batches::RefusedBatches;
 use crate::session::Session;
 use crate::settings::Settings;
+use crate::share_sessions::{self, ConnectionId};
 
 /// Memory for requests before the login, over all connections. Each also has 4 KiB of its own, in which passwords and most
 /// tokens fit.
@@ -64,6 +68,8 @@ pub(crate) struct Shared {
     pub logger_levels: watch::Sender<LoggerLevels>,
     failed_logins: Mutex<FailedLogins>,
     fetch_sessions: Mutex<Sessions>,
+    share_sessions: Mutex<share_sessions::Sessions>,
+    next_share_connection: AtomicU64,
     started: Instant,
 }
 
@@ -77,6 +83,10 @@ impl Shared {
         let limits = Limits {
             sessions_max: settings.fetch_sessions_max,
             memory_bytes_max: settings.fetch_sessions_memory_bytes_max,
+        };
+        let share_limits = share_sessions::Counts {
+            sessions: settings.share_sessions_max,
+            partitions: share_sessions::PARTITIONS_MAX,
         };
         Self {
             tracer: backend.tracer(),
@@ -98,6 +108,8 @@ impl Shared {
             logger_levels: watch::Sender::default(),
             failed_logins: Mutex::default(),
             fetch_sessions: Mutex::new(Sessions::new(limits)),
+            share_sessions: Mutex::new(share_sessions::Sessions::new(share_limits)),
+            next_share_connection: AtomicU64::new(0),
             started: Instant::now(),
         }
     }
@@ -114,6 +126,19 @@ impl Shared {
         let now = self.now();
         let decided = decide(&mut sessions, now);
         *self.metrics.fetch_sessions.lock() = sessions.counts();
+        decided
+    }
+
+    /// Takes a decision of the share sessions, and releases the record locks of the sessions that have ended.
+    pub fn with_share_sessions<T>(&self, decide: impl FnOnce(&mut share_sessions::Sessions) -> T) -> T {
+        let mut sessions = self.share_sessions.lock();
+        let decided = decide(&mut sessions);
+        // The mutex is still held, so a fetch of the member's next session cannot overtake the release.
+        for ended in sessions.take_ended() {
+            self.backend
+                .release_locks(&ended.key.group, &ended.key.member, &ended.partitions);
+        }
+        *self.metrics.share_sessions.lock() = sessions.counts();
         decided
     }
 
@@ -158,6 +183,8 @@ pub(crate) struct Client {
     pub refused_batches: Mutex<RefusedBatches>,
     /// Set by the first request that arrives while the cluster has quotas.
     pub account: OnceLock<Arc<Account>>,
+    /// Set by the first ShareFetch request.
+    pub share_connection: OnceLock<ConnectionId>,
 }
 
 impl Client {
@@ -179,6 +206,24 @@ impl Client {
 
     pub fn groups(&self) -> &dyn Groups {
         self.shared.backend.as_ref()
+    }
+
+    pub fn shares(&self) -> &dyn Shares {
+        self.shared.backend.as_ref()
+    }
+
+    pub fn share_connection(&self) -> ConnectionId {
+        *self
+            .share_connection
+            .get_or_init(|| ConnectionId(self.shared.next_share_connection.fetch_add(1, Ordering::Relaxed)))
+    }
+
+    /// Ends the share sessions that this connection has opened.
+    pub fn end_share_sessions(&self) {
+        if let Some(&connection) = self.share_connection.get() {
+            self.shared
+                .with_share_sessions(|sessions| sessions.disconnect(connection));
+        }
     }
 
     pub fn transactions(&self) -> &dyn Transactions {

@@ -119,6 +119,8 @@ async fn handle(client: &Client, request: &Request, served: Served) -> Answer {
         ApiKey::ConsumerGroupDescribe => api::groups::describe_consumer_groups(client, request).await,
         ApiKey::ShareGroupHeartbeat => api::share_groups::heartbeat(client, request).await,
         ApiKey::ShareGroupDescribe => api::share_groups::describe(client, request).await,
+        ApiKey::ShareFetch => api::share_fetch::fetch(client, request).await,
+        ApiKey::ShareAcknowledge => api::share_fetch::acknowledge(client, request).await,
         ApiKey::DescribeShareGroupOffsets => api::share_offsets::describe(client, request).await,
         ApiKey::AlterShareGroupOffsets => api::share_offsets::alter(client, request).await,
         ApiKey::DeleteShareGroupOffsets => api::share_offsets::delete(client, request).await,

@@ -2,7 +2,8 @@
 //! broker's types.
 //!
 //! It decides nothing that other brokers must agree on. The broker does that, behind
-//! [`klamm_broker::backend::Backend`]. Between requests it remembers only what consumers fetch, in `fetch_sessions`,
+//! [`klamm_broker::backend::Backend`]. Between requests it remembers only what consumers fetch, in `fetch_sessions`
+//! and `share_sessions`,
 //! batches for unknown partitions, in `refused_batches`, and how much clients have used, in `quotas`.
 //! [`advertised`] lists the APIs and versions that are served.
 //!
@@ -28,6 +29,7 @@ mod quotas;
 mod refused_batches;
 mod session;
 mod settings;
+mod share_sessions;
 mod topics;
 
 pub use access::{Access, Resource};

@@ -11,7 +11,7 @@ use klamm_wire::{ApiKey, Response};
 use parking_lot::Mutex;
 
 use crate::access::Refusals;
-use crate::{advertised, fetch_sessions};
+use crate::{advertised, fetch_sessions, share_sessions};
 
 klamm_broker::definitions! {
     "klamm_kafka_";
@@ -37,6 +37,8 @@ klamm_broker::definitions! {
     FETCH_SESSION_PARTITIONS = "fetch_session_partitions": Gauge, "partitions", [];
     /// Fetch sessions evicted from the cache. Their consumers fall back to a full fetch request.
     FETCH_SESSIONS_EVICTED = "fetch_sessions_evicted": Counter, "sessions", [];
+    /// Open share sessions: one for each share consumer that fetches from this broker.
+    SHARE_SESSIONS = "share_sessions": Gauge, "sessions", [];
     /// Failed authentications. A high rate may indicate password guessing.
     LOGINS_REFUSED = "logins_refused": Counter, "logins", [];
     /// Operations that ACLs denied, or would have denied with `authorization=report`.
@@ -61,6 +63,7 @@ pub struct Metrics {
     pub(crate) received_bytes: Counter,
     pub(crate) sent_bytes: Counter,
     pub(crate) fetch_sessions: Mutex<fetch_sessions::Counts>,
+    pub(crate) share_sessions: Mutex<share_sessions::Counts>,
     pub(crate) refusals: Mutex<Refusals>,
     pub(crate) quota_buckets: AtomicUsize,
     throttle_times: [Histogram; quota::Kind::ALL.len()],
@@ -116,6 +119,7 @@ impl Default for Metrics {
             received_bytes: Counter::default(),
             sent_bytes: Counter::default(),
             fetch_sessions: Mutex::default(),
+            share_sessions: Mutex::default(),
             refusals: Mutex::default(),
             quota_buckets: AtomicUsize::default(),
             throttle_times: Default::default(),
@@ -185,6 +189,10 @@ impl Metrics {
             Family::single(&FETCH_SESSIONS, Value::Gauge(sessions.sessions as f64)),
             Family::single(&FETCH_SESSION_PARTITIONS, Value::Gauge(sessions.partitions as f64)),
             Family::single(&FETCH_SESSIONS_EVICTED, Value::Count(sessions.evicted)),
+            Family::single(
+                &SHARE_SESSIONS,
+                Value::Gauge(self.share_sessions.lock().sessions as f64),
+            ),
             Family::single(&LOGINS_REFUSED, self.refused_logins.value()),
             refusals,
             throttled,

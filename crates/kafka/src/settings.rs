@@ -68,6 +68,8 @@ pub struct Settings {
     pub fetch_sessions_max: usize,
     /// Memory for these partitions, over all consumers.
     pub fetch_sessions_memory_bytes_max: usize,
+    /// The maximum number of share sessions. Further share consumers are refused.
+    pub share_sessions_max: usize,
     /// Partitions in one response to DescribeTopicPartitions.
     pub describe_partitions_max: usize,
     /// How long a stop waits for requests in progress.
@@ -121,6 +123,7 @@ impl Default for Settings {
             produce_in_flight_max: 64,
             fetch_bytes_max: 57_671_680,
             fetch_sessions_max: 1000,
+            share_sessions_max: 2000,
             fetch_sessions_memory_bytes_max: 64 << 20,
             describe_partitions_max: 2000,
             stop_wait_max: Duration::from_secs(2),

@@ -29,7 +29,9 @@ pub use shares::{ShareFetch, ShareLimits, SharePart, ShareRequest, ShareResult, 
 pub use transactions::{TransactionalOffsets, Transactions};
 
 /// Everything that a front end needs from a broker. A request handler uses only the traits for its purpose.
-pub trait Backend: LocalNode + Metadata + Records + Producers + Groups + Transactions + Quorum + 'static {
+pub trait Backend:
+    LocalNode + Metadata + Records + Producers + Groups + Shares + Transactions + Quorum + 'static
+{
     fn mirrors(&self) -> &MirrorSlot;
 }
 

@@ -58,7 +58,12 @@ pub(crate) async fn answer(client: &Client, request: &Request) -> Answer {
     let Some(limits) = limits(client, &fetch) else {
         return refuse(request, &fetch, ErrorCode::UnknownServerError);
     };
-    let Ok(_memory) = reserve(client, context, asked.len()).await else {
+    let unlisted = if matches!(context, Context::Incremental { .. }) {
+        asked.len()
+    } else {
+        0
+    };
+    let Ok(_memory) = reserve_for_session(client, unlisted).await else {
         return refuse_session(request, ErrorCode::FetchSessionIdNotFound);
     };
     let (mut parts, wanted) = resolve(client, request.version, &fetch, &asked);
@@ -159,9 +164,9 @@ fn asked_of(topic: TopicRef, asked: &FetchPartition) -> Asked {
 }
 
 /// Reserves memory for a response about many partitions that the request did not list.
-async fn reserve(client: &Client, context: Context, partitions: usize) -> Result<Hold, Exhausted> {
+pub(super) async fn reserve_for_session(client: &Client, partitions: usize) -> Result<Hold, Exhausted> {
     let mut hold = client.shared.budget.hold();
-    if matches!(context, Context::Incremental { .. }) && partitions > SMALL_SESSION {
+    if partitions > SMALL_SESSION {
         let most = client.shared.settings.request_memory_bytes_max / 4;
         hold.grow_to(partitions.saturating_mul(BYTES_PER_PARTITION).min(most))
             .await?;

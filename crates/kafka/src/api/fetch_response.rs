@@ -177,7 +177,7 @@ fn aborted(transaction: &api::AbortedTransaction) -> AbortedTransaction {
 }
 
 /// Joins the chunks of one partition into one field. Copies them if there are several.
-fn joined(mut pieces: Vec<Bytes>) -> Bytes {
+pub(super) fn joined(mut pieces: Vec<Bytes>) -> Bytes {
     if pieces.len() <= 1 {
         return pieces.pop().unwrap_or_default();
     }

@@ -354,7 +354,7 @@ fn ended_epochs(client: &Client, topics: &[TopicPart], results: &Results) -> Vec
 
 /// A leader may learn from a follower that its epoch has ended, shortly before the metadata say who leads next. Clients
 /// that are refused without a new leader wait for their whole back-off, so the refusal waits for the metadata instead.
-async fn wait_for_next_leaders(client: &Client, ended: Vec<(TopicPartition, LeaderEpoch)>) {
+pub(super) async fn wait_for_next_leaders(client: &Client, ended: Vec<(TopicPartition, LeaderEpoch)>) {
     let has_next = |image: &Image| {
         ended.iter().all(|(partition, epoch)| {
             let state = image.partition(partition.topic, partition.partition);

@@ -152,6 +152,9 @@ impl Connection {
             Ok(never) => match never {},
             Err(closed) => closed,
         };
+        // A waiting ShareFetch gives its records back first, so that their delivery does not count.
+        drop(self.in_flight);
+        client.end_share_sessions();
         (closed, self.stream)
     }
 
@@ -379,10 +382,10 @@ impl Connection {
         self.outgoing.send(&mut self.stream, patience).await
     }
 
-    /// The peer sends no more requests. A waiting Fetch is dropped; a Produce is still performed.
+    /// The peer sends no more requests. A waiting Fetch or ShareFetch is dropped; a Produce is still performed.
     fn peer_ended(&mut self) {
         self.ending.get_or_insert(Closed::ByPeer);
-        if self.alone == Some(ApiKey::Fetch) {
+        if matches!(self.alone, Some(ApiKey::Fetch | ApiKey::ShareFetch)) {
             self.in_flight = FuturesOrdered::new();
             self.alone = None;
         }

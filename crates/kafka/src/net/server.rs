@@ -294,6 +294,7 @@ impl Acceptor {
             peer: ends.peer,
             session,
             refused_batches: Default::default(),
+            share_connection: Default::default(),
             account: Default::default(),
         })
     }

@@ -93,7 +93,7 @@ impl Account {
     /// Charges a response that is ready, and returns its throttle time in milliseconds.
     pub fn charge_response(&self, api: ApiKey, bytes: usize) -> i32 {
         let mut state = self.state.lock();
-        if api == ApiKey::Fetch {
+        if matches!(api, ApiKey::Fetch | ApiKey::ShareFetch) {
             self.charge(&mut state, Kind::ConsumerByteRate, bytes as f64);
         }
         if api != ApiKey::Produce {
@@ -123,7 +123,7 @@ impl Account {
         self.join(&mut state, Kind::RequestPercentage);
         match api {
             ApiKey::Produce => self.join(&mut state, Kind::ProducerByteRate),
-            ApiKey::Fetch => self.join(&mut state, Kind::ConsumerByteRate),
+            ApiKey::Fetch | ApiKey::ShareFetch => self.join(&mut state, Kind::ConsumerByteRate),
             _ => {}
         }
     }

@@ -260,6 +260,8 @@ fn of_share_groups() -> Vec<Case> {
         FindCoordinatorRequest { key_type: 2, coordinator_keys: vec!["g"] } 6 needs ClusterAction Cluster;
         ShareGroupHeartbeatRequest { group_id: "g", member_id: "m", subscribed_topic_names: Some(vec!["t"]) } 1
             needs Read Group, Describe Topic;
+        ShareFetchRequest { group_id: Some("g"), member_id: Some("m") } 2 needs Read Group;
+        ShareAcknowledgeRequest { group_id: Some("g"), member_id: Some("m") } 2 needs Read Group;
         ShareGroupDescribeRequest { group_ids: vec!["g"] } 1 needs Describe Group;
         DescribeShareGroupOffsetsRequest { groups: vec![described] } 1 needs Describe Group, Describe Topic;
         AlterShareGroupOffsetsRequest { group_id: "g", topics: vec![altered] } 0 needs Read Group, Read Topic;

@@ -31,6 +31,7 @@ mod produce;
 mod quorum;
 mod quotas;
 mod reassignments;
+mod share_fetch;
 mod share_groups;
 mod topic_changes;
 mod topic_partitions;
