@@ -135,6 +135,21 @@ class Mirroring(Scene):
         return super().run(command)
 
 
+class Queues(Scene):
+    expected = {
+        "klamm consume": "1\n2\n3\n4\n",
+        "klamm group describe": "total lag 6, in flight 0, redeliveries 0",
+        "klamm group list": "workers",
+        "klamm group lag": "total lag 6",  # One record was rejected, and then replayed.
+    }
+
+    def run(self, command: str) -> str:
+        if command.startswith("klamm deadletter list"):  # The broker writes dead letters in the background.
+            until("the finished record", lambda: "total lag 5" in self.terminal.run("klamm group lag workers"))
+            until("the dead letter", lambda: "reject" in self.terminal.run(command))
+        return super().run(command)
+
+
 class Scaling(Scene):
     expected = {
         "klamm cluster balance": "to copy",
@@ -207,6 +222,7 @@ SCENES = {
     "docs/console.md": Console,
     "docs/mirroring.md": Mirroring,
     "docs/operations.md": Operations,
+    "docs/queues.md": Queues,
     "docs/scaling.md": Scaling,
     "docs/security.md": Security,
     "docs/testing.md": Testing,
