@@ -133,7 +133,7 @@ const SHARE_COLUMNS: Column<GroupPartition>[] = [
   { id: "end", name: "End offset", isNumber: true, isExtra: true, cell: ({ end }) => orDash(end) },
   { id: "lag", name: "Lag", isNumber: true, cell: ({ lag }) => orDash(lag) },
   { id: "inFlight", name: "In flight", isNumber: true, cell: ({ inFlight }) => orDash(inFlight) },
-  { id: "redeliveries", name: "Redeliveries", isNumber: true, isExtra: true, cell: ({ redeliveries }) => orDash(redeliveries) },
+  { id: "redeliveries", name: "Redeliveries", isNumber: true, isExtra: true, width: "9em", cell: ({ redeliveries }) => orDash(redeliveries) },
   { id: "consumers", name: "Consumers", isNumber: true, isExtra: true, cell: ({ consumers }) => consumers },
 ];
 

@@ -1,0 +1,62 @@
+// A share group in the console, and the same figures in `klamm group`.
+
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { test } from "node:test";
+import { checkAccessOf, launch, problems, visit, visitor } from "./browser.mjs";
+import { run, start } from "./cluster.mjs";
+
+/** A record of this size fills a pipe, so a consumer whose output is not read keeps its lock. */
+const LARGE = "x".repeat(900_000);
+
+test("a share group shows its deliveries, and is reset and deleted", async (context) => {
+  const cluster = await start({ nodes: 1 });
+  context.after(() => cluster.stop());
+  const browser = await launch();
+  context.after(() => browser.close());
+  const page = await visitor(browser);
+  const klamm = (line, input) => run(cluster, line.split(" "), input);
+  const press = (name) => page.getByRole("button", { name, exact: true }).click();
+  const row = (name) => page.getByRole("row", { name, exact: true });
+  const hold = () => {
+    const member = spawn(process.env.KLAMM, `-b ${cluster.bootstrap} consume jobs --share-group workers --max 1`.split(" "));
+    context.after(() => member.kill("SIGKILL"));
+    return member;
+  };
+  klamm("topic create jobs --partitions 1");
+  klamm("config alter --group workers share.record.lock.duration.ms=600000");
+  klamm("produce jobs", `skipped\n${LARGE}\nthird\nfourth\n`);
+  klamm("group reset-offsets workers --share --topic jobs --to 1 --execute");
+  await visit(page, cluster.address, "topics/jobs/groups");
+  await row("workers empty 3").waitFor();
+  await visit(page, cluster.address, "groups");
+  await row("workers empty 0 3 share").getByRole("link").click();
+
+  // The columns are topic, partition, start, end, lag, in flight, redeliveries and consumers.
+  const first = hold();
+  await row("jobs 0 1 4 3 1 0 1").waitFor();
+  first.stdout.destroy();
+  await once(first, "exit");
+  const second = hold();
+  await row("jobs 0 1 4 3 1 1 1").waitFor();
+  await checkAccessOf(page);
+  assert.match(klamm("group lag workers"), /total lag 3, in flight 1, redeliveries 1/);
+  assert.throws(() => klamm("group reset-offsets workers --topic jobs --to end --execute"), /workers is active/);
+  second.stdout.resume();
+  await once(second, "exit");
+
+  await press("Reset offsets…");
+  await press("Preview");
+  await page.getByText("rewinds 2").waitFor();
+  await press("Reset 1 offset");
+  await page.getByRole("row", { name: "jobs 0 0 4 4 0" }).waitFor();
+  await press("Delete offsets…");
+  await press("Delete");
+  await page.getByText("The group has no assigned partitions").waitFor();
+  await press("Delete…");
+  await page.getByRole("dialog").getByRole("textbox").fill("workers");
+  await page.keyboard.press("Enter");
+  await page.getByText("There are no groups yet").waitFor();
+  assert.deepEqual(problems, []);
+});
