@@ -22,7 +22,8 @@ use crate::queue::{Acknowledgement, Action, Delivered, QueueJudge};
 const OFFSET_RESET: &str = "share.auto.offset.reset";
 /// How long some records are held, so that a second holder would be noticed.
 const HOLD: Duration = Duration::from_millis(50);
-/// The most unconfirmed records of one consumer.
+/// The most unconfirmed records of one consumer, and its prefetch limit. With small fetches, partitions would take turns
+/// after an outage, which would lengthen the measured gaps.
 const UNCONFIRMED_MAX: usize = 2000;
 /// At the end, the run gives up after this long without a new record. It exceeds a session timeout plus a lock duration.
 const SILENCE_MAX: Duration = Duration::from_secs(90);
@@ -88,9 +89,11 @@ impl QueueRun {
             // No request tells when every broker has applied a group's setting, and a leader that lacks this one would
             // start at the end of its partition.
             sleep(Duration::from_secs(1)).await;
+            let mut config = QueueConfig::new(run.group());
+            config.prefetch_records_max = UNCONFIRMED_MAX;
             for _ in 0..consumers {
                 let client = connect(&run.load).await?;
-                let consumer = client.queue_consumer([&run.load.topic], QueueConfig::new(run.group()))?;
+                let consumer = client.queue_consumer([&run.load.topic], config.clone())?;
                 run.consumers
                     .spawn(Arc::clone(&run.shared).consume(consumer, run.stop.subscribe()));
             }
