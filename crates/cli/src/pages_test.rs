@@ -119,17 +119,10 @@ fn settings_of_the_cluster() {
 fn settings_of_groups() {
     let head = "| setting of a group | node or cluster setting for all others | default | accepted | what it does |\n| --- | --- | --- | --- | --- |\n";
     let rows = GROUP_SETTINGS.iter().map(|setting| {
-        let code = |text: &str| {
-            if text.is_empty() {
-                String::new()
-            } else {
-                format!("`{text}`")
-            }
-        };
         let (name, fallback, default) = (
             setting.name,
-            code(setting.fallback.unwrap_or("")),
-            code(setting.default),
+            shown(setting.fallback.unwrap_or("")),
+            shown(setting.default),
         );
         let accepted = setting.bounds.accepted(setting.kind);
         format!("| `{name}` | {fallback} | {default} | {accepted} | {} |\n", setting.doc)
