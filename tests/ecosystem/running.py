@@ -46,7 +46,7 @@ class Cluster:
         self.process.wait()
 
     def act(self, action: str, node: int) -> None:
-        subprocess.run([self.klamm, "dev", action, str(node), "--in", str(self.folder)], check=True)
+        subprocess.run([self.klamm, "dev", action, str(node), "--in", str(self.folder)], check=True, stdout=subprocess.DEVNULL)
 
     def kill(self, node: int) -> None:
         self.act("kill", node)

@@ -17,7 +17,7 @@ from share_workers import HERE, Delivery, Process, Queue, start, worker_command
 # There are more workers than partitions, so the workers have to share.
 WORKERS, PARTITIONS = 3, 2
 RECORDS_PER_STEP = 1000
-FRANZ_GO_TESTS = {"TestShareGroupETL", "TestShareGroupAckOnClose", "TestShareGroupOffsetsAdmin"}
+FRANZ_GO_TESTS = {"TestShareGroup", "TestShareGroupETL", "TestShareGroupAckOnClose", "TestShareGroupOffsetsAdmin"}
 
 
 def check_kills(klamm: str, folder: Path, client: str, java_version: str | None = None) -> str:
