@@ -58,7 +58,7 @@ impl Meta {
 }
 
 /// A producer's first two records, which are older than `retention.ms`. All producers but 7 are transactional.
-fn first_batch(producer: i64, offset: i64) -> Batch {
+pub fn first_batch(producer: i64, offset: i64) -> Batch {
     let mut builder = BatchBuilder::new(BatchOptions {
         base_offset: Offset(offset),
         leader_epoch: LeaderEpoch(40),
@@ -79,7 +79,7 @@ fn first_batch(producer: i64, offset: i64) -> Batch {
 }
 
 /// Copies a log that starts inside its first batch, and waits until the copy is committed.
-async fn copy(cluster: &Cluster, batches: Vec<Batch>) {
+pub async fn copy(cluster: &Cluster, batches: Vec<Batch>) {
     let create = |meta: &mut Meta| {
         meta.create_topic(1, "orders", &[0, 1, 2], &[]);
         meta.start_mirroring(ORDERS);

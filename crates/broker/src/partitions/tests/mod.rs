@@ -12,6 +12,7 @@ mod moves;
 mod orders;
 mod overload;
 mod replicated;
+mod shares;
 mod single;
 mod slow_link;
 mod suspects;
