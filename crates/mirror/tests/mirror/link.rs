@@ -119,6 +119,8 @@ async fn a_link_follows_the_topics_and_settings_that_its_dry_run_lists() {
     old.admin.set_password("alice", &Secret::new("password")).await.unwrap();
     old.write_orders([0; 3]).await;
     old.commit("billing", 1).await;
+    let start = [(TopicPartition::new("orders", 0), Offset(1))].into();
+    old.admin.alter_share_group_offsets("workers", &start).await.unwrap();
 
     let preview = new.admin.preview_mirror(&old.as_source()).await.unwrap();
     assert!(
@@ -128,7 +130,7 @@ async fn a_link_follows_the_topics_and_settings_that_its_dry_run_lists() {
     assert_eq!(preview.groups, ["billing"]);
     assert_eq!(
         names(&preview.not_copied),
-        ["ours", "alice", "min.insync.replicas of orders"]
+        ["ours", "workers", "alice", "min.insync.replicas of orders"]
     );
     let itself = new.admin.create_mirror(&new.as_source()).await.unwrap_err();
     assert!(itself.to_string().contains("cannot mirror itself"), "{itself}");
@@ -136,7 +138,10 @@ async fn a_link_follows_the_topics_and_settings_that_its_dry_run_lists() {
 
     new.mirror(&old).await;
     let status = new.status_when(|status| !status.not_copied.is_empty()).await;
-    assert_eq!(names(&status.not_copied), ["ours", "min.insync.replicas of orders"]);
+    assert_eq!(
+        names(&status.not_copied),
+        ["ours", "workers", "min.insync.replicas of orders"]
+    );
     assert_eq!(new.setting("retention.ms").await, "-1");
     assert_ne!(new.setting("min.insync.replicas").await, "7");
 
