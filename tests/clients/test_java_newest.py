@@ -32,9 +32,12 @@ def test_transactions_group_deletion_and_rebootstrap(tmp_path: Path) -> None:
     with ExitStack() as stack:
         sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(3)]
         addresses = [f"127.0.0.1:{one.getsockname()[1]}" for one in sockets]
-    command = ["java", "-ea", "-XX:TieredStopAtLevel=1", "-Dlog4j2.level=DEBUG", "-cp", f"{os.environ['KAFKA_HOME']}/lib/*"]
+    command = ["java", "-ea", "-XX:TieredStopAtLevel=1", "-Dlog4j2.level=DEBUG"]
+    command += ["-cp", f"{os.environ['KAFKA_HOME']}/lib/*"]
     command += [str(Path(__file__).with_name("NewestVersions.java")), addresses[0]]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as client, ExitStack() as stack:
+    with ExitStack() as stack:
+        pipe = subprocess.PIPE
+        client = stack.enter_context(subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True))
         stack.callback(client.kill)
         before = ""
         with new_cluster(tmp_path / "first", addresses):
@@ -58,7 +61,8 @@ def test_transactions_group_deletion_and_rebootstrap(tmp_path: Path) -> None:
 
 def test_tools_set_up_a_queue(topic_name: str) -> None:
     def tool(name: str, line: str) -> str:
-        return b"\n".join(java(f"org.apache.kafka.tools.{name}", os.environ["BOOTSTRAP"], os.devnull, *line.split())).decode()
+        lines = java(f"org.apache.kafka.tools.{name}", os.environ["BOOTSTRAP"], os.devnull, *line.split())
+        return b"\n".join(lines).decode()
 
     assert "was upgraded" in tool("FeatureCommand", "upgrade --feature share.version=1")
     features = tool("FeatureCommand", "describe")
