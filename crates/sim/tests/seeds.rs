@@ -5,6 +5,8 @@ use klamm_sim::{Counts, Keep, Options, Outcome, Plan, Switch, run, run_plan};
 /// In these seeds, a failing disk keeps a broker from opening one of its logs. To find another one, run
 /// `klamm-sim --seeds A..B` and take the first seed in the row `unopened logs`.
 const RARE_SEEDS: [u64; 2] = [189, 229];
+/// A seed from the row `lost brokers`.
+const LOST_BROKER_SEED: u64 = 57;
 
 fn outcomes(seeds: impl Iterator<Item = u64>, options: Options) -> Vec<Outcome> {
     seeds.map(|seed| run(seed, options, Keep::Nothing)).collect()
@@ -12,7 +14,7 @@ fn outcomes(seeds: impl Iterator<Item = u64>, options: Options) -> Vec<Outcome> 
 
 #[test]
 fn a_set_of_seeds_is_clean_and_stormy() {
-    let outcomes = outcomes((0..40).chain(RARE_SEEDS), Options::default());
+    let outcomes = outcomes((0..40).chain(RARE_SEEDS).chain([LOST_BROKER_SEED]), Options::default());
     for outcome in &outcomes {
         let seed = outcome.plan.seed;
         assert_eq!(outcome.violation, None, "seed {seed}");
@@ -39,13 +41,14 @@ fn a_set_of_seeds_is_clean_and_stormy() {
 fn mirrors_are_promoted_or_failed_over_and_then_written_to() {
     let options = Options {
         mirroring: Some(Switch::On),
+        sharing: Some(Switch::Off),
         ..Options::default()
     };
     let outcomes = outcomes(0..24, options);
     for outcome in &outcomes {
         assert_eq!(
             outcome.violation, None,
-            "seed {} with --mirroring on",
+            "seed {} with --mirroring on --sharing off",
             outcome.plan.seed
         );
     }
