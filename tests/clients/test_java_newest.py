@@ -20,7 +20,8 @@ def new_cluster(folder: Path, addresses: list[str]) -> Iterator[None]:
     settings += [f"grpc_bind={grpc}", f"http_bind={http}"]
     with subprocess.Popen([os.environ["KLAMM"], "server", *(f"--set={setting}" for setting in settings)]) as node:
         try:
-            while subprocess.run([os.environ["KLAMM"], "healthcheck", "--address", http], capture_output=True).returncode:
+            check = [os.environ["KLAMM"], "healthcheck", "--address", http]
+            while subprocess.run(check, capture_output=True).returncode:
                 assert node.poll() is None
                 time.sleep(0.05)
             yield
