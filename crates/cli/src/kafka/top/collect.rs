@@ -226,7 +226,13 @@ impl Collector {
 
     async fn look_at_group(&self, listed: &GroupListing) -> (String, Group, Option<String>) {
         let name = &listed.group_id;
-        let described = answer(self.admin.describe_group(name));
+        let described = answer(async {
+            // `describe_group` tries the other kinds first, which would show up in the brokers' error rate.
+            match listed.group_type.is_share() {
+                true => self.admin.describe_share_group(name).await,
+                false => self.admin.describe_group(name).await,
+            }
+        });
         let mut share_lag = None;
         let offsets = async {
             if !listed.group_type.is_share() {
