@@ -15,7 +15,9 @@ from cluster import PATIENCE, until
 PROGRAMS = {"cargo run --release -- ": "klamm ", "cargo run --release -p klamm-sim -- ": "klamm-sim "}
 PROGRAMS["target/release/"] = ""
 # Other commands could change the machine, or listen on its well-known ports.
-RUNNABLE = re.compile(r"(echo|printf|seq|bin/kafka-console-[a-z-]+|klamm-sim|klamm-faults|klamm(?! server| dev -| healthcheck)) ")
+RUNNABLE = re.compile(
+    r"(echo|printf|seq|bin/kafka-console-[a-z-]+|klamm-sim|klamm-faults|klamm(?! server| dev -| healthcheck)) "
+)
 
 
 def replaced(text: str, replacements: dict[str, str]) -> str:
