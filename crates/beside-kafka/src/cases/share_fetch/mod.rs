@@ -171,8 +171,8 @@ fn invalid_requests(cases: &mut Cases) {
         add(cases, name, ALL, move |queue| {
             (queue.topic, queue.partition) = (topic.unwrap_or(queue.topic), partition);
             queue.by("b").poll("fetch")?;
-            queue.fetch("both", &[(0, 4, &[ACCEPT])], |_| ())?;
-            queue.acknowledge("acknowledge", &[(0, 4, &[ACCEPT])])
+            queue.in_epoch(1).fetch("both", &[(0, 4, &[ACCEPT])], |_| ())?;
+            queue.in_epoch(2).acknowledge("acknowledge", &[(0, 4, &[ACCEPT])])
         });
     }
 }
