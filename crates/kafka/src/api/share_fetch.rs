@@ -117,7 +117,7 @@ async fn perform_fetch(client: &Client, asked: ShareFetchRequest<'_>) -> Result<
     let mut parts: Vec<SharePart> = parts.collect();
     parts.extend(without_fetch(listed));
     let mut results = perform(client, &header, parts, limits).await;
-    refuse_withdrawn(client, &mut results);
+    refuse_withdrawn(client, &header.key, &mut results);
     let outcomes: Vec<_> = results
         .iter()
         .map(|result| (result.partition, outcome(result)))
@@ -226,8 +226,8 @@ fn take_refused(client: &Client, parts: &mut Vec<SharePart>) -> Vec<ShareResult>
     refused
 }
 
-/// A permission may be withdrawn while a request waits: then its records are not sent.
-fn refuse_withdrawn(client: &Client, results: &mut [ShareResult]) {
+/// A permission may be withdrawn while a request waits: then its records are released instead of sent.
+fn refuse_withdrawn(client: &Client, key: &Key, results: &mut [ShareResult]) {
     let (image, access) = (client.image(), client.access());
     for result in results
         .iter_mut()
@@ -235,6 +235,9 @@ fn refuse_withdrawn(client: &Client, results: &mut [ShareResult]) {
     {
         if let Err(code) = check(&image, &access, result.partition) {
             result.fetched = Err(code.into());
+            client
+                .shares()
+                .release_locks(&key.group, &key.member, &[result.partition]);
         }
     }
 }
@@ -266,7 +269,7 @@ fn identify(client: &Client, group: Option<&str>, member: Option<&str>) -> Resul
     let group = group.ok_or_else(|| invalid("Invalid group id in the request."))?;
     admit(client, Operation::Read, group)?;
     let member = member.filter(|member| (1..=MEMBER_ID_CHARS_MAX).contains(&member.chars().count()));
-    let member = member.ok_or_else(|| invalid("Invalid member id in the request."))?;
+    let member = member.ok_or_else(|| invalid("The member id must have 1 to 36 characters."))?;
     Ok(Key {
         group: group.into(),
         member: member.into(),

@@ -163,6 +163,10 @@ impl Connection {
         let mut timer = pin!(tokio::time::sleep_until(self.deadline()));
         loop {
             self.start_what_may_start().await;
+            if self.ending.is_some() && self.alone == Some(ApiKey::ShareFetch) {
+                self.abandon_share_fetch().await;
+                continue;
+            }
             self.limit_paused_memory();
             // Requests that arrived before the peer closed are performed after the pause.
             let resumes = self.paused_until.is_some() && matches!(self.ending, Some(Closed::ByPeer));
@@ -382,13 +386,21 @@ impl Connection {
         self.outgoing.send(&mut self.stream, patience).await
     }
 
-    /// The peer sends no more requests. A waiting Fetch or ShareFetch is dropped; a Produce is still performed.
+    /// The peer sends no more requests. A waiting Fetch is dropped; a Produce is still performed.
     fn peer_ended(&mut self) {
         self.ending.get_or_insert(Closed::ByPeer);
-        if matches!(self.alone, Some(ApiKey::Fetch | ApiKey::ShareFetch)) {
+        if self.alone == Some(ApiKey::Fetch) {
             self.in_flight = FuturesOrdered::new();
             self.alone = None;
         }
+    }
+
+    /// A closed or reset connection must not wait for records, because its session holds locks until it ends. One poll
+    /// submits the request's acknowledgements.
+    async fn abandon_share_fetch(&mut self) {
+        ready(&mut self.in_flight).await;
+        self.in_flight = FuturesOrdered::new();
+        self.alone = None;
     }
 
     fn patience(&self) -> Duration {

@@ -43,6 +43,7 @@ pub struct State {
     pub manual: bool,
     pub waiting: VecDeque<Acknowledge>,
     pub logs: BTreeMap<TopicPartition, Vec<Bytes>>,
+    pub shares: crate::share_fetch::FakeShares,
     pub fetches: Vec<FetchRequest>,
     pub errors: BTreeMap<TopicPartition, PartitionError>,
     pub listed: BTreeMap<TopicPartition, Result<ListedOffset, PartitionError>>,

@@ -25,7 +25,7 @@ use crate::world::{Part, World};
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Sets the default quota of all users or all addresses.
-fn set(front: &Front, kind: Kind, value: Option<f64>) {
+pub fn set(front: &Front, kind: Kind, value: Option<f64>) {
     let mut entity = Entity::default();
     match kind {
         Kind::ConnectionCreationRate => entity.ip = Some(Name::Default),

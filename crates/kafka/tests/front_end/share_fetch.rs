@@ -1,36 +1,60 @@
-//! The checks that ShareFetch passes before it reaches the broker. `klamm-testkit` tests deliveries on whole nodes.
+//! ShareFetch: checks, disconnects, quotas and leader hints. `klamm-testkit` tests deliveries on whole nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::future::BoxFuture;
+use klamm_broker::access::AccessMode;
+use klamm_broker::api::PartitionError;
 use klamm_broker::backend::{ShareRequest, ShareResult, SharedRecords, Shares};
-use klamm_kafka::AccessMode;
 use klamm_metadata::access::{Operation, Permission, ResourceType};
 use klamm_metadata::feature::SHARE_LEVEL;
-use klamm_types::{ErrorCode, TopicId, TopicPartition};
+use klamm_metadata::quota::Kind;
+use klamm_sharing::Acquired;
+use klamm_types::{ErrorCode, Offset, TopicId, TopicPartition};
 use klamm_wire::ShareFetchRequest;
 use klamm_wire::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
+use tokio::time::timeout;
 
 use crate::client::{Client, Front};
 use crate::fake::{Fake, FakeBackend};
-use crate::world::{Part, World};
+use crate::world::{Part, World, hint, partition};
 
+const PATIENCE: Duration = Duration::from_secs(30);
 const ACCEPT: i8 = 1;
 const RENEW: i8 = 4;
 
-/// Confirms every acknowledgement, and has no records.
+#[derive(Default)]
+pub struct FakeShares {
+    requests: Vec<ShareRequest>,
+    released: Vec<TopicPartition>,
+    /// The records that every fetch acquires.
+    records: SharedRecords,
+    is_waiting: bool,
+}
+
 impl Shares for FakeBackend {
     fn share(&self, request: ShareRequest) -> BoxFuture<'static, Vec<ShareResult>> {
-        let results = request.partitions.iter().map(|part| ShareResult {
-            partition: part.partition,
-            acknowledged: Ok(()),
-            fetched: Ok(SharedRecords::default()),
-        });
-        std::future::ready(results.collect()).boxed()
+        let fake = self.0.clone();
+        fake.with(|state| state.shares.requests.push(request.clone()));
+        Box::pin(async move {
+            fake.until(|state| !state.shares.is_waiting).await;
+            let state = fake.state.lock();
+            let results = request.partitions.iter().map(|part| {
+                let result = state.errors.get(&part.partition).cloned().map_or(Ok(()), Err);
+                ShareResult {
+                    partition: part.partition,
+                    acknowledged: result.clone(),
+                    fetched: result.map(|()| state.shares.records.clone()),
+                }
+            });
+            results.collect()
+        })
     }
 
-    fn release_locks(&self, _: &Arc<str>, _: &Arc<str>, _: &[TopicPartition]) {}
+    fn release_locks(&self, _: &Arc<str>, _: &Arc<str>, partitions: &[TopicPartition]) {
+        self.0.with(|state| state.shares.released.extend(partitions));
+    }
 
     fn lock_duration(&self, _: &str) -> Duration {
         Duration::from_secs(30)
@@ -115,4 +139,126 @@ async fn sessions_topics_and_renewals_are_checked() {
         Ok(vec![[Fine, Fine], [Fine, Denied], [Fine, Unknown]])
     );
     assert!(fetch(client, "b", 0, None).await.is_ok());
+}
+
+/// A topic whose fetches acquire one record of 5,000 bytes.
+async fn front(level: u32) -> Front {
+    let mut world = World::three();
+    world.level(level);
+    world.topic("t", 1, &[Part::of(&[1, 2])]);
+    let front = Front::start_with(Fake::new(world), |settings| {
+        settings.access.mode = AccessMode::On;
+        settings.access.everyone_if_no_rule = true;
+    })
+    .await;
+    let records = SharedRecords {
+        records: vec![vec![0; 5000].into()],
+        acquired: vec![Acquired {
+            offsets: Offset(0)..Offset(1),
+            delivery_count: 1,
+        }],
+    };
+    front.fake.with(|state| state.shares.records = records);
+    front
+}
+
+fn request(share_session_epoch: i32) -> ShareFetchRequest<'static> {
+    let topic = FetchTopic {
+        topic_id: partition(0).topic.0,
+        partitions: vec![FetchPartition::default()],
+    };
+    ShareFetchRequest {
+        group_id: Some("g"),
+        member_id: Some("a"),
+        share_session_epoch,
+        max_records: 10,
+        topics: vec![topic],
+        ..Default::default()
+    }
+}
+
+async fn waiting_client(front: &Front) -> Client {
+    front.fake.with(|state| state.shares.is_waiting = true);
+    let mut client = front.client().await;
+    client.send(&request(0), 2).await;
+    timeout(PATIENCE, front.fake.until(|state| !state.shares.requests.is_empty()))
+        .await
+        .unwrap();
+    client
+}
+
+#[tokio::test]
+async fn no_session_opens_before_the_upgrade() {
+    let reply = front(SHARE_LEVEL - 1).await.call(&request(0), 2).await;
+    let response = reply.read::<ShareFetchRequest<'_>>();
+    assert_eq!(response.error_code, ErrorCode::UnsupportedVersion.code());
+    assert!(response.error_message.unwrap().contains("klamm cluster upgrade"));
+}
+
+#[tokio::test]
+async fn a_closed_or_reset_connection_releases_its_locks_while_fetches_wait() {
+    for linger in [None, Some(Duration::ZERO)] {
+        let front = front(SHARE_LEVEL).await;
+        let mut client = waiting_client(&front).await;
+        client.send(&request(1), 2).await;
+        socket2::SockRef::from(&client.stream).set_linger(linger).unwrap();
+        drop(client);
+        let released = front.fake.until(|state| state.shares.released == [partition(0)]);
+        assert_eq!(timeout(PATIENCE, released).await, Ok(()), "linger {linger:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_throttled_response_keeps_its_records() {
+    let front = front(SHARE_LEVEL).await;
+    crate::quotas::set(&front, Kind::ConsumerByteRate, Some(1000.0));
+    let reply = front.call(&request(0), 2).await;
+    let response = reply.read::<ShareFetchRequest<'_>>();
+    let data = &response.responses[0].partitions[0];
+    assert!(response.throttle_time_ms > 0);
+    assert_eq!((data.records.len(), data.acquired_records.len()), (5000, 1));
+    assert_eq!(front.fake.with(|state| state.shares.requests[0].limits.max_bytes), 1000);
+}
+
+#[tokio::test]
+async fn a_permission_withdrawn_during_the_wait_releases_the_records() {
+    let front = front(SHARE_LEVEL).await;
+    let mut client = waiting_client(&front).await;
+    front.fake.with(|state| {
+        state
+            .world
+            .rule(Permission::Deny, Operation::Read, (ResourceType::Topic, "t"));
+        state.shares.is_waiting = false;
+    });
+    let reply = client.receive(2).await.unwrap();
+    let response = reply.read::<ShareFetchRequest<'_>>();
+    let data = &response.responses[0].partitions[0];
+    assert_eq!(
+        (data.error_code, data.records.len()),
+        (ErrorCode::TopicAuthorizationFailed.code(), 0)
+    );
+    assert_eq!(front.fake.with(|state| state.shares.released.clone()), [partition(0)]);
+}
+
+#[tokio::test]
+async fn a_deposed_leader_waits_until_it_can_name_its_successor() {
+    let front = front(SHARE_LEVEL).await;
+    let deposed = PartitionError {
+        leader: Some(hint(1, 5)),
+        ..ErrorCode::NotLeaderOrFollower.into()
+    };
+    front.fake.with(|state| state.errors.insert(partition(0), deposed));
+    let mut client = front.client().await;
+    client.send(&request(0), 1).await;
+    timeout(PATIENCE, front.fake.until(|state| state.image_awaited))
+        .await
+        .unwrap();
+    front.fake.with(|state| state.world.elect(partition(0), 2));
+    let reply = client.receive(1).await.unwrap();
+    let response = reply.read::<ShareFetchRequest<'_>>();
+    let leader = &response.responses[0].partitions[0].current_leader;
+    assert_eq!(
+        (leader.leader_id, leader.leader_epoch, response.node_endpoints[0].host),
+        (2, 6, "h2")
+    );
 }
