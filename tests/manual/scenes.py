@@ -198,7 +198,9 @@ class Verify(Scene):
         metric = "coordinator_transactions_committed" if "--transactions" in command else "broker_produced_batches"
         # Without --http, the command would try port 7080 of this machine.
         command += f" --http {self.terminal.nodes[0]['http']}"
-        return self.terminal.interrupt_when(command, lambda _: self.total(metric) >= 3)
+        # The page's earlier commands have already produced batches.
+        goal = self.total(metric) + 200 if "--queue" in command else 3
+        return self.terminal.interrupt_when(command, lambda _: self.total(metric) >= goal)
 
     def total(self, counter: str) -> int:
         direct = build_opener(ProxyHandler({}))
