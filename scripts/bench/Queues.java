@@ -175,6 +175,8 @@ public class Queues {
                 }
                 firstDeliveries.addAndGet(first);
             }
+            // The default would allow 30 s to close a session with a killed broker.
+            consumer.close(Duration.ofSeconds(2));
         } catch (InterruptedException error) {
             fail(error);
         }

@@ -122,7 +122,7 @@ def check_active_group(tools: Tools) -> None:
     members = tools.lines(GROUPS, "--describe --group busy --members --verbose")[1:]
     assert [member.split()[-1] for member in members] == ["busy:0"] * 3, f"the members are {members}"
     tools.expect_refusal("--reset-offsets --group busy --topic busy --to-earliest --execute", "not empty")
-    tools.expect_refusal("--delete-offsets --group busy --topic busy", "not empty")
+    tools.expect_refusal("--delete-offsets --group busy --topic busy", "the group has members")
     tools.expect_refusal("--delete --group busy", "GroupNotEmptyException")
 
 
