@@ -18,6 +18,8 @@ from bench.rounds import JIT_PERCENT_MAX
 
 TIMEOUT_SECONDS = 300
 BACKLOG_RECORDS_MIN, BACKLOG_RECORDS_MAX = 20_000, 1_500_000
+# The warm-up and the rounds share a topic and a group. New ones could get a leader or coordinator with a cold JVM.
+SPEED_QUEUE = "speed"
 
 
 @dataclass
@@ -30,7 +32,7 @@ class Driver:
     def warm_up(self, cluster: Cluster, consumers: int, seconds_max: float) -> None:
         """Repeats the measurement until the JIT compilers of the brokers and of the client calm down."""
         deadline = time.monotonic() + seconds_max
-        with self._group(cluster, consumers):
+        with self._group(cluster, SPEED_QUEUE, consumers):
             while time.monotonic() < deadline:
                 report = self._measure(cluster)
                 brokers, client = report["jit_percent"], report["client_jit_percent"]
@@ -39,12 +41,12 @@ class Driver:
                     return
 
     def measure(self, cluster: Cluster, consumers: int) -> Report:
-        with self._group(cluster, consumers):
+        with self._group(cluster, SPEED_QUEUE, consumers):
             return self._measure(cluster)
 
     def kill_leader(self, cluster: Cluster, consumers: int, backoff_ms: int) -> tuple[int, float]:
         """Returns the killed broker, and the gap in deliveries in milliseconds."""
-        with self._group(cluster, consumers, backoff_ms) as leader:
+        with self._group(cluster, f"bench-{uuid.uuid4().hex[:8]}", consumers, backoff_ms) as leader:
             return leader, self._ask("kill", cluster.pids[leader - 1])[0]
 
     def _measure(self, cluster: Cluster) -> Report:
@@ -71,11 +73,11 @@ class Driver:
         return self._ask("drain")[0]
 
     @contextlib.contextmanager
-    def _group(self, cluster: Cluster, consumers: int, backoff_ms: int = 0) -> Iterator[int]:
-        """Starts a new group on a new topic, and yields the partition's leader."""
-        name = f"bench-{uuid.uuid4().hex[:8]}"
-        cluster.run("config", "alter", "--group", name, "share.auto.offset.reset=earliest")
-        cluster.create_topic(name, 1)
+    def _group(self, cluster: Cluster, name: str, consumers: int, backoff_ms: int = 0) -> Iterator[int]:
+        """Starts the consumers of the topic and group with this name, and yields the partition's leader."""
+        if name not in cluster.kafka_command("kafka-topics", "--list").split():
+            cluster.run("config", "alter", "--group", name, "share.auto.offset.reset=earliest")
+            cluster.create_topic(name, 1)
         yield int(self._ask("join", cluster.bootstrap, name, consumers, backoff_ms)[0])
         self._ask("leave")
 
