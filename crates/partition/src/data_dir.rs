@@ -5,6 +5,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use klamm_hosting::{Disposal, NamedPartition};
 use klamm_log::{ChangeError, Disk, DiskError, FlushError, Log, LogConfig};
@@ -37,6 +38,7 @@ pub struct DataDir {
     pub disk: Arc<dyn Disk>,
     pub path: PathBuf,
     pub checkpoints: Checkpoints,
+    has_failed_to_retire: AtomicBool,
 }
 
 impl DataDir {
@@ -46,7 +48,14 @@ impl DataDir {
             checkpoints: Checkpoints::open(Arc::clone(&disk), path)?,
             disk,
             path: path.to_owned(),
+            has_failed_to_retire: AtomicBool::new(false),
         })
+    }
+
+    /// Whether the next start may find the log of a released replica. Such a log was not flushed, so the stop MUST NOT
+    /// count as clean.
+    pub fn has_failed_to_retire(&self) -> bool {
+        self.has_failed_to_retire.load(Ordering::Relaxed)
     }
 
     /// Creates the directory and the log of a new replica.
@@ -120,6 +129,7 @@ impl DataDir {
             );
             // A crash may undo the renames, so the logs must stay intact until the next start.
             paths.fill(None);
+            self.has_failed_to_retire.store(true, Ordering::Relaxed);
         }
         if let Err(error) = self.checkpoints.forget(&partitions) {
             tracing::error!(error = chain(&error), "removing partitions from the checkpoints failed");
@@ -137,6 +147,7 @@ impl DataDir {
                 error,
                 "renaming the directory of a released partition failed"
             );
+            self.has_failed_to_retire.store(true, Ordering::Relaxed);
             None
         })?;
         if disposal == Disposal::Stray {

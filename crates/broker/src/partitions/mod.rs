@@ -293,7 +293,8 @@ impl Partitions {
         if let Err(error) = &written {
             tracing::error!(error = chain(error), "writing the checkpoints failed");
         }
-        let unclean = self.shared.unclean.load(Ordering::Relaxed) || written.is_err();
+        let has_released_logs = self.shared.retiring.lock().is_some() || self.shared.data.has_failed_to_retire();
+        let unclean = self.shared.unclean.load(Ordering::Relaxed) || has_released_logs || written.is_err();
         if unclean { Stopped::Unclean } else { Stopped::Clean }
     }
 }

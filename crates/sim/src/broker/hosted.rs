@@ -84,6 +84,8 @@ pub struct Host {
     pub data: Arc<DataDir>,
     pub report: RecoveryReport,
     pub may_stop_cleanly: bool,
+    /// The number of released replicas that wait for their rename.
+    pub retiring: usize,
     pub roster: Roster,
     pub flusher: Flusher,
     pub throttles: Throttles,

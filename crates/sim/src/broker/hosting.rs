@@ -177,6 +177,7 @@ impl World {
                 let files = self.files(ReplicaId { broker, partition });
                 files.end_before_release = files.end_before_release.max(files.written);
                 let log = process.hosted.remove(&partition).map(|own| own.log);
+                process.host.retiring += 1;
                 AtProcess::Retire(Box::new(Retiring { named, disposal, log }))
             }
         };
@@ -208,6 +209,7 @@ impl World {
 
     pub(super) fn retire_replica(&mut self, broker: usize, process: &mut Process, retiring: Retiring) {
         let Retiring { named, disposal, log } = retiring;
+        process.host.retiring -= 1;
         let partition = self.controller.number_of(named.id);
         let replica_id = ReplicaId { broker, partition };
         let kept = match process.hosted.contains_key(&partition) {

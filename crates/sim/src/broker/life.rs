@@ -80,6 +80,7 @@ impl World {
             data: Arc::new(self.brokers[index].data_dir()?),
             report: RecoveryReport::default(),
             may_stop_cleanly: false,
+            retiring: 0,
             roster: Roster::new(self.brokers[index].node),
             flusher: Flusher::new(flushes::LIMITS),
             throttles: Throttles::default(),

@@ -40,7 +40,8 @@ impl World {
         let Some(process) = self.brokers[index].process.take() else {
             return;
         };
-        let mut all_closed = process.host.may_stop_cleanly;
+        let has_released_logs = process.host.retiring > 0 || process.host.data.has_failed_to_retire();
+        let mut all_closed = process.host.may_stop_cleanly && !has_released_logs;
         for (partition, own) in process.hosted {
             match process.host.data.close(&own.named, &own.replica, own.log) {
                 Ok(recovery_point) => {

@@ -10,7 +10,7 @@ use klamm_types::ErrorCode;
 
 use super::harness::*;
 use crate::api::PartitionRole;
-use crate::partitions::LastStop;
+use crate::partitions::{LastStop, Stopped};
 
 const SEGMENT: &str = "/data/orders-0/00000000000000000000.log";
 
@@ -204,7 +204,7 @@ async fn a_recreated_topic_begins_empty_whatever_failed_before() {
     disk.inject(Fault::next(Operation::Rename, "orders-0", Effect::Io));
     recreate(&cluster, 3).await;
 
-    cluster.take(0).stop().await;
+    assert_eq!(cluster.take(0).stop().await, Stopped::Unclean, "a rename has failed");
     disk.inject(Fault::next(Operation::Open, SEGMENT, Effect::Io));
     cluster.add(0, LastStop::Unclean).await;
     assert!(cluster.node(0).report.replicas[0].damage.is_some());
