@@ -288,12 +288,12 @@ impl Partitions {
         drop(running.stop);
         // Returns when the last log is closed.
         let _ = done.recv();
+        let has_released_logs = !worker::retiring::finish(&self.shared);
         join(running.threads);
         let written = self.shared.data.checkpoints.write();
         if let Err(error) = &written {
             tracing::error!(error = chain(error), "writing the checkpoints failed");
         }
-        let has_released_logs = self.shared.retiring.lock().is_some() || self.shared.data.has_failed_to_retire();
         let unclean = self.shared.unclean.load(Ordering::Relaxed) || has_released_logs || written.is_err();
         if unclean { Stopped::Unclean } else { Stopped::Clean }
     }

@@ -2,13 +2,14 @@
 //! so that thousands of releases leave a background thread free for cold reads.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::partitions::metadata;
 use crate::partitions::state::shared::{Retiring, Shared};
 use crate::space::Level;
 
 const BATCH_MAX: usize = 1024;
+const FINISH_MAX: Duration = Duration::from_secs(10);
 
 pub(super) fn add(shared: &Arc<Shared>, replica: Retiring) {
     let mut queue = shared.retiring.lock();
@@ -26,6 +27,18 @@ pub(crate) fn schedule(shared: &Arc<Shared>) {
             retire(&here, batch);
         }
     });
+}
+
+/// Blocks until the queue is empty. Returns false if the next start may still find the log of a released replica.
+pub(crate) fn finish(shared: &Shared) -> bool {
+    let began = Instant::now();
+    while shared.retiring.lock().is_some() {
+        if began.elapsed() > FINISH_MAX {
+            return false;
+        }
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    !shared.data.has_failed_to_retire()
 }
 
 fn next_batch(shared: &Shared) -> Option<Vec<Retiring>> {
