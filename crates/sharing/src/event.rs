@@ -19,7 +19,7 @@ pub struct RequestId(pub u64);
 /// An input of a share-partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A fetch joins the queue. It stays there until it acquires records, fails or is cancelled.
+    /// A fetch waits in the queue until it acquires records, fails or is cancelled.
     Fetch {
         id: RequestId,
         member: Member,

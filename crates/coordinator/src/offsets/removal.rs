@@ -214,7 +214,7 @@ fn is_expired(ground: Ground<'_>, unused: Unused, committed: &Committed) -> bool
     now.saturating_sub(since) >= retention
 }
 
-/// Whether the group can be removed once it has no offsets. A pending member id or delivery state keeps it.
+/// Whether a group without offsets can be removed. A pending member id or delivery state prevents the removal.
 fn is_over(group: &Group) -> bool {
     let is_needed = match group {
         Group::Classic(group) => group.pending_count() > 0,

@@ -99,7 +99,7 @@ impl SharePartition {
     }
 }
 
-/// Counts and reports the span if it is archiving: the caller drops it without a dead letter.
+/// Counts and reports an archiving span that the caller drops without a dead letter.
 pub(super) fn report_discarded(span: &Span, counters: &mut Counters, effects: &mut Vec<Effect>) {
     if let State::Archiving { cause, .. } = span.state {
         counters.discarded += length(&span.offsets);

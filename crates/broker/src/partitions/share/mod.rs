@@ -121,7 +121,7 @@ impl SharePartitions {
         }
     }
 
-    /// Unloads unused share-partitions. Those with unfinished work check instead that their group still exists.
+    /// Unloads unused share-partitions. A share-partition with unfinished work checks that its group still exists.
     pub fn evict(&mut self, slots: &mut Slots, ctx: &mut Context) {
         let now = ctx.now.moment;
         let unused = self
