@@ -66,13 +66,13 @@ def environment(stateful_set, ordinal, namespace=NAMESPACE, secrets=None):
 
 def default_settings():
     """The key and default of each setting, as printed by `klamm config example`."""
-    source = (ROOT / "crates/node/src/config/declared.rs").read_text()
+    source = (ROOT / "crates/server/node/src/config/declared.rs").read_text()
     table = source[source.index("\nsettings! {") :]
     return {key: default for key, default in re.findall(r'^    (\w+): [^=]+ = "?([^",]*)', table, re.MULTILINE)}
 
 
 def http_paths():
-    source = (ROOT / "crates/http/src/lib.rs").read_text()
+    source = (ROOT / "crates/server/http/src/lib.rs").read_text()
     return set(re.findall(r'\.route\("([^"]+)"', source))
 
 

@@ -23,7 +23,7 @@ const ROOMS: &[&str] = &[
     "controllers",
     "producer_ids",
     // Streams to and from other brokers.
-    "replica",
+    "replica_streams",
     // A topic's settings, and the checks of produced batches.
     "partitions/topic",
     "partitions/to_controller",
@@ -63,7 +63,7 @@ const ROOMS: &[&str] = &[
 ];
 
 fn sources() -> PathBuf {
-    root().join("crates/broker/src")
+    root().join("crates/server/broker/src")
 }
 
 /// The entry of [`ROOMS`] that a file or module path belongs to.

@@ -95,6 +95,6 @@ mod tests {
         let overridden = Arguments::parse_from([&words[..], &["--bootstrap", "c:3"]].concat()).common;
         assert_eq!(overridden.bootstrap(), "c:3");
         file.close().unwrap();
-        assert_eq!(crate::kafka::security(&common).unwrap(), Security::tls());
+        assert_eq!(crate::commands::security(&common).unwrap(), Security::tls());
     }
 }

@@ -4,12 +4,12 @@
 
 mod addresses;
 mod command_config;
+mod commands;
 mod demo;
 mod dev;
 mod failure;
 mod format;
 mod healthcheck;
-mod kafka;
 mod kafka_commands;
 mod output;
 #[cfg(test)]
@@ -111,56 +111,56 @@ enum Command {
     Demo(demo::Args),
     /// Create, list, describe, change and delete topics.
     #[command(subcommand)]
-    Topic(kafka::topic::Command),
+    Topic(commands::topic::Command),
     /// Send lines of text as records.
-    Produce(kafka::produce::Args),
+    Produce(commands::produce::Args),
     /// Print records.
-    Consume(kafka::consume::Args),
+    Consume(commands::consume::Args),
     /// Inspect and replay records that consumers failed to process.
     #[command(subcommand)]
-    Deadletter(kafka::deadletter::Command),
+    Deadletter(commands::deadletter::Command),
     /// List, show, register, check and delete schemas.
     #[command(subcommand)]
-    Schema(kafka::schema::Command),
+    Schema(commands::schema::Command),
     /// Inspect consumer groups, their lag and their history, and reset their offsets.
     #[command(subcommand)]
-    Group(kafka::group::Command),
+    Group(commands::group::Command),
     /// List and describe transactions, and abort hanging ones.
     #[command(subcommand)]
-    Transaction(kafka::transaction::Command),
+    Transaction(commands::transaction::Command),
     /// Copy another cluster with the same offsets, to migrate from it or to keep a standby.
     #[command(subcommand)]
-    Mirror(kafka::mirror::Command),
+    Mirror(commands::mirror::Command),
     /// Manage the quotas of users, client ids and IP addresses.
     #[command(subcommand)]
-    Quota(kafka::quota::Command),
+    Quota(commands::quota::Command),
     /// Manage users and their passwords.
     #[command(subcommand)]
-    User(kafka::user::Command),
+    User(commands::user::Command),
     /// List, create and delete access rules (ACLs).
     #[command(subcommand)]
-    Acl(kafka::acl::Command),
+    Acl(commands::acl::Command),
     /// Generate TLS certificates.
     #[command(subcommand)]
     Security(security::Command),
     /// Describe, balance and upgrade the cluster, and remove brokers.
     #[command(subcommand)]
-    Cluster(kafka::cluster::Command),
+    Cluster(commands::cluster::Command),
     /// Describe and change the controller quorum.
     #[command(subcommand)]
-    Quorum(kafka::quorum::Command),
+    Quorum(commands::quorum::Command),
     /// Describe and change settings.
     #[command(subcommand)]
-    Config(kafka::config::Command),
+    Config(commands::config::Command),
     /// Show a live view of brokers, topics and groups, with throughput, lag and problems.
-    Top(kafka::top::Args),
+    Top(commands::top::Args),
     /// Check that every advertised address can be reached from here.
-    Doctor(kafka::doctor::Args),
+    Doctor(commands::doctor::Args),
     /// Benchmark any Kafka cluster.
     #[command(subcommand)]
-    Bench(kafka::bench::Command),
+    Bench(commands::bench::Command),
     /// Put load on any Kafka cluster and check that no acknowledged record is lost, duplicated or reordered.
-    Verify(kafka::verify::Args),
+    Verify(commands::verify::Args),
     /// Create links that run this program as kafka-topics.sh and Kafka's other commands.
     InstallKafkaCommands(kafka_commands::install::Args),
     /// Print shell completions: `source <(klamm completions bash)`.
@@ -196,25 +196,25 @@ fn run(common: &Common, command: Command) -> Result<ExitCode, Failure> {
             clap_complete::generate(shell, &mut Arguments::command(), "klamm", &mut std::io::stdout());
             Ok(ExitCode::SUCCESS)
         }
-        Command::Topic(command) => runtime::block_on(kafka::topic::run(common, command)),
-        Command::Produce(args) => runtime::block_on(kafka::produce::run(common, args)),
-        Command::Consume(args) => runtime::block_on(kafka::consume::run(common, args)),
-        Command::Deadletter(command) => runtime::block_on(kafka::deadletter::run(common, command)),
-        Command::Schema(command) => runtime::block_on(kafka::schema::run(common, command)),
-        Command::Group(command) => runtime::block_on(kafka::group::run(common, command)),
-        Command::Transaction(command) => runtime::block_on(kafka::transaction::run(common, command)),
-        Command::Mirror(command) => runtime::block_on(kafka::mirror::run(common, command)),
-        Command::Quota(command) => runtime::block_on(kafka::quota::run(common, command)),
-        Command::User(command) => runtime::block_on(kafka::user::run(common, command)),
-        Command::Acl(command) => runtime::block_on(kafka::acl::run(common, command)),
+        Command::Topic(command) => runtime::block_on(commands::topic::run(common, command)),
+        Command::Produce(args) => runtime::block_on(commands::produce::run(common, args)),
+        Command::Consume(args) => runtime::block_on(commands::consume::run(common, args)),
+        Command::Deadletter(command) => runtime::block_on(commands::deadletter::run(common, command)),
+        Command::Schema(command) => runtime::block_on(commands::schema::run(common, command)),
+        Command::Group(command) => runtime::block_on(commands::group::run(common, command)),
+        Command::Transaction(command) => runtime::block_on(commands::transaction::run(common, command)),
+        Command::Mirror(command) => runtime::block_on(commands::mirror::run(common, command)),
+        Command::Quota(command) => runtime::block_on(commands::quota::run(common, command)),
+        Command::User(command) => runtime::block_on(commands::user::run(common, command)),
+        Command::Acl(command) => runtime::block_on(commands::acl::run(common, command)),
         Command::Security(command) => security::run(common, &command),
-        Command::Cluster(command) => runtime::block_on(kafka::cluster::run(common, command)),
-        Command::Quorum(command) => runtime::block_on(kafka::quorum::run(common, command)),
-        Command::Config(command) => runtime::block_on(kafka::config::run(common, command)),
-        Command::Top(args) => runtime::block_on(kafka::top::run(common, args)),
-        Command::Doctor(args) => runtime::block_on(kafka::doctor::run(common, args)),
-        Command::Verify(args) => runtime::block_on(kafka::verify::run(common, args)),
-        Command::Bench(command) => runtime::block_on(kafka::bench::run(common, command)),
+        Command::Cluster(command) => runtime::block_on(commands::cluster::run(common, command)),
+        Command::Quorum(command) => runtime::block_on(commands::quorum::run(common, command)),
+        Command::Config(command) => runtime::block_on(commands::config::run(common, command)),
+        Command::Top(args) => runtime::block_on(commands::top::run(common, args)),
+        Command::Doctor(args) => runtime::block_on(commands::doctor::run(common, args)),
+        Command::Verify(args) => runtime::block_on(commands::verify::run(common, args)),
+        Command::Bench(command) => runtime::block_on(commands::bench::run(common, command)),
     }
 }
 

@@ -20,9 +20,9 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use crate::commands::security;
 use crate::dev::{DEFAULT_FOLDER, Folder};
 use crate::failure::Failure;
-use crate::kafka::security;
 use crate::{Common, output};
 
 const PATH_OF_CLUSTER: &str = "/why/cluster?";

@@ -12,7 +12,7 @@ use super::layout::{Node, Roles, port_of};
 use super::{Folder, Kind, ask, must_be_running};
 use crate::failure::Failure;
 use crate::runtime::block_on;
-use crate::{Common, kafka, output};
+use crate::{Common, commands, output};
 
 #[derive(clap::Args)]
 pub struct Args {
@@ -56,7 +56,7 @@ pub fn run(common: &Common, folder: &Folder, args: &Args) -> Result<ExitCode, Fa
 async fn add_voter(common: &Common, node: &Node) -> Result<ExitCode, Failure> {
     let config = ClientConfig {
         bootstrap: node.kafka.clone(),
-        ..kafka::client_config(common)
+        ..commands::client_config(common)
     };
     let voter = Voter {
         node: NodeId(node.id),
@@ -64,7 +64,7 @@ async fn add_voter(common: &Common, node: &Node) -> Result<ExitCode, Failure> {
         host: "127.0.0.1".to_owned(),
         port: port_of(&node.grpc)?,
     };
-    let admin = kafka::open(config, kafka::security(common)?).await?.admin();
+    let admin = commands::open(config, commands::security(common)?).await?.admin();
     match admin.add_voter(&voter).await {
         // A broker that repeats the request after a controller failover may find the voter already added.
         Err(error) if error.code() != Some(ErrorCode::DuplicateVoter) => Err(error.into()),

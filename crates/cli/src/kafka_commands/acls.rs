@@ -10,8 +10,8 @@ use klamm_security::Principal;
 use super::Outcome;
 use super::connection::Connection;
 use super::text::{constant, join, outln};
+use crate::commands::acl::{self, Rights};
 use crate::failure::Failure;
-use crate::kafka::acl::{self, Rights};
 
 /// List, add and remove ACLs.
 #[derive(clap::Parser)]

@@ -12,8 +12,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::Outcome;
 use super::connection::Connection;
 use super::text::{Columns, join, outln};
+use crate::commands;
 use crate::failure::Failure;
-use crate::kafka;
 
 /// The key and name of each API that a Kafka broker can offer to clients, one per line.
 const KAFKA_APIS: &str = include_str!("apis.txt");
@@ -92,8 +92,8 @@ pub async fn api_versions(args: ApiVersionsArgs) -> Outcome {
     let bootstrap = settings.config.bootstrap.clone();
     // Unlike Kafka's other tools, this one does not wait for a broker to start.
     let client = tokio::select! {
-        client = kafka::open(settings.config, settings.security) => client?,
-        true = kafka::all_refuse(&bootstrap) => return Err(kafka::connection_refused(&bootstrap)),
+        client = commands::open(settings.config, settings.security) => client?,
+        true = commands::all_refuse(&bootstrap) => return Err(commands::connection_refused(&bootstrap)),
     };
     for (id, broker) in &client.cluster().brokers {
         let versions = match client.admin().api_versions(*id).await {

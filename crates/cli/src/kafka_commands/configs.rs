@@ -14,8 +14,8 @@ use super::flags::parse_with_positions;
 use super::properties::{Properties, choose};
 use super::text::{join, outln};
 use super::{Outcome, quotas};
+use crate::commands::user::mechanism;
 use crate::failure::Failure;
-use crate::kafka::user::mechanism;
 
 /// The protocol's `DYNAMIC_GROUP_CONFIG`.
 const GROUP_SOURCE: ConfigSource = ConfigSource::Other(8);

@@ -8,7 +8,7 @@ use klamm_client::{Client, ClientConfig, Security};
 
 use super::properties::Properties;
 use crate::failure::Failure;
-use crate::{command_config, kafka, output};
+use crate::{command_config, commands, output};
 
 #[derive(clap::Args)]
 pub struct Connection {
@@ -71,10 +71,10 @@ impl Settings {
     /// Keeps trying after a refused connection: startup scripts use Kafka's tools to wait for a broker.
     pub async fn connect(self) -> Result<Client, Failure> {
         let (bootstrap, timeout) = (self.config.bootstrap.clone(), self.config.api_timeout);
-        let mut opening = std::pin::pin!(kafka::open(self.config, self.security));
+        let mut opening = std::pin::pin!(commands::open(self.config, self.security));
         tokio::select! {
             client = &mut opening => client,
-            true = kafka::all_refuse(&bootstrap) => {
+            true = commands::all_refuse(&bootstrap) => {
                 output::note(format_args!("warning: {bootstrap} refused the connection; retrying for {timeout:?}"));
                 opening.await
             }

@@ -13,9 +13,9 @@ use super::connection::{Connection, Settings};
 use super::flags::class_name;
 use super::formatter::FormatArgs;
 use super::properties::{Properties, choose};
-use crate::kafka::consume::Reading;
-use crate::kafka::key_value;
-use crate::kafka::position::{self, Position};
+use crate::commands::consume::Reading;
+use crate::commands::key_value;
+use crate::commands::position::{self, Position};
 use crate::output;
 
 /// Print the records of one or more topics.

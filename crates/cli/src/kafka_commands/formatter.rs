@@ -8,9 +8,9 @@ use klamm_client::{ConsumerRecord, TimestampType};
 
 use super::flags::class_name;
 use super::properties::{Properties, choose};
-use crate::kafka::consume::Render;
-use crate::kafka::key_value;
-use crate::kafka::registry::{PayloadFormat, plain};
+use crate::commands::consume::Render;
+use crate::commands::key_value;
+use crate::commands::registry::{PayloadFormat, plain};
 use crate::output;
 
 #[derive(clap::Args)]

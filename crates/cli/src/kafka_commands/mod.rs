@@ -1,7 +1,7 @@
 //! Kafka's command-line tools. When this program is started through a link such as `kafka-topics.sh`, it accepts that
 //! tool's flags and reproduces its standard output and exit code, because scripts depend on them.
 //!
-//! These modules translate flags and format results. The work is done by `crate::kafka` and the client library.
+//! These modules translate flags and format results. The work is done by `crate::commands` and the client library.
 
 mod acls;
 mod cluster;

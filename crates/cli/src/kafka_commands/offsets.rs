@@ -13,7 +13,7 @@ use super::connection::Connection;
 use super::flags::topic_filter;
 use super::text::outln;
 use super::topics::is_internal;
-use crate::kafka::partitions_of;
+use crate::commands::partitions_of;
 use crate::output;
 
 /// Print an offset of each partition as TOPIC:PARTITION:OFFSET.

@@ -16,9 +16,9 @@ use super::Outcome;
 use super::connection::{Connection, Settings};
 use super::flags::class_name;
 use super::properties::{Properties, choose};
+use crate::commands::key_value;
+use crate::commands::produce::{self, Input, Reporting};
 use crate::failure::Failure;
-use crate::kafka::key_value;
-use crate::kafka::produce::{self, Input, Reporting};
 
 /// Send each line of standard input as a record.
 #[derive(clap::Parser)]

@@ -7,8 +7,8 @@ use klamm_client::admin::{Admin, AdminError, QuotaEntity, QuotaName};
 use super::configs::{DEFAULTS, Kind, Selector};
 use super::properties::Properties;
 use super::text::{join, outln};
+use crate::commands::quota::keys_of;
 use crate::failure::Failure;
-use crate::kafka::quota::keys_of;
 
 pub async fn alter(
     admin: &Admin,

@@ -9,8 +9,8 @@ use super::Outcome;
 use super::connection::{Connection, Settings};
 use super::formatter::FormatArgs;
 use super::properties::Properties;
-use crate::kafka::consume::queue::{Acknowledge, BATCH_MAX, QueueReading};
-use crate::kafka::key_value;
+use crate::commands::consume::queue::{Acknowledge, BATCH_MAX, QueueReading};
+use crate::commands::key_value;
 use crate::output;
 
 /// The default client id and group id.

@@ -10,10 +10,10 @@ use super::Outcome;
 use super::connection::Connection;
 use super::flags::topic_filter;
 use super::text::{self, join, outln};
+use crate::commands::moves::Moves;
+use crate::commands::topic::new_topic;
+use crate::commands::{SCHEMAS_TOPIC, all_tried, key_value, nodes};
 use crate::failure::Failure;
-use crate::kafka::moves::Moves;
-use crate::kafka::topic::new_topic;
-use crate::kafka::{SCHEMAS_TOPIC, all_tried, key_value, nodes};
 
 /// Create, list, describe, alter and delete topics.
 #[derive(clap::Parser)]

@@ -7,8 +7,8 @@ use klamm_client::admin::{GroupDescription, GroupState};
 use klamm_client::{Client, TopicPartition};
 
 use super::Args;
+use crate::commands::group::lag::{Lag, PartitionLag};
 use crate::failure::Failure;
-use crate::kafka::group::lag::{Lag, PartitionLag};
 use crate::kafka_commands::text::{Columns, join, or_dash, outln};
 use crate::output;
 

@@ -16,8 +16,8 @@ use super::Outcome;
 use super::connection::Connection;
 use super::properties::choose;
 use super::text::{Columns, exception, join, outln};
+use crate::commands::partitions_of;
 use crate::failure::Failure;
-use crate::kafka::partitions_of;
 
 /// List, describe and delete consumer groups, and reset their offsets.
 #[derive(clap::Parser)]

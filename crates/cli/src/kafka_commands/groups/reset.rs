@@ -11,9 +11,9 @@ use klamm_metadata::config::iso_duration;
 use klamm_text::Encodings;
 
 use super::{Args, named_partitions};
+use crate::commands::group::offsets::{commit, look_up};
+use crate::commands::position::{self, Position};
 use crate::failure::Failure;
-use crate::kafka::group::offsets::{commit, look_up};
-use crate::kafka::position::{self, Position};
 use crate::kafka_commands::text::{Columns, outln};
 use crate::output;
 

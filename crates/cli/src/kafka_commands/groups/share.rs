@@ -8,10 +8,10 @@ use klamm_client::{Client, ErrorCode};
 
 use super::describe::{assignment, coordinator};
 use super::{connect, filter, finish, named_partitions, print_deletions, reset};
+use crate::commands::group::offsets::look_up;
+use crate::commands::group::share;
+use crate::commands::position::{self, Position};
 use crate::failure::Failure;
-use crate::kafka::group::offsets::look_up;
-use crate::kafka::group::share;
-use crate::kafka::position::{self, Position};
 use crate::kafka_commands::Outcome;
 use crate::kafka_commands::connection::Connection;
 use crate::kafka_commands::text::{Columns, exception, message, or_dash, outln};

@@ -18,8 +18,8 @@ use self::throttles::Participants;
 use super::Outcome;
 use super::connection::Connection;
 use super::text::{self, join, outln};
+use crate::commands::nodes;
 use crate::failure::Failure;
-use crate::kafka::nodes;
 
 /// Move partitions between brokers.
 #[derive(clap::Parser)]

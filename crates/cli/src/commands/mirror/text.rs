@@ -1,0 +1,213 @@
+//! Mirrors and dry runs as text.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use klamm_client::admin::{Mirror, MirrorPreview, MirrorState, MirrorTopic, NotCopied};
+
+use super::json::total_bytes;
+use crate::commands::plan::units::{duration, size};
+use crate::output::{Table, count};
+
+pub fn summary(mirror: &Mirror) -> String {
+    let mut line = format!(
+        "mirror {} from {}: {}",
+        mirror.name,
+        mirror.bootstrap_servers,
+        states(mirror)
+    );
+    if let Some(pattern) = &mirror.topic_pattern {
+        line += &format!("; pattern {pattern}");
+    }
+    if let Some(limit) = mirror.rate {
+        line += &format!("; limited to {}", rate(limit));
+    }
+    line
+}
+
+pub fn list(mirrors: &[Mirror]) -> String {
+    let mut table = Table::new(&["MIRROR", "FROM", "PATTERN", "RATE LIMIT", "STATE"]);
+    for mirror in mirrors {
+        table.row(vec![
+            mirror.name.clone(),
+            mirror.bootstrap_servers.clone(),
+            cell(mirror.topic_pattern.as_ref()),
+            cell(mirror.rate.map(rate)),
+            states(mirror),
+        ]);
+    }
+    table.to_string()
+}
+
+pub fn status(mirror: &Mirror) -> String {
+    let mut table = Table::new(&["TOPIC", "STATE", "LAG", "RATE", "TIME LEFT"]);
+    for topic in &mirror.topics {
+        let is_copying = matches!(topic.state, MirrorState::Copying | MirrorState::Promoting);
+        table.row(vec![
+            topic.name.clone(),
+            topic.state.to_string(),
+            cell(topic.lag()),
+            cell(is_copying.then(|| rate(topic.bytes_per_second()))),
+            cell(
+                topic
+                    .time_left()
+                    .filter(|left| is_copying && !left.is_zero())
+                    .map(duration),
+            ),
+        ]);
+    }
+    paragraphs([
+        summary(mirror),
+        problems(mirror).join("\n"),
+        table.to_string(),
+        failover(mirror),
+        not_copied(&mirror.not_copied),
+    ])
+}
+
+/// One line for a command that waits, followed by the first problem.
+pub fn progress(mirror: &Mirror) -> String {
+    let lag = mirror
+        .topics
+        .iter()
+        .filter_map(MirrorTopic::lag)
+        .reduce(u64::saturating_add);
+    let lag = lag.map(|lag| format!("lag {lag}"));
+    let parts = [Some(states(mirror)), lag, problems(mirror).into_iter().next()];
+    format!(
+        "waiting: {}",
+        parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
+    )
+}
+
+pub fn promotion(mirror: &Mirror) -> String {
+    paragraphs([format!("mirror {}: {}", mirror.name, states(mirror)), failover(mirror)])
+}
+
+pub fn preview(preview: &MirrorPreview) -> String {
+    let mut table = Table::new(&["TOPIC", "PARTITIONS", "SIZE"]);
+    for topic in &preview.topics {
+        table.row(vec![
+            topic.name.clone(),
+            topic.partitions.to_string(),
+            cell(topic.bytes.map(size)),
+        ]);
+    }
+    let totals = format!(
+        "the mirror would copy {} ({}), the offsets of {} and {}",
+        count(preview.topics.len(), "topic"),
+        total_bytes(preview).map_or("size unknown".to_owned(), |bytes| size(bytes) + " before replication"),
+        count(preview.groups.len(), "group"),
+        count(preview.acls, "access rule"),
+    );
+    let groups = titled("GROUP", preview.groups.iter().cloned());
+    paragraphs([totals, table.to_string(), groups, not_copied(&preview.not_copied)])
+}
+
+/// For example, `3 topics copying, 1 topic failed`.
+fn states(mirror: &Mirror) -> String {
+    if mirror.topics.is_empty() {
+        return if mirror.paused {
+            "paused, no topics"
+        } else {
+            "no topics yet"
+        }
+        .to_owned();
+    }
+    let mut counts = BTreeMap::<String, usize>::new();
+    for topic in &mirror.topics {
+        *counts.entry(topic.state.to_string()).or_default() += 1;
+    }
+    let parts = counts
+        .iter()
+        .map(|(state, topics)| format!("{} {state}", count(topics, "topic")));
+    parts.collect::<Vec<_>>().join(", ")
+}
+
+/// Each cause appears once, because an outage affects every topic in the same way.
+fn problems(mirror: &Mirror) -> Vec<String> {
+    let mut causes = BTreeMap::<&str, Vec<&str>>::new();
+    for topic in &mirror.topics {
+        let obstacle = topic
+            .partitions
+            .iter()
+            .find_map(|partition| partition.obstacle.as_ref());
+        for cause in topic.message.iter().chain(obstacle) {
+            causes.entry(cause).or_default().push(&topic.name);
+        }
+    }
+    let lines = causes.iter().map(|(cause, topics)| match topics.len() - 1 {
+        0 => format!("{}: {cause}", topics[0]),
+        others => format!("{} and {}: {cause}", topics[0], count(others, "other topic")),
+    });
+    mirror.error.iter().cloned().chain(lines).collect()
+}
+
+/// What the partitions of failed-over topics may lack.
+fn failover(mirror: &Mirror) -> String {
+    if !mirror.topics.iter().any(|topic| topic.failed_over) {
+        return String::new();
+    }
+    let mut table = Table::new(&["PARTITION", "FROM OFFSET", "MISSING AT LEAST", "LAST KNOWN COMPLETE"]);
+    let mut aborted = Vec::new();
+    for topic in mirror.topics.iter().filter(|topic| topic.failed_over) {
+        for partition in &topic.partitions {
+            let name = format!("{}-{}", topic.name, partition.partition);
+            for (producer, first) in &partition.aborted {
+                aborted.push(format!("  {name}: producer {producer}, from offset {first}"));
+            }
+            if let unlisted @ 1.. = (partition.aborted_count as usize).saturating_sub(partition.aborted.len()) {
+                aborted.push(format!("  {name}: {unlisted} more"));
+            }
+            let ends = partition.recorded_source_end_offset.zip(partition.copied_end_offset);
+            let age = |at: i64| Duration::from_millis((topic.changed_at_ms - at).try_into().unwrap_or(0));
+            table.row(vec![
+                name,
+                cell(partition.copied_end_offset),
+                cell(ends.map(|(source, copied)| (source.0 - copied.0).max(0))),
+                cell(
+                    partition
+                        .caught_up_at_ms
+                        .map(|at| duration(age(at)) + " before the failover"),
+                ),
+            ]);
+        }
+    }
+    paragraphs([
+        format!("These records of the source may be missing, as may its latest group offsets:\n{table}"),
+        titled(
+            "These open transactions were aborted, but may have committed in other partitions:",
+            aborted,
+        ),
+    ])
+}
+
+fn not_copied(items: &[NotCopied]) -> String {
+    titled(
+        "Not copied:",
+        items
+            .iter()
+            .map(|item| format!("  {} {}: {}", item.kind, item.name, item.reason)),
+    )
+}
+
+/// Returns an empty text if there are no lines.
+pub fn titled(title: &str, lines: impl IntoIterator<Item = String>) -> String {
+    match lines.into_iter().collect::<Vec<_>>().join("\n") {
+        body if body.is_empty() => body,
+        body => format!("{title}\n{body}"),
+    }
+}
+
+pub fn paragraphs<const N: usize>(parts: [String; N]) -> String {
+    let parts = parts.iter().map(|part| part.trim_end()).filter(|part| !part.is_empty());
+    parts.collect::<Vec<_>>().join("\n\n")
+}
+
+fn rate(bytes_per_second: u64) -> String {
+    size(bytes_per_second) + "/s"
+}
+
+fn cell(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}

@@ -1,0 +1,229 @@
+//! The commands of a worker. Everything that happens to a partition arrives as one of these, through its worker's
+//! queue.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use klamm_hosting::{Disposal, NamedPartition};
+use klamm_log::{BatchBytes, CompactedTo, Journal, Log, LogConfig, ReadError};
+use klamm_partition::{CutError, DiskResult, Opened};
+use klamm_record::Batch;
+use klamm_replication::effect::Push;
+use klamm_replication::{Acks, Event, MirrorAction, MirrorPosition, Origin, PartitionView, RequestId};
+use klamm_types::{BrokerEpoch, LeaderEpoch, LogStartOffset, Offset, Timestamp, TopicPartition};
+use tokio::sync::oneshot;
+
+use crate::api::{
+    ActiveProducer, DeleteRecordsRequest, EpochEnd, EpochEndRequest, ListOffsetRequest, ListedOffset, PartitionError,
+    PartitionStatus, ProduceError, Produced,
+};
+use crate::partitions::state::fetches::Fetch;
+use crate::partitions::state::inbox::Admission;
+use crate::partitions::state::produce_trace::ProduceTrace;
+use crate::partitions::state::shares::ShareCommand;
+use crate::replica_streams::followers::FollowerPair;
+
+/// Held by everything that an image has triggered. When the last holder drops it, the image has been applied.
+pub(crate) type Applying = Arc<ApplyingGuard>;
+
+/// Its channel closes when it is dropped, which is the signal; nothing is ever sent.
+#[allow(dead_code, reason = "dropping it is the signal")]
+pub(crate) enum ApplyingGuard {
+    Task(oneshot::Sender<()>),
+    Thread(mpsc::Sender<()>),
+}
+
+/// A guard, and the receiver that fires when its last holder has dropped it.
+pub(crate) fn applying() -> (Applying, oneshot::Receiver<()>) {
+    let (sender, receiver) = oneshot::channel();
+    (Arc::new(ApplyingGuard::Task(sender)), receiver)
+}
+
+/// The same for a waiting thread.
+pub(crate) fn applying_for_thread() -> (Applying, mpsc::Receiver<()>) {
+    let (sender, receiver) = mpsc::channel();
+    (Arc::new(ApplyingGuard::Thread(sender)), receiver)
+}
+
+pub(crate) enum Command {
+    /// Start hosting a partition. Its log is created in the background.
+    Host(Box<Host>),
+    /// Recovery has opened a log, or a background thread has tried to create one.
+    Hosted(Box<HostedLog>),
+    /// Newer metadata about one partition.
+    View(Box<ViewChange>),
+    /// This broker has been registered.
+    Registered {
+        broker_epoch: BrokerEpoch,
+    },
+    /// Stop hosting a partition, and rename its directory.
+    Release(Box<Release>),
+    /// A background thread has finished cutting a log and gives it back.
+    LogReturned(Box<LogReturned>),
+    /// Events from replica streams, and answers to the partitions' requests.
+    Events(Box<Events>),
+    Produce(Box<ProduceCommand>),
+    Mirror(Box<MirrorCommand>),
+    MirrorPosition {
+        partition: TopicPartition,
+        reply: oneshot::Sender<Result<MirrorPosition, PartitionError>>,
+    },
+    Fetch(Box<Fetch>),
+    /// A fetch must stop waiting here, because another worker has replied to it or its caller is gone.
+    EndWait(RequestId),
+    Share(Box<ShareCommand>),
+    ListOffset(Box<ListOffsetCommand>),
+    EpochEnd(Box<EpochEndCommand>),
+    /// Describe the producers that a replica remembers.
+    Producers {
+        partition: TopicPartition,
+        reply: oneshot::Sender<Result<Vec<ActiveProducer>, PartitionError>>,
+    },
+    DeleteRecords(Box<DeleteRecordsCommand>),
+    /// A thread has run a job of the worker's flusher.
+    Flushed(Box<DiskResult>),
+    /// The worker's journal is ready.
+    Journal(Box<Journal>),
+    /// The worker's ring may have written a round of the journal.
+    RingReady,
+    PushRead(Box<PushReadOutcome>),
+    Statuses {
+        reply: oneshot::Sender<Vec<PartitionStatus>>,
+    },
+    /// Advance recovery points, and hand marks to the checkpoint files.
+    Checkpoint {
+        applying: Applying,
+    },
+    /// Look for expired segments, in all partitions or in one.
+    RetainAll,
+    Retain(TopicPartition),
+    /// Look for logs that are worth a compaction.
+    Compact,
+    /// A compaction run has ended, or its files have been exchanged only in part.
+    Compacted(Box<CompactionResult>),
+    /// Close every log cleanly, then end.
+    Stop {
+        stopped: Applying,
+    },
+}
+
+impl Command {
+    pub fn share(command: ShareCommand) -> Command {
+        Command::Share(Box::new(command))
+    }
+
+    /// An event for one partition.
+    pub fn event(partition: TopicPartition, event: Event) -> Command {
+        Command::Events(Box::new(Events {
+            events: [(partition, event)].into(),
+            pair: None,
+            admission: None,
+        }))
+    }
+}
+
+/// A new partition to host.
+pub(crate) struct Host {
+    pub partition: NamedPartition,
+    pub view: Box<ViewChange>,
+}
+
+pub(crate) struct HostedLog {
+    pub partition: NamedPartition,
+    pub opened: Opened,
+}
+
+pub(crate) struct ViewChange {
+    pub partition: TopicPartition,
+    pub view: Box<PartitionView>,
+    pub log_config: LogConfig,
+    #[allow(dead_code, reason = "dropping it is the signal")]
+    pub applying: Option<Applying>,
+}
+
+pub(crate) struct Release {
+    pub partition: NamedPartition,
+    pub disposal: Disposal,
+    pub applying: Option<Applying>,
+}
+
+pub(crate) struct LogReturned {
+    pub partition: TopicPartition,
+    pub log: Log,
+    /// What the core is told.
+    pub outcome: Result<Vec<Event>, CutError>,
+}
+
+pub(crate) struct Events {
+    pub events: VecDeque<(TopicPartition, Event)>,
+    /// The streams on which subscriptions among the events arrived.
+    pub pair: Option<Arc<FollowerPair>>,
+    #[allow(dead_code, reason = "held until the events are handled")]
+    pub admission: Option<Admission>,
+}
+
+pub(crate) struct ProduceCommand {
+    pub partition: TopicPartition,
+    pub batch: Batch,
+    pub acks: Acks,
+    pub timeout: Duration,
+    pub origin: Origin,
+    /// For [`Origin::Transaction`].
+    pub transactional_id: Option<Arc<str>>,
+    pub log_append_time: Timestamp,
+    pub reply: ProduceReply,
+    /// Set if the request is sampled.
+    pub steps: Option<Box<ProduceTrace>>,
+    #[allow(dead_code, reason = "held until the batch is handled")]
+    pub admission: Admission,
+}
+
+pub(crate) struct ProduceReply {
+    /// For coordinators: gets the batch's offsets as soon as they are assigned.
+    pub accepted: Option<oneshot::Sender<AcceptedAt>>,
+    pub done: oneshot::Sender<Result<Produced, ProduceError>>,
+}
+
+/// The offsets given to a coordinator's batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AcceptedAt {
+    pub base_offset: Offset,
+    /// Exclusive.
+    pub next_offset: Offset,
+}
+
+pub(crate) struct MirrorCommand {
+    pub partition: TopicPartition,
+    pub leader_epoch: LeaderEpoch,
+    pub action: MirrorAction,
+    pub done: oneshot::Sender<Result<Produced, ProduceError>>,
+}
+
+pub(crate) struct ListOffsetCommand {
+    pub request: ListOffsetRequest,
+    pub reply: oneshot::Sender<Result<ListedOffset, PartitionError>>,
+}
+
+pub(crate) struct EpochEndCommand {
+    pub request: EpochEndRequest,
+    pub reply: oneshot::Sender<Result<EpochEnd, PartitionError>>,
+}
+
+pub(crate) struct DeleteRecordsCommand {
+    pub request: DeleteRecordsRequest,
+    pub reply: DeleteRecordsReply,
+}
+
+pub(crate) type DeleteRecordsReply = oneshot::Sender<Result<LogStartOffset, PartitionError>>;
+
+pub(crate) struct CompactionResult {
+    pub partition: TopicPartition,
+    pub result: Result<CompactedTo, ReadError>,
+}
+
+pub(crate) struct PushReadOutcome {
+    pub partition: TopicPartition,
+    pub push: Push,
+    pub result: Result<BatchBytes, ReadError>,
+}

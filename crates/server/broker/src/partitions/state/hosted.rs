@@ -1,0 +1,282 @@
+//! One hosted partition on its worker: the replication core, and the state of the core's open requests.
+//!
+//! The log is kept beside it, not in it: while a background thread opens or cuts the log, the partition's commands
+//! wait, and the types show that there is no log to use.
+
+use std::collections::VecDeque;
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+
+use foldhash::HashMap;
+use klamm_hosting::NamedPartition;
+use klamm_log::{DiskError, Log, LogConfig};
+use klamm_partition::{Cut, Logs, Marks};
+use klamm_replication::event::ReplicaBatches;
+use klamm_replication::{Isolation, MirrorAction, PartitionView, ReadFrom, Replica, RequestId, SubscriptionNumber};
+use klamm_types::{ErrorCode, LeaderEpoch, Moment, NodeId, Offset, Timestamp, TopicPartition};
+use parking_lot::Mutex;
+
+use crate::api::{LeaderHint, PartitionError, PartitionRole, PartitionStatus};
+use crate::partitions::state::command::{
+    Command, DeleteRecordsReply, MirrorCommand, ProduceCommand, ProduceReply, Release,
+};
+use crate::partitions::state::produce_trace::ProduceTrace;
+use crate::replica_streams::convert::SubscriptionKey;
+use crate::replica_streams::followers::FollowerPair;
+use crate::replica_streams::links::LeaderLink;
+
+/// A partition on its worker.
+pub(crate) enum Slot {
+    /// Its log is being opened.
+    Opening(Waiting),
+    Ready(Box<Hosted>, Box<Log>),
+    /// A background thread is cutting its log.
+    Cutting(Box<Hosted>, Waiting),
+}
+
+/// The partitions of one worker.
+#[derive(Default)]
+pub(crate) struct Slots(HashMap<TopicPartition, Slot>);
+
+impl Deref for Slots {
+    type Target = HashMap<TopicPartition, Slot>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl DerefMut for Slots {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.0
+    }
+}
+
+impl Logs for Slots {
+    fn is_hosted(&self, partition: TopicPartition) -> bool {
+        self.contains_key(&partition)
+    }
+
+    fn log(&self, partition: TopicPartition) -> Option<&Log> {
+        match self.get(&partition)? {
+            Slot::Ready(_, log) => Some(log),
+            Slot::Opening(_) | Slot::Cutting(..) => None,
+        }
+    }
+
+    fn log_mut(&mut self, partition: TopicPartition) -> Option<&mut Log> {
+        match self.get_mut(&partition)? {
+            Slot::Ready(_, log) => Some(log),
+            Slot::Opening(_) | Slot::Cutting(..) => None,
+        }
+    }
+}
+
+/// Commands that arrived while the log was away, in order.
+#[derive(Default)]
+pub(crate) struct Waiting {
+    pub commands: VecDeque<Command>,
+    pub release: Option<Box<Release>>,
+}
+
+/// Batches from a producer, a mirror or the leader.
+pub(crate) enum Incoming {
+    Produced(Box<ProduceCommand>),
+    Mirrored(Box<MirrorCommand>),
+    Replicated(ReplicaBatches),
+}
+
+impl Incoming {
+    pub fn size(&self) -> usize {
+        match self {
+            Incoming::Produced(produce) => produce.batch.size(),
+            Incoming::Mirrored(command) => match &command.action {
+                MirrorAction::Append(source) => source.size(),
+                MirrorAction::Seal { .. } => 0,
+            },
+            Incoming::Replicated(message) => message.batches.iter().map(|batch| batch.size()).sum(),
+        }
+    }
+}
+
+pub(crate) struct Hosted {
+    pub id: TopicPartition,
+    /// The name of the directory.
+    pub name: Arc<str>,
+    pub replica: Replica,
+    /// Batches that the core has not seen yet. Admissions and the leader's credit bound their size.
+    pub backlog: VecDeque<Incoming>,
+    /// The partition is queued in the worker's turns.
+    pub has_turn: bool,
+    pub produces: HashMap<RequestId, PendingProduce>,
+    /// Traces of the sampled produce requests; usually empty.
+    pub traced: Vec<ProduceTrace>,
+    /// Deletions of records that wait for the replicas.
+    pub deletions: HashMap<RequestId, DeleteRecordsReply>,
+    /// The streams on which each follower's newest subscription arrived.
+    pub followers: HashMap<NodeId, (SubscriptionNumber, Arc<FollowerPair>)>,
+    /// The streams used by this replica's newest subscription.
+    pub link: Option<(SubscriptionNumber, Arc<LeaderLink>)>,
+    /// A cut to carry out after the effects of this step.
+    pub cut: Option<Cut>,
+    /// The deadline as the worker has recorded it.
+    pub deadline: Option<Moment>,
+    /// Written to since the last checkpoint.
+    pub touched: bool,
+    /// When a client last fetched from this replica.
+    pub fetched_at: Option<Moment>,
+    /// Share-partitions may be loaded, and must hear of changes.
+    pub has_share_groups: bool,
+    /// Whether a compaction run is in progress.
+    pub compaction: Compaction,
+    pub log_config: LogConfig,
+    pub mark_gate: Arc<MarkGate>,
+}
+
+/// Whether a log is being compacted. There is at most one run at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Compaction {
+    Resting,
+    UnderWay,
+    /// The last run could not finish one segment with this much disk space.
+    OutOfSpace {
+        space_bytes: u64,
+        retry_at: Moment,
+    },
+}
+
+pub(crate) struct PendingProduce {
+    pub reply: ProduceReply,
+    pub log_append_time: Timestamp,
+    pub transactional_id: Option<Arc<str>>,
+}
+
+/// Closed once the partition's directory is given up. The lock is held while the mark of unflushed records is changed.
+#[derive(Debug, Default)]
+pub(crate) struct MarkGate(Mutex<bool>);
+
+impl MarkGate {
+    /// Prevents all further changes in the directory, after waiting for one in progress.
+    pub fn shut(&self) {
+        *self.0.lock() = true;
+    }
+
+    /// Makes the change unless the directory has been given up.
+    pub fn pass(&self, change: impl FnOnce() -> Result<(), DiskError>) -> Result<(), DiskError> {
+        let shut = self.0.lock();
+        if *shut { Ok(()) } else { change() }
+    }
+}
+
+impl Hosted {
+    pub fn new(partition: NamedPartition, replica: Replica, log_config: LogConfig) -> Hosted {
+        Hosted {
+            id: partition.id,
+            name: partition.name,
+            replica,
+            backlog: VecDeque::new(),
+            has_turn: false,
+            produces: HashMap::default(),
+            traced: Vec::new(),
+            deletions: HashMap::default(),
+            followers: HashMap::default(),
+            link: None,
+            cut: None,
+            deadline: None,
+            touched: true,
+            fetched_at: None,
+            has_share_groups: false,
+            compaction: Compaction::Resting,
+            log_config,
+            mark_gate: Arc::default(),
+        }
+    }
+
+    pub fn named(&self) -> NamedPartition {
+        NamedPartition {
+            id: self.id,
+            name: Arc::clone(&self.name),
+        }
+    }
+
+    /// Names a subscription to this partition in messages.
+    pub fn key(&self, number: SubscriptionNumber, leader_epoch: LeaderEpoch) -> SubscriptionKey {
+        SubscriptionKey {
+            partition: self.id,
+            number,
+            leader_epoch,
+        }
+    }
+
+    /// The streams of a follower's subscription, if it is the follower's newest one.
+    pub fn follower(&self, follower: NodeId, subscription: SubscriptionNumber) -> Option<&Arc<FollowerPair>> {
+        let (newest, pair) = self.followers.get(&follower)?;
+        (*newest == subscription).then_some(pair)
+    }
+
+    /// The streams of this replica's subscription, if it is the newest one.
+    pub fn leader(&self, subscription: SubscriptionNumber) -> Option<&Arc<LeaderLink>> {
+        let (newest, link) = self.link.as_ref()?;
+        (*newest == subscription).then_some(link)
+    }
+
+    /// The leader according to the newest image.
+    pub fn hint(&self) -> LeaderHint {
+        LeaderHint {
+            leader: self.replica.leader(),
+            leader_epoch: self.replica.leader_epoch(),
+        }
+    }
+
+    /// An error for a client, with the current leader where that helps.
+    pub fn error(&self, code: ErrorCode) -> PartitionError {
+        let hint = matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch).then(|| self.hint());
+        PartitionError {
+            leader: hint,
+            ..PartitionError::from(code)
+        }
+    }
+
+    /// Checks whether a client with this leader epoch may read, and returns the offset up to which it may.
+    pub fn check_read(
+        &self,
+        epoch: LeaderEpoch,
+        from: ReadFrom,
+        isolation: Isolation,
+    ) -> Result<Offset, PartitionError> {
+        self.replica.check_read(epoch, from).map_err(|code| self.error(code))?;
+        Ok(self.replica.fetch_bound(isolation))
+    }
+
+    /// The partition's marks for the checkpoint files; `None` if the older ones must stay.
+    pub fn marks(&self, log: &Log) -> Option<Marks> {
+        Marks::of(&self.replica, log)
+    }
+
+    pub fn status(&self, log: Option<&Log>) -> PartitionStatus {
+        use klamm_replication::Role;
+        let view = self.replica.partition_view();
+        PartitionStatus {
+            partition: self.id,
+            role: match self.replica.role() {
+                Role::None => PartitionRole::None,
+                Role::Leader { .. } => PartitionRole::Leader,
+                Role::Follower { .. } => PartitionRole::Follower,
+                Role::Stopped => PartitionRole::Stopped,
+            },
+            leader: self.hint(),
+            log_start_offset: self.replica.log_start(),
+            log_end_offset: self.replica.log_end(),
+            last_epoch: log.and_then(Log::last_epoch).unwrap_or(LeaderEpoch::NONE),
+            flushed_offset: self.replica.flushed(),
+            high_watermark: self.replica.high_watermark(),
+            size_bytes: log.map_or(0, Log::size_bytes),
+            waiting_produces: self.replica.waiting_produces(),
+            isr: view.map(|view| view.isr.iter().copied().collect()).unwrap_or_default(),
+            replicas: view.map_or(0, |view| view.replication_factor),
+            min_isr: view.map_or(0, PartitionView::min_insync_effective),
+            followers: self.replica.followers(),
+            unflushed_bytes: log.map_or(0, Log::unflushed_bytes),
+        }
+    }
+}
