@@ -5,7 +5,7 @@
 # From this machine    localhost:9092,localhost:9093,localhost:9094, with SASL_SSL and the file ca.pem:
 #   docker compose --file deploy/compose.secure.yaml --project-name klamm-secure cp klamm-1:/certificates/ca.pem .
 # From its network     klamm-1:29092,klamm-2:29092,klamm-3:29092, with SSL and a certificate
-# docs/security.md goes on from here. Variables are those of compose.yaml.
+# docs/guide/security.md goes on from here. Variables are those of compose.yaml.
 
 x-node: &node
   image: ${DEPLOY_IMAGE:-klamm:latest}

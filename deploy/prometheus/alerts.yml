@@ -1,5 +1,5 @@
 # What somebody should be told of, for any Klamm cluster that Prometheus scrapes as job "klamm".
-# docs/runbooks.md says what each means and what to do.
+# docs/guide/runbooks.md says what each means and what to do.
 groups:
   - name: klamm-recording
     rules:

@@ -9,7 +9,7 @@ from move.copying import wait_for_more
 from move.java import start_mirror_maker
 from move.scene import CODECS, Scene, load
 
-RUNBOOK = ROOT / "docs/coming-from-kafka.md"
+RUNBOOK = ROOT / "docs/guide/coming-from-kafka.md"
 REFUSED = 4
 
 

@@ -1,4 +1,4 @@
-"""The table in docs/compatibility.md that says how each client can connect. test_security.py carries it out.
+"""The table in docs/reference/compatibility.md that says how each client can connect. test_security.py carries it out.
 
     table.py check      fails if the page has another table
     table.py write      updates the page
@@ -9,7 +9,7 @@ from pathlib import Path
 from kafka_clients import CLIENTS
 from secured import MECHANISMS, WAYS
 
-PAGE = Path(__file__).resolve().parents[2] / "docs/compatibility.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs/reference/compatibility.md"
 COLUMNS = [*(str(way) for way in WAYS if not way.mechanism), *MECHANISMS, "OAUTHBEARER"]
 
 

@@ -184,7 +184,7 @@ class Security(Scene):
 
     def start_secured_node(self) -> None:
         """Starts a node with the page's first settings block and the certificates that the page has just created."""
-        block = (ROOT / "docs/security.md").read_text().split("```toml")[1].split("```")[0]
+        block = (ROOT / "docs/guide/security.md").read_text().split("```toml")[1].split("```")[0]
         parsed = tomllib.loads(replaced(block, self.terminal.replacements))
         settings = {key: ",".join(value) if isinstance(value, list) else value for key, value in parsed.items()}
         settings |= {"controllers": f"1@{self.grpc}", "grpc_bind": self.grpc, "http_bind": self.http}
@@ -220,13 +220,13 @@ class Testing(Scene):
 
 SCENES = {
     "README.md": Readme,
-    "docs/coming-from-kafka.md": ComingFromKafka,
-    "docs/console.md": Console,
-    "docs/mirroring.md": Mirroring,
-    "docs/operations.md": Operations,
-    "docs/queues.md": Queues,
-    "docs/scaling.md": Scaling,
-    "docs/security.md": Security,
-    "docs/testing.md": Testing,
-    "docs/verify.md": Verify,
+    "docs/guide/coming-from-kafka.md": ComingFromKafka,
+    "docs/guide/console.md": Console,
+    "docs/guide/mirroring.md": Mirroring,
+    "docs/guide/operations.md": Operations,
+    "docs/guide/queues.md": Queues,
+    "docs/guide/scaling.md": Scaling,
+    "docs/guide/security.md": Security,
+    "docs/contributing/testing.md": Testing,
+    "docs/guide/verify.md": Verify,
 }

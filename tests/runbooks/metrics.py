@@ -23,7 +23,7 @@ def run(klamm):
     told = set(re.findall(r"`(Klamm\w+)`", "".join(line for line in section("Alerts").splitlines() if line.startswith("| `"))))
     assert alerts == {name for name in told if name in alerts}, f"the page says nothing of {alerts - told}"
     assert not (untested := {name for name in alerts if f"alertname: {name}" not in tests}), f"no test raises {untested}"
-    documented = names_of((ROOT / "docs/metrics.md").read_text())
+    documented = names_of((ROOT / "docs/reference/metrics.md").read_text())
     assert (used := names_of(rules)) <= documented, f"no metric is named {used - documented}"
     with Cluster(klamm, "Alerts") as cluster:
         cluster.start_all()

@@ -3,7 +3,7 @@ import re
 import shlex
 from pathlib import Path
 
-PAGE = Path(__file__).resolve().parents[2] / "docs/runbooks.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs/guide/runbooks.md"
 
 
 def section(heading):

@@ -8,7 +8,7 @@ use crate::arrows::table;
 use crate::files::{read, root, tracked};
 
 fn architecture() -> String {
-    read(&root().join("docs/architecture.md"))
+    read(&root().join("docs/contributing/architecture.md"))
 }
 
 #[test]
@@ -20,11 +20,11 @@ fn the_page_lists_every_invariant() {
     let rows: String = Invariant::ALL.iter().map(row).collect();
     assert!(
         architecture().contains(&format!("| --- | --- | --- |\n{rows}\n")),
-        "the table of docs/architecture.md is to be:\n{rows}"
+        "the table of docs/contributing/architecture.md is to be:\n{rows}"
     );
 }
 
-/// The name of each crate in the table of `docs/architecture.md`, with the crates it may use.
+/// The name of each crate in the table of `docs/contributing/architecture.md`, with the crates it may use.
 fn crates_of_the_page(page: &str) -> Vec<(String, BTreeSet<String>)> {
     let mut rows: Vec<(String, BTreeSet<String>)> = Vec::new();
     for line in page.lines().filter(|line| line.starts_with('|')) {
@@ -63,7 +63,7 @@ fn the_page_says_which_crate_may_use_which() {
             wrong.push(format!("{name}: {allowed:?}, and the page says {row:?}"));
         }
     }
-    assert!(wrong.is_empty(), "docs/architecture.md: {wrong:#?}");
+    assert!(wrong.is_empty(), "docs/contributing/architecture.md: {wrong:#?}");
 }
 
 /// Whether a word in backticks is a path in this project, relative to its root or to `crates`.

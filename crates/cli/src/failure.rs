@@ -11,7 +11,7 @@ use klamm_client::{
 };
 use klamm_node::config::ConfigError;
 
-/// The exit codes as shown in the help text; `docs/operations.md` has the same table.
+/// The exit codes as shown in the help text; `docs/guide/operations.md` has the same table.
 pub const EXIT_CODES: &str = "\
 Exit codes:
   0  done

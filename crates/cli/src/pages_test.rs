@@ -31,10 +31,10 @@ fn the_page_lists_every_metric() {
         let (unit, labels, help) = (definition.unit, definition.labels.join(", "), definition.help);
         format!("| `{name}` | {kind} | {unit} | {labels} | {help} |\n")
     });
-    has_table("docs/metrics.md", head, rows.collect());
+    has_table("docs/reference/metrics.md", head, rows.collect());
 }
 
-const PAGE: &str = "docs/settings.md";
+const PAGE: &str = "docs/reference/settings.md";
 
 /// A default as the table shows it; an empty one is left out.
 fn shown(default: &str) -> String {

@@ -1,4 +1,4 @@
-# docs/helm.md explains how to use these values.
+# docs/guide/helm.md explains how to use these values.
 
 image:
   repository: klamm
@@ -71,6 +71,6 @@ nodeSelector: {}
 tolerations: []
 podAnnotations: {}
 
-# Further node settings, as listed in docs/settings.md.
+# Further node settings, as listed in docs/reference/settings.md.
 settings:
   log_format: json

@@ -1,4 +1,4 @@
-//! What a shell sees: the exit codes documented in `klamm --help` and docs/operations.md, with one command for each,
+//! What a shell sees: the exit codes documented in `klamm --help` and docs/guide/operations.md, with one command for each,
 //! and the completions, in a real shell.
 
 use std::process::Command;
@@ -17,7 +17,7 @@ fn ends_with(done: &Done, code: i32, reason: &str) {
 #[test]
 fn the_table_is_the_same_everywhere() {
     let help = klamm(&["--help"]).good();
-    let page = include_str!("../../../../docs/operations.md");
+    let page = include_str!("../../../../docs/guide/operations.md");
     let rows: Vec<_> = page.lines().filter(|line| line.starts_with("| ")).collect();
     for code in 0..=5 {
         let row = rows

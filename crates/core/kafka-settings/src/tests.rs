@@ -89,10 +89,10 @@ fn every_broker_setting_has_exactly_one_class() {
 
 #[test]
 fn the_manual_has_the_table() {
-    let page = include_str!("../../../../docs/coming-from-kafka.md");
+    let page = include_str!("../../../../docs/guide/coming-from-kafka.md");
     assert!(
         page.ends_with(&reference()),
-        "docs/coming-from-kafka.md must end with:\n{}",
+        "docs/guide/coming-from-kafka.md must end with:\n{}",
         reference()
     );
 }

@@ -118,7 +118,7 @@ mod tests {
 
     use super::*;
 
-    const PAGE: &str = "docs/metrics.md";
+    const PAGE: &str = "docs/reference/metrics.md";
 
     #[test]
     fn names_are_unique_and_of_one_form() {

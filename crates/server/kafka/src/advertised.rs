@@ -99,7 +99,7 @@ pub fn is_advertised(key: ApiKey) -> bool {
     ADVERTISED.contains(&key)
 }
 
-/// The table of versions as Markdown, for `docs/compatibility.md`.
+/// The table of versions as Markdown, for `docs/reference/compatibility.md`.
 pub fn markdown() -> String {
     let mut text = String::from(MARKDOWN_HEAD);
     for AdvertisedApi { key, listed, served } in table() {
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn the_documentation_prints_this_table() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/compatibility.md");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference/compatibility.md");
         let page = std::fs::read_to_string(path).expect("the page is there");
         let text = "the page has the table; `scripts/write-compatibility` brings it up to date";
         assert_eq!(with_table(&page).as_deref(), Some(page.as_str()), "{text}");

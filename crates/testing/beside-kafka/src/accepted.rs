@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use crate::value::Difference;
 
 /// The page with the explanations. Each is a line of its table.
-pub const PAGE: &str = "docs/compatibility.md";
+pub const PAGE: &str = "docs/reference/compatibility.md";
 
 /// The differences that one line explains.
 pub struct Explained {

@@ -102,7 +102,7 @@ impl Producer {
     }
 
     /// An idempotent producer with `acks=all`, for a partition that is not compacted. It has one batch in flight: a
-    /// broker that does not know a new topic yet cannot remember that it refused a first batch (docs/decisions.md).
+    /// broker that does not know a new topic yet cannot remember that it refused a first batch (docs/contributing/decisions.md).
     pub fn safest(partition: usize, setup: &Setup, chance: &mut Chance) -> Producer {
         Producer {
             partition,
