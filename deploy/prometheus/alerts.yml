@@ -1,9 +1,9 @@
-# What somebody should be told of, for any Klamm cluster that Prometheus scrapes as job "klamm".
+# Alerts for any Klamm cluster that Prometheus scrapes as job "klamm".
 # docs/guide/runbooks.md says what each means and what to do.
 groups:
   - name: klamm-recording
     rules:
-      # By how many records a group is behind, per partition. The offset comes from the group's coordinator, the end from the leader.
+      # A group's lag per partition, in records. The offset comes from the group's coordinator, the end from the leader.
       - record: klamm:group_lag:records
         expr: >
           clamp_min(
@@ -18,75 +18,75 @@ groups:
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          description: The process has died, or its HTTP port cannot be reached. With three nodes the cluster goes on; a second one must not be lost.
+          summary: "{{ $labels.instance }} is not responding"
+          description: The process has died, or its HTTP port cannot be reached. A three-node cluster keeps working, but cannot lose a second node.
       - alert: KlammPartitionWithoutLeader
         expr: max(klamm_cluster_leaderless_partitions) > 0
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} partitions have no leader"
-          description: Nobody can write to them or read from them. All members of their in-sync replicas are down, or their disks are.
+          summary: "Partitions without a leader: {{ $value }}"
+          description: Clients can neither write to these partitions nor read from them. All their in-sync replicas are down or have failed disks.
       - alert: KlammUnderMinIsr
         expr: sum(klamm_broker_under_min_isr_partitions) > 0
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} partitions take no records"
-          description: Their in-sync replicas are fewer than min.insync.replicas; producers with acks=all are refused until replicas come back.
+          summary: "Partitions below min.insync.replicas: {{ $value }}"
+          description: Writes with acks=all are rejected until enough replicas are back in sync.
       - alert: KlammUnderReplicated
         expr: sum(klamm_broker_under_replicated_partitions) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} partitions lack an in-sync replica"
-          description: A broker is down or behind. Nothing is lost; one more failure may stop writes.
+          summary: "Under-replicated partitions: {{ $value }}"
+          description: A broker is down or lagging. No data is lost, but one more failure may stop writes.
       - alert: KlammBrokerFenced
         expr: klamm_broker_fenced == 1
         for: 30s
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is fenced"
-          description: Its process runs, but the controllers do not hear from it in time; it leads nothing.
+          description: The broker is running, but its heartbeats do not reach the controller in time. It leads no partitions.
       - alert: KlammNoActiveController
         expr: sum(klamm_quorum_active_controller) < 1
         for: 10s
         labels: {severity: critical}
         annotations:
           summary: No active controller
-          description: A majority of the quorum is missing. Records flow on, but no leader can be replaced and no topic created.
+          description: A majority of the controllers is unavailable. Brokers keep serving, but failed leaders are not replaced and topics cannot be created.
       - alert: KlammMetadataBehind
         expr: klamm_metadata_committed_index - klamm_metadata_applied_index > 100
         for: 10s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not follow the metadata"
-          description: It sends clients to leaders of yesterday.
+          summary: "{{ $labels.instance }} has stale metadata"
+          description: The node may direct clients to former leaders.
       - alert: KlammDiskFailed
         expr: increase(klamm_broker_disk_failures_total[1h]) > 0
         labels: {severity: critical}
         annotations:
           summary: "A disk of {{ $labels.instance }} has failed"
-          description: Replicas on it have stopped. Replace the disk and start the node with an empty directory; it refills itself.
+          description: The replicas on the disk are offline. Replace the disk and start the node with an empty data directory; it copies its replicas from their leaders.
       - alert: KlammAlarm
         expr: increase(klamm_broker_alarms_total[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has found something that a person must look at"
-          description: Its log at level ERROR says which replica, and what.
+          summary: "{{ $labels.instance }} has found a problem with a replica"
+          description: An ERROR line in the node's log names the replica and the problem.
       - alert: KlammDiskLow
         expr: klamm_broker_disk_level{level="low"} == 1
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} runs full"
-          description: Records are still taken. klamm doctor says what would free space.
+          summary: "The disk of {{ $labels.instance }} is nearly full"
+          description: Writes are still accepted. Run klamm doctor for ways to free space.
       - alert: KlammDiskFull
         expr: klamm_broker_disk_level{level=~"full|read-only"} == 1
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} is full ({{ $labels.level }})"
-          description: Partitions that no other broker can lead refuse producers; at read-only the broker's replicas stand still. It resumes by itself when there is room. klamm doctor says what would free space.
+          description: Partitions that no other broker can lead reject writes. At the read-only level, replication to this broker stops too. The broker resumes automatically once space is available. Run klamm doctor for ways to free space.
       - alert: KlammDiskSlow
         expr: histogram_quantile(0.99, sum by (le, instance) (rate(klamm_broker_flush_seconds_bucket[5m]))) > 0.5
         for: 5m
@@ -98,22 +98,22 @@ groups:
         expr: klamm_broker_oldest_flush_seconds > 5
         labels: {severity: critical}
         annotations:
-          summary: "A flush on {{ $labels.instance }} hangs for {{ $value | humanizeDuration }}"
-          description: The disk does not answer.
-      - alert: KlammRequestsFail
+          summary: "A flush on {{ $labels.instance }} has been blocked for {{ $value | humanizeDuration }}"
+          description: The disk is not responding.
+      - alert: KlammRequestsFailing
         expr: sum by (instance, api, error) (rate(klamm_kafka_errors_total{error=~"UNKNOWN_SERVER_ERROR|KAFKA_STORAGE_ERROR|CORRUPT_MESSAGE"}[5m])) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} answers {{ $labels.api }} with {{ $labels.error }}"
-          description: Clients see failures that are not theirs.
-      - alert: KlammGroupStands
+          description: Requests are failing with server errors. Check the node's log.
+      - alert: KlammGroupStalled
         expr: sum by (group, topic) (klamm:group_lag:records) > 0 and sum by (group, topic) (increase(klamm_group_committed_offset[10m])) == 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.group }} reads nothing of {{ $labels.topic }}"
-          description: It is behind and has committed nothing for ten minutes. klamm group why shows what happened to its members.
+          summary: "{{ $labels.group }} has stopped consuming {{ $labels.topic }}"
+          description: The group has lag and has not committed for ten minutes. klamm group why shows what happened to its members.
       - alert: KlammCertificateExpiring
         expr: (klamm_certificate_expiry_timestamp - time() > 0) < 14 * 86400
         labels: {severity: warning}
@@ -195,8 +195,8 @@ groups:
           or (klamm_share_discarded_records_total > 0 unless klamm_share_discarded_records_total offset 15m))
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.group }} has discarded records of {{ $labels.topic }}"
-          description: They were rejected or reached the delivery limit, and the group has no dead-letter topic.
+          summary: "{{ $labels.group }} has discarded records from {{ $labels.topic }}"
+          description: The records were rejected or reached the delivery limit, and the group has no dead-letter topic.
       - alert: KlammShareDeadLettersStuck
         expr: sum by (group, topic) (klamm_share_archiving_records) > 0 unless sum by (group, topic) (rate(klamm_share_dead_lettered_records_total[5m])) > 0
         for: 5m

@@ -3,7 +3,7 @@ rule_files:
   - alerts.yml
 evaluation_interval: 5s
 tests:
-  - name: a node that does not answer
+  - name: a node that is not responding
     interval: 5s
     input_series:
       - {series: 'up{job="klamm", instance="klamm-2:7080"}', values: '1x3 0x20'}
@@ -14,8 +14,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: klamm, instance: "klamm-2:7080"}
             exp_annotations:
-              summary: klamm-2:7080 does not answer
-              description: The process has died, or its HTTP port cannot be reached. With three nodes the cluster goes on; a second one must not be lost.
+              summary: klamm-2:7080 is not responding
+              description: The process has died, or its HTTP port cannot be reached. A three-node cluster keeps working, but cannot lose a second node.
   - name: under min isr, only while it lasts
     interval: 5s
     input_series:
@@ -27,8 +27,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: 3 partitions take no records
-              description: Their in-sync replicas are fewer than min.insync.replicas; producers with acks=all are refused until replicas come back.
+              summary: "Partitions below min.insync.replicas: 3"
+              description: Writes with acks=all are rejected until enough replicas are back in sync.
   - name: a disk that fills up
     interval: 30s
     input_series:
@@ -42,8 +42,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, level: low}
             exp_annotations:
-              summary: The disk of a runs full
-              description: Records are still taken. klamm doctor says what would free space.
+              summary: The disk of a is nearly full
+              description: Writes are still accepted. Run klamm doctor for ways to free space.
       - eval_time: 4m
         alertname: KlammDiskFull
         exp_alerts: []
@@ -53,8 +53,8 @@ tests:
           - exp_labels: {severity: critical, instance: a, level: full}
             exp_annotations:
               summary: The disk of a is full (full)
-              description: Partitions that no other broker can lead refuse producers; at read-only the broker's replicas stand still. It resumes by itself when there is room. klamm doctor says what would free space.
-  - name: lag is what the leader has less what the coordinator knows
+              description: Partitions that no other broker can lead reject writes. At the read-only level, replication to this broker stops too. The broker resumes automatically once space is available. Run klamm doctor for ways to free space.
+  - name: lag is the high watermark minus the committed offset
     interval: 5s
     input_series:
       - {series: 'klamm_partition_high_watermark{instance="a", topic="t", partition="0"}', values: '100+10x20'}
@@ -64,7 +64,7 @@ tests:
         eval_time: 10s
         exp_samples:
           - {labels: 'klamm:group_lag:records{group="g", topic="t", partition="0"}', value: 30}
-  - name: a group that stands
+  - name: a stalled group
     interval: 1m
     input_series:
       - {series: 'klamm_partition_high_watermark{instance="a", topic="t", partition="0"}', values: '100x60'}
@@ -72,13 +72,13 @@ tests:
       - {series: 'klamm_group_committed_offset{instance="b", group="busy", topic="t", partition="0"}', values: '0+1x60'}
     alert_rule_test:
       - eval_time: 40m
-        alertname: KlammGroupStands
+        alertname: KlammGroupStalled
         exp_alerts:
           - exp_labels: {severity: warning, group: g, topic: t}
             exp_annotations:
-              summary: g reads nothing of t
-              description: It is behind and has committed nothing for ten minutes. klamm group why shows what happened to its members.
-  - name: nobody is the active controller
+              summary: g has stopped consuming t
+              description: The group has lag and has not committed for ten minutes. klamm group why shows what happened to its members.
+  - name: no active controller
     interval: 5s
     input_series:
       - {series: 'klamm_quorum_active_controller{instance="a"}', values: '1x3 0x20'}
@@ -90,8 +90,8 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: No active controller
-              description: A majority of the quorum is missing. Records flow on, but no leader can be replaced and no topic created.
-  - name: a partition that nobody leads, as every node sees it
+              description: A majority of the controllers is unavailable. Brokers keep serving, but failed leaders are not replaced and topics cannot be created.
+  - name: every node reports the same leaderless partitions
     interval: 5s
     input_series:
       - {series: 'klamm_cluster_leaderless_partitions{instance="a"}', values: '0x3 1x10'}
@@ -103,9 +103,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: 2 partitions have no leader
-              description: Nobody can write to them or read from them. All members of their in-sync replicas are down, or their disks are.
-  - name: a replica that stays away
+              summary: "Partitions without a leader: 2"
+              description: Clients can neither write to these partitions nor read from them. All their in-sync replicas are down or have failed disks.
+  - name: a replica that stays out of sync
     interval: 5s
     input_series:
       - {series: 'klamm_broker_under_replicated_partitions{instance="a"}', values: '0x3 4x30'}
@@ -117,8 +117,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: 4 partitions lack an in-sync replica
-              description: A broker is down or behind. Nothing is lost; one more failure may stop writes.
+              summary: "Under-replicated partitions: 4"
+              description: A broker is down or lagging. No data is lost, but one more failure may stop writes.
   - name: a process without a session
     interval: 5s
     input_series:
@@ -131,7 +131,7 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: a is fenced
-              description: Its process runs, but the controllers do not hear from it in time; it leads nothing.
+              description: The broker is running, but its heartbeats do not reach the controller in time. It leads no partitions.
   - name: a node that is cut off from the quorum
     interval: 5s
     input_series:
@@ -144,8 +144,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: a does not follow the metadata
-              description: It sends clients to leaders of yesterday.
+              summary: a has stale metadata
+              description: The node may direct clients to former leaders.
   - name: a disk that has failed
     interval: 1m
     input_series:
@@ -158,8 +158,8 @@ tests:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: A disk of a has failed
-              description: Replicas on it have stopped. Replace the disk and start the node with an empty directory; it refills itself.
-  - name: something for a person to look at
+              description: The replicas on the disk are offline. Replace the disk and start the node with an empty data directory; it copies its replicas from their leaders.
+  - name: an alarm about a replica
     interval: 1m
     input_series:
       - {series: 'klamm_broker_alarms_total{instance="a"}', values: '0x5 1x100'}
@@ -170,9 +170,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: a has found something that a person must look at
-              description: Its log at level ERROR says which replica, and what.
-  - name: flushes that take long
+              summary: a has found a problem with a replica
+              description: An ERROR line in the node's log names the replica and the problem.
+  - name: slow flushes
     interval: 1m
     input_series:
       - {series: 'klamm_broker_flush_seconds_bucket{instance="a", le="0.5"}', values: '0+50x20'}
@@ -198,22 +198,22 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
-              summary: A flush on a hangs for 20s
-              description: The disk does not answer.
-  - name: answers with errors of the server's own, and not those of clients
+              summary: A flush on a has been blocked for 20s
+              description: The disk is not responding.
+  - name: server errors count, client errors do not
     interval: 30s
     input_series:
       - {series: 'klamm_kafka_errors_total{instance="a", api="Produce", error="KAFKA_STORAGE_ERROR"}', values: '0x4 0+3x20'}
       - {series: 'klamm_kafka_errors_total{instance="a", api="Fetch", error="OFFSET_OUT_OF_RANGE"}', values: '0+9x24'}
     alert_rule_test:
-      - {eval_time: 1m, alertname: KlammRequestsFail}
+      - {eval_time: 1m, alertname: KlammRequestsFailing}
       - eval_time: 6m
-        alertname: KlammRequestsFail
+        alertname: KlammRequestsFailing
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, api: Produce, error: KAFKA_STORAGE_ERROR}
             exp_annotations:
               summary: a answers Produce with KAFKA_STORAGE_ERROR
-              description: Clients see failures that are not theirs.
+              description: Requests are failing with server errors. Check the node's log.
   - name: a certificate that expires and is then replaced
     interval: 1m
     input_series:
@@ -374,8 +374,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, group: workers, topic: jobs}
             exp_annotations:
-              summary: workers has discarded records of jobs
-              description: They were rejected or reached the delivery limit, and the group has no dead-letter topic.
+              summary: workers has discarded records from jobs
+              description: The records were rejected or reached the delivery limit, and the group has no dead-letter topic.
   - name: KlammShareDeadLettersStuck ignores a group that makes progress
     interval: 1m
     input_series:
