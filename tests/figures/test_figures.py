@@ -1,0 +1,81 @@
+"""Runs scripts/write-figures on copies of its sources. Needs only the standard library."""
+
+import shutil
+import subprocess
+import sys
+import tempfile
+import unittest
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+SCRIPT = "scripts/write-figures"
+RESULTS = "crates/testing/faults/results.tsv"
+PERFORMANCE = "docs/reference/performance.md"
+RECORD = "docs/reference/failure-record.md"
+
+
+class Figures(unittest.TestCase):
+    def setUp(self):
+        self.root = Path(tempfile.mkdtemp())
+        self.addCleanup(shutil.rmtree, self.root)
+        for name in (SCRIPT, RESULTS, PERFORMANCE, RECORD, "README.md"):
+            (self.root / name).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(ROOT / name, self.root / name)
+
+    def read(self, name):
+        return (self.root / name).read_text("utf-8")
+
+    def replace(self, name, old, new):
+        self.assertIn(old, self.read(name))
+        (self.root / name).write_text(self.read(name).replace(old, new), "utf-8")
+
+    def change_result(self, fault, system, changes):
+        head, *rows = (line.split("\t") for line in self.read(RESULTS).splitlines())
+        (row,) = (row for row in rows if row[3] == fault and row[4].startswith(system))
+        changed = [changes.get(column, cell) for column, cell in zip(head, row, strict=True)]
+        self.replace(RESULTS, "\t".join(row), "\t".join(changed))
+
+    def error(self, *arguments):
+        done = subprocess.run([sys.executable, self.root / SCRIPT, *arguments], capture_output=True, text=True)
+        self.assertEqual(done.returncode, 1 if done.stderr else 0)
+        return done.stderr
+
+    def test_the_pages_are_up_to_date(self):
+        self.assertEqual(self.error("--check"), "")
+
+    def test_a_new_result_reaches_both_pages(self):
+        changes = {"write gap": "1234 / 2345 / 3456 ms", "target met": "no", "anomalies": "7", "failed runs": "1"}
+        self.change_result("kill-leader", "Klamm", changes)
+        before = self.read("README.md")
+        self.assertIn(f"outdated figures in README.md and {RECORD}", self.error("--check"))
+        self.assertEqual(self.read("README.md"), before)
+        self.assertEqual(self.error(), "")
+        self.assertIn("killed | 1.2 s |", self.read("README.md"))
+        self.assertIn("found 7 lost", self.read("README.md"))
+        self.assertIn("| `kill-leader` | 1234 / 2345 / 3456 ms |", self.read(RECORD))
+        self.assertNotIn("recovered in time in every run", self.read(RECORD))
+        self.assertEqual(self.error("--check"), "")
+
+    def test_a_missing_result_is_named(self):
+        self.change_result("pause-leader", "Apache Kafka", {"fault": "another"})
+        self.assertIn("one row for pause-leader on Apache Kafka, but has 0", self.error())
+
+    def test_a_missing_benchmark_is_named(self):
+        self.replace(PERFORMANCE, "| 1 KiB, 1,000 partitions |", "| another |")
+        self.assertIn("one 'MB/s' for '1 KiB, 1,000 partitions' on Klamm", self.error())
+
+    def test_results_from_different_machines_are_not_compared(self):
+        self.change_result("kill-leader", "Klamm", {"machine": "another"})
+        self.assertIn("ran kill-leader on different machines", self.error())
+
+    def test_a_new_way_to_lose_records_must_be_described(self):
+        self.change_result("kill-two", "Klamm", {"allowed loss": "1"})
+        self.assertIn("kill-two may lose records", self.error())
+
+    def test_a_missing_marker_is_named(self):
+        self.replace("README.md", "<!-- figures: totals -->", "")
+        self.assertIn("README.md needs the lines <!-- figures: totals -->", self.error())
+
+
+if __name__ == "__main__":
+    unittest.main()
