@@ -6,7 +6,7 @@ use std::io::{BufRead, Write};
 
 use anyhow::Context;
 use klamm_broker::space;
-use klamm_controller::cut;
+use klamm_transport::cut;
 
 /// What a node simulates. It has one fault at a time, and none after a start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,10 +6,8 @@ use std::time::Duration;
 
 use klamm_metadata::core::Settings;
 use klamm_trace::Tracer;
+use klamm_transport::{Dialer, NodeIdentity};
 use klamm_types::NodeId;
-
-use crate::identity::NodeIdentity;
-use crate::network::dialer::Dialer;
 
 /// Upper limit for the batches in which entries are removed from the log.
 const PURGE_BATCH_MAX: u64 = 256;

@@ -9,12 +9,12 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use klamm_metadata::image::Image;
+use klamm_transport::OtherCluster;
 use klamm_types::{ClusterId, ErrorCode, NodeId, Uuid};
 use openraft::async_runtime::watch::WatchReceiver;
 use tonic::service::Routes;
 
 use crate::config::ControllerConfig;
-use crate::identity::OtherCluster;
 use crate::node::{CALLS_MAX, Node, Queues, Running, first};
 use crate::quorum::describe::{DescribeError, QuorumDescription, describe};
 use crate::quorum::voters::{VoterChange, is_alive, matched};
@@ -58,7 +58,7 @@ impl Controller {
         start(config).boxed()
     }
 
-    /// The services to add to the node's gRPC server. Every node also needs [`crate::IdentityService`].
+    /// The services to add to the node's gRPC server. Every node also needs [`klamm_transport::IdentityService`].
     pub fn services(&self) -> Routes {
         Routes::new(controller_server(self.node.clone())).add_service(quorum_server(self.node.clone()))
     }

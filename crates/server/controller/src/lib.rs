@@ -7,13 +7,12 @@
 //! ```
 //!
 //! Only this crate uses openraft and sled. Decisions about brokers and partitions are made in `klamm-metadata`. A node
-//! without the controller role uses [`ControllerClient`] and serves [`IdentityService`].
+//! without the controller role uses [`ControllerClient`].
 
 mod config;
 mod controller;
-mod identity;
-mod network;
 mod node;
+mod peers;
 mod plans;
 mod quorum;
 mod raft;
@@ -27,10 +26,6 @@ mod workload;
 
 pub use config::{ControllerConfig, Timing};
 pub use controller::{Controller, StartError, VoterChangeError};
-pub use identity::{IdentityService, NodeIdentity, OtherCluster};
-pub use network::channel::{BadAddress, FRAME_BYTES_MAX, MESSAGE_BYTES_MAX, endpoint, plain_cause, tcp};
-pub use network::dialer::Dialer;
-pub use network::{cut, tls, traffic};
 pub use quorum::describe::{DescribeError, MemberDescription, QuorumDescription};
 pub use quorum::levels::Program;
 pub use quorum::voters::{VoterAction, VoterChange};

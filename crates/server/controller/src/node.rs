@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 use crate::config::ControllerConfig;
-use crate::network::peers::{Peers, Promises};
+use crate::peers::{Peers, Promises};
 use crate::plans::Plans;
 use crate::raft::{Feed, LeaderId, Member, Membership, Raft, RaftId};
 use crate::shell::Input;

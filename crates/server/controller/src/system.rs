@@ -5,12 +5,9 @@ use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use rand::distr::{Distribution, StandardUniform};
-use tokio::time::Instant;
-
-const COMPLAINT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// For ids and for the metadata core.
 pub fn random_number<T>() -> T
@@ -31,15 +28,6 @@ pub fn now_millis() -> i64 {
     }
     let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(wall.as_millis()).unwrap_or(i64::MAX)
-}
-
-/// Whether it is time to log the same trouble again. `told`: when it was last logged.
-pub fn is_due(told: &mut Option<Instant>) -> bool {
-    let due = told.is_none_or(|told| told.elapsed() > COMPLAINT_INTERVAL);
-    if due {
-        *told = Some(Instant::now());
-    }
-    due
 }
 
 /// Replaces `path` by `bytes`. After a crash the file has the old content or the new one, never a mixture.

@@ -22,6 +22,7 @@ const LOGGERS: &[&str] = &[
     "klamm_partition",
     "klamm_registry",
     "klamm_security",
+    "klamm_transport",
 ];
 
 /// The levels that were set, by logger.

@@ -19,7 +19,7 @@ use klamm_broker::coordinator::Coordinators;
 use klamm_broker::partitions::Partitions;
 use klamm_broker::producer_ids::ProducerIds;
 use klamm_broker::published_image::PublishedImage;
-use klamm_controller::{ControllerClient, NodeIdentity, spans};
+use klamm_controller::{ControllerClient, spans};
 use klamm_coordinator::call::ListGroups;
 use klamm_coordinator::reply::{CommittedTopic, ListedGroup};
 use klamm_coordinator::transactions::{self, Generation, Listed, TransactionFilter};
@@ -27,6 +27,7 @@ use klamm_coordinator::{Call, Marker, Reply};
 use klamm_metadata::Image;
 use klamm_metadata_records::requests::{controller_reply, controller_request};
 use klamm_trace::{Kind, Span, Tracer, current, within};
+use klamm_transport::NodeIdentity;
 use klamm_types::{ErrorCode, LogStartOffset, NodeId, ProducerId, TopicPartition};
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use klamm_broker::grpc::kafka::{self, ByteStream, FrontEnd, KafkaServer, LinkError, Requester};
-use klamm_controller::Dialer;
+use klamm_transport::Dialer;
 use klamm_types::NodeId;
 
 use super::Node;

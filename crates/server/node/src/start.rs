@@ -16,14 +16,16 @@ use klamm_broker::producer_ids::ProducerIds;
 use klamm_broker::published_image::PublishedImage;
 use klamm_broker::services::data_routes;
 use klamm_broker::space::{self, Marks, Space, SpaceConfig};
-use klamm_controller::{Controller, ControllerClient, ControllerConfig, IdentityService, NodeIdentity, Timing};
+use klamm_controller::{Controller, ControllerClient, ControllerConfig, Timing};
 use klamm_log::RealDisk;
+use klamm_metadata::feature;
 use klamm_metadata::feature::{METADATA_LEVEL_MAX, supported};
 use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::metadata::Listener;
 use klamm_metadata_records::requests::{DirectoryReport, RegisterBrokerRequest};
 use klamm_replication::Limits;
 use klamm_trace::Tracer;
+use klamm_transport::{IdentityService, NodeIdentity};
 use klamm_types::{BrokerEpoch, DirectoryId, Incarnation, NodeId};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -177,7 +179,7 @@ impl Starting {
         let (coordinators, front_end) = (Started::default(), FrontEnd::default());
         let shared_metrics = MetricsService::new(id, opened.as_ref().map(|(partitions, _)| partitions.clone()));
         let services = grpc::Services {
-            open: Routes::new(IdentityService::server(self.identity.clone())),
+            open: Routes::new(IdentityService::server(self.identity.clone(), feature::supported())),
             control: self.control_services(controller.as_ref(), &shared_metrics),
             data: opened
                 .as_ref()
@@ -243,7 +245,7 @@ impl Starting {
 
     fn control_services(&self, controller: Option<&Controller>, metrics: &MetricsService) -> Routes {
         let routes = controller.map_or_else(Routes::default, Controller::services);
-        let routes = routes.add_service(IdentityService::server(self.identity.clone()));
+        let routes = routes.add_service(IdentityService::server(self.identity.clone(), feature::supported()));
         routes.add_service(metrics.server())
     }
 

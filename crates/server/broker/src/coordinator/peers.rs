@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use klamm_controller::Dialer;
 use klamm_coordinator::Marker;
 use klamm_coordinator::transactions::Generation;
 use klamm_proto::peer::v1 as proto;
 use klamm_proto::peer::v1::peer_client::PeerClient;
 use klamm_sharing::StoreRequest;
+use klamm_transport::Dialer;
 use klamm_types::{ErrorCode, NodeId, TopicPartition};
 use parking_lot::Mutex;
 use tonic::transport::Channel;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use klamm_controller::tls::{self, NodeStream};
-use klamm_controller::traffic::Watched;
+use klamm_transport::tls::{self, NodeStream};
+use klamm_transport::traffic::Watched;
 use socket2::SockRef;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_controller::traffic::Traffic;
-use klamm_controller::{Dialer, tcp};
+use klamm_transport::traffic::Traffic;
+use klamm_transport::{Dialer, tcp};
 use klamm_types::NodeId;
 use tonic::transport::{Channel, Endpoint, Error};
 

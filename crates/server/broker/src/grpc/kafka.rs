@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use klamm_controller::{Dialer, tcp};
 use klamm_security::Principal;
+use klamm_transport::{Dialer, tcp};
 use klamm_types::NodeId;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};

@@ -25,12 +25,12 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use klamm_controller::Dialer;
-use klamm_controller::tls::{NodeAddresses, NodeCertificates, NodeStream};
-use klamm_controller::traffic::Watched;
 use klamm_security::Expiry;
 use klamm_security::node::NodeFiles;
 use klamm_security::tls::TlsError;
+use klamm_transport::Dialer;
+use klamm_transport::tls::{NodeAddresses, NodeCertificates, NodeStream};
+use klamm_transport::traffic::Watched;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -159,7 +159,7 @@ pub fn serve(listener: TcpListener, services: Services, stop: watch::Receiver<bo
             };
             match accepted {
                 Ok((stream, peer)) => {
-                    klamm_controller::cut::connected().await;
+                    klamm_transport::cut::connected().await;
                     tokio::spawn(Arc::clone(&acceptor).sort(stream, peer));
                 }
                 // Most likely the process is out of file descriptors: give it time to close some.

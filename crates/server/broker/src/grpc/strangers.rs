@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use klamm_controller::tls::{ConnectionInfo, NodeAddresses};
+use klamm_transport::tls::{ConnectionInfo, NodeAddresses};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::Status;
 use tonic::body::Body;

@@ -4,8 +4,6 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use futures_util::future::BoxFuture;
-use klamm_controller::tls::caller;
-use klamm_controller::{IdentityService, NodeIdentity};
 use klamm_proto::peer::v1::peer_client::PeerClient;
 use klamm_proto::peer::v1::peer_server::{Peer, PeerServer};
 use klamm_proto::peer::v1::{
@@ -17,6 +15,8 @@ use klamm_proto::quorum::v1::IdentifyRequest;
 use klamm_proto::quorum::v1::identity_client::IdentityClient;
 use klamm_security::Principal;
 use klamm_security::node::{config, node_uri};
+use klamm_transport::tls::caller;
+use klamm_transport::{IdentityService, NodeIdentity};
 use klamm_types::{Incarnation, NodeId};
 use rcgen::{CertificateParams, KeyPair, SanType, date_time_ymd};
 use tempfile::TempDir;
@@ -176,7 +176,7 @@ async fn serve_with(tls: NodeTls, kafka: FrontEnd) -> (String, watch::Sender<boo
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let identity = NodeIdentity::new(SERVER, Incarnation::from_u128(7), None);
-    let open = Routes::new(IdentityService::server(identity));
+    let open = Routes::new(IdentityService::server(identity, klamm_metadata::feature::supported()));
     let services = Services {
         control: open.clone().add_service(PeerServer::new(Names)),
         open,

@@ -32,11 +32,11 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use klamm_controller::Dialer;
 use klamm_metadata::Image;
 use klamm_partition::chain;
 use klamm_replication::event::TransactionVerified;
 use klamm_replication::{AlterPartition, Event, VerificationAttempt};
+use klamm_transport::Dialer;
 use klamm_types::{BrokerEpoch, ClusterId, ErrorCode, LeaderEpoch, NodeId, TopicPartition};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;

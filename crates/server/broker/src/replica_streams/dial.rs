@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use futures_util::{Stream, StreamExt as _, stream};
 use http_body_util::BodyExt as _;
-use klamm_controller::plain_cause;
 use klamm_partition::chain;
 use klamm_proto::replica::v1::{FollowerMessage, LeaderMessage, leader_message};
 use klamm_replication::{Event, Lane};
+use klamm_transport::plain_cause;
 use klamm_types::{NodeId, TopicPartition};
 use tonic::body::Body;
 use tonic::codec::{BufferSettings, EncodeBody};

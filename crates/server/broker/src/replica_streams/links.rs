@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use klamm_controller::Dialer;
 use klamm_proto::replica::v1::{Acknowledgement, Open, Subscription, Unsubscription};
 use klamm_replication::{Event, Lane, SubscriptionNumber};
+use klamm_transport::Dialer;
 use klamm_types::{BrokerEpoch, ClusterId, NodeId, TopicPartition};
 use parking_lot::Mutex;
 

@@ -14,18 +14,17 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use klamm_metadata_records::id_bytes;
 use klamm_proto::quorum::v1 as wire;
+use klamm_transport::{OtherCluster, is_due};
 use klamm_types::{ClusterId, NodeId, Uuid};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Response};
 
 use super::recall::{self, Standing};
-use crate::identity::OtherCluster;
-use crate::network::peers::{Peers, Transfers, client};
 use crate::node::{CALLS_MAX, Node, Running};
+use crate::peers::{Peers, Transfers, client};
 use crate::raft::convert::{Malformed, member_from_wire, member_to_wire};
 use crate::raft::{Member, Raft, RaftId, StateMachine};
-use crate::system::is_due;
 
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(12);

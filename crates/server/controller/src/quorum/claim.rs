@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use klamm_proto::quorum::v1 as wire;
 
-use crate::network::peers::Promise;
+use crate::peers::Promise;
 use crate::raft::convert::Malformed;
 use crate::raft::{LogId, Membership, RaftId, Vote};
 use crate::store::identity::StoreAge;

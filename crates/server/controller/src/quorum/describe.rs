@@ -10,8 +10,8 @@ use openraft::Instant;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::timeout;
 
-use crate::network::peers::client;
 use crate::node::{Node, Running};
+use crate::peers::client;
 use crate::quorum::voters::matched;
 use crate::raft::convert::{Malformed, member_from_wire, member_to_wire};
 use crate::raft::{RaftId, StoreId};

@@ -12,9 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use klamm_metadata::core::ProbeAnswer;
 use klamm_metadata::decide::Ended;
 use klamm_proto::quorum::v1 as wire;
+use klamm_transport::channel::{self, StreamEnd, stream_end};
+use klamm_transport::probe::{Expected, Probed, probe};
 use klamm_types::{Incarnation, Timestamp};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
@@ -22,10 +23,8 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Streaming;
 
-use crate::network::channel::{self, StreamEnd, stream_end};
-use crate::network::peers::client;
-use crate::network::probe::{Expected, probe};
 use crate::node::{Node, Running};
+use crate::peers::client;
 use crate::raft::convert::log_id_from_wire;
 use crate::raft::{LogId, Member, Raft, RaftId, Vote};
 use crate::system::now_millis;
@@ -175,15 +174,15 @@ impl Watch<'_> {
         };
         let last_contact = Timestamp(now_millis());
         let address = self.running.peers.address(self.member);
-        let evidence = match probe(address, expected).await {
-            ProbeAnswer::Refused => format!("{address} refuses connections"),
-            ProbeAnswer::Identified { incarnation } if known.is_some_and(|known| known != incarnation) => {
+        let evidence = match probe(&self.running.peers.dialer, address, expected).await {
+            Probed::Refused => format!("{address} refuses connections"),
+            Probed::Identified { incarnation } if known.is_some_and(|known| known != incarnation) => {
                 format!("another process answers at {address}")
             }
-            ProbeAnswer::NoAnswer if suspicion == Suspicion::ConnectionEnd => {
+            Probed::NoAnswer if suspicion == Suspicion::ConnectionEnd => {
                 format!("its connection ended and nobody answers at {address}")
             }
-            ProbeAnswer::Identified { .. } | ProbeAnswer::NoAnswer => return Verdict::Alive,
+            Probed::Identified { .. } | Probed::NoAnswer => return Verdict::Alive,
         };
         Verdict::Dead(Ended {
             node: self.member.node_id,

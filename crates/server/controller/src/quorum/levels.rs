@@ -10,13 +10,13 @@ use klamm_metadata::image::FeatureRange;
 use klamm_metadata_records::requests::{ControllerFeatures, UpdateFeaturesRequest};
 use klamm_proto::quorum::v1 as wire;
 use klamm_proto::quorum::v1::identity_client::IdentityClient;
+use klamm_transport::Dialer;
+use klamm_transport::probe::Expected;
 use klamm_types::{ClusterId, NodeId};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 
 use super::voters::{self, VotersError};
-use crate::network::channel;
-use crate::network::probe::Expected;
 use crate::node::Running;
 
 /// How long a node may take to answer.
@@ -33,7 +33,7 @@ pub struct Program {
 impl Program {
     /// Asks the node at this address about its program. `None` if it doesn't answer, or if another node does.
     pub async fn ask(address: &str, cluster: ClusterId, node: NodeId) -> Option<Program> {
-        let reply = identify(address, Expected { cluster, node }).await?;
+        let reply = identify(&Dialer::default(), address, Expected { cluster, node }).await?;
         Some(Program {
             features: levels_of_controller(&reply.features),
             version: Some(reply.version).filter(|version| !version.is_empty()),
@@ -41,8 +41,8 @@ impl Program {
     }
 }
 
-async fn identify(address: &str, expected: Expected) -> Option<wire::IdentifyReply> {
-    let mut client = IdentityClient::new(channel::lazy(address).ok()?);
+async fn identify(dialer: &Dialer, address: &str, expected: Expected) -> Option<wire::IdentifyReply> {
+    let mut client = IdentityClient::new(dialer.lazy_plain(address).ok()?);
     let answer = timeout(ANSWER_TIMEOUT, client.identify(wire::IdentifyRequest {})).await;
     let reply = answer.ok()?.ok()?.into_inner();
     let meant = reply.node_id == expected.node.0 && reply.cluster_id.as_ref() == expected.cluster.as_bytes();
@@ -63,7 +63,7 @@ pub async fn ask_controllers(
                 cluster: running.cluster_id,
                 node: member.node_id,
             };
-            let reply = identify(running.peers.address(member), expected).await;
+            let reply = identify(&running.peers.dialer, running.peers.address(member), expected).await;
             let silent = reply.is_none();
             let controller = ControllerFeatures {
                 node: member.node_id.0,

@@ -14,7 +14,8 @@ use super::bootstrap::{self, JoinError};
 use super::voters::{self, Unfinished};
 use crate::node::{Node, Running};
 use crate::raft::{Metrics, RaftId};
-use crate::system::{is_due, now_millis};
+use crate::system::now_millis;
+use klamm_transport::is_due;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The interval on a follower that hears from its leader, unless Raft's state changes first.

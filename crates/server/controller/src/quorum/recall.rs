@@ -16,8 +16,8 @@ use openraft::StorageHelper;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::claim::{Claim, Outdated, Recalled, suffices};
-use crate::network::peers::client;
 use crate::node::{Node, Running};
+use crate::peers::client;
 use crate::raft::{Membership, RaftId, StateMachine, snapshot};
 use crate::store::identity::StoreAge;
 use crate::store::{self, Owner, StoreError};

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::feed::{Feed, FeedEntry};
 use super::snapshot::{SnapshotFile, State};
 use super::{Entry, LeaderId, LogId, Outcome, Snapshot, SnapshotMeta, StoredMembership, Types};
-use crate::network::peers::Transfers;
+use crate::peers::Transfers;
 use crate::system::blocking;
 use crate::workload::Workload;
 

@@ -7,14 +7,14 @@ use klamm_metadata_records::requests::controller_request::Request;
 use klamm_metadata_records::requests::{ControllerReply, ControllerRequest};
 use klamm_proto::controller::v1::SubmitRequest;
 use klamm_proto::quorum::v1 as wire;
+use klamm_transport::OtherCluster;
 use klamm_types::{ErrorCode, NodeId, Uuid};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Code;
 
 use super::ControllerClient;
 use crate::controller::VoterChangeError;
-use crate::identity::OtherCluster;
-use crate::network::peers::client;
+use crate::peers::client;
 use crate::quorum::describe::{QuorumDescription, from_wire};
 use crate::quorum::voters::{VoterAction, VoterChange};
 use crate::spans;

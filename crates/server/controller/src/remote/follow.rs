@@ -8,6 +8,8 @@ use klamm_metadata::image::Image;
 use klamm_metadata_records::metadata::{MetadataBatch, MetadataSnapshot};
 use klamm_proto::controller::v1::metadata_update::{Delta, Heartbeat, Update};
 use klamm_proto::controller::v1::{FollowMetadataRequest, MetadataUpdate};
+use klamm_transport::channel::MESSAGE_BYTES_MAX;
+use klamm_transport::traffic::Traffic;
 use klamm_types::NodeId;
 use prost::Message;
 use tokio::sync::mpsc;
@@ -15,8 +17,6 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Streaming;
 
 use super::ControllerClient;
-use crate::network::channel::MESSAGE_BYTES_MAX;
-use crate::network::traffic::Traffic;
 
 /// How many events may wait for the broker. If the queue is full, the stream waits.
 const QUEUE_MAX: usize = 64;

@@ -14,15 +14,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use klamm_proto::controller::v1::controller_client::ControllerClient as GrpcClient;
+use klamm_transport::channel::{self, BadAddress, MESSAGE_BYTES_MAX};
+use klamm_transport::traffic::Traffic;
+use klamm_transport::{Dialer, NodeIdentity};
 use klamm_types::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::transport::Channel;
-
-use crate::identity::NodeIdentity;
-use crate::network::channel::{self, BadAddress, MESSAGE_BYTES_MAX};
-use crate::network::dialer::Dialer;
-use crate::network::traffic::Traffic;
 
 pub(crate) use calls::outcome;
 pub use calls::{SubmitError, Unanswered};

@@ -6,6 +6,7 @@ use std::time::Duration;
 use klamm_metadata_records::requests::session_request::Request;
 use klamm_metadata_records::requests::{SessionGoodbye, SessionHeartbeat, SessionOpen, SessionReply, SessionRequest};
 use klamm_proto::controller::v1::SessionMessage;
+use klamm_transport::channel::plain_cause;
 use klamm_types::{ErrorCode, NodeId};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -14,7 +15,6 @@ use tonic::Streaming;
 
 use super::ControllerClient;
 use super::calls::refuses;
-use crate::network::channel::plain_cause;
 
 /// How many messages may wait for the stream.
 const QUEUE_MAX: usize = 16;

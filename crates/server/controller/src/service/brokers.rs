@@ -11,6 +11,8 @@ use klamm_proto::controller::v1 as wire;
 use klamm_proto::controller::v1::controller_client::ControllerClient as GrpcClient;
 use klamm_proto::controller::v1::controller_server::Controller;
 use klamm_trace::{Context, Kind as SpanKind, Span};
+use klamm_transport::channel::MESSAGE_BYTES_MAX;
+use klamm_transport::tls::{caller, check_sender};
 use klamm_types::{BrokerEpoch, ErrorCode, NodeId};
 use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::time::Instant;
@@ -18,8 +20,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{Answer, check_cluster, check_origin, controller, running, streams};
-use crate::network::channel::MESSAGE_BYTES_MAX;
-use crate::network::tls::{caller, check_sender};
 use crate::node::Node;
 use crate::quorum::levels;
 use crate::shell::{Input, not_controller};

@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use klamm_proto::controller::v1::controller_server::ControllerServer;
 use klamm_proto::quorum::v1::quorum_server::QuorumServer;
+use klamm_transport::channel::MESSAGE_BYTES_MAX;
+use klamm_transport::tls::check_sender;
 use klamm_types::{ClusterId, ErrorCode, NodeId, Uuid};
 use tonic::{Response, Status};
 
 use crate::controller::VoterChangeError;
-use crate::network::channel::MESSAGE_BYTES_MAX;
-use crate::network::tls::check_sender;
 use crate::node::{Node, Running};
 use crate::quorum::voters::VoterChange;
 use crate::remote::outcome;

@@ -12,6 +12,7 @@ use klamm_metadata_records::id_bytes;
 use klamm_proto::quorum::v1 as wire;
 use klamm_proto::quorum::v1::quorum_client::QuorumClient;
 use klamm_proto::quorum::v1::quorum_server::Quorum;
+use klamm_transport::tls::{caller, check_sender};
 use klamm_types::{ErrorCode, NodeId, Uuid};
 use openraft::errors::RaftError;
 use openraft::raft::AppendEntriesResponse;
@@ -21,9 +22,8 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{Answer, check_cluster, check_origin, running};
-use crate::network::peers::client;
-use crate::network::tls::{caller, check_sender};
 use crate::node::{Node, Running};
+use crate::peers::client;
 use crate::quorum::bootstrap::{self, FoundError};
 use crate::quorum::voters::{self, VoterAction, VoterChange, VotersError};
 use crate::quorum::{describe, election, recall};

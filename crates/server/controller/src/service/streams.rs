@@ -13,6 +13,8 @@ use klamm_metadata_records::requests::session_request::Request;
 use klamm_metadata_records::requests::{SessionOpen, SessionReply, SessionRequest};
 use klamm_proto::controller::v1::metadata_update::{self, Delta, Update};
 use klamm_proto::controller::v1::{MetadataUpdate, SessionMessage};
+use klamm_transport::channel::{StreamEnd, stream_end};
+use klamm_transport::tls::check_sender;
 use klamm_types::{BrokerEpoch, ClusterId, ErrorCode, Incarnation, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::mpsc;
@@ -20,8 +22,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::{check_cluster, controller};
-use crate::network::channel::{StreamEnd, stream_end};
-use crate::network::tls::check_sender;
 use crate::node::{Node, Running};
 use crate::raft::Next;
 use crate::shell::Input;

@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use klamm_metadata::core::{Effect, Outcome, ProbeId, ProbeTarget, ProposalId, SessionId};
+use klamm_metadata::core::{Effect, Outcome, ProbeAnswer, ProbeId, ProbeTarget, ProposalId, SessionId};
 use klamm_metadata_records::metadata::MetadataBatch;
 use klamm_metadata_records::requests::{ControllerReply, SessionReply};
 use klamm_proto::controller::v1::SessionMessage;
 use klamm_trace::{Kind, Span};
+use klamm_transport::probe::{Expected, Probed, probe};
 use klamm_types::{ErrorCode, NodeId};
 use openraft::ReadPolicy;
 use openraft::errors::ClientWriteError;
@@ -17,7 +18,6 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::{Input, Shell};
-use crate::network::probe::{Expected, probe};
 use crate::raft::machine::leader_term;
 use crate::raft::{Command, Types};
 use crate::spans;
@@ -85,13 +85,17 @@ impl Shell {
     }
 
     fn probe(&self, id: ProbeId, target: ProbeTarget) {
-        let inputs = self.node.inputs.clone();
+        let (inputs, dialer) = (self.node.inputs.clone(), self.node.config.dialer.clone());
         let expected = Expected {
             cluster: self.running.cluster_id,
             node: target.broker,
         };
         tokio::spawn(async move {
-            let answer = probe(&target.address, expected).await;
+            let answer = match probe(&dialer, &target.address, expected).await {
+                Probed::Refused => ProbeAnswer::Refused,
+                Probed::Identified { incarnation } => ProbeAnswer::Identified { incarnation },
+                Probed::NoAnswer => ProbeAnswer::NoAnswer,
+            };
             tracing::info!(broker = %target.broker, ?answer, "probed a suspected broker");
             // The receiver is gone if the node stops.
             drop(inputs.send(Input::ProbeAnswered { probe: id, answer }).await);

@@ -9,6 +9,7 @@ use std::time::Duration;
 use klamm_metadata_records::requests::UnregisterBrokerRequest;
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
+use klamm_transport::NodeIdentity;
 use klamm_types::{Incarnation, NodeId};
 use tokio::time::sleep;
 
@@ -16,7 +17,7 @@ use super::report::Timeline;
 use super::{below, number};
 use crate::tests::harness::registration;
 use crate::tests::members::voters;
-use crate::{ControllerClient, Dialer, NodeIdentity, VoterAction, VoterChange};
+use crate::{ControllerClient, VoterAction, VoterChange};
 
 /// No broker has this id.
 const NOBODY: i32 = 2_000_000;
@@ -33,7 +34,7 @@ impl Client {
     fn connect(&self) -> ControllerClient {
         let id = NodeId(1_000_000 + self.number as i32);
         let identity = NodeIdentity::new(id, Incarnation::from_u128(number()), None);
-        ControllerClient::new(self.controllers.clone(), identity, Dialer::default())
+        ControllerClient::new(self.controllers.clone(), identity, super::network::dialer())
             .expect("the addresses are well-formed")
     }
 

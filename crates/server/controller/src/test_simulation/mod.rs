@@ -26,8 +26,6 @@ use rand::{RngExt, SeedableRng};
 
 use crate::store::test_model::Model;
 
-pub use network::{SEND_BUFFER_BYTES, connector, counted};
-
 #[cfg(test)]
 mod tests;
 

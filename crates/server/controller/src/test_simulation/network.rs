@@ -10,21 +10,19 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use futures_util::{Stream, stream};
-use hyper_util::rt::TokioIo;
+use klamm_transport::channel::CONNECT_TIMEOUT;
+use klamm_transport::{Dialer, Network, Socket};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 use tonic::transport::Uri;
 use tonic::transport::server::Connected;
-use tower::ServiceExt;
 use turmoil::net::{TcpListener, TcpStream};
-
-use crate::network::channel::{self, CONNECT_TIMEOUT};
-use crate::network::traffic::{Traffic, Watched};
 
 pub const PORT: u16 = 9190;
 /// The most that Linux buffers for a connection, unless there is a lower limit.
-pub const SEND_BUFFER_BYTES: usize = 4 * 1024 * 1024;
+const SEND_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 
 thread_local! {
     /// How often the connections between two hosts were reset.
@@ -139,33 +137,25 @@ impl Connected for Connection {
     fn connect_info(&self) {}
 }
 
-/// Connects for tonic. On each connection, `send_buffer` bytes may wait for a slow link.
-pub fn connector(
-    send_buffer: usize,
-) -> impl tower::Service<
-    Uri,
-    Response = TokioIo<Connection>,
-    Error = io::Error,
-    Future: Future<Output = io::Result<TokioIo<Connection>>> + Send + 'static,
-> + Clone
-+ Send
-+ 'static {
-    tower::service_fn(move |uri: Uri| async move {
-        DIALS.set(DIALS.get() + 1);
-        let host = uri.host().unwrap_or_default().to_owned();
-        let dialled = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect((host, PORT))).await;
-        let stream = dialled.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-        Connection::new(stream, send_buffer).map(TokioIo::new)
-    })
+/// Connects over the simulated network.
+pub fn dialer() -> Dialer {
+    Dialer::over(Arc::new(Simulated))
 }
 
-/// Connects for channels with large messages, and counts their bytes.
-pub fn counted(
-    traffic: Arc<Traffic>,
-) -> impl tower::Service<Uri, Response = TokioIo<Watched<Connection>>, Error = io::Error, Future: Send> + Send + 'static
-{
-    let count = move |io: TokioIo<Connection>| TokioIo::new(Watched::new(io.into_inner(), Arc::clone(&traffic)));
-    connector(2 * channel::SEND_BUFFER_BYTES).map_response(count)
+struct Simulated;
+
+impl Network for Simulated {
+    fn connect(&self, uri: Uri, send_buffer_bytes: Option<usize>) -> BoxFuture<'static, io::Result<Box<dyn Socket>>> {
+        // Linux doubles the size that a program asks for.
+        let send_buffer = send_buffer_bytes.map_or(SEND_BUFFER_BYTES, |bytes| 2 * bytes);
+        Box::pin(async move {
+            DIALS.set(DIALS.get() + 1);
+            let host = uri.host().unwrap_or_default().to_owned();
+            let dialled = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect((host, PORT))).await;
+            let stream = dialled.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+            Ok(Box::new(Connection::new(stream, send_buffer)?) as Box<dyn Socket>)
+        })
+    }
 }
 
 /// The connections that other hosts open to this one.

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use klamm_transport::{IdentityService, NodeIdentity};
 use klamm_types::{Incarnation, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tonic::transport::Server;
 
 use super::network::{self, PORT};
 use crate::raft::{RaftId, StoredMembership};
-use crate::{Controller, ControllerConfig, Dialer, IdentityService, NodeIdentity, Timing};
+use crate::{Controller, ControllerConfig, Timing};
 
 /// What the simulation sees of a node.
 #[derive(Default)]
@@ -86,7 +87,7 @@ pub async fn run(setup: Setup) -> turmoil::Result {
         timing: setup.timing,
         settings: klamm_metadata::core::Settings::default(),
         tracer: klamm_trace::Tracer::off(),
-        dialer: Dialer::default(),
+        dialer: network::dialer(),
     };
     let controller = match Controller::start(config).await {
         Ok(controller) => controller,
@@ -102,7 +103,7 @@ pub async fn run(setup: Setup) -> turmoil::Result {
     }
     let server = Server::builder()
         .add_routes(controller.services())
-        .add_service(IdentityService::server(identity));
+        .add_service(IdentityService::server(identity, klamm_metadata::feature::supported()));
     let incoming = network::incoming().await?;
     let failed = controller.failed();
     tokio::select! {

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use klamm_metadata_records::requests::controller_request::Request;
+use klamm_transport::NodeIdentity;
 use klamm_types::{Incarnation, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
@@ -16,7 +17,7 @@ use super::world::memory_folder;
 use super::{Planted, Simulation, number};
 use crate::store::codec::ENTRY_BYTES_MAX;
 use crate::tests::harness::registration;
-use crate::{Controller, ControllerClient, Dialer, NodeIdentity, Timing};
+use crate::{Controller, ControllerClient, Timing};
 
 const LIMIT: Duration = Duration::from_secs(120);
 
@@ -69,7 +70,7 @@ fn tell<Story: Future<Output = ()> + 'static>(story: impl FnOnce(Quorum) -> Stor
     }
     sim.client("client", async move {
         let identity = NodeIdentity::new(NodeId(100), Incarnation::from_u128(number()), None);
-        let client = ControllerClient::new(founders, identity, Dialer::default())?;
+        let client = ControllerClient::new(founders, identity, super::network::dialer())?;
         story(Quorum { nodes, client, joins }).await;
         Ok(())
     });

@@ -11,14 +11,15 @@ use klamm_metadata_records::requests::{CreatableTopic, CreateTopicsRequest, Dele
 use klamm_proto::controller::v1::SubmitRequest;
 use klamm_proto::controller::v1::controller_server::Controller;
 use klamm_tests::slow_link::SlowLink;
+use klamm_transport::Dialer;
+use klamm_transport::tls::ConnectionInfo;
 use klamm_types::{ErrorCode, NodeId, PartitionId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tonic::Code;
 
 use super::harness::{Cluster, LIMIT, TestBroker, client_identity};
-use crate::network::tls::ConnectionInfo;
 use crate::service::BrokerService;
-use crate::{ControllerClient, Dialer, MetadataEvent};
+use crate::{ControllerClient, MetadataEvent};
 
 /// Waits until the active controller's image shows the broker as fenced, or as not fenced.
 pub fn wait_for_fence(cluster: &Cluster, broker: i32, fenced: bool) {

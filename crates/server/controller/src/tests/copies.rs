@@ -4,12 +4,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use klamm_proto::quorum::v1::HelloRequest;
+use klamm_transport::Dialer;
 use klamm_types::{Incarnation, NodeId};
 use tempfile::TempDir;
 
 use super::harness::{Cluster, LIMIT};
-use crate::network::channel;
-use crate::network::peers::client;
+use crate::peers::client;
 use crate::quorum::voters::matched;
 use crate::store::Identity;
 use crate::store::identity::StoreAge;
@@ -207,7 +207,11 @@ fn a_stranger_cannot_tell_of_a_stores_age() {
             store: Some(told.to_wire()),
         };
         let address = &cluster.addresses[&NodeId(1)];
-        let telling = async { client(channel::lazy(address).unwrap()).hello(hello).await };
+        let telling = async {
+            client(Dialer::default().lazy_plain(address).unwrap())
+                .hello(hello)
+                .await
+        };
         let reply = cluster.runtime.block_on(telling);
         assert_eq!(reply.is_ok(), cluster_id.is_empty(), "{reply:?}");
     }

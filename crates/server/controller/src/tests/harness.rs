@@ -15,6 +15,7 @@ use klamm_metadata_records::requests::{
 };
 use klamm_proto::quorum::v1::identity_server::{Identity, IdentityServer};
 use klamm_proto::quorum::v1::{IdentifyReply, IdentifyRequest};
+use klamm_transport::{Dialer, IdentityService, NodeIdentity};
 use klamm_types::{ClusterId, ErrorCode, Incarnation, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tempfile::TempDir;
@@ -27,7 +28,7 @@ use tonic::{Request, Response, Status};
 use crate::node::Running;
 use crate::quorum::voters::matched;
 use crate::remote::{MetadataEvent, Session};
-use crate::{Controller, ControllerClient, ControllerConfig, Dialer, IdentityService, NodeIdentity, Timing};
+use crate::{Controller, ControllerClient, ControllerConfig, Timing};
 
 /// A wait that takes longer is a failure.
 pub const LIMIT: Duration = Duration::from_secs(20);
@@ -85,7 +86,9 @@ struct Introduced {
 #[tonic::async_trait]
 impl Identity for Introduced {
     async fn identify(&self, request: Request<IdentifyRequest>) -> Result<Response<IdentifyReply>, Status> {
-        let mut answer = IdentityService::new(self.identity.clone()).identify(request).await?;
+        let mut answer = IdentityService::new(self.identity.clone(), klamm_metadata::feature::supported())
+            .identify(request)
+            .await?;
         if let Some(max_level) = self.max_level {
             answer.get_mut().features[0].max_level = max_level;
         }
@@ -408,7 +411,10 @@ impl TestBroker {
             let identity = client_identity(id);
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let address = listener.local_addr().unwrap().to_string();
-            let server = Server::builder().add_service(IdentityService::server(identity.clone()));
+            let server = Server::builder().add_service(IdentityService::server(
+                identity.clone(),
+                klamm_metadata::feature::supported(),
+            ));
             tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
             let client = ControllerClient::new(addresses, identity.clone(), Dialer::default()).unwrap();
             let request = registration(id, identity.incarnation().0.to_u128(), &address);

@@ -8,11 +8,11 @@ use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
 use klamm_metadata_records::requests::{ControllerFeatures, FeatureUpdate, UpdateFeaturesRequest, UpgradeType};
 use klamm_proto::quorum::v1::JoinRequest;
+use klamm_transport::Dialer;
 use klamm_types::{ErrorCode, NodeId};
 
 use super::harness::Cluster;
-use crate::network::channel;
-use crate::network::peers::client;
+use crate::peers::client;
 
 /// Asks for metadata level 2. Returns the error and its text.
 fn raise(cluster: &Cluster) -> (ErrorCode, String) {
@@ -93,9 +93,11 @@ fn a_store_joins_only_with_a_program_that_knows_the_level() {
             ..Default::default()
         };
         let address = &cluster.addresses[&NodeId(1)];
-        cluster
-            .runtime
-            .block_on(async { client(channel::lazy(address).unwrap()).join(request).await })
+        cluster.runtime.block_on(async {
+            client(Dialer::default().lazy_plain(address).unwrap())
+                .join(request)
+                .await
+        })
     };
     let refused = join(Some(1)).unwrap_err();
     assert_eq!(refused.code(), tonic::Code::Unimplemented);

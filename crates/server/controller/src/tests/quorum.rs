@@ -175,13 +175,14 @@ fn a_damaged_snapshot_does_not_keep_a_quorum_from_being_rebuilt() {
 #[test]
 fn brokers_are_told_apart_from_strangers() {
     let cluster = Cluster::started(1);
-    let identity = crate::NodeIdentity::new(
+    let identity = klamm_transport::NodeIdentity::new(
         NodeId(5),
         klamm_types::Incarnation::from_u128(1),
         Some(ClusterId::from_u128(4)),
     );
     let _runtime = cluster.runtime.enter();
-    let client = crate::ControllerClient::new(cluster.addresses.clone(), identity, crate::Dialer::default()).unwrap();
+    let client =
+        crate::ControllerClient::new(cluster.addresses.clone(), identity, klamm_transport::Dialer::default()).unwrap();
     let request = super::harness::registration(5, 1, "127.0.0.1:1");
     let refused = cluster.runtime.block_on(client.submit(request, LIMIT));
     assert!(matches!(refused, Err(crate::SubmitError::Refused(_))), "{refused:?}");

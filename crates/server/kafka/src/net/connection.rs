@@ -182,7 +182,7 @@ impl Connection {
                 timer.as_mut().reset(self.deadline());
             }
             let event = self.wait(timer.as_mut(), stop.as_mut()).await;
-            klamm_controller::cut::connected().await;
+            klamm_transport::cut::connected().await;
             match event {
                 Event::Answered(answer) => self.send(answer).await?,
                 Event::Filled(Ok(Filled::More)) => self.filled()?,

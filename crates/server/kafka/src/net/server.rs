@@ -231,7 +231,7 @@ impl Acceptor {
                 () = self.stop.cancelled() => return,
                 accepted = socket.accept() => accepted,
             };
-            klamm_controller::cut::connected().await;
+            klamm_transport::cut::connected().await;
             match accepted {
                 Ok((stream, peer)) => self.begin(stream, peer),
                 Err(error) => {

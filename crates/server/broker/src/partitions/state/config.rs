@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use klamm_controller::Dialer;
 use klamm_replication::Limits;
+use klamm_transport::Dialer;
 use klamm_types::NodeId;
 use tokio::runtime::Handle;
 

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select_all;
-use klamm_controller::Dialer;
 use klamm_log::{Disk, RealDisk, SimDisk};
 use klamm_metadata::Image;
 use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{self as schema, MetadataBatch, MetadataRecord};
 use klamm_replication::{AlterPartition, Limits};
+use klamm_transport::Dialer;
 use klamm_types::{BrokerEpoch, ClusterId, NodeId, PartitionId, TopicId, TopicPartition};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;

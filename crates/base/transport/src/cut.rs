@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use tonic::transport::Uri;
 use tower::{Service, ServiceExt};
 
-use super::channel::CONNECT_TIMEOUT;
+use crate::channel::CONNECT_TIMEOUT;
 
 static IS_CUT: AtomicBool = AtomicBool::new(false);
 static RECONNECTED: Notify = Notify::const_new();
@@ -29,7 +29,7 @@ static RECONNECTED: Notify = Notify::const_new();
 /// can't be more than were open before.
 static GIVEN_UP: Mutex<Vec<OwnedFd>> = Mutex::new(Vec::new());
 
-type Failure = Box<dyn Error + Send + Sync>;
+pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 type Waiting = Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>;
 
 /// Cuts this process off, until [`reconnect`].
@@ -68,7 +68,7 @@ async fn reconnected() {
 }
 
 /// Makes the connections of `tcp` obey the switch. Its errors stay as they are: a probe looks for a refusal among them.
-pub fn obeying<C>(
+pub(crate) fn obeying<C>(
     tcp: C,
 ) -> impl Service<Uri, Response = TokioIo<Cuttable>, Error = Failure, Future: Send> + Send + 'static + use<C>
 where

@@ -11,15 +11,14 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::Name;
-use klamm_metadata::core::ProbeAnswer;
 use klamm_proto::quorum::v1 as wire;
 use klamm_proto::quorum::v1::identity_client::IdentityClient;
 use klamm_types::{ClusterId, Incarnation, NodeId};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout};
 use tonic::transport::{Channel, Endpoint};
 
-use super::channel::endpoint;
-use super::cut;
+use crate::channel::endpoint;
+use crate::dialer::Dialer;
 
 /// How often a connection is attempted while nothing is known.
 const INTERVAL: Duration = Duration::from_millis(20);
@@ -37,22 +36,34 @@ pub struct Expected {
     pub node: NodeId,
 }
 
+/// The result of a probe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Probed {
+    /// The machine is up, and no process listens on the port.
+    Refused,
+    /// A process answered with this incarnation.
+    Identified {
+        incarnation: Incarnation,
+    },
+    NoAnswer,
+}
+
 /// Connects until the connection is refused or a node identifies itself, for at most [`TIMEOUT`], or [`SILENCE_MAX`] if
 /// the address is silent. A node of another cluster, or with another id, is reported as another incarnation. A
 /// connection that opens and then breaks is no answer: a proxy accepts connections for a dead process, and the kernel
 /// for a stopped one. Silence is limited because the address of a killed container refuses connections only for a
 /// moment, if at all.
-pub async fn probe(address: &str, expected: Expected) -> ProbeAnswer {
+pub async fn probe(dialer: &Dialer, address: &str, expected: Expected) -> Probed {
     let Ok(endpoint) = endpoint(address) else {
-        return ProbeAnswer::NoAnswer;
+        return Probed::NoAnswer;
     };
     let asked = async {
-        let resolved = resolve(address).await;
+        let resolved = resolve(dialer, address).await;
         loop {
             let next = Instant::now() + INTERVAL;
-            match knock(&endpoint, &resolved).await {
-                Knocked::Silence => return ProbeAnswer::NoAnswer,
-                Knocked::Refused => return ProbeAnswer::Refused,
+            match knock(dialer, &endpoint, &resolved).await {
+                Knocked::Silence => return Probed::NoAnswer,
+                Knocked::Refused => return Probed::Refused,
                 Knocked::Opened(connection) => {
                     let mut client = IdentityClient::new(connection);
                     if let Ok(reply) = client.identify(wire::IdentifyRequest {}).await {
@@ -63,18 +74,14 @@ pub async fn probe(address: &str, expected: Expected) -> ProbeAnswer {
             sleep_until(next).await;
         }
     };
-    timeout(TIMEOUT, asked).await.unwrap_or(ProbeAnswer::NoAnswer)
+    timeout(TIMEOUT, asked).await.unwrap_or(Probed::NoAnswer)
 }
 
 /// The addresses of a name. A resolver may be slow or fail for a moment, which says nothing about the node.
-async fn resolve(address: &str) -> Vec<SocketAddr> {
-    #[cfg(test)]
-    if crate::test_simulation::is_running() {
-        return Vec::new();
-    }
+async fn resolve(dialer: &Dialer, address: &str) -> Vec<SocketAddr> {
     loop {
-        if let Ok(resolved) = tokio::net::lookup_host(address).await {
-            return resolved.collect();
+        if let Ok(resolved) = dialer.resolve(address).await {
+            return resolved;
         }
         sleep(INTERVAL).await;
     }
@@ -88,7 +95,7 @@ enum Knocked {
     Silence,
 }
 
-async fn knock(endpoint: &Endpoint, resolved: &[SocketAddr]) -> Knocked {
+async fn knock(dialer: &Dialer, endpoint: &Endpoint, resolved: &[SocketAddr]) -> Knocked {
     let mut attempts = FuturesUnordered::new();
     let mut next = interval(INTERVAL);
     next.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -104,23 +111,23 @@ async fn knock(endpoint: &Endpoint, resolved: &[SocketAddr]) -> Knocked {
                 Err(_) => {}
             },
             () = &mut silence => return Knocked::Silence,
-            _ = next.tick() => attempts.push(connect(endpoint, resolved)),
+            _ = next.tick() => attempts.push(connect(dialer, endpoint, resolved)),
         }
     }
 }
 
-async fn connect(endpoint: &Endpoint, resolved: &[SocketAddr]) -> Result<Channel, tonic::transport::Error> {
-    #[cfg(test)]
-    if crate::test_simulation::is_running() {
-        return super::channel::connect(endpoint).await;
-    }
+async fn connect(
+    dialer: &Dialer,
+    endpoint: &Endpoint,
+    resolved: &[SocketAddr],
+) -> Result<Channel, tonic::transport::Error> {
     let resolved = resolved.to_vec();
     let mut connector = HttpConnector::new_with_resolver(tower::service_fn(move |_: Name| {
         std::future::ready(Ok::<_, io::Error>(resolved.clone().into_iter()))
     }));
     connector.enforce_http(false);
     connector.set_nodelay(true);
-    endpoint.connect_with_connector(cut::obeying(connector)).await
+    dialer.connect_plain(endpoint, connector).await
 }
 
 fn is_refused(error: &(dyn Error + 'static)) -> bool {
@@ -134,13 +141,13 @@ fn is_refused(error: &(dyn Error + 'static)) -> bool {
     false
 }
 
-fn identified(reply: &wire::IdentifyReply, expected: Expected) -> ProbeAnswer {
+fn identified(reply: &wire::IdentifyReply, expected: Expected) -> Probed {
     let cluster_fits = reply.cluster_id.as_ref() == expected.cluster.as_bytes();
     let incarnation = match Incarnation::from_slice(&reply.incarnation) {
         Some(incarnation) if cluster_fits && reply.node_id == expected.node.0 => incarnation,
         _ => Incarnation::ZERO,
     };
-    ProbeAnswer::Identified { incarnation }
+    Probed::Identified { incarnation }
 }
 
 #[cfg(test)]
@@ -150,7 +157,7 @@ mod tests {
     use super::*;
 
     async fn knocked(address: SocketAddr) -> Knocked {
-        knock(&endpoint(&address.to_string()).unwrap(), &[]).await
+        knock(&Dialer::default(), &endpoint(&address.to_string()).unwrap(), &[]).await
     }
 
     #[tokio::test]

@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -10,20 +11,24 @@ use hyper_util::rt::TokioIo;
 use klamm_types::NodeId;
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::{Service, ServiceExt};
 
-use super::channel::{self, BadAddress, endpoint};
-use super::cut::{self, Cuttable};
-use super::tls::{self, Meant, NodeAddresses, NodeCertificates, NodeStream};
-use super::traffic::{Traffic, Watched};
+use crate::channel::{self, BadAddress, endpoint};
+use crate::cut::{self, Cuttable};
+use crate::network::{self, Network};
+use crate::tls::{self, Meant, NodeAddresses, NodeCertificates, NodeStream};
+use crate::traffic::{Traffic, Watched};
 
 /// Connects to other nodes. Clones share the certificates.
 #[derive(Clone, Default)]
 pub struct Dialer {
     /// `None`: without TLS.
     secured: Option<Arc<Secured>>,
+    /// `None`: over TCP.
+    network: Option<Arc<dyn Network>>,
 }
 
 struct Secured {
@@ -52,13 +57,57 @@ impl Dialer {
                 nodes,
                 told,
             })),
+            network: None,
+        }
+    }
+
+    /// Connects over `network` instead of TCP, without TLS. [`Dialer::connector`] still uses TCP.
+    pub fn over(network: Arc<dyn Network>) -> Dialer {
+        Dialer {
+            secured: None,
+            network: Some(network),
+        }
+    }
+
+    /// A channel that never uses TLS, and connects when it is first used.
+    pub fn lazy_plain(&self, address: &str) -> Result<Channel, BadAddress> {
+        let endpoint = endpoint(address)?;
+        Ok(match &self.network {
+            Some(network) => endpoint.connect_with_connector_lazy(network::connector(network, None, Arc::default())),
+            None => endpoint.connect_with_connector_lazy(cut::obeying(channel::tcp(channel::CONNECT_TIMEOUT))),
+        })
+    }
+
+    /// Connects now, without TLS. `tcp` opens the connection, unless another network replaces TCP.
+    pub(crate) async fn connect_plain<C>(&self, endpoint: &Endpoint, tcp: C) -> Result<Channel, tonic::transport::Error>
+    where
+        C: Service<Uri, Response = TokioIo<TcpStream>, Error: Into<cut::Failure>, Future: Send>
+            + Clone
+            + Send
+            + 'static,
+    {
+        match &self.network {
+            Some(network) => {
+                endpoint
+                    .connect_with_connector(network::connector(network, None, Arc::default()))
+                    .await
+            }
+            None => endpoint.connect_with_connector(cut::obeying(tcp)).await,
+        }
+    }
+
+    /// The socket addresses of `host:port`. A network that replaces TCP resolves names itself, so it gets none.
+    pub(crate) async fn resolve(&self, address: &str) -> io::Result<Vec<SocketAddr>> {
+        match self.network {
+            Some(_) => Ok(Vec::new()),
+            None => Ok(tokio::net::lookup_host(address).await?.collect()),
         }
     }
 
     /// A channel that connects when it is first used, and again after each failure.
     pub fn lazy(&self, node: NodeId, address: &str) -> Result<Channel, BadAddress> {
         if self.secured.is_none() {
-            return channel::lazy(address);
+            return self.lazy_plain(address);
         }
         let connector = self.connector(node, channel::tcp(channel::CONNECT_TIMEOUT), b"", Arc::default());
         Ok(endpoint(address)?.connect_with_connector_lazy(connector))
@@ -67,9 +116,8 @@ impl Dialer {
     /// A channel for messages that may be large, and the traffic that counts its bytes.
     pub fn lazy_watched(&self, node: NodeId, address: &str) -> Result<(Channel, Arc<Traffic>), BadAddress> {
         let (endpoint, traffic) = (endpoint(address)?, Arc::new(Traffic::default()));
-        #[cfg(test)]
-        if crate::test_simulation::is_running() {
-            let connector = crate::test_simulation::counted(Arc::clone(&traffic));
+        if let Some(network) = &self.network {
+            let connector = network::connector(network, Some(channel::SEND_BUFFER_BYTES), Arc::clone(&traffic));
             return Ok((endpoint.connect_with_connector_lazy(connector), traffic));
         }
         let connector = self.connector(
@@ -84,7 +132,9 @@ impl Dialer {
     /// Connects now.
     pub async fn connect(&self, node: NodeId, endpoint: &Endpoint) -> Result<Channel, tonic::transport::Error> {
         if self.secured.is_none() {
-            return channel::connect(endpoint).await;
+            return self
+                .connect_plain(endpoint, channel::tcp(channel::CONNECT_TIMEOUT))
+                .await;
         }
         let connector = self.connector(node, channel::tcp(channel::CONNECT_TIMEOUT), b"", Arc::default());
         endpoint.connect_with_connector(connector).await
@@ -97,9 +147,8 @@ impl Dialer {
         endpoint: &Endpoint,
     ) -> Result<(Channel, Arc<Traffic>), tonic::transport::Error> {
         let traffic = Arc::new(Traffic::default());
-        #[cfg(test)]
-        if crate::test_simulation::is_running() {
-            let connector = crate::test_simulation::counted(Arc::clone(&traffic));
+        if let Some(network) = &self.network {
+            let connector = network::connector(network, Some(channel::SEND_BUFFER_BYTES), Arc::clone(&traffic));
             return Ok((endpoint.connect_with_connector(connector).await?, traffic));
         }
         let connector = self.connector(

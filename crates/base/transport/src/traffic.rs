@@ -73,10 +73,6 @@ impl Traffic {
                 return Ok(outcome);
             }
             let carried = self.carried();
-            #[cfg(test)]
-            if crate::test_simulation::is_planted(crate::test_simulation::Planted::TransfersWithDeadline) {
-                return Err(Silent);
-            }
             if carried - seen <= idle {
                 return Err(Silent);
             }

@@ -1,5 +1,4 @@
-//! gRPC channels between nodes: the same limits for all of them, and what a failed call proves. These channels are
-//! without TLS; [`super::dialer`] makes the others.
+//! gRPC channels between nodes: the limits that they share, and what a failed call proves.
 
 use std::error::Error;
 use std::io;
@@ -8,15 +7,13 @@ use std::time::Duration;
 
 use hyper_util::client::legacy::connect::HttpConnector;
 use tonic::Status;
-use tonic::transport::{Channel, Endpoint};
-
-use super::cut;
+use tonic::transport::Endpoint;
 
 /// A connection attempt that takes longer is given up, so that a dead peer delays nobody.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_millis(250);
 /// The largest HTTP/2 frame that is accepted. It is set on both sides, because the sender obeys the receiver.
 pub const FRAME_BYTES_MAX: u32 = 256 * 1024;
-/// The largest message of any service of this crate: above the largest entry, with room for the entries beside it.
+/// The largest message of any controller service: above the largest entry, with room for the entries beside it.
 pub const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// How much of a watched channel's messages the operating system buffers; Linux doubles it. Everything else on the link
 /// waits behind this buffer, and a heartbeat has less than a tenth of a second: at 20 Mbit/s, 64 KiB take 26 ms.
@@ -63,17 +60,6 @@ pub fn endpoint(address: &str) -> Result<Endpoint, BadAddress> {
         .keep_alive_while_idle(true))
 }
 
-/// A channel without TLS that connects when it is first used, and again after each failure.
-pub fn lazy(address: &str) -> Result<Channel, BadAddress> {
-    let endpoint = endpoint(address)?;
-    #[cfg(test)]
-    if crate::test_simulation::is_running() {
-        let connector = crate::test_simulation::connector(crate::test_simulation::SEND_BUFFER_BYTES);
-        return Ok(endpoint.connect_with_connector_lazy(connector));
-    }
-    Ok(endpoint.connect_with_connector_lazy(cut::obeying(tcp(CONNECT_TIMEOUT))))
-}
-
 /// Makes TCP connections. If a name has several addresses, each gets a part of the time.
 pub fn tcp(timeout: Duration) -> HttpConnector {
     let mut connector = HttpConnector::new();
@@ -95,18 +81,6 @@ pub fn tcp_with_small_buffer(endpoint: &Endpoint) -> HttpConnector {
     let mut connector = tcp(CONNECT_TIMEOUT);
     connector.set_send_buffer_size(Some(bytes));
     connector
-}
-
-/// Connects now, without TLS.
-pub async fn connect(endpoint: &Endpoint) -> Result<Channel, tonic::transport::Error> {
-    #[cfg(test)]
-    if crate::test_simulation::is_running() {
-        let connector = crate::test_simulation::connector(crate::test_simulation::SEND_BUFFER_BYTES);
-        return endpoint.connect_with_connector(connector).await;
-    }
-    endpoint
-        .connect_with_connector(cut::obeying(tcp(CONNECT_TIMEOUT)))
-        .await
 }
 
 /// How a stream of messages from another node ended.

@@ -21,8 +21,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream, client, rustls};
 use tonic::transport::server::Connected;
 use tonic::{Request, Status};
 
-use super::traffic::Traffic;
-use crate::system::is_due;
+use crate::log_interval::is_due;
+use crate::traffic::Traffic;
 
 /// More nodes than a cluster has. Their addresses may change.
 const ADDRESSES_MAX: usize = 1024;
@@ -48,7 +48,7 @@ pub struct Encrypted<S> {
 
 /// The node that a connection is meant for.
 #[derive(Debug)]
-pub(super) struct Meant {
+pub(crate) struct Meant {
     pub node: NodeId,
     pub host: String,
     /// When the log last named a node with which TLS could not be set up.
@@ -123,7 +123,7 @@ where
 
 /// Sets up TLS with the node to which this one has connected. The other side looks at this node's certificate only
 /// afterwards. Nobody waits for that, because elections have little time: if it refuses, the first reading fails.
-pub(super) async fn connect<S>(certificates: &NodeCertificates, stream: S, meant: Meant) -> io::Result<NodeStream<S>>
+pub(crate) async fn connect<S>(certificates: &NodeCertificates, stream: S, meant: Meant) -> io::Result<NodeStream<S>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -296,10 +296,10 @@ mod tests {
     use tonic::Response;
     use tonic::transport::{Channel, Server};
 
-    use super::super::channel::{StreamEnd, stream_end};
-    use super::super::dialer::Dialer;
-    use super::super::traffic::Watched;
     use super::*;
+    use crate::channel::{StreamEnd, stream_end};
+    use crate::dialer::Dialer;
+    use crate::traffic::Watched;
 
     const NODE: NodeId = NodeId(1);
     /// A wait that takes longer is a failure.

@@ -13,6 +13,9 @@ use futures_util::{StreamExt, stream};
 use klamm_metadata_records::id_bytes;
 use klamm_proto::quorum::v1 as wire;
 use klamm_proto::quorum::v1::quorum_client::QuorumClient;
+use klamm_transport::Dialer;
+use klamm_transport::channel::{BadAddress, MESSAGE_BYTES_MAX};
+use klamm_transport::traffic::Traffic;
 use klamm_types::{ClusterId, NodeId};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
@@ -26,9 +29,6 @@ use prost::Message as _;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-use super::channel::{BadAddress, MESSAGE_BYTES_MAX};
-use super::dialer::Dialer;
-use super::traffic::Traffic;
 use crate::raft::convert::{self, Malformed, log_id_from_wire, log_id_to_wire, vote_from_wire, vote_to_wire};
 use crate::raft::{LogId, Member, RaftId, Snapshot, Types, Vote};
 
@@ -157,6 +157,10 @@ async fn while_moving<T>(
     silence_max: Duration,
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Answer<T> {
+    #[cfg(test)]
+    if crate::test_simulation::is_planted(crate::test_simulation::Planted::TransfersWithDeadline) {
+        return within(silence_max, call).await;
+    }
     match traffic.while_moving(silence_max, call).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(rpc_error(&status)),

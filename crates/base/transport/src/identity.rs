@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::metadata::FeatureRange;
 use klamm_proto::quorum::v1 as wire;
 use klamm_proto::quorum::v1::identity_server::{Identity, IdentityServer};
 use klamm_types::{ClusterId, Incarnation, NodeId};
@@ -79,12 +80,12 @@ impl NodeIdentity {
     }
 
     /// The cluster id as it is sent in messages: empty while unknown.
-    pub(crate) fn cluster_bytes(&self) -> Bytes {
+    pub fn cluster_bytes(&self) -> Bytes {
         self.cluster_id().map(|id| id_bytes(id.as_bytes())).unwrap_or_default()
     }
 
     /// [`NodeIdentity::agree`] for the cluster id in a message. An empty one is ignored.
-    pub(crate) fn agree_bytes(&self, bytes: &[u8]) -> Result<(), OtherCluster> {
+    pub fn agree_bytes(&self, bytes: &[u8]) -> Result<(), OtherCluster> {
         match ClusterId::from_slice(bytes) {
             Some(other) => self.agree(other),
             None => Ok(()),
@@ -98,15 +99,17 @@ const REQUEST_BYTES_MAX: usize = 1024;
 /// Answers `Identify`. The gRPC server of every node needs it.
 pub struct IdentityService {
     identity: NodeIdentity,
+    features: Vec<FeatureRange>,
 }
 
 impl IdentityService {
-    pub(crate) fn new(identity: NodeIdentity) -> IdentityService {
-        IdentityService { identity }
+    /// `features`: the feature levels that this program supports.
+    pub fn new(identity: NodeIdentity, features: Vec<FeatureRange>) -> IdentityService {
+        IdentityService { identity, features }
     }
 
-    pub fn server(identity: NodeIdentity) -> IdentityServer<IdentityService> {
-        IdentityServer::new(IdentityService::new(identity)).max_decoding_message_size(REQUEST_BYTES_MAX)
+    pub fn server(identity: NodeIdentity, features: Vec<FeatureRange>) -> IdentityServer<IdentityService> {
+        IdentityServer::new(IdentityService::new(identity, features)).max_decoding_message_size(REQUEST_BYTES_MAX)
     }
 }
 
@@ -117,7 +120,7 @@ impl Identity for IdentityService {
             cluster_id: self.identity.cluster_bytes(),
             node_id: self.identity.node_id().0,
             incarnation: id_bytes(self.identity.incarnation().as_bytes()),
-            features: klamm_metadata::feature::supported(),
+            features: self.features.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
         }))
     }

@@ -1,0 +1,21 @@
+//! Connections between nodes: dialling, TLS, a node's identity, and the probes that tell whether a peer is alive.
+//!
+//! Brokers and controllers both use this crate. It knows neither Raft nor replication, and makes no decisions.
+
+pub mod channel;
+pub mod cut;
+mod dialer;
+mod identity;
+mod log_interval;
+mod network;
+mod ports;
+pub mod probe;
+pub mod tls;
+pub mod traffic;
+
+pub use channel::{BadAddress, plain_cause, tcp};
+pub use dialer::Dialer;
+pub use identity::{IdentityService, NodeIdentity, OtherCluster};
+pub use log_interval::is_due;
+pub use network::{Network, Socket};
+pub use ports::reserve_port;
