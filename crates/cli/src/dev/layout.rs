@@ -1,10 +1,11 @@
 //! The folder of a development cluster: its nodes' data, their ports and addresses, and `cluster.json`.
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, TcpListener};
+use std::net::{Ipv6Addr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
+use klamm_transport::reserve_port;
 use serde::{Deserialize, Serialize};
 
 use crate::addresses::taken;
@@ -188,21 +189,14 @@ fn fixed_addresses(nodes: u16, port: u16) -> anyhow::Result<Cluster> {
     Ok(cluster((0..nodes).map(node).collect()))
 }
 
-/// Finds free ports by binding them. All stay bound until the last one is found, so that none is found twice.
+/// Finds free ports, and reserves them until the nodes have started.
 fn free_addresses(nodes: u16) -> anyhow::Result<Cluster> {
-    let (mut held, ipv6) = (Vec::new(), has_ipv6());
-    let mut free = || -> anyhow::Result<String> {
+    let ipv6 = has_ipv6();
+    let free = || -> anyhow::Result<String> {
         loop {
-            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("finding a free port")?;
-            let port = listener.local_addr()?.port();
-            held.push(listener);
-            if !ipv6 {
-                return Ok(local(port));
-            }
-            // Kafka's port must be free for IPv4 and IPv6. If IPv6 has it in use, it stays bound so that it is not
-            // tried again.
-            if let Ok(listener) = TcpListener::bind((Ipv6Addr::LOCALHOST, port)) {
-                held.push(listener);
+            let port = reserve_port().context("finding a free port")?;
+            // Kafka's port must be free for IPv4 and IPv6.
+            if !ipv6 || TcpListener::bind((Ipv6Addr::LOCALHOST, port)).is_ok() {
                 return Ok(local(port));
             }
         }

@@ -5,7 +5,6 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::{Mutex, PoisonError};
 
 use klamm_faults::{Fleet, Member, Program};
 use tempfile::TempDir;
@@ -148,9 +147,6 @@ impl Dev {
         let settings = settings.iter().flat_map(|setting| ["--set", setting]);
         let mut arguments = vec!["dev", "--port", "0", "--in", folder, "--set", "log_level=warn"];
         arguments.extend(settings);
-        // Ports are free between their choice and the start of the nodes, so two starts at once could choose the same.
-        static STARTING: Mutex<()> = Mutex::new(());
-        let _alone = STARTING.lock().unwrap_or_else(PoisonError::into_inner);
         let errors = tempfile::NamedTempFile::new().unwrap();
         let mut child = start(&arguments, Stdio::piped(), errors.reopen().unwrap().into());
         let mut told = String::new();

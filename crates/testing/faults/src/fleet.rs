@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ffi::OsString;
 use std::fs::OpenOptions;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -101,16 +101,15 @@ pub struct Fleet {
     processes: BTreeMap<i32, Process>,
 }
 
-/// A port that is free now, and that no fleet of this process was given lately. Fleets run side by side, and their ports
-/// are free before a node starts and while it is down.
+/// A port that is free now, and that no fleet of this process was given lately. Fleets run side by side, and a node may
+/// be down for longer than the kernel reserves its port.
 fn free_port() -> anyhow::Result<u16> {
     /// More than the fleets that run at once have.
     const REMEMBERED: usize = 1024;
     static GIVEN: parking_lot::Mutex<VecDeque<u16>> = parking_lot::Mutex::new(VecDeque::new());
     let mut given = GIVEN.lock();
     for _ in 0..REMEMBERED {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("finding a free port")?;
-        let port = listener.local_addr()?.port();
+        let port = klamm_transport::reserve_port().context("finding a free port")?;
         if !given.contains(&port) {
             given.push_front(port);
             given.truncate(REMEMBERED);

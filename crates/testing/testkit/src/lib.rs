@@ -28,7 +28,6 @@ use klamm_metadata_records::requests::{
 use klamm_node::config;
 use klamm_node::{AdvertisedListener, Node, Runtimes};
 use klamm_security::SecurityProtocol;
-use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 
 /// How long all nodes together may take to become ready.
@@ -85,7 +84,9 @@ impl Cluster {
 
     async fn found(count: i32, level: u32) -> anyhow::Result<Cluster> {
         let folder = tempfile::tempdir()?;
-        let grpc = free_ports(count).await?;
+        let grpc: Vec<u16> = (0..count)
+            .map(|_| klamm_transport::reserve_port())
+            .collect::<Result<_, _>>()?;
         let voters: Vec<_> = (1..)
             .zip(&grpc)
             .map(|(id, port)| format!("{id}@127.0.0.1:{port}"))
@@ -238,17 +239,6 @@ async fn start_node(settings: &[(String, String)], level: u32) -> anyhow::Result
         mirrors,
         mirror_progress,
     })
-}
-
-/// Finds free ports. All stay bound until the last one is found, so that none is found twice.
-async fn free_ports(count: i32) -> Result<Vec<u16>, std::io::Error> {
-    let (mut held, mut ports) = (Vec::new(), Vec::new());
-    for _ in 0..count {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-        ports.push(listener.local_addr()?.port());
-        held.push(listener);
-    }
-    Ok(ports)
 }
 
 #[cfg(test)]
