@@ -1,6 +1,7 @@
 //! The import table: each crate may use only the crates in its row, and some foreign crates may be used only by a few.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::process::Command;
 
 use crate::files::{read, root, tracked};
@@ -17,6 +18,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("klamm-security", "http-client text"),
     ("klamm-proto", "metadata-records"),
     ("klamm-trace", "proto"),
+    ("klamm-transport", "types metadata-records proto security"),
     ("klamm-metadata", "types metadata-records"),
     ("klamm-planner", "types metadata-records metadata"),
     ("klamm-replication", "types record invariants"),
@@ -32,19 +34,19 @@ const ALLOWED: &[(&str, &str)] = &[
     ("klamm-partition", "types record log replication hosting"),
     (
         "klamm-controller",
-        "types metadata-records metadata planner proto security trace",
+        "types metadata-records metadata planner proto trace transport",
     ),
     (
         "klamm-broker",
-        "types record metadata-records proto metadata replication hosting sharing coordinator log partition controller security trace",
+        "types record metadata-records proto metadata replication hosting sharing coordinator log partition security trace transport",
     ),
     (
         "klamm-kafka",
-        "types record wire metadata-records security metadata sharing coordinator trace controller broker",
+        "types record wire metadata-records security metadata sharing coordinator trace transport broker",
     ),
     (
         "klamm-node",
-        "types metadata-records text security proto metadata replication coordinator kafka-settings trace log controller broker",
+        "types metadata-records text security proto metadata replication coordinator kafka-settings trace transport log controller broker",
     ),
     ("klamm-serdes", ""),
     ("klamm-client", "types record wire http-client text security serdes"),
@@ -63,16 +65,16 @@ const ALLOWED: &[(&str, &str)] = &[
     ("klamm-beside-kafka", "types record wire"),
     (
         "klamm-testkit",
-        "metadata-records security metadata broker kafka node client mirror",
+        "metadata-records security transport metadata broker kafka node client mirror",
     ),
     (
         "klamm-sim",
         "types record wire metadata-records metadata planner replication hosting sharing coordinator mirroring log partition invariants",
     ),
-    ("klamm-faults", "client http-client verify invariants types"),
+    ("klamm-faults", "client http-client transport verify invariants types"),
     (
         "klamm",
-        "types record wire metadata-records text security proto trace metadata planner replication hosting sharing coordinator log \
+        "types record wire metadata-records text security proto trace transport metadata planner replication hosting sharing coordinator log \
          mirroring kafka-settings partition controller broker kafka node http serdes client mirror \
          registry console http-client allocator verify faults testkit",
     ),
@@ -82,7 +84,7 @@ const ALLOWED: &[(&str, &str)] = &[
 ];
 
 /// The rows of the import table, with the full names of the packages.
-pub fn table() -> impl Iterator<Item = (&'static str, Vec<String>)> {
+fn table() -> impl Iterator<Item = (&'static str, Vec<String>)> {
     let full = |names: &str| names.split_whitespace().map(|name| format!("klamm-{name}")).collect();
     ALLOWED.iter().map(move |(name, allowed)| (*name, full(allowed)))
 }
@@ -96,6 +98,7 @@ const FOREIGN: &[(&str, &[&str])] = &[
         &[
             "klamm-proto",
             "klamm-trace",
+            "klamm-transport",
             "klamm-controller",
             "klamm-broker",
             "klamm-node",
@@ -103,26 +106,42 @@ const FOREIGN: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Crates that make decisions: they may not do I/O, read the time or draw random numbers, not even in tests.
-const PURE: &[&str] = &[
-    "klamm-metadata",
-    "klamm-replication",
-    "klamm-hosting",
-    "klamm-planner",
-    "klamm-mirroring",
-    "klamm-sharing",
-    "klamm-coordinator",
-    "klamm-kafka-settings",
-    "klamm-invariants",
+/// Each entry of `crates/`, with the others whose crates it may use. The rows of [`ALLOWED`] narrow this down.
+pub const PLACES: &[(&str, &str)] = &[
+    ("base", ""),
+    ("core", "base"),
+    ("storage", "base core"),
+    ("client", "base"),
+    ("server", "base core storage client"),
+    ("verify", "base core client"),
+    ("cli", "base core storage client server verify"),
+    ("testing", "base core storage client server verify"),
+    ("patches", ""),
 ];
+
+/// The crates in this folder make decisions: they may not do I/O, read the time or draw random numbers, even in tests.
+const PURE: &str = "core";
 const IMPURE: &[&str] = &["tokio", "tonic", "rustix", "socket2", "tracing-subscriber"];
 
 struct Dependency {
     name: String,
+    /// The entry of `crates/` that holds the crate, if it is one of ours.
+    place: Option<String>,
     dev: bool,
 }
 
-fn workspace() -> BTreeMap<String, Vec<Dependency>> {
+struct Package {
+    place: Option<String>,
+    dependencies: Vec<Dependency>,
+}
+
+/// The entry of `crates/` that a path from `cargo metadata` lies in.
+fn place_of(path: &serde_json::Value) -> Option<String> {
+    let inside = Path::new(path.as_str()?).strip_prefix(root().join("crates")).ok()?;
+    Some(inside.iter().next()?.to_string_lossy().into_owned())
+}
+
+fn workspace() -> BTreeMap<String, Package> {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--no-deps", "--format-version", "1", "--offline"])
         .output()
@@ -134,6 +153,7 @@ fn workspace() -> BTreeMap<String, Vec<Dependency>> {
         list.iter()
             .map(|one| Dependency {
                 name: text(&one["name"]),
+                place: place_of(&one["path"]),
                 dev: one["kind"] == "dev",
             })
             .collect()
@@ -141,24 +161,36 @@ fn workspace() -> BTreeMap<String, Vec<Dependency>> {
     let packages = metadata["packages"].as_array().expect("packages");
     packages
         .iter()
-        .map(|package| (text(&package["name"]), dependencies(package)))
+        .map(|package| {
+            let (place, dependencies) = (place_of(&package["manifest_path"]), dependencies(package));
+            (text(&package["name"]), Package { place, dependencies })
+        })
         .collect()
 }
 
 /// The forbidden dependencies of a crate.
-fn forbidden(name: &str, dependencies: &[Dependency]) -> Vec<String> {
+fn forbidden(name: &str, package: &Package) -> Vec<String> {
     let Some((_, allowed)) = table().find(|(row, _)| *row == name) else {
         return vec![format!("{name} has no row in the import table")];
     };
+    let place = package.place.as_deref().unwrap_or_default();
+    let usable = PLACES.iter().find(|(known, _)| *known == place).map_or("", |row| row.1);
     let mut wrong = Vec::new();
-    for dependency in dependencies {
+    for dependency in &package.dependencies {
         let to = dependency.name.as_str();
         let ours = to == "klamm" || to.starts_with("klamm-");
-        let exempt = dependency.dev && !PURE.contains(&name);
+        let exempt = dependency.dev && place != PURE;
         if ours && !exempt && !allowed.contains(&dependency.name) {
             wrong.push(format!("{name} may not use {to}"));
         }
-        if PURE.contains(&name) && IMPURE.contains(&to) {
+        if let Some(used) = dependency.place.as_deref()
+            && !exempt
+            && used != place
+            && !usable.split(' ').any(|usable| usable == used)
+        {
+            wrong.push(format!("{name} is in {place} and may not use {to}, which is in {used}"));
+        }
+        if place == PURE && IMPURE.contains(&to) {
             wrong.push(format!("{name} decides and may not use {to}"));
         }
         let known = FOREIGN.iter().find(|(foreign, _)| *foreign == to);
@@ -179,7 +211,7 @@ fn every_arrow_is_in_the_table() {
     );
     let wrong: Vec<String> = workspace
         .iter()
-        .flat_map(|(name, list)| forbidden(name, list))
+        .flat_map(|(name, package)| forbidden(name, package))
         .collect();
     assert!(wrong.is_empty(), "forbidden arrows:\n{}", wrong.join("\n"));
 }
@@ -239,24 +271,56 @@ fn rows_only_name_rows_above() {
 }
 
 #[test]
+fn one_lint_file_makes_the_cores_pure() {
+    // A file in a crate's own folder would replace the one of `core`.
+    let expected = ["clippy.toml", "crates/core/clippy.toml"].map(|path| root().join(path));
+    assert_eq!(tracked("clippy.toml"), expected);
+}
+
+#[test]
 fn a_forbidden_arrow_is_found() {
-    let arrow = |name: &str, dev| {
-        let name = name.to_owned();
-        [Dependency { name, dev }]
+    let workspace = workspace();
+    let place = |name: &str| workspace.get(name).and_then(|package| package.place.clone());
+    let refusals = |user: &str, used: &str, dev| {
+        let dependencies = vec![Dependency {
+            name: used.to_owned(),
+            place: place(used),
+            dev,
+        }];
+        forbidden(
+            user,
+            &Package {
+                place: place(user),
+                dependencies,
+            },
+        )
     };
-    for (dev, refusal) in [
-        (false, "klamm-types may not use klamm-log"),
-        (false, "klamm-broker may not know sled"),
-        (true, "klamm-metadata decides and may not use tokio"),
-        (true, "klamm-metadata may not use klamm-log"),
-    ] {
-        let (package, _) = refusal.split_once(' ').unwrap();
-        let (_, used) = refusal.rsplit_once(' ').unwrap();
-        assert_eq!(forbidden(package, &arrow(used, dev)), [refusal]);
-    }
-    assert_eq!(forbidden("klamm-kafka", &arrow("klamm-testkit", true)), [""; 0]);
     assert_eq!(
-        forbidden("klamm-new", &[]),
+        refusals("klamm-types", "klamm-wire", false),
+        ["klamm-types may not use klamm-wire"]
+    );
+    assert_eq!(
+        refusals("klamm-broker", "sled", false),
+        ["klamm-broker may not know sled"]
+    );
+    assert_eq!(
+        refusals("klamm-metadata", "tokio", true),
+        ["klamm-metadata decides and may not use tokio"]
+    );
+    assert_eq!(
+        refusals("klamm-metadata", "klamm-log", true),
+        [
+            "klamm-metadata may not use klamm-log",
+            "klamm-metadata is in core and may not use klamm-log, which is in storage"
+        ]
+    );
+    assert_eq!(
+        refusals("klamm", "klamm-testkit", false),
+        ["klamm is in cli and may not use klamm-testkit, which is in testing"]
+    );
+    assert_eq!(refusals("klamm-kafka", "klamm-testkit", true), [""; 0]);
+    assert_eq!(
+        refusals("klamm-new", "tokio", false),
         ["klamm-new has no row in the import table"]
     );
 }

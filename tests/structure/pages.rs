@@ -1,10 +1,8 @@
 //! Checks the documentation against the code: tables that must match it, and paths that must exist.
 
-use std::collections::BTreeSet;
-
 use klamm_invariants::Invariant;
 
-use crate::arrows::table;
+use crate::arrows::PLACES;
 use crate::files::{read, root, tracked};
 
 fn architecture() -> String {
@@ -24,53 +22,31 @@ fn the_page_lists_every_invariant() {
     );
 }
 
-/// The name of each crate in the table of `docs/contributing/architecture.md`, with the crates it may use.
-fn crates_of_the_page(page: &str) -> Vec<(String, BTreeSet<String>)> {
-    let mut rows: Vec<(String, BTreeSet<String>)> = Vec::new();
-    for line in page.lines().filter(|line| line.starts_with('|')) {
-        let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
-        let [_, name, _, uses] = cells[..] else { continue };
-        let Some(name) = name.strip_prefix('`').and_then(|name| name.strip_suffix('`')) else {
-            continue;
-        };
-        let listed = |list: &str| list.split(", ").map(str::to_owned).collect::<BTreeSet<_>>();
-        let uses = match uses.strip_prefix("all above but ") {
-            Some(but) => {
-                let but = listed(but);
-                let above = rows.iter().map(|(name, _)| name.clone());
-                above.filter(|name| !but.contains(name)).collect()
-            }
-            None if uses == "–" => BTreeSet::new(),
-            None => listed(uses),
-        };
-        rows.push((name.to_owned(), uses));
-    }
-    rows
-}
-
 #[test]
-fn the_page_says_which_crate_may_use_which() {
-    let short = |name: &str| match name {
-        "klamm" => "cli".to_owned(),
-        _ => name.strip_prefix("klamm-").unwrap_or(name).to_owned(),
-    };
-    let told = crates_of_the_page(&architecture());
-    let mut wrong = Vec::new();
-    for (name, allowed) in table().filter(|(name, _)| *name != "klamm-tests") {
-        let allowed: BTreeSet<String> = allowed.iter().map(|name| short(name)).collect();
-        let row = told.iter().find(|(told, _)| *told == short(name));
-        if row.is_none_or(|(_, uses)| *uses != allowed) {
-            wrong.push(format!("{name}: {allowed:?}, and the page says {row:?}"));
+fn the_page_lists_every_place_with_its_rule_and_its_crates() {
+    let page = architecture();
+    for (place, usable) in PLACES {
+        let start = format!("| `{place}` | {} |", usable.replace(' ', ", ")).replace("|  |", "| |");
+        let row = page.lines().find(|line| line.starts_with(&start));
+        let row =
+            row.unwrap_or_else(|| panic!("docs/contributing/architecture.md has no row that starts with {start}"));
+        let folder = root().join("crates").join(place);
+        for manifest in tracked("Cargo.toml") {
+            let directory = manifest.parent().unwrap();
+            if directory.parent() == Some(&folder) {
+                let name = directory.file_name().unwrap().to_string_lossy();
+                assert!(row.contains(&format!("`{name}`")), "the row of {place} lacks {name}");
+            }
         }
     }
-    assert!(wrong.is_empty(), "docs/contributing/architecture.md: {wrong:#?}");
 }
 
 /// Whether a word in backticks is a path in this project, relative to its root or to `crates`.
 fn is_path(word: &str) -> bool {
     let (first, rest) = word.split_once('/').unwrap_or((word, ""));
     let is_plain = |c: char| c.is_alphanumeric() || "._-/".contains(c);
-    let begins_here = root().join(first).is_dir() || root().join("crates").join(first).join("src").is_dir();
+    let begins_here =
+        root().join(first).is_dir() || root().join("crates").join(first).is_dir() || rest.starts_with("src/");
     !first.is_empty() && !rest.is_empty() && word.chars().all(is_plain) && begins_here
 }
 
