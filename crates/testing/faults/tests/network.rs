@@ -33,6 +33,12 @@ fn main() -> anyhow::Result<()> {
     match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["echo", address] => return echo(address.parse()?),
         ["ask", address] => return ask(&mut connect(address.parse()?)?, b"question"),
+        // cargo-nextest lists the tests, and then runs each one by its name.
+        ["--list", .., "--ignored"] => return Ok(()),
+        ["--list", ..] => {
+            STORIES.iter().for_each(|(name, _)| println!("{name}: test"));
+            return Ok(());
+        }
         _ => {}
     }
     if let Err(error) = enter_own_namespace() {

@@ -1,6 +1,6 @@
 //! Measures the codec: decoding a 100 KB Produce request, encoding a Metadata response with 1,000 partitions.
 //!
-//!     cargo run -p klamm-wire --release --example cost
+//!     cargo run -p klamm-wire --release --example codec_cost
 
 use std::hint::black_box;
 use std::time::Instant;

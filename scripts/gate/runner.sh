@@ -1,0 +1,175 @@
+# shellcheck shell=bash disable=SC2154 # scripts/test sets target, tested and quick
+# Runs the steps of scripts/test: goes on after a failure, remembers the steps that passed, and prints the summary.
+
+declare -a steps=() rows=() failed=() skipped=()
+declare -A property=() outcome=()
+passed_dir=$target/gate/passed
+log_dir=$target/gate/logs
+running='' current='' installer='' binaries_hash=''
+# A quick step that takes this many times its budget, and at least ten minutes, hangs and is stopped.
+HANG_FACTOR=10
+HANG_SECONDS_MIN=${HANG_SECONDS_MIN:-600}
+
+step() { # NAME BUDGET [KEY=VALUE...]
+  local pair
+  steps+=("$1")
+  property[$1.budget]=$2
+  for pair in "${@:3}"; do property[$1.${pair%%=*}]=${pair#*=}; done
+}
+
+steps_of_a_plain_run() {
+  local name
+  for name in "${steps[@]}"; do [ -n "${property[$name.by]:-}" ] || echo "$name"; done
+}
+
+list_steps() {
+  local name total=0
+  for name in "${steps[@]}"; do
+    printf '%-13s %4d s%s\n' "$name" "${property[$name.budget]}" "${property[$name.by]:+   left to scripts/prove tests}"
+  done
+  for name in $(steps_of_a_plain_run); do total=$((total + ${property[$name.budget]})); done
+  echo "a plain run: $total s of $BUDGET_TOTAL s"
+  [ "$total" -le "$BUDGET_TOTAL" ]
+}
+
+# Whether the step uses the debug build.
+needs_build() { # NAME
+  local needs=,${property[$1.needs]:-},
+  [[ $needs == *,build,* || ($needs == *,binaries,* && -z ${BINARIES:-}) ]]
+}
+
+# Lists the files under the paths. In the tree these are the files that git does not ignore, even if they are untracked.
+files_under() { # PATH...
+  local path
+  for path in "$@"; do
+    if [[ $path == /* || $path == ../* ]]; then
+      find "$path" -type f -not -name '*.pyc' -print0 | sort -z
+    else
+      git ls-files -z --cached --others --exclude-standard -- "$path"
+    fi
+  done
+}
+
+# A hash of everything that the step's result depends on: its form, the tools that it lacks, the binaries and its files.
+fingerprint() { # NAME LACKING
+  local paths
+  IFS=, read -ra paths <<<"scripts/test,scripts/gate,scripts/lib,${property[$1.reads]}"
+  {
+    echo "$quick $2"
+    # A fresh clone runs everything, even if it shares the target directory with an older one.
+    stat --format '%d %i %w' .git
+    [[ ${property[$1.needs]:-} != *build* && ${property[$1.needs]:-} != *binaries* ]] || echo "$binaries_hash"
+    # A deleted file or a link to a folder gives an error line, which belongs in the hash too.
+    files_under "${paths[@]}" | xargs -0 stat --format '%a %N' 2>&1 || true
+    files_under "${paths[@]}" | xargs -0 sha1sum 2>&1 || true
+  } | sha1sum
+}
+
+hash_binaries() { binaries_hash=$(sha1sum "$tested"/klamm{,-sim,-faults} 2>&1 || true); }
+
+record() { # NAME OUTCOME SECONDS [NOTE]
+  outcome[$1]=$2
+  rows+=("$(printf '%-13s %-10s %6s %7s  %s' "$1" "$2" "${3:+$3 s}" "${quick:+${property[$1.budget]} s}" "${4:-}")")
+}
+
+# Runs the step's function in its own process group, so that a hang or an interrupt ends its children too.
+execute() { # NAME
+  local status=0 limit=0
+  [ -z "$quick" ] || limit=$((HANG_FACTOR * ${property[$1.budget]}))
+  [ -z "$quick" ] || [ "$limit" -ge "$HANG_SECONDS_MIN" ] || limit=$HANG_SECONDS_MIN
+  : >"$log_dir/$1.log"
+  timeout --kill-after 30 "$limit" "$BASH" scripts/test ${quick:+--quick} --body "$1" </dev/null >>"$log_dir/$1.log" 2>&1 &
+  running=$!
+  # A pipe would make this script wait for any process that the step leaves behind.
+  tail --pid "$running" --sleep-interval 0.1 --lines +1 --follow "$log_dir/$1.log" &
+  local follower=$!
+  wait "$running" || status=$?
+  wait "$follower" || true
+  running=''
+  [ "$status" != 124 ] || echo "stopped after $limit s"
+  return "$status"
+}
+
+run_step() { # NAME
+  local name=$1 reason lacking hash='' begin status=0 note=''
+  [ -z "${outcome[$name]:-}" ] || return 0
+  reason=$(missing_of "${property[$name.needs]:-}")
+  if [ -n "$reason" ]; then
+    skipped+=("$name: $reason")
+    record "$name" skipped '' "$reason" && return
+  fi
+  if needs_build "$name"; then
+    run_step build
+    [ "${outcome[build]}" = passed ] || { record "$name" "not run" '' "the build failed" && return; }
+  fi
+  [ "$name" = build ] || [ "$name" = format ] || finish_installing
+  lacking=$(missing_of "${property[$name.wants]:-}")
+  [ -z "$lacking" ] || skipped+=("some tests of $name: $lacking")
+  [ -z "${property[$name.reads]:-}" ] || hash=$(fingerprint "$name" "$lacking")
+  if [ -n "$hash" ] && [ -z "$again" ] && [ "$(cat "$passed_dir/$name" 2>/dev/null)" = "$hash" ]; then
+    record "$name" unchanged '' "passed earlier" && return
+  fi
+  echo "== $name"
+  rm -f "$passed_dir/$name"
+  begin=$SECONDS
+  current=$name
+  execute "$name" || status=$?
+  current=''
+  [ "$name" != build ] || hash_binaries
+  [ -z "$quick" ] || [ $((SECONDS - begin)) -le "${property[$name.budget]}" ] || note="over budget"
+  if [ "$status" = 0 ]; then
+    # A file that was edited meanwhile may have been tested in either state.
+    [ -z "$hash" ] || [ "$hash" != "$(fingerprint "$name" "$lacking")" ] || echo "$hash" >"$passed_dir/$name"
+    record "$name" passed $((SECONDS - begin)) "$note"
+  else
+    failed+=("$name")
+    record "$name" FAILED $((SECONDS - begin)) "$note"
+  fi
+}
+
+start_installing() {
+  timeout 900 "$BASH" scripts/test --install </dev/null >"$log_dir/install.log" 2>&1 &
+  installer=$!
+}
+
+# A failed installation is no error yet: the step that needs the package tries again.
+finish_installing() {
+  [ -z "$installer" ] || wait "$installer" || true
+  installer=''
+}
+
+summary() {
+  local name
+  printf '\n%-13s %-10s %6s %7s\n' step result time "${quick:+budget}"
+  printf '%s\n' "${rows[@]}" | sed 's/ *$//'
+  printf 'total: %d min %d s\n' $((SECONDS / 60)) $((SECONDS % 60))
+  [ ${#skipped[@]} = 0 ] || printf 'skipped %s\n' "${skipped[@]}"
+  [ ${#skipped[@]} = 0 ] || [ "${CI:-}" != true ] || echo "With CI=true, skipping a test is a failure."
+  local passed=0
+  for name in "${!outcome[@]}"; do [[ ${outcome[$name]} != @(passed|unchanged) ]] || passed=$((passed + 1)); done
+  echo "$passed passed, ${#failed[@]} failed"
+  for name in "${failed[@]}"; do
+    echo "failed: $name (output in $log_dir/$name.log). Repeat it with:"
+    echo "    ${BINARIES:+BINARIES=${BINARIES@Q} }${ACCEPTANCE:+ACCEPTANCE=${ACCEPTANCE@Q} }scripts/test ${quick:+--quick }$name"
+  done
+}
+
+interrupted() {
+  trap '' INT TERM
+  local process
+  for process in $running $installer; do kill "$process" 2>/dev/null || true; done
+  wait
+  [ -z "$current" ] || { failed+=("$current") && record "$current" stopped ''; }
+  summary
+  exit 130
+}
+
+run_steps() { # NAME...
+  local name
+  trap interrupted INT TERM
+  [ -z "${BINARIES:-}" ] || hash_binaries
+  for name in "$@"; do run_step "$name"; done
+  finish_installing
+  summary
+  [ ${#failed[@]} = 0 ] && { [ ${#skipped[@]} = 0 ] || [ "${CI:-}" != true ]; }
+}

@@ -1,0 +1,175 @@
+# shellcheck shell=bash disable=SC2154 # scripts/test sets target, tested and quick
+# The steps of scripts/test, in the order in which they run. Each has a declaration and a function run_NAME.
+#   step NAME BUDGET [needs=TOOL,...] [wants=TOOL,...] [reads=PATH,...] [by=prove]
+# BUDGET  seconds for the quick form on two cores. The budgets of a plain run may add up to BUDGET_TOTAL at most.
+# needs   without these tools (scripts/gate/tools.sh) the step is skipped. `binaries` and `build` are made on demand.
+# wants   without these tools the step runs, but leaves out some tests.
+# reads   the step runs again when these files or the binaries change. Without `reads` it always runs.
+# by      prove: a plain run leaves the step to `scripts/prove tests`.
+
+# shellcheck disable=SC2034 # used by scripts/gate/runner.sh
+BUDGET_TOTAL=1200
+rust='Cargo.toml,Cargo.lock,crates,proto,tests/Cargo.toml,tests/*.rs,tests/data'
+python=tests/lib,tests/clients,tests/runbooks,tests/data
+
+step format 10 needs=rustfmt reads=rustfmt.toml,"$rust"
+run_format() { cargo fmt --all --check; }
+
+# Builds the tests and examples, and with them klamm, klamm-sim and klamm-faults.
+step build 600
+run_build() { scripts/lib/cargo-test --no-run; }
+
+step lint 10 needs=clippy,build reads=clippy.toml,"$rust"
+run_lint() {
+  local messages
+  messages=$(scripts/lib/cargo-test --no-run --message-format json)
+  if grep -q '"reason":"compiler-message"' <<<"$messages"; then
+    scripts/lib/cargo-test --no-run
+    echo "warnings are errors" && return 1
+  fi
+  # The shared build has planted bugs. Of the released crates, only klamm-types has other code without them.
+  local released=(--workspace --all-targets)
+  [ -z "$quick" ] || released=(--package klamm-types)
+  cargo clippy --quiet "${released[@]}" -- -D warnings
+}
+
+step scripts 20 needs=venv,shellcheck reads=.
+run_scripts() { scripts/lint/run; }
+
+step gate 5 needs=venv reads=scripts/test,scripts/gate,tests/gate
+run_gate() { "$(tests/clients/environment lint)/bin/pytest" -q -p no:cacheprovider tests/gate; }
+
+step figures 1 needs=python reads=.
+run_figures() { scripts/write-figures --check; }
+
+step alerts 2 needs=promtool reads=deploy/prometheus
+run_alerts() { promtool test rules deploy/prometheus/alerts_test.yml; }
+
+step manifests 5 needs=venv reads=deploy,tests/kubernetes,"$rust"
+run_manifests() { tests/kubernetes/run manifests; }
+
+# Uses the project as other projects do: as packages and by its git URL.
+step packages 2 reads="$rust",tests/packages
+run_packages() {
+  [ -n "$quick" ] || exec tests/packages/run
+  cargo package --quiet --no-verify --exclude-lockfile --allow-dirty --offline --target-dir "$target/packages" --package klamm-client
+}
+
+# Apart from the other Rust tests, because these read every file of the tree.
+step structure 5 needs=build reads=.
+run_structure() { scripts/lib/cargo-test --test structure; }
+
+step units 170 needs=build wants=strace,namespaces,fuse reads="$rust",.config,deploy,docs/reference
+run_units() {
+  # Under nextest, a test that shares a cluster with others of its executable exits without removing the cluster's data.
+  TMPDIR=$(mktemp -d)
+  export TMPDIR
+  chmod 1777 "$TMPDIR"
+  trap 'rm -rf "$TMPDIR"' EXIT
+  if cargo nextest --version >/dev/null 2>&1; then
+    scripts/lib/cargo-test --nextest --lib --bins --tests --filterset 'not (binary(=planted) or binary(=structure))'
+  else
+    # The option is one word, or the network test would take the name for a filter.
+    scripts/lib/cargo-test --lib --bins --tests --no-fail-fast -- --skip=every_planted_bug_is_caught
+  fi
+}
+
+step docs 40 needs=build reads="$rust"
+run_docs() {
+  scripts/lib/cargo-test --doc --no-fail-fast
+  [ -n "$quick" ] || RUSTDOCFLAGS="-D warnings" cargo doc --quiet --no-deps --workspace
+}
+
+step seeds 20 needs=binaries reads=scripts/gate
+run_seeds() {
+  local seeds=0..1000
+  # The unit tests run the first 40.
+  [ -z "$quick" ] || seeds=40..200
+  "$tested/klamm-sim" --seeds "$seeds"
+}
+
+# Puts known bugs back into the cores; the simulation must catch each of them.
+step planted 40 needs=build reads=crates/testing/sim
+run_planted() { KLAMM_QUICK=$quick scripts/lib/cargo-test --test planted -- --nocapture; }
+
+step clients 80 needs=venv,openssl,binaries wants=kcat reads="$python",docs/reference/compatibility.md,scripts/kafka-peer
+run_clients() { tests/clients/run "$tested/klamm" ${quick:+--quick}; }
+
+step applications 10 needs=venv,build wants=java reads="$python",tests/applications,docs/guide/applications.md,crates/client,scripts/kafka-peer
+run_applications() {
+  local languages=(python rust)
+  [ -n "$(missing java)" ] || languages+=(java)
+  # The Rust program is an example beside the debug build.
+  tests/applications/run "$target/debug/klamm" "${languages[@]}"
+}
+
+# Data stored by released versions must open completely.
+step upgrade 15 needs=venv,binaries reads="$python",tests/upgrade
+run_upgrade() { tests/upgrade/run "$tested/klamm"; }
+
+if [ -n "${ACCEPTANCE:-}" ]; then
+  step acceptance 60 needs=venv,binaries reads="$python",scripts/acceptance,"$ACCEPTANCE"
+fi
+run_acceptance() { BINARIES=$tested scripts/acceptance "$ACCEPTANCE"; }
+
+# The client's tests are in the debug build, whichever binaries the nodes run.
+step sdk 25 needs=build,binaries reads=tests/clients,crates/client
+run_sdk() {
+  # If a member is killed along with its coordinator, its session timeout must pass: 45 s by default.
+  tests/clients/with-cluster "$tested/klamm" --set group_consumer_session_timeout_ms=8000 -- tests/clients/test_sdk
+}
+
+step faults 15 needs=binaries wants=namespaces,fuse reads=scripts/gate
+run_faults() {
+  local faults=(--quick --runs 2 --at-once 3)
+  [ -z "$quick" ] || faults=(kill-leader-and-controller power-loss reset-connections transactions-kill-coordinator)
+  "$tested/klamm-faults" run "${faults[@]}"
+  [ -n "$quick" ] || "$tested/klamm-faults" run kill-leader --tls
+}
+
+step containers 10 needs=venv,containers,binaries reads="$python",tests/containers,tests/kubernetes,deploy,scripts
+run_containers() {
+  tests/containers/run "$tested/klamm" ${quick:+--quick}
+  [ -n "$quick" ] || tests/kubernetes/run pods "$tested/klamm"
+}
+
+step image 10 needs=venv,containers,busybox,nc,binaries reads="$python",tests/containers,deploy,scripts
+run_image() { tests/containers/kafka/run "$tested/klamm" ${quick:+--quick}; }
+
+step manual 25 needs=venv,binaries reads=.
+run_manual() { tests/manual/run "$tested/klamm"; }
+
+step limits 5 needs=venv,binaries reads="$python",tests/limits
+run_limits() { tests/limits/run "$tested/klamm"; }
+
+step commands 5 needs=venv,binaries reads="$python",tests/kafka-commands
+run_commands() { tests/kafka-commands/run "$tested/klamm"; }
+
+step console 10 needs=npm,chromium,binaries reads=tests/console,crates/server/console/web
+run_console() {
+  local some='the node lists the topics|a topic is created|messages are browsed|stays text|nothing went wrong meanwhile'
+  tests/console/run "$tested/klamm" ${quick:+"$some"}
+}
+
+step runbooks 30 needs=python,binaries reads="$python",docs,deploy by=prove
+run_runbooks() { python3 tests/runbooks/run "$tested/klamm" ${quick:+metrics restart}; }
+
+step move 30 needs=venv,binaries reads="$python",scripts,docs by=prove
+run_move() { KLAMM=$tested/klamm scripts/demo-move-from-kafka --short; }
+
+step demos 60 needs=containers,binaries reads=tests/containers,scripts,deploy by=prove
+run_demos() { tests/containers/demos "$tested/klamm" ${quick:+scripts/demo-kill-a-broker scripts/demo-grow-and-shrink}; }
+
+step helm 30 needs=helm,venv,namespaces,binaries reads="$python",tests/kubernetes,deploy,docs/guide by=prove
+run_helm() { tests/kubernetes/run chart "$tested/klamm"; }
+
+# Each step installs its own packages if they are missing. A plain run installs them in advance, beside the build.
+install_packages() {
+  local name
+  if [ -z "$(missing venv)" ]; then
+    for name in lint kubernetes kafka-python-3.0.12 confluent-kafka; do tests/clients/environment "$name"; done
+    [ -z "${ACCEPTANCE:-}" ] || tests/clients/environment acceptance "$ACCEPTANCE/requirements.txt"
+    [ -n "$(missing java)" ] || tests/applications/run --install java
+  fi
+  [ -n "$(missing npm)" ] || tests/console/install
+}
