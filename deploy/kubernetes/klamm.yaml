@@ -3,7 +3,7 @@
 #   kubectl rollout status statefulset/klamm
 # Clients in the cluster   klamm:9092 (from other namespaces klamm.NAMESPACE.svc:9092)
 # A command                kubectl exec klamm-0 -- klamm topic list
-# What must be adapted: the image, and the size and class of the volumes. docs/guide/operations.md says what the rest is for.
+# What must be adapted: the image, and the size and class of the volumes. See docs/guide/kubernetes.md.
 
 # Who the nodes are: one name for each, klamm-0.klamm-nodes to klamm-2.klamm-nodes.
 apiVersion: v1

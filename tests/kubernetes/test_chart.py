@@ -43,7 +43,7 @@ def render(*options: str) -> list[Any]:
 
 
 def manual_block(language: str) -> str:
-    return (manifests.ROOT / "docs/guide/helm.md").read_text().split(f"```{language}\n")[1].split("```")[0]
+    return (manifests.ROOT / "docs/guide/kubernetes.md").read_text().split(f"```{language}\n")[1].split("```")[0]
 
 
 def address(ordinal: int) -> str:

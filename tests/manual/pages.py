@@ -1,15 +1,17 @@
-"""Finds the commands, headings and links in the Markdown pages, and reads the exemptions in not-run.txt."""
+"""Finds the commands, outputs, headings and links in the Markdown pages, and reads the exemptions in not-run.txt."""
 
 import re
 import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
+from itertools import groupby, pairwise
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 # A block in any other language counts as shell, so an unfamiliar tag cannot hide commands.
-NOT_SHELL = {"text", "diff", "toml", "properties", "yaml", "json", "rust", "python", "java", "go", "js", "ts"}
+CODE = {"diff", "toml", "properties", "yaml", "json", "rust", "python", "java", "go", "js", "ts"}
+BLOCK_KINDS = {"text": "output"} | dict.fromkeys(CODE, "code")
 QUOTED_OR_COMMENT = re.compile(r"""('[^']*'|"[^"]*")|(?:^|\s)#.*""")
 
 
@@ -17,6 +19,12 @@ QUOTED_OR_COMMENT = re.compile(r"""('[^']*'|"[^"]*")|(?:^|\s)#.*""")
 class Command:
     place: str  # PAGE#ANCHOR
     text: str
+
+
+@dataclass(frozen=True)
+class Block:
+    commands: list[Command]
+    shown: list[str]  # The lines of the `text` block that directly follows the commands, if there is one.
 
 
 @dataclass(frozen=True)
@@ -37,13 +45,12 @@ def read_pages() -> dict[str, str]:
 
 
 def classified(text: str) -> Iterator[tuple[str, str]]:
-    """Yields each non-blank line with its kind: heading, prose, shell or code."""
+    """Yields each non-blank line with its kind: heading, prose, shell, output or code."""
     fenced, in_paragraph = None, False
     for line in re.sub(r" *\\\n *", " ", text).splitlines():
         kind = None
         if fence := re.match(r"\s*(?:```+|~~~+) *(\w*)", line):
-            opened = "code" if fence[1] in NOT_SHELL else "shell"
-            fenced = None if fenced else opened
+            fenced = None if fenced else BLOCK_KINDS.get(fence[1], "shell")
         elif fenced:
             kind = fenced
         elif line.startswith(("    ", "\t")) and not in_paragraph:
@@ -68,13 +75,20 @@ def relative_links(text: str) -> list[str]:
     return re.findall(r"\]\(([^):\s]+)\)", prose)
 
 
-def commands(page: str, text: str) -> Iterator[Command]:
+def blocks(page: str, text: str) -> Iterator[Block]:
+    runs = [(kind, [line for _, line in run]) for kind, run in groupby(classified(text), key=lambda pair: pair[0])]
     section = ""
-    for kind, line in classified(text):
+    for (kind, lines), (next_kind, next_lines) in pairwise([*runs, ("end", [])]):
         if kind == "heading":
-            section = anchor(line)
-        elif kind == "shell" and (command := QUOTED_OR_COMMENT.sub(r"\1", line).strip()):
-            yield Command(f"{page}#{section}", command)
+            section = anchor(lines[-1])
+        elif kind == "shell":
+            bare = (QUOTED_OR_COMMENT.sub(r"\1", line).strip() for line in lines)
+            found = [Command(f"{page}#{section}", command) for command in bare if command]
+            yield Block(found, next_lines if next_kind == "output" else [])
+
+
+def commands(page: str, text: str) -> list[Command]:
+    return [command for block in blocks(page, text) for command in block.commands]
 
 
 def read_exemptions() -> Iterator[Exemption]:

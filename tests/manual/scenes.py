@@ -3,7 +3,6 @@
 A page without an entry in SCENES gets an empty cluster, and its commands only have to succeed.
 """
 
-import json
 import re
 import tomllib
 from urllib.request import ProxyHandler, build_opener
@@ -16,6 +15,10 @@ from terminal import Terminal, replaced
 
 def free_addresses(count: int) -> list[str]:
     return [f"127.0.0.1:{port}" for port in free_ports(count)]
+
+
+def first_block(page: str, language: str) -> str:
+    return (ROOT / page).read_text().split(f"```{language}\n")[1].split("```")[0]
 
 
 class Scene:
@@ -66,21 +69,11 @@ class Operations(Scene):
         self.terminal.run("klamm consume orders --group billing --from beginning --max 1")
         # The coordinator writes the history in the background.
         until("the group's history", lambda: self.terminal.spawn("klamm group why billing").wait(PATIENCE) == 0)
-        self.terminal.replacements["d.example:9190"] = self.start_fourth_node()
 
     def run(self, command: str) -> str:
         if command.startswith("klamm transaction list --state"):
             self.open_transaction()
-        if command.startswith("klamm consume") and "--isolation" in command:
-            return self.terminal.interrupt_when(command, self.receives_new_records)
         return super().run(command)
-
-    def start_fourth_node(self) -> str:
-        kafka, grpc, http = free_addresses(3)
-        voters = ",".join(f"{node['id']}@{node['grpc']}" for node in self.terminal.nodes)
-        addresses = {"listeners": f"HOST://{kafka}", "grpc_bind": grpc, "http_bind": http}
-        self.terminal.start_node(node_id=4, data_dir="node-4", controllers=f"{voters},4@{grpc}", **addresses)
-        return grpc
 
     def open_transaction(self) -> None:
         producer = Producer({"bootstrap.servers": self.terminal.nodes[0]["kafka"], "transactional.id": "transfers-1"})
@@ -89,34 +82,28 @@ class Operations(Scene):
         producer.produce("orders", b"uncommitted", partition=0)
         assert producer.flush(PATIENCE) == 0
 
-    def receives_new_records(self, output: str) -> bool:
-        self.terminal.run("echo latest-order | klamm produce orders --partition 1")
-        return "latest-order" in output
 
-
-class Console(Scene):
-    expected = {"klamm consume": "12.5", "klamm deadletter list": "no customer", "klamm deadletter replay": "orders"}
+class Schemas(Scene):
+    expected = {"klamm consume": "12.5"}
 
     def prepare(self) -> None:
-        fields = [{"name": "id", "type": "long"}, {"name": "total", "type": "double"}]
-        self.write("order.avsc", json.dumps({"type": "record", "name": "Order", "fields": fields}))
-        self.terminal.run("klamm topic create orders; klamm topic create orders-dlt")
-        origin = ["topic=orders", "partition=0", "offset=0", "exception.message=no customer"]
-        headers = " ".join(f"--header '__connect.errors.{header}'" for header in origin)
-        self.terminal.run(f"echo order | klamm produce orders-dlt {headers}")
+        self.write("invoice.avsc", first_block("docs/guide/schemas.md", "json"))
 
 
 class ComingFromKafka(Scene):
-    expected = {"klamm mirror verify": "no difference in 100 records", "klamm mirror promote": "1 topic promoted"}
+    expected = {
+        "klamm mirror create": "would copy 1 topic",
+        "klamm mirror verify": "no difference in 100 records",
+        "klamm mirror promote": "1 topic promoted",
+    }
 
     def prepare(self) -> None:
-        self.write("server.properties", "node.id=1\nlog.dirs=data\n")
+        self.write("server.properties", first_block("docs/guide/coming-from-kafka.md", "properties"))
         self.start_source("kafka-1", "orders")
 
 
 class Mirroring(Scene):
     expected = {
-        "klamm mirror create": "would copy 2 topics",
         "klamm mirror pause": "2 topics paused",
         "klamm mirror list": "orders|pay.*  50.0 MiB/s",
         "klamm mirror verify": "no difference in 200 records",
@@ -139,7 +126,6 @@ class Queues(Scene):
     expected = {
         "klamm consume": "1\n2\n3\n4\n",
         "klamm group describe": "total lag 6, in flight 0, redeliveries 0",
-        "klamm group list": "workers",
         "klamm group lag": "total lag 6",  # One record was rejected, and then replayed.
     }
 
@@ -160,6 +146,10 @@ class Scaling(Scene):
         "klamm cluster plan cancel": "cancelled",
         "klamm cluster describe": "live,cordoned",
     }
+
+    def prepare(self) -> None:
+        """The page must also work on the cluster of the quick start and the tutorial."""
+        self.terminal.run("klamm topic create orders --partitions 6")
 
 
 class Security(Scene):
@@ -184,7 +174,7 @@ class Security(Scene):
 
     def start_secured_node(self) -> None:
         """Starts a node with the page's first settings block and the certificates that the page has just created."""
-        block = (ROOT / "docs/guide/security.md").read_text().split("```toml")[1].split("```")[0]
+        block = first_block("docs/guide/security.md", "toml")
         parsed = tomllib.loads(replaced(block, self.terminal.replacements))
         settings = {key: ",".join(value) if isinstance(value, list) else value for key, value in parsed.items()}
         settings |= {"controllers": f"1@{self.grpc}", "grpc_bind": self.grpc, "http_bind": self.http}
@@ -221,11 +211,11 @@ class Testing(Scene):
 SCENES = {
     "README.md": Readme,
     "docs/guide/coming-from-kafka.md": ComingFromKafka,
-    "docs/guide/console.md": Console,
     "docs/guide/mirroring.md": Mirroring,
     "docs/guide/operations.md": Operations,
     "docs/guide/queues.md": Queues,
     "docs/guide/scaling.md": Scaling,
+    "docs/guide/schemas.md": Schemas,
     "docs/guide/security.md": Security,
     "docs/contributing/testing.md": Testing,
     "docs/guide/verify.md": Verify,

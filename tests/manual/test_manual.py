@@ -1,4 +1,4 @@
-"""Every command in the manual either runs here or is listed in not-run.txt, and every relative link resolves."""
+"""Every command in the manual is listed in not-run.txt, or runs here and prints what its page shows. Links resolve."""
 
 import re
 import tempfile
@@ -6,7 +6,8 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from pages import ROOT, Command, anchors, commands, read_exemptions, read_pages, relative_links
+from outputs import stale_lines
+from pages import ROOT, Block, Command, anchors, blocks, commands, read_exemptions, read_pages, relative_links
 from scenes import SCENES, Scene
 from terminal import Terminal, is_runnable
 
@@ -16,8 +17,12 @@ COMMANDS = [command for page, text in PAGES.items() for command in commands(page
 NOT_EXEMPT = [command for command in COMMANDS if not any(exemption.covers(command) for exemption in EXEMPTIONS)]
 
 
-def to_run(page: str) -> list[str]:
-    return [one.text for one in NOT_EXEMPT if one.place.startswith(f"{page}#") and is_runnable(one.text)]
+def to_run(page: str) -> list[Block]:
+    chosen = [
+        Block([one for one in block.commands if one in NOT_EXEMPT and is_runnable(one.text)], block.shown)
+        for block in blocks(page, PAGES[page])
+    ]
+    return [block for block in chosen if block.commands]
 
 
 def test_commands_are_found_in_every_kind_of_block() -> None:
@@ -27,7 +32,15 @@ def test_commands_are_found_in_every_kind_of_block() -> None:
         "1. step\n\n       three\n\n   ```\n   four\n   ```\n~~~zsh\nfive\n~~~\n"
     )
     later = [Command("p#next-please", command) for command in ("two ' # quoted'", "three", "four", "five")]
-    assert list(commands("p", text)) == [Command("p#a-page", "one --flag"), *later]
+    assert commands("p", text) == [Command("p#a-page", "one --flag"), *later]
+    assert [block.shown for block in blocks("p", text)] == [[], ["output"], []]
+
+
+def test_only_numbers_ids_addresses_and_padding_may_differ_from_the_shown_output() -> None:
+    output = "cluster q1Sh-9_ISia_zwGINzRvyQ\n2  127.0.0.1:40123  1,3  1.2 KiB\nwaited 2 s for the leader\n"
+    current = ["cluster MkU3OEVBNTcwNTJENDM2Qk", "1 a.example:9092 1,2,3 980 B", "…", "waited 40 ms … leader"]
+    stale = ["cluster", "node 1 a.example:9092 …", "waited 2 s for a leader"]
+    assert stale_lines(current + stale, output) == stale
 
 
 def test_every_command_is_run_or_exempt() -> None:
@@ -68,10 +81,14 @@ def test_commands_work(page: str) -> None:
         terminal.wait_for_cluster()
         scene = SCENES.get(page, Scene)(terminal)
         scene.prepare()
-        unchecked = dict(scene.expected)
-        for command in map(terminal.localised, to_run(page)):
-            output = scene.run(command)
-            print(f"$ {command}\n{output[:1000]}")
-            for start in list(filter(command.startswith, unchecked)):
-                assert unchecked.pop(start) in output, command
+        unchecked, stale = dict(scene.expected), []
+        for block in to_run(page):
+            outputs = []
+            for command in (terminal.localised(one.text) for one in block.commands):
+                outputs.append(output := scene.run(command))
+                print(f"$ {command}\n{output[:3000]}")
+                for start in list(filter(command.startswith, unchecked)):
+                    assert unchecked.pop(start) in output, command
+            stale += stale_lines(block.shown, "\n".join(outputs))
         assert not unchecked, "the scene expects commands that are not on the page"
+        assert not stale, "the page shows lines that its commands do not print:\n" + "\n".join(stale)

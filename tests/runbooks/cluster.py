@@ -15,7 +15,7 @@ from page import Commands
 
 PATIENCE = 60
 HOSTS = {1: "a.example", 2: "b.example", 3: "c.example"}
-ALL_HOSTS = HOSTS | {4: "d.example", 5: "e.example"}
+ALL_HOSTS = HOSTS | {4: "d.example", 5: "e.example", 6: "f.example"}
 
 
 def say(text):
@@ -169,13 +169,15 @@ class Cluster:
 
     def typed(self, command, on=1, code=0, input=None):
         """Runs a command, which must appear literally in the page, and returns its output."""
-        arguments = self.substituted(self.commands.take(command), on)
-        if arguments[0] == "server":
-            # All nodes share this machine, so each needs its own ports.
-            node = self.nodes[on]
-            node.arguments = [*arguments[1:], "--set", f"grpc_bind={node.grpc}", "--set", f"http_bind={node.http}"]
-            return self.spawn(node, node.arguments)
-        return self.run(*arguments, code=code, input=input)
+        if self.commands.take(command).startswith("klamm server "):
+            return self.serve(command, on)
+        return self.run(*self.substituted(command, on), code=code, input=input)
+
+    def serve(self, command, on):
+        """Starts a node with a `klamm server` command. All nodes share this machine, so each needs its own ports."""
+        node = self.nodes[on]
+        node.arguments = [*self.substituted(command, on)[1:], "--set", f"grpc_bind={node.grpc}", "--set", f"http_bind={node.http}"]
+        self.spawn(node, node.arguments)
 
     def run(self, *arguments, code=0, input=None, bootstrap=None):
         common = ["--bootstrap", bootstrap or self.bootstrap(), "--timeout", str(PATIENCE)]

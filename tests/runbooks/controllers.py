@@ -11,8 +11,11 @@ BROKER = """klamm server --set node_id={number} --set data_dir=/var/lib/klamm --
 LINES = [f"line {number}" for number in range(1000)]
 
 
-def command(text, number, host):
-    return text.format(number=number, host=host).replace("\n", "")
+def start(cluster, text, number, host):
+    """The page shows the command for node 2, and the reader adapts it for the other nodes."""
+    text = text.replace("\n", "")
+    cluster.commands.take(text.format(number=2, host="b.example"))
+    cluster.serve(text.format(number=number, host=host), on=number)
 
 
 def run(klamm):
@@ -24,12 +27,12 @@ def run(klamm):
         cluster.run("group", "reset-offsets", "readers", "--topic", "orders", "--to", "end", "--execute")
 
         for number, host in ((2, "b.example"), (3, "c.example")):
-            cluster.typed(command(NEW, number, host), on=number)
+            start(cluster, NEW, number, host)
             cluster.until_good(number, "/in-sync")
             cluster.typed(f"klamm quorum add {number} {host}:9190")
         assert cluster.voter_numbers() == [1, 2, 3]
         cluster.stop(1)
-        cluster.typed(command(NEW, 1, "a.example"), on=1)
+        start(cluster, NEW, 1, "a.example")
         cluster.all_in_sync()
         say("three voters")
         grown(cluster)
@@ -64,7 +67,7 @@ def back(cluster):
     until("one voter", lambda: cluster.voter_numbers() == [1])
     for number, host in ((2, "b.example"), (3, "c.example")):
         cluster.stop(number)
-        cluster.typed(command(BROKER, number, host), on=number)
+        start(cluster, BROKER, number, host)
         cluster.all_in_sync()
     cluster.typed("klamm quorum describe")
     quorum = cluster.json("quorum", "describe")

@@ -5,7 +5,7 @@ import re
 from cluster import Cluster, say
 from page import PAGE, section
 
-ROOT = PAGE.parents[1]
+ROOT = PAGE.parents[2]
 # The sum over all nodes must be zero while nothing is wrong.
 QUIET = ["klamm_cluster_leaderless_partitions", "klamm_broker_under_min_isr_partitions", "klamm_broker_under_replicated_partitions"]
 

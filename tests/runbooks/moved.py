@@ -1,6 +1,7 @@
 """A partition moves from brokers 1, 2, 3 to 4, 5, 6. The controller then goes back to metadata from before the move,
-when the new brokers did not exist yet. Every record must be served again."""
+when the new brokers did not exist yet. Every record must be served again, also if the move dropped a replica."""
 import shutil
+from typing import Any
 
 from cluster import Cluster, say, until
 
@@ -10,14 +11,23 @@ LINES = [f"line {number}" for number in range(1000)]
 def run(klamm: str) -> None:
     for source in ("backup", "store"):
         with Cluster(klamm, nodes=6) as cluster:
-            save_and_move(cluster)
+            save_and_move(cluster, "4,5,6")
             recover(cluster, source)
+            check_served(cluster, [4, 5, 6])
             say(f"after a recovery from an old {source}, brokers 4, 5 and 6 serve all records")
+    with Cluster(klamm, "If a moved partition stays offline", nodes=6) as cluster:
+        save_and_move(cluster, "4,5")
+        recover(cluster, "backup")
+        assert "ADDING" in cluster.typed("klamm topic describe orders")
+        assert (partition(cluster)["leader"], partition(cluster)["adding"]) == (None, [4, 5])
+        cluster.typed("klamm topic move orders/0 --to 4,5")
+        check_served(cluster, [4, 5])
+        say("a partition with fewer logs than replicas is served once it is assigned to their brokers")
 
 
-def replicas(cluster: Cluster) -> list[int]:
+def partition(cluster: Cluster) -> dict[str, Any]:
     (described,) = cluster.json("topic", "describe", "orders")
-    return sorted(described["partitions"][0]["replicas"])
+    return dict(described["partitions"][0])
 
 
 def start(cluster: Cluster, *numbers: int) -> None:
@@ -28,7 +38,7 @@ def start(cluster: Cluster, *numbers: int) -> None:
         cluster.until_good(number, "/in-sync")
 
 
-def save_and_move(cluster: Cluster) -> None:
+def save_and_move(cluster: Cluster, target: str) -> None:
     start(cluster, 1, 2, 3)
     cluster.run("topic", "create", "orders", "--partitions", "1", "--replication-factor", "3")
     cluster.write("orders", LINES[:500])
@@ -36,8 +46,9 @@ def save_and_move(cluster: Cluster) -> None:
     cluster.stop(1)
     shutil.copytree(cluster.nodes[1].data / "quorum", cluster.scratch / "store")
     start(cluster, 1, 4, 5, 6)
-    cluster.run("topic", "move", "orders/0", "--to", "4,5,6")
+    cluster.run("topic", "move", "orders/0", "--to", target)
     until("the release of the old logs", lambda: not any(cluster.folders(old, "orders-0") for old in (1, 2, 3)))
+    cluster.run("topic", "alter", "orders", "--config", f"min.insync.replicas={len(target.split(',')) - 1}")
     # Broker 4 misses the second half, so it must not win the election.
     cluster.kill(4)
     cluster.write("orders", LINES[500:])
@@ -58,7 +69,10 @@ def recover(cluster: Cluster, source: str) -> None:
     cluster.run("quorum", "recover", *arguments, bootstrap=node.kafka)
     for number in stopped:
         start(cluster, number)
-    until("the return to brokers 4, 5 and 6", lambda: replicas(cluster) == [4, 5, 6])
+
+
+def check_served(cluster: Cluster, holders: list[int]) -> None:
+    until(f"the return to brokers {holders}", lambda: sorted(partition(cluster)["replicas"]) == holders)
     assert cluster.read("orders") == LINES
     cluster.write("orders", ["after the recovery"])
-    assert not any(cluster.folders(new, "orders-0.+") for new in (4, 5, 6))
+    assert not any(cluster.folders(new, "orders-0.+") for new in holders)

@@ -1,4 +1,4 @@
-# docs/guide/helm.md explains how to use these values.
+# docs/guide/kubernetes.md explains how to use these values.
 
 image:
   repository: klamm
