@@ -12,6 +12,8 @@ from wire import Connection, plain_records
 
 GROWING = ("history", "internal topic")
 SHOWN_BYTES_MAX = 200
+# The attribute of a marker, which consumers do not return.
+CONTROL_BATCH = 0x20
 
 
 def describe(cluster):
@@ -72,7 +74,8 @@ def records(cluster, topic, partition):
         span = f"{batch.base_offset} to {batch.last_offset}"
         lines.append(f"  batch {span}: epoch {batch.leader_epoch}, {batch.codec}, checksum {batch.crc:08x}{producer}")
         held = [read.pop(offset) for offset in range(batch.base_offset, next_offset) if offset in read]
-        assert len(held) == batch.count, f"{len(held)} records were read of a batch of {batch.count}"
+        count = 0 if batch.attributes & CONTROL_BATCH else batch.count
+        assert len(held) == count, f"{len(held)} records were read of a batch of {count}"
         lines += [f"    {record(message)}" for message in held]
     assert not read, f"records outside of all batches: {sorted(read)}"
     return lines
@@ -103,6 +106,8 @@ def shown(value):
 
 def consume(cluster, topic, partition, start):
     settings = {"bootstrap.servers": cluster.bootstrap(), "group.id": "none", "enable.auto.commit": False}
+    # The consumer reports the end of the partition only after a fetch has waited in vain.
+    settings |= {"isolation.level": "read_uncommitted", "fetch.wait.max.ms": 1}
     consumer = Consumer({**settings, "enable.partition.eof": True, "auto.offset.reset": "error"})
     consumer.assign([TopicPartition(topic, partition, start)])
     found = []
@@ -129,7 +134,10 @@ def of_group(cluster, group):
         lines.append(f"member {member['instance'] or member['member']} has {' '.join(sorted(owned)) or 'nothing'}")
     for offset in cluster.json("group", "offsets", group["group"]):
         place = f"{offset['topic']}/{offset['partition']}"
-        lines.append(f"{place} at {offset['offset']}, epoch {offset['leader_epoch']}, text {offset['metadata']!r}")
+        if described["type"] == "share":
+            lines.append(f"{place} starts at {offset['start_offset']}, lag {offset['lag']}")
+        else:
+            lines.append(f"{place} at {offset['offset']}, epoch {offset['leader_epoch']}, text {offset['metadata']!r}")
     return lines
 
 

@@ -135,10 +135,15 @@ class Upgrade:
         say(f"node {number} cannot go back to {version}: {last}")
         return self.start(number, "today")
 
+    def newer_features_are_refused(self):
+        """Share groups and moves came with the same release, whose clusters start at a level that allows both."""
+        if "--share-group" not in subprocess.check_output([self.programs["released"], "consume", "--help"], text=True):
+            queues.are_refused(self.cluster)
+            operations.are_refused(self.cluster)
+
     def raise_level(self):
         """Gives the upgraded cluster what the released version did not have."""
-        queues.are_refused(self.cluster)
-        operations.are_refused(self.cluster)
+        self.newer_features_are_refused()
         self.cluster.run("cluster", "upgrade", "--http", self.cluster.nodes[1].http)
         queues.work(self.cluster)
         operations.work(self.cluster)
@@ -176,8 +181,7 @@ def main():
             # controller, and must run different versions.
             upgrade.replace(2, "today")
             upgrade.both_lead()
-            queues.are_refused(cluster)
-            operations.are_refused(cluster)
+            upgrade.newer_features_are_refused()
             upgrade.replace(1, "today")
             upgrade.replace(3, "today")
             upgrade.back(1, "released")

@@ -6,6 +6,7 @@ them, and continues writing.
 import sys
 import time
 
+import features
 import kept
 from cluster import say, until
 from confluent_kafka import Consumer, Producer
@@ -28,11 +29,15 @@ def reopen(klamm, name):
         # arrived.
         for snapshot in cluster.scratch.glob("node-*/data/idempotent-0/*.snapshot"):
             snapshot.unlink()
+        has_features = features.SECTION in expected
+        cluster.extra_settings = features.SETTINGS if has_features else ()
         cluster.start_all()
-        lines = differences(expected, describe(cluster))
+        lines = differences(expected, describe(cluster) | (features.describe(cluster) if has_features else {}))
         more = f"\n… and {len(lines) - LINES_SHOWN} more lines" if len(lines) > LINES_SHOWN else ""
         assert not lines, f"{name} does not open as it was written:\n" + "\n".join(lines[:LINES_SHOWN]) + more
         say(f"{sum(len(lines) for lines in expected.values())} lines in {len(expected)} sections are as {name} wrote them")
+        if has_features:
+            features.go_on(cluster)
         goes_on(cluster)
         for number, node in cluster.nodes.items():
             errors = [line for line in (node.folder / "log").read_text().splitlines() if " ERROR " in line]

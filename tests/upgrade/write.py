@@ -6,6 +6,7 @@ content.
 import sys
 import threading
 
+import features
 import kept
 from cluster import say, until
 from confluent_kafka import Consumer, ElectionType, Producer, TopicPartition
@@ -243,19 +244,22 @@ def tear(data, topic, partition, batch=-1):
 def write(cluster, name):
     cluster.retention_check_ms = kept.OFTEN
     # One small journal for each node keeps the archive small.
-    cluster.extra_settings = ("journal_bytes=2097152", "partition_threads=1")
+    cluster.extra_settings = ("journal_bytes=2097152", "partition_threads=1", *features.SETTINGS)
     cluster.start_all()
     cluster.run("config", "alter", "--cluster", "log.retention.ms=-1", "group.initial.rebalance.delay.ms=0", "num.partitions=2")
     segments_that_go(cluster)
     groups_of_all_kinds(cluster)
+    features.write(cluster)
     compacted(cluster)
     topics_of_all_kinds(cluster)
     for number, node in cluster.nodes.items():
         until(f"a snapshot of the metadata on node {number}", lambda: list((node.data / "quorum").glob("*snapshot*")))
     leader_epochs(cluster)
     small_batches(cluster)
+    features.write_paused_plan(cluster)
     killed_while_it_writes(cluster, 3)
-    text = to_text(describe(cluster))
+    cluster.run("cluster", "cordon", "1")
+    text = to_text(describe(cluster) | features.describe(cluster))
     missing = [codec for codec in CODECS.values() if f", {codec}, checksum" not in text]
     assert not missing, f"no batch has codec {missing}"
     power_loss(cluster)
