@@ -131,7 +131,7 @@ class Queues(Scene):
 
     def run(self, command: str) -> str:
         if command.startswith("klamm deadletter list"):  # The broker writes dead letters in the background.
-            until("the finished record", lambda: "total lag 5" in self.terminal.run("klamm group lag workers"))
+            until("the finished record", lambda: "total lag 5" in self.terminal.run("klamm group lag senders"))
             until("the dead letter", lambda: "reject" in self.terminal.run(command))
         return super().run(command)
 
