@@ -24,9 +24,7 @@ pub(crate) fn translate(context: &Context<'_>, out: &mut Translation) -> Result<
     data_dir(context, out)?;
     if let Some(class) = context.properties.get("authorizer.class.name") {
         if !AUTHORIZERS.contains(&class.value.as_str()) && !context.is_native("authorization") {
-            return Err(
-                class.unsupported("Klamm cannot load Java classes; use Kafka's StandardAuthorizer and access rules")
-            );
+            return Err(class.unsupported("Klamm cannot load Java classes; use Kafka's StandardAuthorizer and ACLs"));
         }
         out.set("authorization", "on", &class.name);
     }

@@ -17,7 +17,7 @@ pub enum Class {
     Derived(&'static str),
     /// The setting is accepted without effect, for this reason.
     NoEffect(&'static str),
-    /// The setting stops the start with this advice, unless it has one of these values or unqualified class names.
+    /// The node refuses to start and prints this advice, unless the value or unqualified class name is in the list.
     Refused(&'static str, &'static [&'static str]),
 }
 
@@ -109,7 +109,7 @@ pub const TABLE: &[(Class, &str)] = &[
          group.share.* share.coordinator.*"),
     (NoEffect("quotas and throttles use token buckets with a fixed burst"),
         "*quota.window.num *quota.window.size.seconds"),
-    (NoEffect("they tune features that Klamm lacks"),
+    (NoEffect("Klamm lacks these features"),
         "group.streams.* remote.* log.local.retention.* \
          follower.fetch.last.tiered.offset.enable delegation.token.* \
          sasl.kerberos.* telemetry.max.bytes"),
@@ -126,7 +126,7 @@ pub const TABLE: &[(Class, &str)] = &[
         "metric.reporters metrics.* kafka.metrics.* auto.include.jmx.reporter KAFKA_JMX_* KAFKA_LOG4J_* KAFKA_TOOLS_LOG4J_* \
          KAFKA_HEAP_OPTS KAFKA_JVM_PERFORMANCE_OPTS KAFKA_GC_LOG_OPTS KAFKA_HOME KAFKA_VERSION"),
 
-    (Refused("Klamm cannot load Java policies; restrict changes with access rules", &[]),
+    (Refused("Klamm cannot load Java policies; restrict changes with ACLs", &[]),
         "alter.config.policy.class.name create.topic.policy.class.name"),
     (Refused("Klamm cannot load Java classes; use ssl.principal.mapping.rules", &["DefaultKafkaPrincipalBuilder"]),
         "principal.builder.class"),
@@ -155,7 +155,7 @@ pub fn reference() -> String {
     let mut works = String::from("| settings that work | result |\n| --- | --- |\n");
     let mut ignored = String::from("| settings without effect | reason |\n| --- | --- |\n");
     let mut refused =
-        String::from("| settings that stop the start | advice | accepted values |\n| --- | --- | --- |\n");
+        String::from("| settings that prevent startup | advice | accepted values |\n| --- | --- | --- |\n");
     let code = |names: &[&str]| {
         names
             .iter()

@@ -89,10 +89,10 @@ fn every_broker_setting_has_exactly_one_class() {
 
 #[test]
 fn the_manual_has_the_table() {
-    let page = include_str!("../../../../docs/guide/coming-from-kafka.md");
+    let page = include_str!("../../../../docs/reference/kafka-settings.md");
     assert!(
         page.ends_with(&reference()),
-        "docs/guide/coming-from-kafka.md must end with:\n{}",
+        "docs/reference/kafka-settings.md must end with:\n{}",
         reference()
     );
 }
