@@ -91,14 +91,14 @@ impl Asker {
             Ask::RemovedVoter => {
                 let quorum = admin.describe_quorum().await?;
                 let voter = quorum.voters.iter().find(|voter| voter.node.0 == victim);
-                let voter = voter.with_context(|| format!("node {victim} is no voter"))?;
+                let voter = voter.with_context(|| format!("node {victim} is not a voter"))?;
                 admin
                     .remove_voter(voter.node, voter.directory)
                     .await
                     .context("removing a voter")
             }
             Ask::AddedVoter => {
-                self.add_voter(victim, &address.context("an address to add a voter at")?)
+                self.add_voter(victim, &address.context("the voter's address is unknown")?)
                     .await
             }
         }
@@ -166,7 +166,7 @@ impl Asker {
     }
 
     async fn add_voter(&self, node: i32, address: &str) -> anyhow::Result<()> {
-        let (host, port) = address.rsplit_once(':').context("an address is HOST:PORT")?;
+        let (host, port) = address.rsplit_once(':').context("the address must be HOST:PORT")?;
         let voter = Voter {
             node: NodeId(node),
             directory: DirectoryId::default(),
@@ -239,7 +239,7 @@ impl Asker {
             let new = values.iter().filter(|value| value.starts_with("new ")).count();
             ensure!(
                 new == RECORDS && values.len() == RECORDS,
-                "{topic}/{partition} holds {new} new records of {RECORDS}, and {} others",
+                "{topic}/{partition} holds {new} of {RECORDS} new records, and {} other records",
                 values.len() - new
             );
         }
@@ -345,7 +345,7 @@ pub async fn take_record(client: &Client, load: &str, broker: i32, max: Duration
             .await?;
         anyhow::Ok(())
     };
-    let late = || format!("the only replica of {name} took no record within {max:?}");
+    let late = || format!("the only replica of {name} accepted no record within {max:?}");
     timeout(max, taking).await.with_context(late)??;
     Ok(begin.elapsed())
 }
@@ -356,7 +356,7 @@ pub async fn create_beside(admin: &Admin, topic: NewTopic) -> anyhow::Result<()>
             code: ErrorCode::TopicAlreadyExists,
             ..
         }) => Ok(()),
-        other => other.map(drop).context("creating a topic beside the load's"),
+        other => other.map(drop).context("creating an additional topic"),
     }
 }
 

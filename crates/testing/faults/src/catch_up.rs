@@ -20,10 +20,7 @@ pub fn name(topic: &str) -> String {
 
 pub async fn create(admin: &Admin, topic: &str) -> anyhow::Result<()> {
     let new = NewTopic::new(name(topic)).partitions(PARTITIONS).replication_factor(3);
-    admin
-        .create_topic(new)
-        .await
-        .context("creating the topic to fall behind with")?;
+    admin.create_topic(new).await.context("creating the backlog topic")?;
     Ok(())
 }
 
@@ -40,7 +37,7 @@ pub async fn fill(client: &Client, topic: &str, bytes: u64) -> anyhow::Result<()
         deliveries.push(producer.send(record).await?);
     }
     for delivery in deliveries {
-        delivery.await.context("filling the topic to fall behind with")?;
+        delivery.await.context("filling the backlog topic")?;
     }
     producer.close().await;
     Ok(())
@@ -97,7 +94,7 @@ impl Shares {
         let usual = count(times.usual) / (times.usual.1 - times.usual.0).as_secs_f64();
         ensure!(
             usual > 0.0,
-            "nothing was acknowledged when the usual throughput was measured"
+            "no write was acknowledged while measuring the baseline throughput"
         );
         let second = Duration::from_secs(1);
         let shares = |(from, to): (Duration, Duration)| {
@@ -124,7 +121,7 @@ impl Shares {
         let Shares { during, .. } = self;
         ensure!(
             worst >= f64::from(percent),
-            "in one second only {worst:.0} % of the usual throughput went on (before, {usual:.0} %): {during:.0?} %"
+            "throughput fell to {worst:.0} % of the baseline for one second (before the catch-up: {usual:.0} %): {during:.0?} %"
         );
         Ok(())
     }
@@ -192,7 +189,7 @@ mod tests {
             .unwrap_err()
             .to_string();
         assert!(
-            error.contains("only 79 % of the usual throughput went on (before, 100 %)"),
+            error.contains("fell to 79 % of the baseline for one second (before the catch-up: 100 %)"),
             "{error}"
         );
         let elsewhere = CatchUp {

@@ -76,7 +76,7 @@ impl Told {
     pub fn add_to(&self, verdict: &mut Verdict) -> anyhow::Result<()> {
         ensure!(
             self.counts.is_good(),
-            "the client's verdict is bad: {}",
+            "the client found anomalies: {}",
             self.examples.join("; ")
         );
         verdict.acknowledged += self.counts.acknowledged;
@@ -125,7 +125,7 @@ impl ClientProcess {
         self.hear_all().await;
         while self.under_way == 0 {
             let heard = timeout(STEADY_MAX, self.hear()).await;
-            heard.context("the client had no request in flight when it was to be paused")??;
+            heard.context("the client had no request in flight when the pause was due")??;
         }
         self.pauses += 1;
         self.signal(Signal::STOP)
@@ -137,7 +137,7 @@ impl ClientProcess {
 
     fn signal(&self, signal: Signal) -> anyhow::Result<()> {
         let pid = self.child.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
-        kill_process(pid.context("the client has ended")?, signal).context("signalling the client")
+        kill_process(pid.context("the client has exited")?, signal).context("signalling the client")
     }
 
     /// Waits until each of the client's partitions has taken `STEADY` further writes.
@@ -149,7 +149,7 @@ impl ClientProcess {
             let heard = timeout(STEADY_MAX.saturating_sub(begun.elapsed()), self.hear()).await;
             let behind = || {
                 format!(
-                    "the client's writes did not come back within {STEADY_MAX:?}: {}",
+                    "the client's writes did not resume within {STEADY_MAX:?}: {}",
                     self.acknowledged
                 )
             };
@@ -169,9 +169,9 @@ impl ClientProcess {
     /// Reads the next line; returns the verdict if it holds one.
     async fn hear(&mut self) -> anyhow::Result<Option<Told>> {
         let Some(line) = self.lines.next_line().await? else {
-            bail!("the client has ended without a verdict");
+            bail!("the client has exited without a verdict");
         };
-        match serde_json::from_str(&line).with_context(|| format!("the client said {line:?}"))? {
+        match serde_json::from_str(&line).with_context(|| format!("parsing the client's output {line:?}"))? {
             Line::Now {
                 under_way,
                 acknowledged,
@@ -185,7 +185,7 @@ impl ClientProcess {
 
     /// Stops the client's writes, lets it read everything back, and returns its verdict.
     pub async fn finish(mut self) -> anyhow::Result<Told> {
-        ensure!(self.pauses > 0, "it was never paused");
+        ensure!(self.pauses > 0, "the client was never paused");
         drop(self.input);
         let lines = &mut self.lines;
         let told = timeout(FINISH_MAX, async {
@@ -194,12 +194,12 @@ impl ClientProcess {
                     return Ok(told);
                 }
             }
-            bail!("the client has ended without a verdict")
+            bail!("the client has exited without a verdict")
         });
         let told = told
             .await
             .with_context(|| format!("no verdict within {FINISH_MAX:?}"))??;
-        self.child.wait().await.context("waiting for the client to end")?;
+        self.child.wait().await.context("waiting for the client to exit")?;
         Ok(told)
     }
 }

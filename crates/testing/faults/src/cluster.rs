@@ -116,7 +116,7 @@ pub async fn sh<V: AsRef<str>>(command: &str, variables: impl IntoIterator<Item 
     let output = shell.output().await.context("starting sh")?;
     ensure!(
         output.status.success(),
-        "the command {command:?} ended with {}: {}",
+        "the command {command:?} exited with {}: {}",
         output.status,
         String::from_utf8_lossy(&output.stderr).trim()
     );

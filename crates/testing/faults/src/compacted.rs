@@ -11,9 +11,9 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use crate::ground::rack_of;
 use crate::scene::{POLL_INTERVAL, TIMEOUT};
-use crate::steps::in_sync;
+use crate::testbed::rack_of;
+use crate::wait::in_sync;
 
 const RECORDS_PER_ROUND: u64 = 20;
 const ROUND_PAUSE: Duration = Duration::from_millis(20);

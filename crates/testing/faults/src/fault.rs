@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use klamm_client::GroupProtocol;
 
-use crate::harm::Harm;
+use crate::damage::Damage;
 use crate::network::Refusal;
 
 /// The id of the additional broker in [`Shape::FourBrokers`].
@@ -147,7 +147,7 @@ pub enum Step {
     /// Starts the victims, and waits until they are ready.
     Start,
     /// Damages the files of the victims, which must not be running.
-    Harm(Harm),
+    Damage(Damage),
     /// Fills the victims' disks to the last byte.
     Fill,
     /// Fills the victims' disks so far that the load reaches `disk_full_bytes` within seconds.
@@ -361,7 +361,7 @@ impl Fault {
 
     /// Whether it only signals processes and leaves files alone.
     pub fn is_of_signals(&self) -> bool {
-        !self.steps.iter().any(|step| matches!(step, Step::Harm(_)))
+        !self.steps.iter().any(|step| matches!(step, Step::Damage(_)))
             && !self.changes_voters()
             && self.loss == Loss::Nothing
     }

@@ -116,7 +116,7 @@ fn free_port() -> anyhow::Result<u16> {
             return Ok(port);
         }
     }
-    anyhow::bail!("finding a free port: all that the system offers belong to other nodes")
+    anyhow::bail!("finding a free port: every port that the system offered is taken by another node")
 }
 
 impl Fleet {
@@ -192,7 +192,7 @@ impl Fleet {
         let log = OpenOptions::new().create(true).append(true).open(self.log(id));
         let log = log.with_context(|| format!("opening {}", self.log(id).display()))?;
         let mut words = line.into_iter();
-        let mut command = Command::new(words.next().context("an empty command line")?);
+        let mut command = Command::new(words.next().context("the command line is empty")?);
         command
             .args(words)
             .stdin(Stdio::null())
@@ -260,9 +260,9 @@ impl Fleet {
             if matches!(answer.await, Ok(Ok(()))) {
                 return Ok(());
             }
-            let child = process.child.as_mut().context("it was not started")?;
+            let child = process.child.as_mut().context("the node was not started")?;
             if let Some(status) = child.try_wait()? {
-                bail!("node {id} ended with {status}; see {}", log.display());
+                bail!("node {id} exited with {status}; see {}", log.display());
             }
             ensure!(
                 Instant::now() < deadline,
@@ -302,7 +302,7 @@ impl Fleet {
             let pid = child
                 .and_then(Child::id)
                 .and_then(|pid| Pid::from_raw(pid.cast_signed()));
-            let pid = pid.with_context(|| format!("node {id} does not run"))?;
+            let pid = pid.with_context(|| format!("node {id} is not running"))?;
             kill_process(pid, signal).with_context(|| format!("signalling node {id}"))?;
         }
         Ok(())
@@ -318,9 +318,9 @@ impl Fleet {
 
     /// Waits until a process has ended.
     pub async fn ended(&mut self, id: i32) -> anyhow::Result<ExitStatus> {
-        let mut child = self.process_mut(id)?.child.take().context("it was not started")?;
+        let mut child = self.process_mut(id)?.child.take().context("the node was not started")?;
         let status = timeout(PATIENCE, child.wait()).await;
-        Ok(status.with_context(|| format!("node {id} did not end within {PATIENCE:?}"))??)
+        Ok(status.with_context(|| format!("node {id} did not exit within {PATIENCE:?}"))??)
     }
 
     /// `HOST:PORT,…` of all brokers, for clients.

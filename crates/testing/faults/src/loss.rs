@@ -62,7 +62,7 @@ pub fn allowed(loss: Loss, partitions: &BTreeMap<i32, Partition>, facts: &Facts)
             let cut = partitions.iter().find(|(_, partition)| !partition.cuts.is_empty());
             ensure!(
                 cut.is_none(),
-                "a reader was told that its log was cut: {:?}",
+                "a consumer detected log truncation: {:?}",
                 cut.map(|(number, _)| number)
             );
             return Ok(0);
@@ -92,7 +92,7 @@ pub fn allowed(loss: Loss, partitions: &BTreeMap<i32, Partition>, facts: &Facts)
         .collect();
     ensure!(
         untold.is_empty(),
-        "partitions {untold:?} lost records, and the metadata do not tell"
+        "partitions {untold:?} lost records, but the metadata does not report it"
     );
     let lost = partitions
         .values()
@@ -101,7 +101,10 @@ pub fn allowed(loss: Loss, partitions: &BTreeMap<i32, Partition>, facts: &Facts)
     // After a power loss there may be nothing to lose, if a flush came just before; after an operator's election there
     // must be.
     let must_lose = loss == Loss::BeyondChosen;
-    ensure!(lost > 0 || !must_lose, "nothing was lost: the fault has proved nothing");
+    ensure!(
+        lost > 0 || !must_lose,
+        "no record was lost, so the fault proved nothing"
+    );
     Ok(lost)
 }
 
@@ -111,7 +114,7 @@ fn beyond(partition: &Partition, at: Duration, end: i64) -> anyhow::Result<()> {
     for one in &partition.acknowledged {
         let must_be_lost = one.at <= at && one.offset >= end;
         match (must_be_lost, one.is_lost) {
-            (true, false) => bail!("offset {} is there, but the leader's log ended at {end}", one.offset),
+            (true, false) => bail!("offset {} survived, but the leader's log ended at {end}", one.offset),
             (false, true) => bail!("offset {} is lost, but the leader's log ended at {end}", one.offset),
             _ => {}
         }
@@ -121,7 +124,7 @@ fn beyond(partition: &Partition, at: Duration, end: i64) -> anyhow::Result<()> {
     let expected: &[i64] = if position > end { &[end] } else { &[] };
     ensure!(
         partition.cuts == expected,
-        "a reader at {position} should have been told of cuts at {expected:?}, but was told of {:?}",
+        "a consumer at {position} should have detected truncations at {expected:?}, but detected {:?}",
         partition.cuts
     );
     Ok(())
@@ -134,18 +137,18 @@ fn newest(partition: &Partition, at: Duration, age_max: Duration) -> anyhow::Res
     let first = before.iter().position(|one| one.is_lost).unwrap_or(before.len());
     if let Some(there) = before[first..].iter().find(|one| !one.is_lost) {
         let lost = before[first].offset;
-        bail!("offset {lost} is lost, and offset {} after it is there", there.offset);
+        bail!("offset {lost} is lost, but the later offset {} survived", there.offset);
     }
     let old = before[first..].iter().find(|one| at - one.at > age_max);
     ensure!(
         old.is_none(),
-        "a record is lost that was acknowledged {:?} before the power loss: {old:?}",
+        "a lost record was acknowledged {:?} before the power loss: {old:?}",
         old.map(|one| at - one.at).unwrap_or_default()
     );
     let later = partition.lost().find(|one| one.at > at);
     ensure!(
         later.is_none(),
-        "a record is lost that was acknowledged afterwards: {later:?}"
+        "a lost record was acknowledged after the power loss: {later:?}"
     );
     Ok(())
 }
@@ -196,7 +199,7 @@ mod tests {
         let more = judged(Loss::BeyondChosen, partition(6), &chosen(7)).unwrap_err();
         assert!(more.contains("offset 6 is lost"), "{more}");
         let less = judged(Loss::BeyondChosen, partition(6), &chosen(5)).unwrap_err();
-        assert!(less.contains("offset 5 is there"), "{less}");
+        assert!(less.contains("offset 5 survived"), "{less}");
         let mut later = partition(6);
         later.acknowledged.last_mut().unwrap().is_lost = true;
         assert!(judged(Loss::BeyondChosen, later, &chosen(6)).is_err());
@@ -207,7 +210,7 @@ mod tests {
         for cuts in [vec![], vec![5], vec![6, 6]] {
             let silent = Partition { cuts, ..partition(6) };
             let said = judged(Loss::BeyondChosen, silent, &chosen(6)).unwrap_err();
-            assert!(said.contains("should have been told of cuts at [6]"), "{said}");
+            assert!(said.contains("should have detected truncations at [6]"), "{said}");
         }
         let mut behind = Partition {
             cuts: vec![],
@@ -231,12 +234,16 @@ mod tests {
         gap.acknowledged[8].is_lost = false;
         let gap = judged(loss(400), gap, &chosen(0)).unwrap_err();
         assert!(
-            gap.contains("offset 6 is lost, and offset 8 after it is there"),
+            gap.contains("offset 6 is lost, but the later offset 8 survived"),
             "{gap}"
         );
         let mut later = partition(6);
         later.acknowledged.last_mut().unwrap().is_lost = true;
-        assert!(judged(loss(400), later, &chosen(0)).unwrap_err().contains("afterwards"));
+        assert!(
+            judged(loss(400), later, &chosen(0))
+                .unwrap_err()
+                .contains("after the power loss")
+        );
     }
 
     #[test]
@@ -246,7 +253,7 @@ mod tests {
             ..chosen(6)
         };
         let said = judged(Loss::BeyondChosen, partition(6), &silent).unwrap_err();
-        assert!(said.contains("the metadata do not tell"), "{said}");
+        assert!(said.contains("the metadata does not report it"), "{said}");
         let whole = Partition {
             cuts: vec![],
             ..partition(10)

@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::Parser;
 use klamm_faults::{
-    CHECKLIST, ClientArgs, HolderArgs, Line, MemberArgs, faults, page, run_client, run_holder, run_member,
+    CHECKLIST, ClientArgs, HolderArgs, Line, MemberArgs, faults, page, run_client, run_holder, run_member, table,
 };
 
 use runs::{RunArgs, WrongWord};
@@ -21,18 +21,18 @@ use runs::{RunArgs, WrongWord};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The exit code if a promise was broken; 1 means that the tool itself failed.
+/// The exit code if a guarantee was violated; 1 means that the tool itself failed.
 const BROKEN: u8 = 5;
 /// The exit code for a wrong command line, as in clap.
 const MISUSED: u8 = 2;
 
-/// Break real processes, disks and networks, and check that the cluster keeps its promises.
+/// Inject faults into real processes, disks and networks, and check that the cluster keeps its guarantees.
 #[derive(Parser)]
 #[command(name = "klamm-faults", version, arg_required_else_help = true)]
 enum Command {
     /// List the faults, and the checklist entries that none of them covers.
     List,
-    /// Run faults under load, each on fresh nodes.
+    /// Run faults under load, each on a new cluster.
     Run(Box<RunArgs>),
     /// Run a client in its own process, so that a fault can pause it.
     #[command(hide = true)]
@@ -43,12 +43,24 @@ enum Command {
     /// Run a queue consumer in its own process, which holds its records.
     #[command(hide = true)]
     Holder(HolderArgs),
-    /// Turn records into a page.
-    Page {
-        /// Files written with --record.
-        #[arg(required = true)]
-        records: Vec<PathBuf>,
-    },
+    /// Summarise recorded runs as a Markdown page.
+    Page(Records),
+    /// Summarise recorded runs as tab-separated values.
+    Table(Records),
+}
+
+#[derive(clap::Args)]
+struct Records {
+    /// Files written with --record.
+    #[arg(required = true)]
+    records: Vec<PathBuf>,
+}
+
+impl Records {
+    fn read(&self) -> anyhow::Result<Vec<Line>> {
+        let files = self.records.iter().map(|path| Line::read(path));
+        Ok(files.collect::<anyhow::Result<Vec<_>>>()?.concat())
+    }
 }
 
 fn main() -> ExitCode {
@@ -65,13 +77,8 @@ fn main() -> ExitCode {
 fn perform(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::List => list(),
-        Command::Page { records } => {
-            let lines = records
-                .iter()
-                .map(|path| Line::read(path))
-                .collect::<anyhow::Result<Vec<_>>>()?;
-            put(&page(&lines.concat()))
-        }
+        Command::Page(records) => put(&page(&records.read()?)),
+        Command::Table(records) => put(&table(&records.read()?)),
         Command::Client(args) => runtime()?.block_on(run_client(args)),
         Command::Member(args) => runtime()?.block_on(run_member(args)),
         Command::Holder(args) => runtime()?.block_on(run_holder(args)),
@@ -100,7 +107,7 @@ fn list() -> anyhow::Result<()> {
         text.push_str(&format!("{:2}  {}\n", entry.number, entry.happens));
         let mut forms = faults().filter(|fault| fault.number == entry.number).peekable();
         if forms.peek().is_none() {
-            text.push_str("      (no fault here does this yet)\n");
+            text.push_str("      (not covered yet)\n");
         }
         for fault in forms {
             let target = fault

@@ -133,9 +133,9 @@ impl Members {
     }
 
     fn signal(&self, number: u32, signal: Signal) -> anyhow::Result<()> {
-        let process = self.processes.get(&number).context("no such member runs")?;
+        let process = self.processes.get(&number).context("that member is not running")?;
         let pid = process.child.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
-        kill_process(pid.context("the member has ended")?, signal).context("signalling a member")
+        kill_process(pid.context("the member has exited")?, signal).context("signalling a member")
     }
 
     async fn kill(&mut self, number: u32) -> anyhow::Result<()> {
@@ -144,7 +144,7 @@ impl Members {
     }
 
     async fn ended(&mut self, number: u32) -> anyhow::Result<()> {
-        let mut process = self.processes.remove(&number).context("no such member runs")?;
+        let mut process = self.processes.remove(&number).context("that member is not running")?;
         drop(process.input);
         process.child.wait().await?;
         // Read all its output before anything is judged.
@@ -186,7 +186,7 @@ impl Members {
         let number = [STATIC, DOUBLE]
             .into_iter()
             .find(|number| self.processes.contains_key(number));
-        let number = number.context("the static member does not run")?;
+        let number = number.context("the static member is not running")?;
         let (begun, before) = (now_us(), self.owned(number));
         self.ended(number).await?;
         self.join(number)?;
@@ -197,7 +197,7 @@ impl Members {
         };
         timeout(STABLE_MAX, back)
             .await
-            .with_context(|| format!("the static member does not have {before:?} again"))?;
+            .with_context(|| format!("the static member did not get {before:?} back"))?;
         sleep(UNDISTURBED).await;
         let is_moved = |told: &&Told| {
             let is_change = matches!(told.what, What::Revoked { .. } | What::Lost { .. });
@@ -247,7 +247,7 @@ impl Members {
         outcome.with_context(|| {
             let told = is_shared_out(self.heard(), partitions);
             format!(
-                "the group was not stable with {count} members within {STABLE_MAX:?} (as they told: {told}): {last}"
+                "the group was not stable with {count} members within {STABLE_MAX:?} (the members reported: {told}): {last}"
             )
         })?;
         self.stable_after
@@ -297,7 +297,7 @@ impl Members {
         if !finding.wrong.is_empty() {
             let some: Vec<_> = finding.wrong.iter().take(5).cloned().collect();
             bail!(
-                "{} things are wrong with the group: {}",
+                "the group has anomalies ({} in total): {}",
                 finding.wrong.len(),
                 some.join("; ")
             );

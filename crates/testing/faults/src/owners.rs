@@ -166,7 +166,7 @@ impl Partition {
         {
             let had_ms = (told.at_us - owner.since_us) / 1000;
             finding.wrong.push(format!(
-                "partition {number} was given to member {member} while member {other} had it, for {had_ms} ms until then"
+                "partition {number} was given to member {member} while member {other} had owned it for {had_ms} ms"
             ));
         }
         let owner = Owner {
@@ -185,7 +185,7 @@ impl Partition {
             .any(|(other, owner)| *other != member && !owner.is_stale);
         let Some(owner) = self.owners.get_mut(&member) else {
             finding.wrong.push(format!(
-                "member {member} read {from} of partition {number}, which it had not"
+                "member {member} read offset {from} of partition {number}, which it did not own"
             ));
             return;
         };
@@ -200,13 +200,13 @@ impl Partition {
         finding.redelivered += again;
         if from < expected {
             finding.wrong.push(format!(
-                "member {member} got {from} of partition {number} again: {expected} was to come"
+                "member {member} got offset {from} of partition {number} again; expected {expected}"
             ));
         }
         if from > expected.max(self.frontier) {
             let frontier = self.frontier;
             finding.wrong.push(format!(
-                "member {member} went to {from} of partition {number}: {frontier} was skipped"
+                "member {member} jumped to offset {from} of partition {number}: {frontier} was skipped"
             ));
         }
         self.frontier = self.frontier.max(to + 1);
@@ -218,7 +218,7 @@ impl Partition {
             |(other, owner): (&u32, &Owner)| *other != member && !owner.is_stale && owner.since_us < asked_us;
         if !is_own && self.owners.iter().any(is_given) {
             finding.wrong.push(format!(
-                "a commit of member {member} for partition {number} counted after others had it"
+                "a commit of member {member} for partition {number} took effect after another member took over"
             ));
         }
         self.committed = self.committed.max(offset);
@@ -289,7 +289,7 @@ mod tests {
     fn two_owners_are_seen() {
         let mut story = good();
         story.remove(3);
-        assert!(found(story).contains("given to member 2 while member 1 had it"));
+        assert!(found(story).contains("given to member 2 while member 1 had owned it"));
         let mut ended = good();
         ended[3].what = What::Ended;
         ended.retain(|one| one.at_us < 85);
@@ -315,13 +315,13 @@ mod tests {
     fn a_committed_record_must_not_come_again() {
         let mut story = good();
         story[5] = read(70, 2, 4, 19);
-        assert!(found(story).contains("member 2 got 4 of partition 0 again: 5 was to come"));
+        assert!(found(story).contains("member 2 got offset 4 of partition 0 again; expected 5"));
         let mut revoked = good();
         revoked[3].what = What::Revoked {
             positions: vec![(0, 10)],
         };
         revoked.retain(|one| one.at_us < 85);
-        assert!(found(revoked).contains("member 2 got 5 of partition 0 again"));
+        assert!(found(revoked).contains("member 2 got offset 5 of partition 0 again"));
     }
 
     #[test]
@@ -331,7 +331,7 @@ mod tests {
         assert!(found(story).contains("10 was skipped"));
         let mut story = good();
         story.push(read(95, 1, 20, 20));
-        assert!(found(story).contains("which it had not"));
+        assert!(found(story).contains("which it did not own"));
         let mut story = good();
         story.truncate(6);
         assert!(found(story).contains("was read to 20 and committed to 5"));
@@ -341,7 +341,9 @@ mod tests {
     fn a_stale_members_commit_must_not_count() {
         let mut story = good();
         story.push(committed(87, 1, 13));
-        assert!(found(story).contains("a commit of member 1 for partition 0 counted after others had it"));
+        assert!(
+            found(story).contains("a commit of member 1 for partition 0 took effect after another member took over")
+        );
         let mut under_way = good();
         let what = What::Committed {
             asked_us: 39,

@@ -7,8 +7,8 @@ use anyhow::{Context, ensure};
 use klamm_client::{Consumer, ConsumerConfig, Start};
 use tokio::time::{Instant, timeout};
 
-use crate::ground::rack_of;
 use crate::scene::{POLL_INTERVAL, Scene, TIMEOUT};
+use crate::testbed::rack_of;
 
 pub struct RackReader {
     consumer: Consumer,

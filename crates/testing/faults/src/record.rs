@@ -16,7 +16,7 @@ use crate::fault::Fault;
 /// One run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Line {
-    /// Name and version.
+    /// Name and version, and for Klamm the commit.
     pub system: String,
     pub number: u32,
     pub fault: String,
@@ -41,7 +41,7 @@ pub struct Seen {
     /// Of every partition that a victim led, or of all partitions if it led none.
     pub write_gaps_ms: Vec<f64>,
     pub read_gaps_ms: Vec<f64>,
-    /// From a blow to the active controller until the next metadata change was made.
+    /// From a fault in the active controller until the next metadata change was made.
     pub metadata_gap_ms: Option<f64>,
     #[serde(flatten)]
     pub counts: Counts,
@@ -134,10 +134,10 @@ impl fmt::Display for Line {
         let longest = self.seen.write_gaps_ms.iter().copied().fold(0.0, f64::max);
         write!(f, "longest write gap {longest:.0} ms, ")?;
         if let Some(gap) = self.seen.metadata_gap_ms {
-            write!(f, "metadata after {gap:.0} ms, ")?;
+            write!(f, "metadata change after {gap:.0} ms, ")?;
         }
         if self.seen.counts.missing > 0 {
-            write!(f, "{} missing as they may, ", self.seen.counts.missing)?;
+            write!(f, "{} missing (allowed by this fault), ", self.seen.counts.missing)?;
         }
         for (name, values) in &self.seen.figures {
             write!(f, "{name} {}, ", between(values))?;
@@ -145,11 +145,11 @@ impl fmt::Display for Line {
         if self.seen.counts.is_good() {
             return write!(
                 f,
-                "verdict good, {} acknowledged and read",
+                "no anomalies, {} records acknowledged and read",
                 self.seen.counts.acknowledged
             );
         }
-        write!(f, "verdict BAD: {}", self.seen.examples.join("; "))
+        write!(f, "ANOMALIES: {}", self.seen.examples.join("; "))
     }
 }
 
@@ -264,7 +264,7 @@ impl Summary {
     /// A line for people, with the targets of the fault.
     pub fn told(&self, fault: &Fault) -> String {
         let mut text = format!(
-            "{:32} {:3} runs, {} failed, {:8} acknowledged, {} lost, {} doubled, {} reordered, {} torn, {} inconsistent",
+            "{:32} {:3} runs, {} failed, {:8} acknowledged, {} lost, {} duplicated, {} reordered, {} torn, {} inconsistent",
             self.fault,
             self.runs,
             self.failed,
@@ -281,7 +281,7 @@ impl Summary {
         }
         if let (Some(fast), Some(max)) = (self.is_fast(fault), fault.gap_max) {
             let word = if fast { "met" } else { "MISSED" };
-            text.push_str(&format!(" (target {}: {word})", max.as_millis()));
+            text.push_str(&format!(" (Klamm's target of {} ms: {word})", max.as_millis()));
         }
         text
     }
@@ -348,6 +348,6 @@ mod tests {
         );
         let fault = crate::catalogue::chosen("kill-leader")[0];
         assert_eq!(all[1].is_fast(fault), Some(false));
-        assert!(all[1].told(fault).contains("2 lost") && all[1].told(fault).contains("target 300: MISSED"));
+        assert!(all[1].told(fault).contains("2 lost") && all[1].told(fault).contains("300 ms: MISSED"));
     }
 }

@@ -12,12 +12,13 @@ use klamm_verify::{Load, Run, Verdict, WhenCut};
 use crate::ask::Asker;
 use crate::catch_up;
 use crate::fault::{FOURTH_BROKER, Fault, Loss, Shape, Target};
-use crate::ground::Ground;
 use crate::ledger::Ledger;
 use crate::loss::allowed;
-use crate::others::Others;
 use crate::record::{Counts, Seen, ms};
-use crate::steps::{Hit, Steps, in_sync, steady};
+use crate::steps::{Hit, Steps};
+use crate::testbed::Testbed;
+use crate::wait::{in_sync, steady};
+use crate::workloads::Workloads;
 
 /// Acknowledgements of each partition before faults that damage closed segments, so that there are enough such
 /// segments.
@@ -30,9 +31,9 @@ const REJOIN: Duration = Duration::from_secs(2);
 /// # Errors
 /// A step failed, or something did not happen in time: writes resuming, replicas getting back in sync, a request taking
 /// effect. The cluster may then be in any state.
-pub async fn run(fault: &Fault, ground: &mut Ground, round: usize) -> anyhow::Result<Seen> {
+pub async fn run(fault: &Fault, testbed: &mut Testbed, round: usize) -> anyhow::Result<Seen> {
     let topic = format!("{}-{round}-{:08x}", fault.name, rand::random::<u32>());
-    let mut load = load(fault, ground, &topic);
+    let mut load = load(fault, testbed, &topic);
     let cast = cast(&load, fault.shape).await?;
     let controller = cast.controller;
     let Plan { victims, assignments } = plan(fault.target, &cast, load.partitions, round);
@@ -41,13 +42,13 @@ pub async fn run(fault: &Fault, ground: &mut Ground, round: usize) -> anyhow::Re
     let mut run = Run::start(load, ledger.clone()).await.context("starting the load")?;
     let admin = run.client().admin();
     in_sync(&admin, &topic).await?;
-    let (first, after) = (warm_up(fault, ground), ground.steady.div_ceil(3));
-    steady(&run, first, "the load never became steady").await?;
-    let mut others = Others::start(fault, &run).await?;
+    let (first, after) = (warm_up(fault, testbed), testbed.steady.div_ceil(3));
+    steady(&run, first, "the load did not become steady").await?;
+    let mut workloads = Workloads::start(fault, &run).await?;
     let victims = match fault.target {
         Target::Coordinator => vec![coordinator(&admin, &topic).await?],
-        Target::TransactionCoordinator => vec![others.transaction_coordinator(&admin).await?],
-        Target::QueueCoordinator => vec![coordinator(&admin, &others.queue()?.group()).await?],
+        Target::TransactionCoordinator => vec![workloads.transaction_coordinator(&admin).await?],
+        Target::QueueCoordinator => vec![coordinator(&admin, &workloads.queue()?.group()).await?],
         _ => victims,
     };
     let asker = Asker::prepare(run.load(), fault.steps).await?;
@@ -56,17 +57,17 @@ pub async fn run(fault: &Fault, ground: &mut Ground, round: usize) -> anyhow::Re
         brokers: cast.brokers,
         victims: victims.clone(),
     };
-    let mut steps = Steps::new(ground, &run, asker, hit, &mut others);
+    let mut steps = Steps::new(testbed, &run, asker, hit, &mut workloads);
     steps.all(fault.steps).await?;
     let mut done = steps.finish(fault.loss).await?;
     let over = run.elapsed();
-    steady(&run, after, "writes did not go on after the cluster was whole again").await?;
+    steady(&run, after, "the cluster recovered, but writes did not continue").await?;
     let mut verdict = read_everything(&mut run, &ledger).await?;
     let partitions = ledger.partitions();
     let missing = allowed(fault.loss, &partitions, &done.facts)?;
-    let unlike = |lost| anyhow!("{missing} records may be missing, and {lost} are");
+    let unlike = |lost| anyhow!("the fault accounts for {missing} missing records, but {lost} were lost");
     verdict.forgive(missing).map_err(unlike)?;
-    let mut figures = others.finish(&mut verdict).await?;
+    let mut figures = workloads.finish(&mut verdict).await?;
     let oldest = done
         .facts
         .oldest(&partitions)
@@ -80,7 +81,7 @@ pub async fn run(fault: &Fault, ground: &mut Ground, round: usize) -> anyhow::Re
     admin.delete_topic(&topic).await.context("deleting the run's topic")?;
     hold_to(fault, &ledger, (steady_from, over), run.load())?;
     if fault.loses_victims() {
-        ground.cluster.start(&victims).await?;
+        testbed.cluster.start(&victims).await?;
     }
     let gaps: Vec<_> = done.gaps(&ledger);
     Ok(Seen {
@@ -96,10 +97,10 @@ pub async fn run(fault: &Fault, ground: &mut Ground, round: usize) -> anyhow::Re
 }
 
 /// The acknowledgements that each partition needs before the fault.
-fn warm_up(fault: &Fault, ground: &Ground) -> u64 {
+fn warm_up(fault: &Fault, testbed: &Testbed) -> u64 {
     match fault.configs.iter().any(|(name, _)| *name == "segment.bytes") {
-        true => ground.steady.max(STEADY_WITH_SEGMENTS),
-        false => ground.steady,
+        true => testbed.steady.max(STEADY_WITH_SEGMENTS),
+        false => testbed.steady,
     }
 }
 
@@ -108,12 +109,12 @@ async fn coordinator(admin: &Admin, group: &str) -> anyhow::Result<i32> {
     Ok(coordinator.context("the group's coordinator")?.0)
 }
 
-fn load(fault: &Fault, ground: &Ground, topic: &str) -> Load {
+fn load(fault: &Fault, testbed: &Testbed, topic: &str) -> Load {
     let setting = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
     let two = ("min.insync.replicas", "2");
-    let usual = Load::new(ground.cluster.bootstrap(), topic);
+    let usual = Load::new(testbed.cluster.bootstrap(), topic);
     Load {
-        security: ground.security.clone(),
+        security: testbed.security.clone(),
         configs: fault.configs.iter().chain([&two]).map(setting).collect(),
         when_cut: match fault.loss {
             Loss::Nothing => WhenCut::ReadOn,
@@ -138,7 +139,7 @@ async fn cast(load: &Load, shape: Shape) -> anyhow::Result<Cast> {
     brokers.sort_unstable();
     ensure!(
         brokers.len() >= 3,
-        "the faults need three brokers, there are {}",
+        "the faults need three brokers, but found {}",
         brokers.len()
     );
     Ok(Cast {
@@ -167,7 +168,7 @@ fn hold_to(fault: &Fault, ledger: &Ledger, (from, to): (Duration, Duration), loa
         let share = ledger.acknowledged_between(from, to) as f64 / usual * 100.0;
         ensure!(
             share >= f64::from(percent),
-            "only {share:.0} % of the throughput went on"
+            "throughput fell to {share:.0} % of the baseline"
         );
     }
     Ok(())

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 
 use anyhow::{Context, bail, ensure};
 use klamm_faults::{
-    BEHIND_BYTES, Cluster, Fault, Foreign, Ground, Line, Loss, Need, Peer, Program, Seen, Setup, Shape, Step, chosen,
+    BEHIND_BYTES, Cluster, Fault, Foreign, Line, Loss, Need, Peer, Program, Seen, Setup, Shape, Step, Testbed, chosen,
     faketime_for, faults as all_faults, network, summaries,
 };
 use parking_lot::Mutex;
@@ -29,7 +29,7 @@ pub struct RunArgs {
     /// Run only the quick faults.
     #[arg(long, conflicts_with = "faults")]
     quick: bool,
-    /// Run this many faults in parallel, each on its own nodes. Faster, but the measured times are useless.
+    /// Run this many faults in parallel, each on its own nodes. Faster, but the timings are meaningless.
     #[arg(long, default_value_t = 1, conflicts_with = "signal_with", value_parser = clap::value_parser!(u8).range(1..=16))]
     at_once: u8,
     /// Runs of each fault.
@@ -47,14 +47,14 @@ pub struct RunArgs {
     /// Test another system that speaks Kafka's protocol. A TOML file says how its nodes are started.
     #[arg(long, value_name = "FILE.toml", conflicts_with_all = ["program", "settings"])]
     peer: Option<PathBuf>,
-    /// Folder for the nodes' data, where everything stays [default: a temporary folder, from which a fault's data are
-    /// removed once it has passed. From the fourth failed run on only the nodes' logs stay].
+    /// Directory for the nodes' data, which is kept [default: a temporary directory. A fault's data is removed once it
+    /// passes. After three failed runs, only the nodes' logs are kept].
     #[arg(long = "in", value_name = "DIR")]
     folder: Option<PathBuf>,
-    /// Further settings for every node, KEY=VALUE.
+    /// Additional settings for every node, KEY=VALUE.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
-    /// All connections use TLS: those of clients, and those between nodes.
+    /// Use TLS for client connections and between nodes.
     #[arg(long, conflicts_with_all = ["peer", "signal_with"])]
     tls: bool,
     /// Test the running cluster at --bootstrap instead of starting one. It needs three nodes, each a broker and a
@@ -62,7 +62,7 @@ pub struct RunArgs {
     /// klamm_klamm-${NODE}_1`.
     #[arg(long, value_name = "COMMAND", requires_all = ["start_with", "bootstrap"], conflicts_with_all = ["settings", "folder", "peer"])]
     signal_with: Option<String>,
-    /// The command that starts node $NODE again after it has ended.
+    /// The command that restarts node $NODE after it has exited.
     #[arg(long, value_name = "COMMAND", requires = "signal_with")]
     start_with: Option<String>,
     /// Addresses of the running cluster: HOST:PORT,…
@@ -78,7 +78,7 @@ pub struct RunArgs {
     /// The load in records per second, for slow machines and debug builds [default: 2000 for most faults].
     #[arg(long, conflicts_with = "record", value_parser = clap::value_parser!(u32).range(100..=100_000))]
     rate: Option<u32>,
-    /// Fail also if a write gap misses its target, not only if records are wrong.
+    /// Also fail if a write gap misses Klamm's target.
     #[arg(long)]
     strict: bool,
 }
@@ -90,7 +90,7 @@ impl RunArgs {
     }
 }
 
-/// Runs the selected faults and returns whether every promise was kept. `network` is the result of [`own_network`].
+/// Runs the selected faults and returns whether every guarantee held. `network` is the result of [`own_network`].
 pub async fn all(args: RunArgs, network: Result<(), String>) -> anyhow::Result<bool> {
     let faults = faults(&args)?;
     let (system, program) = system(&args)?;
@@ -142,7 +142,7 @@ pub async fn all(args: RunArgs, network: Result<(), String>) -> anyhow::Result<b
     }
     if !good {
         eprintln!(
-            "a promise was broken; the nodes' folders are under {}",
+            "a guarantee was violated; the nodes' folders are under {}",
             runs.folder.display()
         );
     }
@@ -155,7 +155,7 @@ pub async fn all(args: RunArgs, network: Result<(), String>) -> anyhow::Result<b
     runs.tidy(&runs.folder, None);
     ensure!(
         skipped.is_empty() || std::env::var("CI").as_deref() != Ok("true"),
-        "faults were skipped"
+        "faults were skipped, which is an error with CI=true"
     );
     Ok(true)
 }
@@ -168,7 +168,7 @@ fn faults(args: &RunArgs) -> anyhow::Result<Vec<&'static Fault>> {
     for word in &args.faults {
         let found = chosen(word);
         if found.is_empty() {
-            bail!(WrongWord(format!("there is no fault {word}; see `klamm-faults list`")));
+            bail!(WrongWord(format!("unknown fault {word}; see `klamm-faults list`")));
         }
         all.extend(found);
     }
@@ -186,11 +186,12 @@ fn system(args: &RunArgs) -> anyhow::Result<(String, Program)> {
         .with_file_name("klamm");
     let program = args.program.clone().unwrap_or(beside);
     let said = Process::new(&program).arg("--version").output();
-    let said = said.with_context(|| format!("starting {} (--program names another)", program.display()))?;
+    let said =
+        said.with_context(|| format!("starting {} (choose another binary with --program)", program.display()))?;
     let said = String::from_utf8_lossy(&said.stdout);
     let said = said.lines().next().unwrap_or_default();
     let Some(version) = said.strip_prefix("klamm ") else {
-        bail!("{} is not klamm: it calls itself {said:?}", program.display());
+        bail!("{} is not klamm: --version printed {said:?}", program.display());
     };
     let tls = if args.tls { " with TLS" } else { "" };
     Ok((format!("Klamm {version}{tls}"), Program::Klamm(program)))
@@ -200,7 +201,7 @@ fn system(args: &RunArgs) -> anyhow::Result<(String, Program)> {
 /// when it ends. Must be called before any thread is started. The error says what this machine lacks.
 pub fn own_network(args: &RunArgs) -> Result<(), String> {
     match args.signal_with {
-        Some(_) => Err("needs nodes of its own".to_owned()),
+        Some(_) => Err("needs nodes that klamm-faults starts".to_owned()),
         None => network::enter_own_namespace().map_err(|error| format!("{error:#}")),
     }
 }
@@ -210,14 +211,16 @@ fn missing(fault: &Fault, args: &RunArgs, program: &Program, network: &Result<()
     let needs_own_nodes = fault.shape != Shape::Combined || fault.need != Need::Processes || !fault.is_of_signals();
     let is_root = rustix::process::geteuid().is_root();
     let reason = match (fault.need, network) {
-        _ if args.signal_with.is_some() && needs_own_nodes => "needs nodes of its own",
+        _ if args.signal_with.is_some() && needs_own_nodes => "needs nodes that klamm-faults starts",
         _ if args.peer.is_some() && fault.shape != Shape::Combined => "the peer's nodes have both roles",
-        _ if args.peer.is_some() && fault.steps.contains(&Step::LeadersMoved) => "the peer has no disk marks",
+        _ if args.peer.is_some() && fault.steps.contains(&Step::LeadersMoved) => {
+            "the peer does not move leaders off a full disk"
+        }
         _ if args.peer.is_some() && fault.changes_voters() => "the peer's voters are fixed",
         _ if (args.peer.is_some() || args.signal_with.is_some()) && !fault.settings.is_empty() => {
-            "needs nodes with settings of its own"
+            "needs nodes with special settings"
         }
-        _ if args.peer.is_some() && fault.loss != Loss::Nothing => "the peer does not tell of what it loses",
+        _ if args.peer.is_some() && fault.loss != Loss::Nothing => "the peer does not report data loss",
         _ if args.tls
             && (fault.with_client || fault.members.is_some() || fault.steps.contains(&Step::KillConsumer)) =>
         {
@@ -225,7 +228,7 @@ fn missing(fault: &Fault, args: &RunArgs, program: &Program, network: &Result<()
         }
         (Need::Network | Need::BreakableDisks, Err(reason)) => reason,
         (Need::BreakableDisks, Ok(())) if !Path::new("/dev/fuse").exists() => "/dev/fuse is missing",
-        (Need::SmallDisks, _) if !is_root => "needs to be root",
+        (Need::SmallDisks, _) if !is_root => "needs root",
         (Need::Clocks, _) => match program {
             Program::Klamm(path) => return faketime_for(path).err().map(|error| error.to_string()),
             Program::Peer(_) => "only Klamm's clocks can be set",
@@ -252,7 +255,7 @@ impl Runs {
     /// Runs a fault as often as asked, and notes whether it passed.
     async fn of(&self, fault: &Fault) -> anyhow::Result<()> {
         let folder = self.folder.join(fault.name);
-        let (mut lines, mut ground, mut failed_run) = (Vec::new(), None, None);
+        let (mut lines, mut testbed, mut failed_run) = (Vec::new(), None, None);
         let mut no_room = None;
         for round in 0..self.args.runs_of(fault) {
             if let Err(error) = self.ensure_room(fault, &folder) {
@@ -260,7 +263,7 @@ impl Runs {
                 break;
             }
             let begun = SystemTime::now();
-            let outcome = self.once(fault, &folder, round, &mut ground).await;
+            let outcome = self.once(fault, &folder, round, &mut testbed).await;
             let line = Line::new(&self.system, fault, round, begun, &outcome);
             eprintln!("{line}");
             if let Some(path) = &self.args.record {
@@ -272,13 +275,13 @@ impl Runs {
             }
             if outcome.is_err() {
                 // The cluster may be in any state: the next run starts a new one.
-                end(ground.take()).await;
+                end(testbed.take()).await;
                 let aside = put_aside(&folder, round)?;
                 self.tidy(&aside, failed_run.take());
             }
             lines.push(line);
         }
-        end(ground).await;
+        end(testbed).await;
         let mut passed = true;
         for summary in summaries(&lines) {
             let fast = !self.args.strict || summary.is_fast(fault) != Some(false);
@@ -318,26 +321,26 @@ impl Runs {
         fault: &Fault,
         folder: &Path,
         round: usize,
-        ground: &mut Option<Ground>,
+        testbed: &mut Option<Testbed>,
     ) -> anyhow::Result<Seen> {
-        let ground = match ground {
-            Some(ground) => ground,
-            None => ground.insert(self.new_ground(fault, folder).await?),
+        let testbed = match testbed {
+            Some(testbed) => testbed,
+            None => testbed.insert(self.new_testbed(fault, folder).await?),
         };
         if let Some(mib) = self.args.behind {
-            ground.behind_bytes = mib << 20;
+            testbed.behind_bytes = mib << 20;
         }
         if let Some(acknowledgements) = self.args.steady {
-            ground.steady = acknowledgements;
+            testbed.steady = acknowledgements;
         }
         let load = self.args.rate.or(fault.load);
-        klamm_faults::run(&Fault { load, ..*fault }, ground, round).await
+        klamm_faults::run(&Fault { load, ..*fault }, testbed, round).await
     }
 
-    async fn new_ground(&self, fault: &Fault, folder: &Path) -> anyhow::Result<Ground> {
+    async fn new_testbed(&self, fault: &Fault, folder: &Path) -> anyhow::Result<Testbed> {
         let args = &self.args;
         if let (Some(signal), Some(start), Some(bootstrap)) = (&args.signal_with, &args.start_with, &args.bootstrap) {
-            return Ok(Ground::of_others(Cluster::Foreign(Foreign {
+            return Ok(Testbed::external(Cluster::Foreign(Foreign {
                 bootstrap: bootstrap.clone(),
                 signal: signal.clone(),
                 start: start.clone(),
@@ -350,13 +353,13 @@ impl Runs {
             settings: &args.settings,
             tls: args.tls,
         };
-        Ground::new(fault, setup).await.context("starting the nodes")
+        Testbed::new(fault, setup).await.context("starting the nodes")
     }
 }
 
-async fn end(ground: Option<Ground>) {
-    if let Some(ground) = ground {
-        ground.end().await;
+async fn end(testbed: Option<Testbed>) {
+    if let Some(testbed) = testbed {
+        testbed.end().await;
     }
 }
 
@@ -364,7 +367,7 @@ async fn end(ground: Option<Ground>) {
 fn put_aside(folder: &Path, round: usize) -> anyhow::Result<PathBuf> {
     let aside = folder.with_extension(format!("failed-{}", round + 1));
     if folder.exists() {
-        std::fs::rename(folder, &aside).with_context(|| format!("putting {} aside", folder.display()))?;
+        std::fs::rename(folder, &aside).with_context(|| format!("moving {} aside", folder.display()))?;
     }
     Ok(aside)
 }

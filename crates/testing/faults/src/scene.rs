@@ -9,7 +9,7 @@ use klamm_verify::Run;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::Cluster;
-use crate::ground::Ground;
+use crate::testbed::Testbed;
 
 /// The time limit for the cluster to reach an expected state.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
@@ -26,9 +26,9 @@ pub struct Scene<'a> {
 }
 
 impl<'a> Scene<'a> {
-    pub fn new(ground: &'a Ground, run: &'a Run, victims: &'a [i32]) -> Scene<'a> {
+    pub fn new(testbed: &'a Testbed, run: &'a Run, victims: &'a [i32]) -> Scene<'a> {
         Scene {
-            cluster: &ground.cluster,
+            cluster: &testbed.cluster,
             client: run.client(),
             topic: &run.load().topic,
             victims,

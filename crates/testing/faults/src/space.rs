@@ -32,7 +32,7 @@ pub fn ensure_room(folder: &Path, needed_mib: u64) -> anyhow::Result<()> {
 fn ensure_enough(folder: &Path, free_mib: u64, needed_mib: u64) -> anyhow::Result<()> {
     ensure!(
         free_mib >= needed_mib,
-        "{} has {free_mib} MiB of free disk space, and the nodes need {needed_mib} MiB: brokers of Klamm refuse \
+        "{} has {free_mib} MiB of free disk space, and the nodes need {needed_mib} MiB: Klamm brokers reject \
          producers when less than 1 GiB is free. Free some space, or choose a folder on a larger disk with --in or TMPDIR",
         folder.display()
     );

@@ -1,39 +1,31 @@
 //! Carries out the steps of a fault one after the other, and records when each partition was hit.
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use klamm_client::admin::{Admin, QuorumDescription, QuorumReplica, TopicDescription};
+use klamm_client::admin::{Admin, TopicDescription};
 use klamm_verify::Run;
-use parking_lot::Mutex;
 use rustix::process::Signal;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::ask::{self, Asker};
 use crate::catch_up::{self, CatchUp, Leaders};
+use crate::damage::{damage, log_ends};
 use crate::fault::{Ask, Loss, Step, Ways, Weather};
-use crate::ground::Ground;
-use crate::harm::{harm, log_ends};
 use crate::ledger::{Gaps, Ledger};
 use crate::loss::Facts;
 use crate::node_disk::SmallDisk;
-use crate::others::Others;
 use crate::scene::Scene;
+use crate::testbed::Testbed;
+use crate::wait::{LOOK_INTERVAL, LOOK_MAX, in_sync, seen, steady};
+use crate::workloads::Workloads;
 use crate::{flood, why};
 
 /// Writes are back once every partition has this many new acknowledgements.
 const BACK: u64 = 10;
-/// How long a partition may go without new acknowledgements before the run fails.
-const BACK_MAX: Duration = Duration::from_secs(40);
-/// How long the replicas may take to get back in sync, or the victims to leave the ISR.
-const HEALED_MAX: Duration = Duration::from_secs(60);
 /// How long victims that were far behind may take to catch up.
 const CATCH_UP_MAX: Duration = Duration::from_secs(900);
-/// Timeout of a single query: a paused broker never answers.
-const LOOK_MAX: Duration = Duration::from_secs(2);
-const LOOK_INTERVAL: Duration = Duration::from_millis(25);
 /// A broker that is dead or cut off must be fenced within this time.
 const FENCED_MAX: Duration = Duration::from_secs(10);
 
@@ -76,11 +68,11 @@ pub struct Hit {
 }
 
 pub struct Steps<'a> {
-    ground: &'a mut Ground,
+    testbed: &'a mut Testbed,
     run: &'a Run,
     admin: Admin,
     asker: Asker,
-    others: &'a mut Others,
+    workloads: &'a mut Workloads,
     brokers: Vec<i32>,
     victims: Vec<i32>,
     blows: Vec<Struck>,
@@ -92,13 +84,19 @@ pub struct Steps<'a> {
 }
 
 impl<'a> Steps<'a> {
-    pub fn new(ground: &'a mut Ground, run: &'a Run, asker: Asker, hit: Hit, others: &'a mut Others) -> Steps<'a> {
+    pub fn new(
+        testbed: &'a mut Testbed,
+        run: &'a Run,
+        asker: Asker,
+        hit: Hit,
+        workloads: &'a mut Workloads,
+    ) -> Steps<'a> {
         Steps {
-            ground,
+            testbed,
             admin: run.client().admin(),
             run,
             asker,
-            others,
+            workloads,
             brokers: hit.brokers,
             victims: hit.victims,
             blows: Vec::new(),
@@ -146,35 +144,35 @@ impl<'a> Steps<'a> {
             Step::Terminate => self.end(Signal::TERM).await,
             Step::Pause => {
                 self.strike().await?;
-                self.ground.cluster.signal(&victims, Signal::STOP).await
+                self.testbed.cluster.signal(&victims, Signal::STOP).await
             }
-            Step::Resume => self.ground.cluster.signal(&victims, Signal::CONT).await,
-            Step::Start => self.ground.cluster.start(&victims).await,
-            Step::Harm(what) => {
+            Step::Resume => self.testbed.cluster.signal(&victims, Signal::CONT).await,
+            Step::Start => self.testbed.cluster.start(&victims).await,
+            Step::Damage(what) => {
                 let topic = &self.run.load().topic;
                 victims
                     .iter()
-                    .try_for_each(|&victim| harm(what, &self.ground.cluster.data(victim)?, topic))
+                    .try_for_each(|&victim| damage(what, &self.testbed.cluster.data(victim)?, topic))
             }
             Step::Fill => self.fill(SmallDisk::fill).await,
             Step::FillAlmost => self.fill(SmallDisk::fill_almost).await,
             Step::Free => victims
                 .iter()
-                .try_for_each(|victim| self.ground.small_disk(*victim)?.free()),
+                .try_for_each(|victim| self.testbed.small_disk(*victim)?.free()),
             Step::Weather(ways, weather) => {
                 self.strike().await?;
-                self.ground.set_weather(ways, weather, &victims)
+                self.testbed.set_weather(ways, weather, &victims)
             }
             Step::Reset => {
                 self.strike().await?;
-                self.ground.reset()
+                self.testbed.reset()
             }
-            Step::Clear => self.ground.clear(),
+            Step::Clear => self.testbed.clear(),
             Step::Trouble(trouble) => {
                 self.strike().await?;
                 let topic = &self.run.load().topic;
                 for &victim in &victims {
-                    self.ground.breakable_disk(victim)?.set(trouble, topic);
+                    self.testbed.breakable_disk(victim)?.set(trouble, topic);
                 }
                 Ok(())
             }
@@ -182,11 +180,11 @@ impl<'a> Steps<'a> {
             Step::LosePower => {
                 self.facts.power_lost = Some(self.run.elapsed());
                 for &victim in &victims {
-                    self.ground.breakable_disk(victim)?.lose_power()?;
+                    self.testbed.breakable_disk(victim)?.lose_power()?;
                 }
                 Ok(())
             }
-            Step::WritesBack => steady(self.run, BACK, "writes did not come back").await,
+            Step::WritesBack => steady(self.run, BACK, "writes did not resume").await,
             Step::OutOfSync => self.out_of_sync().await,
             Step::InSync => in_sync(&self.admin, &self.run.load().topic).await,
             Step::Wait(length) => {
@@ -206,26 +204,26 @@ impl<'a> Steps<'a> {
     async fn fill(&mut self, fill: fn(&SmallDisk) -> anyhow::Result<()>) -> anyhow::Result<()> {
         self.strike().await?;
         let mut victims = self.victims.iter();
-        victims.try_for_each(|victim| fill(self.ground.small_disk(*victim)?))
+        victims.try_for_each(|victim| fill(self.testbed.small_disk(*victim)?))
     }
 
     async fn kill_with_address(&mut self) -> anyhow::Result<()> {
         self.strike().await?;
-        self.ground
+        self.testbed
             .set_weather(Ways::ToAddresses, Weather::Cut, &self.victims)?;
-        self.ground.cluster.signal(&self.victims, Signal::KILL).await?;
-        self.ground.cluster.ended(&self.victims).await
+        self.testbed.cluster.signal(&self.victims, Signal::KILL).await?;
+        self.testbed.cluster.ended(&self.victims).await
     }
 
     /// Steps that concern the clients beside the load, and brokers that are far behind.
     async fn beside(&mut self, step: Step) -> anyhow::Result<()> {
         match step {
-            Step::Member(act) => self.others.members()?.act(act).await,
-            Step::PauseClient => self.others.client()?.pause().await,
-            Step::ResumeClient => self.others.client()?.resume(),
-            Step::ClientBack => self.others.client()?.back().await,
+            Step::Member(act) => self.workloads.members()?.act(act).await,
+            Step::PauseClient => self.workloads.client()?.pause().await,
+            Step::ResumeClient => self.workloads.client()?.resume(),
+            Step::ClientBack => self.workloads.client()?.back().await,
             Step::FallBehind => {
-                let bytes = self.ground.behind_bytes;
+                let bytes = self.testbed.behind_bytes;
                 catch_up::fill(self.run.client(), &self.run.load().topic, bytes).await
             }
             Step::Usual(length) => {
@@ -237,7 +235,7 @@ impl<'a> Steps<'a> {
             Step::CatchUp(percent) => self.catch_up(percent).await,
             Step::LargeRecords(count) => self.large_records(count).await,
             Step::Flood(partitions) => {
-                let http = self.ground.cluster.http(self.brokers[0])?;
+                let http = self.testbed.cluster.http(self.brokers[0])?;
                 let took = flood::run(self.run.client(), &http, &self.run.load().topic, partitions).await?;
                 self.measured("flood ms", [took]);
                 Ok(())
@@ -252,8 +250,8 @@ impl<'a> Steps<'a> {
                 Ok(())
             }
             step => {
-                let scene = Scene::new(self.ground, self.run, &self.victims);
-                self.others.perform(step, scene).await
+                let scene = Scene::new(self.testbed, self.run, &self.victims);
+                self.workloads.perform(step, scene).await
             }
         }
     }
@@ -267,7 +265,7 @@ impl<'a> Steps<'a> {
         let others = self.brokers.iter().filter(|broker| !self.victims.contains(broker));
         let replicas: Vec<i32> = others.chain(&self.victims).copied().collect();
         let http = self
-            .ground
+            .testbed
             .cluster
             .http(*replicas.first().context("there is no broker")?)?;
         let load = &self.run.load().topic;
@@ -277,7 +275,7 @@ impl<'a> Steps<'a> {
         let left_large = why::isr_shrinks(&http, &ask::large(load)).await?;
         ensure!(
             left + left_large == 0,
-            "replicas left an ISR {left} times, and {left_large} times that of the large records"
+            "the ISR shrank {left} times in the main topic and {left_large} times in the topic with large records"
         );
         self.measured("large record ms", took);
         Ok(())
@@ -285,7 +283,10 @@ impl<'a> Steps<'a> {
 
     async fn fenced(&self) -> anyhow::Result<()> {
         let others = self.brokers.iter().find(|broker| !self.victims.contains(broker));
-        let http = self.ground.cluster.http(*others.context("all brokers are hit")?)?;
+        let http = self
+            .testbed
+            .cluster
+            .http(*others.context("the fault hits every broker")?)?;
         for &victim in &self.victims {
             let fenced = async {
                 while !why::is_fenced(&http, victim).await? {
@@ -301,8 +302,8 @@ impl<'a> Steps<'a> {
 
     async fn end(&mut self, signal: Signal) -> anyhow::Result<()> {
         self.strike().await?;
-        self.ground.cluster.signal(&self.victims, signal).await?;
-        self.ground.cluster.ended(&self.victims).await
+        self.testbed.cluster.signal(&self.victims, signal).await?;
+        self.testbed.cluster.ended(&self.victims).await
     }
 
     /// Records that the victims are about to be hit, and which partitions that affects.
@@ -323,10 +324,10 @@ impl<'a> Steps<'a> {
 
     fn mend(&mut self) -> anyhow::Result<()> {
         for &victim in &self.victims {
-            let disk = self.ground.breakable_disk(victim)?;
+            let disk = self.testbed.breakable_disk(victim)?;
             ensure!(
                 disk.hits() > 0,
-                "the disk of node {victim} was never used while it was bad"
+                "the disk of node {victim} was never used while it was faulty"
             );
             disk.mend();
         }
@@ -340,9 +341,9 @@ impl<'a> Steps<'a> {
     async fn ask(&mut self, ask: Ask) -> anyhow::Result<()> {
         let struck = self.blows.last().map_or_else(|| self.run.elapsed(), |blow| blow.at);
         let victim = *self.victims.first().context("there is no victim")?;
-        let address = self.ground.cluster.grpc(victim).ok();
+        let address = self.testbed.cluster.grpc(victim).ok();
         if ask == Ask::UncleanElection {
-            let ends = log_ends(&self.ground.cluster.data(victim)?, &self.run.load().topic)?;
+            let ends = log_ends(&self.testbed.cluster.data(victim)?, &self.run.load().topic)?;
             self.facts.chosen = Some((self.run.elapsed(), ends));
         }
         self.asker.ask(ask, victim, address).await?;
@@ -356,7 +357,7 @@ impl<'a> Steps<'a> {
         let topic = self.run.load().topic.clone();
         let topics = [catch_up::name(&topic), topic];
         let from = self.run.elapsed();
-        let started = self.ground.cluster.start(&self.victims);
+        let started = self.testbed.cluster.start(&self.victims);
         let (admin, victims) = (&self.admin, &self.victims);
         let caught_up = async {
             let mut leaders = Leaders::default();
@@ -384,7 +385,7 @@ impl<'a> Steps<'a> {
         let both = async { tokio::try_join!(started, caught_up) };
         let late = || format!("the victims did not catch up within {CATCH_UP_MAX:?}");
         timeout(CATCH_UP_MAX, both).await.with_context(late)??;
-        let usual = self.usual.context("the usual throughput was not measured")?;
+        let usual = self.usual.context("the baseline throughput was not measured")?;
         let during = (from, self.run.elapsed());
         self.catch_up = Some((CatchUp { usual, during }, percent));
         Ok(())
@@ -403,7 +404,7 @@ impl<'a> Steps<'a> {
         self.asker.check().await.context("checking the requested changes")?;
         if loss != Loss::Nothing {
             let http = self
-                .ground
+                .testbed
                 .cluster
                 .http(*self.brokers.first().context("there is no broker")?)?;
             self.facts.told = why::possible_losses(&http, &self.run.load().topic).await?;
@@ -415,81 +416,5 @@ impl<'a> Steps<'a> {
             catch_up: self.catch_up,
             figures: self.figures,
         })
-    }
-}
-
-/// Waits until every partition has acknowledged `more` further writes.
-pub async fn steady(run: &Run, more: u64, otherwise: &'static str) -> anyhow::Result<()> {
-    let since = run.progress().counts();
-    if timeout(BACK_MAX, run.progress().wait_for_more(&since, more))
-        .await
-        .is_ok()
-    {
-        return Ok(());
-    }
-    let now = run.progress().counts();
-    let stuck: Vec<_> = (0..)
-        .zip(now.iter().zip(&since))
-        .filter(|(_, (now, since))| **now < **since + more)
-        .collect();
-    anyhow::bail!("{otherwise}: within {BACK_MAX:?}, partitions (number, acknowledged now and before) {stuck:?}");
-}
-
-/// Waits until all replicas of all partitions are in sync and every voter has caught up, so that the next blow hits a
-/// healthy cluster.
-pub async fn in_sync(admin: &Admin, topic: &str) -> anyhow::Result<()> {
-    let is_whole = |topic: &TopicDescription| {
-        let mut partitions = topic.partitions.iter();
-        partitions.all(|one| one.isr.len() == one.replicas.len() && one.leader.is_some())
-    };
-    seen(admin, topic, "the replicas were not in sync", is_whole).await?;
-    let last = Mutex::new(String::new());
-    let looking = until(LOOK_INTERVAL, || async {
-        let quorum = timeout(LOOK_MAX, admin.describe_quorum()).await;
-        let so = matches!(&quorum, Ok(Ok(quorum)) if votes(quorum));
-        if !so {
-            *last.lock() = format!("{quorum:?}");
-        }
-        so
-    });
-    let outcome = timeout(HEALED_MAX, looking).await;
-    let last = last.into_inner();
-    outcome.with_context(|| format!("the quorum was not whole within {HEALED_MAX:?}: {last}"))
-}
-
-/// Whether every voter holds everything committed. One that has lost its store either lags until it is replaced, or is
-/// listed as an observer as well.
-fn votes(quorum: &QuorumDescription) -> bool {
-    let keeps_up = |voter: &QuorumReplica| {
-        let is_observer = quorum.observers.iter().any(|other| other.node == voter.node);
-        voter.log_end_offset >= quorum.high_watermark && !is_observer
-    };
-    quorum.leader.is_some() && quorum.voters.len() >= 3 && quorum.voters.iter().all(keeps_up)
-}
-
-/// Waits until the description of a topic passes `looks_so`.
-async fn seen(
-    admin: &Admin,
-    topic: &str,
-    otherwise: &str,
-    looks_so: impl Fn(&TopicDescription) -> bool,
-) -> anyhow::Result<()> {
-    let last = Mutex::new(String::new());
-    let looking = until(LOOK_INTERVAL, || async {
-        let described = timeout(LOOK_MAX, admin.describe_topic(topic)).await;
-        let so = matches!(&described, Ok(Ok(topic)) if looks_so(topic));
-        if !so {
-            *last.lock() = format!("{described:?}");
-        }
-        so
-    });
-    let (begin, outcome) = (Instant::now(), timeout(HEALED_MAX, looking).await);
-    let last = last.into_inner();
-    outcome.with_context(|| format!("{otherwise}, after {:?}: {last}", begin.elapsed()))
-}
-
-async fn until<F: Future<Output = bool>>(pause: Duration, look: impl Fn() -> F) {
-    while !look().await {
-        sleep(pause).await;
     }
 }

@@ -19,7 +19,7 @@ struct Made {
 /// each other. Returns the file with the CA, which clients need.
 pub async fn secure(program: &Program, folder: &Path, members: &mut [Member]) -> anyhow::Result<PathBuf> {
     let Program::Klamm(program) = program else {
-        bail!("only nodes of Klamm can be given certificates");
+        bail!("only Klamm nodes can be given certificates");
     };
     let mut command = Command::new(program);
     command.args(["--output", "json", "security", "init"]);
@@ -32,10 +32,10 @@ pub async fn secure(program: &Program, folder: &Path, members: &mut [Member]) ->
     let done = command.output().await.context("starting klamm security init")?;
     let error = String::from_utf8_lossy(&done.stderr);
     ensure!(done.status.success(), "making certificates: {}", error.trim());
-    let made: Made = serde_json::from_slice(&done.stdout).context("reading which certificates were made")?;
+    let made: Made = serde_json::from_slice(&done.stdout).context("parsing the output of klamm security init")?;
     ensure!(
         made.files.len() == members.len(),
-        "there is not one certificate for each node"
+        "expected one certificate for each node"
     );
     for (member, file) in members.iter_mut().zip(&made.files) {
         member.settings.extend(settings(file, &made.ca));

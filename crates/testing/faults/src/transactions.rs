@@ -44,13 +44,13 @@ impl Transactions {
     /// Waits until every producer has committed, and receipts were read, at least this long after now.
     async fn go_on(&self, after: Duration) -> anyhow::Result<()> {
         let went_on = timeout(BACK_MAX, self.0.go_on(self.0.elapsed() + after)).await;
-        went_on.with_context(|| format!("transactions did not go on within {BACK_MAX:?}"))
+        went_on.with_context(|| format!("transactions did not resume within {BACK_MAX:?}"))
     }
 
     /// The coordinator of one of the producers.
     pub async fn coordinator(&self, admin: &Admin) -> anyhow::Result<i32> {
         let described = admin.describe_transactions(&[&self.0.transactional_id()]).await;
-        let described = described.context("the coordinator of a producer")?;
+        let described = described.context("finding a producer's coordinator")?;
         Ok(described.first().context("the producer is unknown")?.coordinator.0)
     }
 

@@ -77,7 +77,7 @@ async fn ask(http: &str, path: &str) -> anyhow::Result<Vec<Happened>> {
 }
 
 fn read(answer: &[u8]) -> anyhow::Result<Vec<Happened>> {
-    let answer: Answer = serde_json::from_slice(answer).context("reading why a topic has changed")?;
+    let answer: Answer = serde_json::from_slice(answer).context("parsing the topic's history")?;
     Ok(answer.entries.into_iter().map(|entry| entry.happened).collect())
 }
 

@@ -45,8 +45,8 @@ const fn entry(number: u32, happens: &'static str, holds: &'static str) -> Entry
     Entry { number, happens, holds }
 }
 
-/// What may happen to a cluster, and what must hold then. The record has a line for each, run or not. In every line
-/// besides: nothing acknowledged is lost, doubled or reordered. The first is the yardstick of the others.
+/// What may happen to a cluster, and what must hold then. The results list each entry, run or not. Every entry
+/// also requires that no acknowledged record is lost, duplicated or reordered. The first entry is the baseline.
 #[rustfmt::skip]
 pub const CHECKLIST: &[Entry] = &[
     entry(0, "no fault (baseline)", "no produce fails; the load's own gaps are included in every other row"),
@@ -142,7 +142,7 @@ mod tests {
                     assert!(!*running, "{steps:?}");
                     *running = true;
                 }
-                Step::Harm(_) | Step::LosePower => assert!(!*running, "{steps:?}"),
+                Step::Damage(_) | Step::LosePower => assert!(!*running, "{steps:?}"),
                 Step::Each(inner) => {
                     let mut one = *running;
                     walk(inner, &mut one);

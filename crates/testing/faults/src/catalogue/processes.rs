@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use klamm_client::GroupProtocol;
 
+use crate::damage::Damage;
 use crate::fault::{Act, Ask, Fault, Loss, Need, Shape, Step, Target};
-use crate::harm::Harm;
 
 const fn seconds(seconds: u64) -> Step {
     Step::Wait(Duration::from_secs(seconds))
@@ -24,11 +24,11 @@ const KILLED_AND_ASKED: &[Step] = &[
     Step::InSync,
 ];
 /// Kills the victims and damages their files before they are started again.
-macro_rules! killed_and_harmed {
-    ($harm:expr) => {
+macro_rules! killed_and_damaged {
+    ($damage:expr) => {
         &[
             Step::Kill,
-            Step::Harm($harm),
+            Step::Damage($damage),
             Step::WritesBack,
             Step::Start,
             Step::InSync,
@@ -55,7 +55,7 @@ const LONGER_THAN_REQUESTS: Step = seconds(7);
 /// Small enough that several segments are closed before the fault strikes.
 const SMALL_SEGMENTS: &[(&str, &str)] = &[("segment.bytes", "1048576")];
 
-const fn harmed(number: u32, name: &'static str, target: Target, steps: &'static [Step]) -> Fault {
+const fn damaged(number: u32, name: &'static str, target: Target, steps: &'static [Step]) -> Fault {
     Fault {
         configs: SMALL_SEGMENTS,
         ..Fault::new(number, name, target, steps).within(300)
@@ -195,33 +195,33 @@ pub const FAULTS: &[Fault] = &[
         )
         .within(300)
     },
-    harmed(
+    damaged(
         28,
         "flip-a-bit",
         Target::Follower,
-        &[Step::Kill, Step::Harm(Harm::FlipBit), Step::Start, Step::InSync],
+        &[Step::Kill, Step::Damage(Damage::FlipBit), Step::Start, Step::InSync],
     ),
-    harmed(
+    damaged(
         28,
         "flip-a-bit-of-a-leader",
         Target::Leader,
-        killed_and_harmed!(Harm::FlipBit),
+        killed_and_damaged!(Damage::FlipBit),
     ),
-    harmed(29, "cut-tail", Target::Leader, killed_and_harmed!(Harm::CutTail)),
-    harmed(29, "zero-page", Target::Leader, killed_and_harmed!(Harm::ZeroPage)),
-    harmed(
+    damaged(29, "cut-tail", Target::Leader, killed_and_damaged!(Damage::CutTail)),
+    damaged(29, "zero-page", Target::Leader, killed_and_damaged!(Damage::ZeroPage)),
+    damaged(
         29,
         "missing-indexes",
         Target::Leader,
-        killed_and_harmed!(Harm::DropIndexes),
+        killed_and_damaged!(Damage::DropIndexes),
     ),
-    harmed(
+    damaged(
         29,
         "missing-epochs",
         Target::Leader,
-        killed_and_harmed!(Harm::DropEpochs),
+        killed_and_damaged!(Damage::DropEpochs),
     ),
-    Fault::new(30, "lose-directory", Target::Leader, killed_and_harmed!(Harm::Empty))
+    Fault::new(30, "lose-directory", Target::Leader, killed_and_damaged!(Damage::Empty))
         .quick()
         .within(300),
     Fault::new(
@@ -230,13 +230,13 @@ pub const FAULTS: &[Fault] = &[
         Target::Leader,
         &[
             Step::Terminate,
-            Step::Harm(Harm::Keep),
+            Step::Damage(Damage::Keep),
             Step::Start,
             Step::InSync,
             Step::WritesBack,
             Step::Kill,
             Step::WritesBack,
-            Step::Harm(Harm::Restore),
+            Step::Damage(Damage::Restore),
             Step::Start,
             Step::InSync,
         ],
@@ -318,7 +318,7 @@ pub const FAULTS: &[Fault] = &[
         &[
             Step::Kill,
             Step::Ask(Ask::RemovedVoter),
-            Step::Harm(Harm::Empty),
+            Step::Damage(Damage::Empty),
             Step::Start,
             Step::Ask(Ask::AddedVoter),
             Step::InSync,

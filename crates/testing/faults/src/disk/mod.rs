@@ -154,7 +154,7 @@ impl Disk {
         let mounted = self.mounted.take().context("the disk is not mounted")?;
         let tree = mounted.shell.tree.clone();
         self.unmount(mounted)?;
-        let lost = restore::lose_power(&tree, survivors).context("taking back what was not synced")?;
+        let lost = restore::lose_power(&tree, survivors).context("discarding unsynced writes")?;
         drop(tree);
         self.mount_anew()?;
         Ok(lost)
@@ -176,7 +176,7 @@ impl Disk {
             rustix::process::geteuid().as_raw(),
             rustix::process::getegid().as_raw(),
         );
-        let options = CString::new(options).context("no option holds a zero")?;
+        let options = CString::new(options).context("a mount option contains a NUL byte")?;
         let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOATIME;
         mount("klamm-faults", &self.at, "fuse", flags, options.as_c_str())
             .with_context(|| format!("mounting at {}", self.at.display()))?;
@@ -188,7 +188,7 @@ impl Disk {
             Err(error) => {
                 // The first error is more useful than one from unmounting.
                 let _ = unmount(&self.at, UnmountFlags::DETACH);
-                return Err(error).context("answering the kernel");
+                return Err(error).context("starting the FUSE session");
             }
         }
         Ok(())
@@ -200,7 +200,7 @@ impl Disk {
         self.heal();
         match unmount(&self.at, UnmountFlags::empty()) {
             // The session's threads end by themselves.
-            Ok(()) => mounted.session.join().context("ending the file system"),
+            Ok(()) => mounted.session.join().context("stopping the file system"),
             Err(Errno::BUSY) => {
                 warn!(at = %self.at.display(), "unmounted although files are open");
                 unmount(&self.at, UnmountFlags::DETACH).context("unmounting")

@@ -42,7 +42,7 @@ impl Shared {
         Ok(Shared {
             rules: Mutex::new(rules),
             orders: Mutex::default(),
-            wake: eventfd(0, flags).context("making an eventfd")?,
+            wake: eventfd(0, flags).context("creating an eventfd")?,
         })
     }
 
@@ -94,7 +94,7 @@ impl Forwarder {
             let ready = match self.wait() {
                 Ok(ready) => ready,
                 Err(error) => {
-                    warn!(%error, "waiting for packets failed: no packet is forwarded any more");
+                    warn!(%error, "polling for packets failed, so forwarding has stopped");
                     return;
                 }
             };

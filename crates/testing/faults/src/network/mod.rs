@@ -93,8 +93,9 @@ impl Network {
     pub fn host(&self, id: i32) -> anyhow::Result<Host> {
         let address = address_of(id)?;
         let mut ids = self.ids.lock();
-        ensure!(!ids.contains(&id), "host {id} is there already");
-        let (namespace, device) = namespace::in_new_namespace(address).with_context(|| format!("making host {id}"))?;
+        ensure!(!ids.contains(&id), "host {id} already exists");
+        let (namespace, device) =
+            namespace::in_new_namespace(address).with_context(|| format!("creating host {id}"))?;
         self.shared.join(id, device);
         ids.push(id);
         Ok(Host { id, namespace })
@@ -172,7 +173,7 @@ impl Host {
 
 fn address_of(id: i32) -> anyhow::Result<Ipv4Addr> {
     let last = u8::try_from(id).ok().filter(|last| (1..=254).contains(last));
-    let last = last.with_context(|| format!("a host's id is 1 to 254, not {id}"))?;
+    let last = last.with_context(|| format!("a host id must be 1 to 254, not {id}"))?;
     Ok(Ipv4Addr::new(10, 77, 0, last))
 }
 

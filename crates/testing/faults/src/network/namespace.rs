@@ -65,7 +65,7 @@ pub fn is_inside() -> anyhow::Result<bool> {
 }
 
 fn namespace() -> anyhow::Result<OsString> {
-    let link = std::fs::read_link(NAMESPACE).context("reading which network namespace this is")?;
+    let link = std::fs::read_link(NAMESPACE).context("identifying the network namespace")?;
     Ok(link.into_os_string())
 }
 
@@ -130,14 +130,14 @@ pub fn in_new_namespace(address: Ipv4Addr) -> anyhow::Result<(Namespace, Device)
     let work = move || -> anyhow::Result<(Namespace, Device)> {
         // SAFETY: only the network namespace is unshared; the table of file handles stays the one of all threads.
         #[allow(unsafe_code)]
-        unsafe { unshare_unsafe(UnshareFlags::NEWNET) }.context("making a network namespace")?;
+        unsafe { unshare_unsafe(UnshareFlags::NEWNET) }.context("creating a network namespace")?;
         let held = File::open("/proc/thread-self/ns/net").context("holding the network namespace")?;
         Ok((Namespace(held.into()), here(address)?))
     };
     let thread = thread::Builder::new().name("namespace".to_owned()).spawn(work)?;
     thread
         .join()
-        .map_err(|_| anyhow::anyhow!("the thread that makes namespaces panicked"))?
+        .map_err(|_| anyhow::anyhow!("the thread that creates namespaces panicked"))?
 }
 
 /// Creates a device with this address in the namespace of the calling thread.
@@ -167,7 +167,7 @@ fn ip(commands: &str) -> anyhow::Result<()> {
     let mut stdin = child.stdin.take().context("`ip` has no standard input")?;
     stdin
         .write_all(commands.as_bytes())
-        .context("telling `ip` what to do")?;
+        .context("sending commands to `ip`")?;
     drop(stdin);
     let output = child.wait_with_output().context("waiting for `ip`")?;
     let said = String::from_utf8_lossy(&output.stderr);
@@ -205,6 +205,6 @@ fn open(name: &str) -> anyhow::Result<File> {
     request.name[..name.len()].copy_from_slice(name.as_bytes());
     // SAFETY: TUNSETIFF reads (and writes back) a `struct ifreq` of 40 bytes, which `InterfaceRequest` is laid out as.
     #[allow(unsafe_code)]
-    unsafe { ioctl(&tun, Setter::<TUNSETIFF, _>::new(request)) }.context("making a TUN device")?;
+    unsafe { ioctl(&tun, Setter::<TUNSETIFF, _>::new(request)) }.context("creating a TUN device")?;
     Ok(tun)
 }

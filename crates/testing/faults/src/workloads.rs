@@ -1,5 +1,5 @@
-//! What runs beside the load: a client and group members in their own processes, for faults that hit clients;
-//! transactions; a share group; a compacted topic; a consumer with a rack; moves; and clock jumps.
+//! The workloads that run beside the main load: a client and group members in their own processes, for faults that hit
+//! clients; transactions; a share group; a compacted topic; a consumer with a rack; moves; and clock jumps.
 
 use std::collections::BTreeMap;
 
@@ -19,8 +19,8 @@ use crate::rack_reader::RackReader;
 use crate::scene::Scene;
 use crate::transactions::Transactions;
 
-/// Those that a fault needs.
-pub struct Others {
+/// The additional workloads of one fault.
+pub struct Workloads {
     client: Option<ClientProcess>,
     members: Option<Members>,
     transactions: Option<Transactions>,
@@ -31,14 +31,14 @@ pub struct Others {
     moves: Moves,
 }
 
-impl Others {
-    pub async fn start(fault: &Fault, run: &Run) -> anyhow::Result<Others> {
+impl Workloads {
+    pub async fn start(fault: &Fault, run: &Run) -> anyhow::Result<Workloads> {
         let (bootstrap, topic) = (&run.load().bootstrap, &run.load().topic);
         let admin = run.client().admin();
         if fault.steps.contains(&Step::FallBehind) {
             catch_up::create(&admin, topic).await?;
         }
-        Ok(Others {
+        Ok(Workloads {
             client: match fault.with_client {
                 true => Some(ClientProcess::start(bootstrap, &format!("{topic}-client")).await?),
                 false => None,
@@ -124,10 +124,10 @@ impl Others {
             .await
     }
 
-    /// Ends all of them and returns their measurements. Call it after the last write to the load's topic.
+    /// Ends all workloads and returns their measurements. Call it after the last write to the load's topic.
     ///
     /// # Errors
-    /// One of them has seen something wrong.
+    /// A workload has found an anomaly.
     pub async fn finish(&mut self, verdict: &mut Verdict) -> anyhow::Result<BTreeMap<String, Vec<f64>>> {
         let mut figures = BTreeMap::new();
         if let Some(members) = self.members.take() {

@@ -15,12 +15,12 @@ const TAIL: u64 = 777;
 
 /// One kind of damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Harm {
+pub enum Damage {
     /// Deletes everything.
     Empty,
-    /// Makes a copy, for [`Harm::Restore`].
+    /// Makes a copy, for [`Damage::Restore`].
     Keep,
-    /// Replaces everything by the copy that [`Harm::Keep`] made.
+    /// Replaces everything by the copy that [`Damage::Keep`] made.
     Restore,
     /// Flips one bit in the middle of the first segment of each partition.
     FlipBit,
@@ -35,17 +35,17 @@ pub enum Harm {
 }
 
 /// Damages a data directory. Where the damage concerns partitions, only those of `topic` are hit.
-pub fn harm(what: Harm, data: &Path, topic: &str) -> anyhow::Result<()> {
+pub fn damage(what: Damage, data: &Path, topic: &str) -> anyhow::Result<()> {
     let aside = data.with_extension("kept");
     match what {
-        Harm::Empty => empty(data),
-        Harm::Keep => copy(data, &aside),
-        Harm::Restore => empty(data).and_then(|()| copy(&aside, data)),
-        Harm::FlipBit => logs(data, topic)?.iter().try_for_each(|log| flip_bit(log.first()?)),
-        Harm::CutTail => logs(data, topic)?.iter().try_for_each(|log| cut_tail(log.last()?)),
-        Harm::ZeroPage => logs(data, topic)?.iter().try_for_each(|log| zero_page(log.last()?)),
-        Harm::DropIndexes => drop_files(data, topic, &|name| name.ends_with("index")),
-        Harm::DropEpochs => drop_files(data, topic, &|name| name == "leader-epoch-checkpoint"),
+        Damage::Empty => empty(data),
+        Damage::Keep => copy(data, &aside),
+        Damage::Restore => empty(data).and_then(|()| copy(&aside, data)),
+        Damage::FlipBit => logs(data, topic)?.iter().try_for_each(|log| flip_bit(log.first()?)),
+        Damage::CutTail => logs(data, topic)?.iter().try_for_each(|log| cut_tail(log.last()?)),
+        Damage::ZeroPage => logs(data, topic)?.iter().try_for_each(|log| zero_page(log.last()?)),
+        Damage::DropIndexes => drop_files(data, topic, &|name| name.ends_with("index")),
+        Damage::DropEpochs => drop_files(data, topic, &|name| name == "leader-epoch-checkpoint"),
     }
 }
 
@@ -64,7 +64,7 @@ fn empty(folder: &Path) -> anyhow::Result<()> {
 fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(to).with_context(|| format!("creating {}", to.display()))?;
     for entry in entries(from)? {
-        let target = to.join(entry.file_name().context("an entry without a name")?);
+        let target = to.join(entry.file_name().context("a directory entry has no name")?);
         if entry.is_dir() {
             copy(&entry, &target)?;
         } else {
@@ -100,11 +100,11 @@ struct Log(Vec<PathBuf>);
 
 impl Log {
     fn first(&self) -> anyhow::Result<&Path> {
-        Ok(self.0.first().context("a log without records")?)
+        Ok(self.0.first().context("the log has no records")?)
     }
 
     fn last(&self) -> anyhow::Result<&Path> {
-        Ok(self.0.last().context("a log without records")?)
+        Ok(self.0.last().context("the log has no records")?)
     }
 }
 
@@ -139,7 +139,7 @@ pub fn log_ends(data: &Path, topic: &str) -> anyhow::Result<BTreeMap<i32, i64>> 
     for folder in partitions(data, topic)? {
         let name = folder.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         let number = name.rsplit_once('-').and_then(|(_, number)| number.parse().ok());
-        let number: i32 = number.with_context(|| format!("a number in {name}"))?;
+        let number: i32 = number.with_context(|| format!("{name} has no partition number"))?;
         let segments = segments(&folder)?;
         let end = segments.last().map_or(Ok(0), |last| segment_end(last))?;
         ends.insert(number, end);
@@ -162,7 +162,7 @@ fn segment_end(path: &Path) -> anyhow::Result<i64> {
         }
         end = Some(base + last_offset_delta + 1);
     }
-    end.with_context(|| format!("{} holds no whole batch", path.display()))
+    end.with_context(|| format!("{} holds no complete batch", path.display()))
 }
 
 fn flip_bit(path: &Path) -> anyhow::Result<()> {
@@ -195,7 +195,7 @@ fn drop_files(data: &Path, topic: &str, is_meant: &dyn Fn(&str) -> bool) -> anyh
             }
         }
     }
-    ensure!(dropped > 0, "there was no such file to remove");
+    ensure!(dropped > 0, "found no matching file to remove");
     Ok(())
 }
 
@@ -224,23 +224,23 @@ mod tests {
     }
 
     #[test]
-    fn only_the_named_topic_is_harmed() {
+    fn only_the_named_topic_is_damaged() {
         let folder = folder();
         let data = folder.path();
         let (first, last) = ("00000000000000000000.log", "00000000000000000100.log");
         let whole = vec![7; 10_000];
-        harm(Harm::FlipBit, data, "t").unwrap();
+        damage(Damage::FlipBit, data, "t").unwrap();
         let flipped = read(&folder, &format!("t-1/{first}"));
         assert_eq!(flipped.iter().filter(|byte| **byte != 7).count(), 1);
         assert_eq!(flipped[5000], 7 ^ 0x10);
         assert_eq!(read(&folder, &format!("t-1/{last}")), whole);
-        harm(Harm::CutTail, data, "t").unwrap();
+        damage(Damage::CutTail, data, "t").unwrap();
         assert_eq!(read(&folder, &format!("t-0/{last}")).len(), 10_000 - 777);
-        harm(Harm::ZeroPage, data, "t").unwrap();
+        damage(Damage::ZeroPage, data, "t").unwrap();
         let zeroed = read(&folder, &format!("t-0/{last}"));
         assert_eq!(zeroed.iter().position(|byte| *byte == 0), Some(8192));
-        harm(Harm::DropIndexes, data, "t").unwrap();
-        harm(Harm::DropEpochs, data, "t").unwrap();
+        damage(Damage::DropIndexes, data, "t").unwrap();
+        damage(Damage::DropEpochs, data, "t").unwrap();
         assert_eq!(entries(&data.join("t-0")).unwrap().len(), 2);
         assert_eq!(entries(&data.join("t-other-0")).unwrap().len(), 7);
         assert_eq!(read(&folder, &format!("t-other-0/{first}")), whole);
@@ -276,18 +276,18 @@ mod tests {
     fn a_copy_is_put_aside_and_comes_back() {
         let folder = folder();
         let data = folder.path().join("t-0");
-        harm(Harm::Keep, &data, "").unwrap();
-        harm(Harm::Empty, &data, "").unwrap();
+        damage(Damage::Keep, &data, "").unwrap();
+        damage(Damage::Empty, &data, "").unwrap();
         assert!(entries(&data).unwrap().is_empty());
-        harm(Harm::Restore, &data, "").unwrap();
+        damage(Damage::Restore, &data, "").unwrap();
         assert_eq!(entries(&data).unwrap().len(), 7);
     }
 
     #[test]
-    fn harm_that_finds_nothing_is_an_error() {
+    fn damage_that_finds_nothing_is_an_error() {
         let folder = folder();
-        assert!(harm(Harm::CutTail, folder.path(), "unknown").is_err());
-        harm(Harm::DropEpochs, folder.path(), "t").unwrap();
-        assert!(harm(Harm::DropEpochs, folder.path(), "t").is_err());
+        assert!(damage(Damage::CutTail, folder.path(), "unknown").is_err());
+        damage(Damage::DropEpochs, folder.path(), "t").unwrap();
+        assert!(damage(Damage::DropEpochs, folder.path(), "t").is_err());
     }
 }

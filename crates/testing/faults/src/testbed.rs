@@ -39,8 +39,8 @@ pub struct Setup<'a> {
     pub tls: bool,
 }
 
-/// Dropping it ends the processes first, then their disks and network.
-pub struct Ground {
+/// A cluster with its disks and network. Dropping it ends the processes first, then their disks and network.
+pub struct Testbed {
     pub cluster: Cluster,
     /// How clients connect.
     pub security: Security,
@@ -61,9 +61,9 @@ struct Net {
     _turn: MutexGuard<'static, ()>,
 }
 
-impl Ground {
+impl Testbed {
     /// Starts a fresh cluster for a fault.
-    pub async fn new(fault: &Fault, setup: Setup<'_>) -> anyhow::Result<Ground> {
+    pub async fn new(fault: &Fault, setup: Setup<'_>) -> anyhow::Result<Testbed> {
         let Setup { program, folder, .. } = setup;
         let mut members = match fault.shape {
             Shape::Combined => members(1, Roles::Both),
@@ -113,7 +113,7 @@ impl Ground {
             fleet.kill_all().await;
             return Err(error);
         }
-        Ok(Ground {
+        Ok(Testbed {
             cluster: Cluster::Own(fleet),
             security,
             behind_bytes: BEHIND_BYTES,
@@ -126,8 +126,8 @@ impl Ground {
     }
 
     /// Uses a running cluster.
-    pub fn of_others(cluster: Cluster) -> Ground {
-        Ground {
+    pub fn external(cluster: Cluster) -> Testbed {
+        Testbed {
             cluster,
             security: Security::default(),
             behind_bytes: BEHIND_BYTES,
@@ -155,7 +155,7 @@ impl Ground {
 
     pub fn breakable_disk(&mut self, node: i32) -> anyhow::Result<&mut BreakableDisk> {
         let disk = self.breakable_disks.get_mut(&node);
-        disk.with_context(|| format!("node {node} has no disk that can be broken"))
+        disk.with_context(|| format!("node {node} has no breakable disk"))
     }
 
     fn net(&self) -> anyhow::Result<&Net> {
