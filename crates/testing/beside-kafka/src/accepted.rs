@@ -1,16 +1,14 @@
-//! The intended differences, each with a reference to its explanation. Any other difference is a bug.
+//! The intended differences, each with its reason. Any other difference is a bug.
 
 use std::sync::LazyLock;
 
 use crate::value::Difference;
 
-/// The page with the explanations. Each is a line of its table.
-pub const PAGE: &str = "docs/reference/compatibility.md";
-
-/// The differences that one line explains.
+/// One entry of `accepted.txt`: an explanation, and the differences that it covers.
 pub struct Explained {
-    /// The beginning of the line.
-    pub line: &'static str,
+    pub title: &'static str,
+    /// The lines that describe both systems and give the reason.
+    pub description: Vec<&'static str>,
     differences: Vec<Accepted>,
 }
 
@@ -23,7 +21,7 @@ pub struct Accepted {
     klamm: &'static str,
 }
 
-/// The index of a line, and that of a difference it explains.
+/// The index of an entry, and of a difference within that entry.
 pub type Place = (usize, usize);
 
 /// Every accepted difference, as listed in `accepted.txt`, where the format is described.
@@ -36,9 +34,14 @@ fn read(text: &'static str) -> Vec<Explained> {
         match line.len() - entry.len() {
             _ if entry.is_empty() || entry.starts_with('#') => {}
             0 => all.push(Explained {
-                line,
+                title: line,
+                description: Vec::new(),
                 differences: Vec::new(),
             }),
+            2 if entry.starts_with("> ") => {
+                let explained = all.last_mut().expect("accepted.txt is read in a test");
+                explained.description.push(&entry[2..]);
+            }
             2 => case = if entry == "(any)" { "" } else { entry },
             _ => {
                 let parts = entry
@@ -61,9 +64,9 @@ fn read(text: &'static str) -> Vec<Explained> {
 
 /// Every accepted difference with its place.
 pub fn places() -> impl Iterator<Item = (Place, Accepted)> {
-    ACCEPTED.iter().enumerate().flat_map(|(line, explained)| {
+    ACCEPTED.iter().enumerate().flat_map(|(entry, explained)| {
         let differences = explained.differences.iter().enumerate();
-        differences.map(move |(number, difference)| ((line, number), *difference))
+        differences.map(move |(number, difference)| ((entry, number), *difference))
     })
 }
 
@@ -100,17 +103,16 @@ fn without_indexes(field: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
 
     #[test]
-    fn every_accepted_difference_is_explained_in_the_documentation() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
-        let text = std::fs::read_to_string(root.join(PAGE)).expect(PAGE);
+    fn every_entry_describes_klamm_and_gives_a_reason() {
+        assert!(places().next().is_some(), "no entry lists a field");
         for explained in ACCEPTED.iter() {
-            let row = format!("| {}", explained.line);
-            assert!(text.lines().any(|found| found.starts_with(&row)), "{}", explained.line);
+            for label in ["Klamm: ", "Why: "] {
+                let has_label = explained.description.iter().any(|line| line.starts_with(label));
+                assert!(has_label, "{:?} has no line {label:?}", explained.title);
+            }
         }
     }
 

@@ -93,7 +93,9 @@ impl Cluster {
             let opened = self.another_connection(broker)?;
             self.connections.insert(broker, opened);
         }
-        self.connections.get_mut(&broker).context("was inserted above")
+        self.connections
+            .get_mut(&broker)
+            .context("the connection was just inserted")
     }
 
     /// Opens an extra connection to a broker, for a request that has to wait.
@@ -118,7 +120,7 @@ impl Cluster {
         let reply = connection.receive();
         let Reply::Frame(bytes) = reply else {
             self.drop_connection(broker);
-            bail!("{}: broker {broker} does not answer {}", self.name, R::KEY);
+            bail!("{}: broker {broker} did not respond to {}", self.name, R::KEY);
         };
         read_answer(R::KEY, version, &bytes)
     }
@@ -139,7 +141,7 @@ impl Cluster {
                 _ if begin.elapsed() > SETUP => {
                     let last = answer.map_or_else(|error| format!("{error:#}"), |tree| format!("{tree:?}"));
                     bail!(
-                        "{}: broker {broker} is not ready, the last answer to {} is {last}",
+                        "{}: broker {broker} is not ready; its last response to {} was {last}",
                         self.name,
                         R::KEY
                     )

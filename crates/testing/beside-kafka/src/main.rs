@@ -1,5 +1,5 @@
 //! Compares Klamm with Apache Kafka: sends the same valid and invalid requests to a cluster of each, and compares every
-//! field of every response. Fails if a difference is not explained in the documentation.
+//! field of every response. Fails if a difference is not explained in `accepted.txt`.
 //!
 //!     klamm-beside-kafka KAFKA KLAMM [--only TEXT] [--names PREFIX] [--edges] [--accepted]
 //!
@@ -44,7 +44,7 @@ fn arguments() -> Result<Arguments> {
     let mut given = std::env::args().skip(1);
     while let Some(argument) = given.next() {
         match argument.as_str() {
-            "--only" => only = given.next().context("--only needs a text")?,
+            "--only" => only = given.next().context("--only needs part of a case name")?,
             "--names" => names = given.next().context("--names needs a prefix")?,
             "--edges" => edges = true,
             "--accepted" => show_accepted = true,
@@ -113,7 +113,10 @@ fn versions(case: &Case, kafka: &Cluster, klamm: &Cluster) -> Option<Vec<i16>> {
 fn answers(case: &Case, cluster: &mut Cluster, names: [&str; 2], version: i16) -> (Vec<Exchange>, Names) {
     let mut session = Session::new(cluster, names[0].to_owned(), names[1].to_owned());
     if let Err(error) = (case.run)(&mut session, version) {
-        let (what, answer) = ("not carried out".to_owned(), Answer::Unreadable(format!("{error:#}")));
+        let (what, answer) = (
+            "the case failed to run".to_owned(),
+            Answer::Unreadable(format!("{error:#}")),
+        );
         session.exchanges.push(Exchange {
             what,
             key: case.api,

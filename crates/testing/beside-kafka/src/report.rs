@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_wire::ApiKey;
 
-use crate::accepted::{ACCEPTED, PAGE, Place, explanation, places};
+use crate::accepted::{ACCEPTED, Place, explanation, places};
 use crate::cases::Case;
 use crate::session::Exchange;
 use crate::value::{Difference, Names, differences, normalise};
@@ -44,7 +44,7 @@ impl Report {
     pub fn compare(&mut self, case: &Case, version: i16, kafka: (&[Exchange], &Names), klamm: (&[Exchange], &Names)) {
         self.cases.insert(case.name.clone());
         if kafka.0.len() != klamm.0.len() {
-            let count = |exchanges: &[Exchange]| format!("{} answers", exchanges.len());
+            let count = |exchanges: &[Exchange]| format!("{} responses", exchanges.len());
             let found = Difference {
                 field: String::new(),
                 kafka: count(kafka.0),
@@ -105,18 +105,20 @@ impl Report {
                     .range((number, 0)..(number + 1, 0))
                     .flat_map(|(_, lines)| lines)
             };
-            if lines().next().is_some() {
-                println!("accepted, {PAGE}: {}: {} places", explained.line, lines().count());
+            if lines().next().is_none() {
+                continue;
             }
-            for (line, versions) in lines().filter(|_| show_accepted) {
-                print(line, versions);
+            println!("accepted: {} (occurrences: {})", explained.title, lines().count());
+            if show_accepted {
+                println!("    {}", explained.description.join("\n    "));
+                lines().for_each(|(line, versions)| print(line, versions));
             }
         }
         for (api, count) in &self.skipped {
-            println!("skipped: {count} cases of {api}, which one of the clusters does not list");
+            println!("skipped: one of the clusters does not advertise {api} (cases: {count})");
         }
         println!(
-            "{} cases, {} requests to each cluster, {} answers compared: {} differ, {} of them unexplained",
+            "{} cases, {} requests to each cluster, {} responses compared: {} differ, {} of them unexplained",
             self.cases.len(),
             self.sent,
             self.compared,
@@ -132,7 +134,7 @@ impl Report {
             .collect();
         if whole && !unused.is_empty() {
             for (_, difference) in &unused {
-                println!("accepted, but no longer there: {difference:?}");
+                println!("accepted.txt lists a difference that did not occur: {difference:?}");
             }
         }
         self.lines.is_empty() && (!whole || unused.is_empty())

@@ -19,17 +19,25 @@ pub enum Rule {
     Keyed(&'static str),
 }
 
-const HASH_MAP: &str = "the answer's order is free, Kafka's is that of a hash map";
-const FAILED_LAST: &str = "the answer's order is free, Kafka puts what failed to the end";
+const HASH_MAP: &str = "the order is unspecified, and Kafka uses hash map order";
+const FAILED_LAST: &str = "the order is unspecified, and Kafka lists failures last";
 
 /// The end of a field's path (`API.field.field`), its rule and the reason.
 const RULES: &[(&str, Rule, &str)] = &[
     (".log_append_time_ms", Rule::Now, "a time"),
     (".port", Rule::Sign, "addresses differ"),
-    (".error_message", Rule::Presence, "texts are our own"),
-    (".batch_index_error_message", Rule::Presence, "texts are our own"),
-    (".acknowledge_error_message", Rule::Presence, "texts are our own"),
-    (".documentation", Rule::Presence, "texts are our own"),
+    (".error_message", Rule::Presence, "Klamm has its own wording"),
+    (
+        ".batch_index_error_message",
+        Rule::Presence,
+        "Klamm has its own wording",
+    ),
+    (
+        ".acknowledge_error_message",
+        Rule::Presence,
+        "Klamm has its own wording",
+    ),
+    (".documentation", Rule::Presence, "Klamm has its own wording"),
     (".controller_id", Rule::Broker, "any live broker will do"),
     (
         ".finalized_features_epoch",
@@ -81,12 +89,12 @@ const RULES: &[(&str, Rule, &str)] = &[
     ("ApiVersions.api_keys", Rule::Keyed("api_key"), "a set"),
     ("ApiVersions.supported_features", Rule::Keyed("name"), "a set"),
     ("ApiVersions.finalized_features", Rule::Keyed("name"), "a set"),
-    ("CreateTopics.topics", Rule::Keyed("name"), "the answer's order is free"),
+    ("CreateTopics.topics", Rule::Keyed("name"), "the order is unspecified"),
     ("CreateTopics.topics.configs", Rule::Keyed("name"), "a set"),
     (
         "DeleteTopics.responses",
         Rule::Unordered,
-        "the answer's order is free, Kafka shuffles",
+        "the order is unspecified, and Kafka shuffles it",
     ),
     ("DeleteRecords.topics", Rule::Unordered, HASH_MAP),
     ("DeleteRecords.topics.partitions", Rule::Unordered, HASH_MAP),
@@ -94,16 +102,12 @@ const RULES: &[(&str, Rule, &str)] = &[
     ("Produce.responses", Rule::Unordered, HASH_MAP),
     ("Produce.responses.partition_responses", Rule::Unordered, HASH_MAP),
     (".node_endpoints", Rule::Unordered, "a set"),
-    ("Fetch.session_id", Rule::Sign, "drawn at random"),
+    ("Fetch.session_id", Rule::Sign, "chosen at random"),
     ("Fetch.responses", Rule::Unordered, FAILED_LAST),
     ("Fetch.responses.partitions", Rule::Unordered, FAILED_LAST),
     ("ListOffsets.topics", Rule::Unordered, FAILED_LAST),
     ("ListOffsets.topics.partitions", Rule::Unordered, FAILED_LAST),
-    (
-        "CreatePartitions.results",
-        Rule::Unordered,
-        "the answer's order is free",
-    ),
+    ("CreatePartitions.results", Rule::Unordered, "the order is unspecified"),
     (
         "DescribeQuorum.topics.partitions.leader_id",
         Rule::Broker,
@@ -112,7 +116,7 @@ const RULES: &[(&str, Rule, &str)] = &[
     (
         "DescribeQuorum.topics.partitions.leader_epoch",
         Rule::Sign,
-        "how many elections there were",
+        "the number of elections",
     ),
     (
         "DescribeQuorum.topics.partitions.high_watermark",

@@ -158,7 +158,7 @@ impl<'c> Session<'c> {
         let mut pending = self
             .pending
             .remove(lane)
-            .with_context(|| format!("nothing was begun as {lane}"))?;
+            .with_context(|| format!("no request is pending under the name {lane}"))?;
         let answer = match pending.connection.receive() {
             Reply::Closed => Answer::Closed,
             Reply::Silence => Answer::Silence,
@@ -188,7 +188,7 @@ impl<'c> Session<'c> {
     pub fn answer(&self) -> Result<&Tree> {
         match self.exchanges.last().map(|exchange| &exchange.answer) {
             Some(Answer::Message(tree)) => Ok(tree),
-            other => anyhow::bail!("goes on only after an answer, not {other:?}"),
+            other => anyhow::bail!("the case needs a response to continue, but got {other:?}"),
         }
     }
 
@@ -238,7 +238,7 @@ impl<'c> Session<'c> {
 pub fn frame<R: Request>(request: &R, version: i16) -> Result<Bytes> {
     let encoded = encode_request(request, version, 7, Some(CLIENT));
     Ok(encoded
-        .with_context(|| format!("{} {version} cannot be written", R::KEY))?
+        .with_context(|| format!("cannot encode {} version {version}", R::KEY))?
         .into_bytes())
 }
 
@@ -254,7 +254,7 @@ fn read(key: ApiKey, version: i16, correlation_id: Option<&[u8]>, frame: &Bytes)
     let mut reader = Reader::new(frame);
     let header = klamm_wire::read_response_header(&mut reader, key, version);
     if header.is_err() || (correlation_id.is_some() && frame.get(..4) != correlation_id) {
-        return Answer::Unreadable("another correlation id".into());
+        return Answer::Unreadable("wrong correlation id".into());
     }
     match read_response(key, version, &mut reader) {
         Ok(_) if reader.remaining() > 0 => Answer::Unreadable(format!("{} surplus bytes", reader.remaining())),

@@ -114,7 +114,7 @@ fn collection(items: &[Tree], path: &str, names: &Names, rule: Option<Rule>) -> 
 fn replaced(tree: &Tree, rule: Rule) -> Option<&'static str> {
     match (rule, tree) {
         (Rule::Ignored, _) => Some("(not compared)"),
-        (Rule::Now, Tree::Number(1_750_000_000_000..=3_500_000_000_000)) => Some("a time of these years"),
+        (Rule::Now, Tree::Number(1_750_000_000_000..=3_500_000_000_000)) => Some("a plausible timestamp"),
         (Rule::Presence, Tree::Text(text)) if !text.is_empty() => Some("a text"),
         (Rule::Sign, Tree::Number(number)) if *number > 0 => Some("a number above 0"),
         (Rule::Sign, Tree::Number(0)) => Some("0"),

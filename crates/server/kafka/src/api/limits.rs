@@ -1,7 +1,7 @@
 //! Keeps a small request from causing a large response or much work: merges repeated entries and limits distinct ones.
 //!
 //! An entry whose result has a fixed size needs no merging, because the decoder limits the number of entries.
-//! `docs/reference/compatibility.md` lists the limits.
+//! `docs/reference/limits.md` lists the limits.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};

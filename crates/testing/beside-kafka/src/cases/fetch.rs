@@ -64,7 +64,7 @@ fn write(session: &mut Session<'_>, batch: &ProduceRequest<'_>, index: i32) -> R
         &list(&list(&tree, "responses")[0], "partition_responses")[0],
         "error_code",
     );
-    anyhow::ensure!(code == 0, "the batch that prepares the case was refused: {code}");
+    anyhow::ensure!(code == 0, "the setup batch was refused with error {code}");
     Ok(())
 }
 

@@ -106,7 +106,7 @@ fn metadata(cases: &mut Cases) {
         };
         let tree = session.cluster.until(1, version, &named(&[&name]), there)?;
         let counts = tree.field("topics").map(|topics| topics.items().len());
-        anyhow::ensure!(counts == Some(1), "asked for one topic");
+        anyhow::ensure!(counts == Some(1), "expected one topic in the response");
         Ok(())
     });
 }

@@ -55,7 +55,7 @@ pub type Owned = (Uuid, Vec<i32>);
 pub fn epoch(session: &mut Session<'_>, id: &str) -> Result<Member> {
     let answer = session.answer()?;
     let code = number(answer, "error_code");
-    ensure!(code == 0, "the story cannot go on after error {code}");
+    ensure!(code == 0, "the case cannot continue after error {code}");
     let epoch = i32::try_from(number(answer, "member_epoch"))?;
     Ok(Member::named(id, epoch))
 }

@@ -132,7 +132,7 @@ pub fn describe(session: &mut Session<'_>, what: &str, group: &str) -> Result<()
 /// Fails if the last response contains an error.
 pub fn good(session: &mut Session<'_>) -> Result<()> {
     let code = number(session.answer()?, "error_code");
-    ensure!(code == 0, "the story cannot go on after error {code}");
+    ensure!(code == 0, "the case cannot continue after error {code}");
     Ok(())
 }
 
