@@ -264,7 +264,7 @@ impl Summary {
     /// A line for people, with the targets of the fault.
     pub fn told(&self, fault: &Fault) -> String {
         let mut text = format!(
-            "{:32} {:3} runs, {} failed, {:8} acknowledged, {} lost, {} duplicated, {} reordered, {} torn, {} inconsistent",
+            "{:32} runs: {:3} ({} failed); {:8} acknowledged, {} lost, {} duplicated, {} reordered, {} torn, {} inconsistent",
             self.fault,
             self.runs,
             self.failed,
