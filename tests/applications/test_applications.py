@@ -6,8 +6,9 @@ import sys
 from pathlib import Path
 
 import pytest
-from harness import ROOT, TIMEOUT, Cluster, Program, until
+from harness import TIMEOUT, Cluster, Program, until
 
+ROOT = Path(__file__).resolve().parents[2]
 PAGE = (ROOT / "docs/guide/applications.md").read_text()
 BLOCKS = re.findall(r"^```(\w*)\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
 SOURCES = {code.split()[1]: code.partition("\n")[2] for language, code in BLOCKS if language != "text"}

@@ -8,7 +8,6 @@
 Tests that run under pytest get such a cluster from cluster_fixture.py.
 """
 
-import fcntl
 import json
 import shlex
 import subprocess
@@ -22,12 +21,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self
 
-ROOT = Path(__file__).resolve().parents[2]
 TIMEOUT = 60
 POLL_SECONDS = 0.02
 LOG_LINES_SHOWN = 40
-# A chosen port looks free until its node binds it, so clusters start one at a time. `with-cluster` takes this lock too.
-START_LOCK = ROOT / "tests/clients/with-cluster"
 WITHOUT_PROXY = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
@@ -129,9 +125,7 @@ class Cluster:
                 self.print_logs()
 
     def _start_nodes(self) -> None:
-        with START_LOCK.open() as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
-            self.spawn(self.klamm, "dev", "--port=0", "--console-port=0", *self._options).wait_for_line("ready ")
+        self.spawn(self.klamm, "dev", "--port=0", "--console-port=0", *self._options).wait_for_line("ready ")
         data = self.folder / "klamm-data"
         layout = json.loads((data / "cluster.json").read_text())
         self.bootstrap: str = layout["bootstrap"]
