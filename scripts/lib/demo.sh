@@ -82,8 +82,8 @@ in_network_of() {
 }
 address_of() { docker inspect --format '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' "$(container "$1")"; }
 needs_networks() {
-  [ "$with" = docker ] || { echo "this demo cuts networks, and so needs containers: is dockerd running?" >&2 && exit 3; }
-  [ "$(id -u)" -eq 0 ] || { echo "this demo cuts networks, and so needs to be root" >&2 && exit 3; }
+  [ "$with" = docker ] || { echo "this demo needs containers to partition the network: is dockerd running?" >&2 && exit 3; }
+  [ "$(id -u)" -eq 0 ] || { echo "this demo must run as root to partition the network" >&2 && exit 3; }
 }
 # Drops all packets between two nodes.
 cut() {
@@ -102,7 +102,7 @@ leader() { k topic describe "$topic" --output json | grep -o '"leader": *[0-9]*'
 all_live() { [ "$(k cluster describe --output json 2>/dev/null | grep -o '"fenced":false' | wc -l)" -ge "$brokers" ]; }
 # Fails unless the node leads a partition: otherwise the fault would show nothing.
 must_lead() {
-  k topic describe "$topic" --output json | grep -q "\"leader\":$1[,}]" || { echo "node $1 leads nothing: nothing would be shown" >&2 && exit 1; }
+  k topic describe "$topic" --output json | grep -q "\"leader\":$1[,}]" || { echo "node $1 leads no partition, so the demo would show nothing" >&2 && exit 1; }
 }
 until_in_sync() { until { k doctor || true; } 2>/dev/null | grep -q ', 0 under-replicated'; do sleep 0.2; done; }
 
@@ -137,7 +137,7 @@ demo() { # SENTENCE
   case $with in docker) start_containers ;; *) start_processes ;; esac
   local until=$((SECONDS + 60))
   until all_live; do
-    [ "$SECONDS" -lt "$until" ] || { echo "after a minute not all $brokers brokers are live" >&2 && exit 1; }
+    [ "$SECONDS" -lt "$until" ] || { echo "not all $brokers brokers started within a minute" >&2 && exit 1; }
     sleep 0.1
   done
   say "three nodes ($with): $bootstrap"

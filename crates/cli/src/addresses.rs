@@ -27,8 +27,8 @@ pub fn taken(address: &str) -> Option<String> {
     let error = error.err().filter(|error| error.kind() == io::ErrorKind::AddrInUse)?;
     let port = port_of(address).unwrap_or(0);
     Some(match holder(port) {
-        Some(holder) => format!("port {port} is taken by {holder}"),
-        None => format!("port {port} is taken: binding {address}: {error}"),
+        Some(holder) => format!("port {port} is in use by {holder}"),
+        None => format!("port {port} is in use: binding {address}: {error}"),
     })
 }
 
@@ -50,11 +50,11 @@ pub fn explain<'a>(error: anyhow::Error, addresses: impl IntoIterator<Item = &'a
             repeated = Some(port);
         }
         if let Some(holder) = holder(port).filter(|holder| holder.process != std::process::id()) {
-            return error.context(format!("port {port} is taken by {holder}"));
+            return error.context(format!("port {port} is in use by {holder}"));
         }
     }
     match repeated {
-        Some(port) => error.context(format!("two settings of this node name port {port}")),
+        Some(port) => error.context(format!("two of this node's settings use port {port}")),
         None => error,
     }
 }
@@ -143,7 +143,7 @@ mod tests {
         let told = taken(&address).unwrap();
         let me = std::process::id();
         assert!(
-            told.starts_with(&format!("port {port} is taken by process {me} (")),
+            told.starts_with(&format!("port {port} is in use by process {me} (")),
             "{told}"
         );
         drop(held);

@@ -41,7 +41,7 @@ pub struct Args {
     /// The text file to send, one record per line [default: a novel of 13,030 lines].
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// The folder for the nodes' data [default: a temporary folder, removed at the end].
+    /// The directory for the nodes' data [default: a temporary directory, removed at the end].
     #[arg(long = "in", value_name = "DIR")]
     folder: Option<PathBuf>,
 }
@@ -59,8 +59,8 @@ pub fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
         .collect();
     if lines.len() < 100 {
         return Err(Failure::usage(format!(
-            "the text has {} lines; a demo takes at least 100",
-            lines.len()
+            "the file has {}; the demo needs at least 100",
+            output::count(lines.len(), "line")
         )));
     }
     let teller = Teller {
@@ -129,7 +129,7 @@ async fn play(teller: &Teller, lines: &[Bytes], folder: &Folder, bootstrap: &str
     let controller = admin.describe_quorum().await?.leader;
     let was_controller = controller == Some(leader);
     teller.say(format!(
-        "topic {TOPIC}: one partition on three nodes, acknowledged when flushed on all in-sync replicas"
+        "topic {TOPIC}: one partition, three replicas; writes are acknowledged once all in-sync replicas flush them"
     ));
     let role = if was_controller {
         "also the active controller"
@@ -137,7 +137,7 @@ async fn play(teller: &Teller, lines: &[Bytes], folder: &Folder, bootstrap: &str
         "not the active controller"
     };
     teller.say(format!(
-        "node {leader} leads it ({role}); producing {} lines",
+        "node {leader} is the leader ({role}); producing {} lines",
         lines.len()
     ));
     let producer = client.producer(ProducerConfig::default())?;
@@ -159,7 +159,7 @@ async fn play(teller: &Teller, lines: &[Bytes], folder: &Folder, bootstrap: &str
         .leader
         .map_or_else(|| "no node".to_owned(), |node| format!("node {node}"));
     teller.say(format!(
-        "all lines are acknowledged; {new} leads now; reading back from the survivors"
+        "all lines are acknowledged; {new} is now the leader; reading back from the surviving nodes"
     ));
     let intact = read_back(&client, lines, &mut history).await?;
     Ok(Told {
@@ -311,13 +311,15 @@ impl Told {
         let write_gap_ms = self.write_gap.map(|gap| (gap.as_secs_f64() * 10_000.0).round() / 10.0);
         let good = self.is_good();
         teller.say(format!(
-            "{} acknowledged, {} read: {} lost, {} doubled, {} reordered",
+            "{} acknowledged, {} read: {} lost, {} duplicated, {} reordered",
             verdict.acknowledged, verdict.read, verdict.lost, verdict.doubled, verdict.reordered
         ));
-        let gap = write_gap_ms.map_or_else(|| "writes never resumed".to_owned(), |ms| format!("{ms} ms"));
-        teller.say(format!("no acknowledged write was possible for: {gap}"));
+        teller.say(match write_gap_ms {
+            Some(ms) => format!("writes were unavailable for {ms} ms"),
+            None => "writes never resumed".to_owned(),
+        });
         teller.say(if good {
-            "verdict: nothing acknowledged was lost, doubled or reordered"
+            "verdict: no acknowledged record was lost, duplicated or reordered"
         } else {
             "verdict: BAD"
         });
@@ -341,7 +343,7 @@ impl Told {
         }
         let examples = serde_json::to_string_pretty(&verdict.examples).unwrap_or_default();
         Err(Failure::check(format!(
-            "the cluster broke its word; the nodes' folders are under {}\n{examples}",
+            "the cluster violated its guarantees; the nodes' data is in {}\n{examples}",
             folder.display()
         )))
     }

@@ -11,15 +11,15 @@ use klamm_client::{
 };
 use klamm_node::config::ConfigError;
 
-/// The exit codes as shown in the help text; `docs/guide/operations.md` has the same table.
+/// The exit codes as shown in the help text; `docs/reference/commands.md` is generated from them.
 pub const EXIT_CODES: &str = "\
 Exit codes:
-  0  done
-  1  failed: see the message
-  2  the command line, or a setting, is wrong
-  3  the cluster cannot be reached, or did not answer in time
-  4  the cluster refused: no such topic, the topic exists, a setting is wrong, …
-  5  a check found something wrong: doctor, demo, verify, bench, mirror status, mirror verify";
+  0  success
+  1  the command failed; the message says why
+  2  the command line or a setting is invalid
+  3  the cluster is unreachable or did not respond in time
+  4  the cluster refused the request, for example because a topic does not exist
+  5  a check found a problem (doctor, demo, verify, bench, mirror status, mirror verify)";
 
 /// Why a command failed, with the exit code.
 #[derive(Debug)]
@@ -65,7 +65,15 @@ impl From<AdminError> for Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:#}", self.error)
+        let mut text = self.error.to_string();
+        for cause in self.error.chain().skip(1) {
+            text = match (text.strip_suffix('.'), cause.downcast_ref::<ErrorCode>()) {
+                // The broker has explained the error in a sentence, which the code's own description would only repeat.
+                (Some(sentence), Some(code)) => format!("{sentence} ({})", code.name()),
+                _ => format!("{text}: {cause}"),
+            };
+        }
+        f.write_str(&text)
     }
 }
 
@@ -258,6 +266,17 @@ mod tests {
         };
         assert_eq!(code(unavailable(Obstacle::UnknownPartition)), 4);
         assert_eq!(code(unavailable(Obstacle::NoLeader)), 3);
+    }
+
+    #[test]
+    fn a_code_does_not_repeat_the_brokers_sentence() {
+        let code = ErrorCode::GroupIdNotFound;
+        let text = |context: &'static str| Failure::from(anyhow::Error::new(code).context(context)).to_string();
+        assert_eq!(
+            text("Group a is not a share group."),
+            "Group a is not a share group (GROUP_ID_NOT_FOUND)"
+        );
+        assert_eq!(text("joining the group"), format!("joining the group: {code}"));
     }
 
     #[test]

@@ -29,7 +29,7 @@ pub struct Args {
     /// The cluster's id, any text [default: a new one; use it for the other nodes too].
     #[arg(long, allow_hyphen_values = true)]
     cluster_id: Option<ClusterName>,
-    /// Succeed without a change if the directory already belongs to a cluster.
+    /// Do nothing and succeed if the directory already belongs to a cluster.
     #[arg(long)]
     ignore_formatted: bool,
 }

@@ -33,9 +33,9 @@ pub async fn new(file: Option<&Path>) -> Result<Secret, Failure> {
 async fn typed_twice() -> Result<String, Failure> {
     let _hidden = Hidden::begin()?;
     let first = typed("Password: ").await?;
-    match typed("The same again: ").await? == first {
+    match typed("Confirm password: ").await? == first {
         true => Ok(first),
-        false => Err(Failure::usage("the two passwords differ")),
+        false => Err(Failure::usage("the passwords do not match")),
     }
 }
 
@@ -59,7 +59,7 @@ struct Hidden {
 
 impl Hidden {
     fn begin() -> anyhow::Result<Hidden> {
-        let doing = "hiding what is typed";
+        let doing = "turning off terminal echo";
         let before = tcgetattr(io::stdin()).context(doing)?;
         let mut hidden = before.clone();
         hidden.local_modes.remove(LocalModes::ECHO);

@@ -68,12 +68,12 @@ impl FromStr for NodeNames {
             None => (None, text),
             Some((id, hosts)) => {
                 let id = id.trim().parse().ok().filter(|id| *id >= 0);
-                (Some(id.ok_or("expected the id of a node before =")?), hosts)
+                (Some(id.ok_or("expected a node id before =")?), hosts)
             }
         };
         let hosts: Vec<String> = hosts.split(',').map(|host| host.trim().to_owned()).collect();
         match hosts.iter().any(String::is_empty) {
-            true => Err("expected the names and addresses of the node, with commas between them".to_owned()),
+            true => Err("expected a comma-separated list of the node's host names and addresses".to_owned()),
             false => Ok(NodeNames { id, hosts }),
         }
     }
@@ -82,7 +82,7 @@ impl FromStr for NodeNames {
 pub fn run(common: &Common, command: &Command) -> Result<ExitCode, Failure> {
     let Command::Init(args) = command;
     std::fs::create_dir_all(&args.dir).with_context(|| format!("creating {}", args.dir.display()))?;
-    let folder = args.dir.canonicalize().context("resolving the folder")?;
+    let folder = args.dir.canonicalize().context("resolving the directory")?;
     let nodes: Vec<Certificate> = args.node.iter().map(Certificate::node).collect();
     let clients: Vec<Certificate> = args.client.iter().map(|name| Certificate::client(name)).collect();
     let is_wanted = |one: &&Certificate| !args.missing || !folder.join(&one.file).exists();
@@ -99,7 +99,7 @@ fn make(folder: &Path, wanted: &[&Certificate]) -> Result<(), Failure> {
     for certificate in wanted {
         let path = folder.join(&certificate.file);
         if path.exists() {
-            let reason = anyhow!("{} exists; delete it if you want a new one", path.display());
+            let reason = anyhow!("{} already exists; delete it to generate a new one", path.display());
             return Err(Failure::new(Failure::REFUSED, reason));
         }
     }
@@ -109,7 +109,7 @@ fn make(folder: &Path, wanted: &[&Certificate]) -> Result<(), Failure> {
     }
     let issuer = issuer(folder)?;
     for certificate in wanted {
-        let doing = || format!("making a certificate for {}", certificate.name);
+        let doing = || format!("generating a certificate for {}", certificate.name);
         let text = certificate.issue(&issuer).with_context(doing)?;
         write_new(&folder.join(&certificate.file), &text)?;
     }
@@ -199,12 +199,12 @@ fn ca_params() -> anyhow::Result<CertificateParams> {
 fn issuer(folder: &Path) -> Result<Issuer<'static, KeyPair>, Failure> {
     let (file, key_file) = (folder.join(CA_FILE), folder.join(CA_KEY_FILE));
     if !file.exists() {
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).context("making the key of the CA")?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).context("generating the CA's key")?;
         write_new(&key_file, &key.serialize_pem())?;
-        let ca = CertifiedIssuer::self_signed(ca_params()?, key).context("making the CA")?;
+        let ca = CertifiedIssuer::self_signed(ca_params()?, key).context("generating the CA")?;
         write_new(&file, &ca.pem())?;
     }
-    let doing = || format!("reading {}, the key of the CA", key_file.display());
+    let doing = || format!("reading the CA's key from {}", key_file.display());
     let key = klamm_text::read(&key_file, Encodings::Unicode).with_context(doing)?;
     let key = KeyPair::from_pem(&key).with_context(doing)?;
     let of_ca = || format!("reading {}", file.display());
@@ -225,7 +225,8 @@ fn write_new(path: &Path, text: &str) -> anyhow::Result<()> {
 fn advice(folder: &Path, nodes: &[Certificate], clients: &[Certificate]) -> String {
     let ca = folder.join(CA_FILE).display().to_string();
     let mut text = format!(
-        "Everybody needs {ca}. Each node and client needs its own file, too, and nobody {CA_KEY_FILE}: keep it elsewhere.\n"
+        "Give every node and client a copy of {ca} and its own file. None of them needs {CA_KEY_FILE}:\n\
+         keep it in a safe place.\n"
     );
     for node in nodes {
         let (name, file) = (&node.name, folder.join(&node.file).display().to_string());
@@ -237,7 +238,7 @@ fn advice(folder: &Path, nodes: &[Certificate], clients: &[Certificate]) -> Stri
         };
         text += &format!(
             "
-Settings of the node {title}:
+Settings for node {title}:
 
 listeners = [\"CLIENTS://0.0.0.0:9093\"]
 advertised_listeners = [\"CLIENTS://{host}:9093\"]
@@ -261,14 +262,14 @@ ssl_truststore_location = \"{ca}\"
     }
     if nodes.iter().any(|node| node.node.is_some()) {
         text += "
-In a cluster that runs already, set grpc_tls to accepted on all nodes first, then to used, then to required.
+On a running cluster, set grpc_tls to `accepted` on all nodes first, then to `used`, and finally to `required`.
 ";
     }
     if let (Some(first), false) = (clients.first(), nodes.is_empty()) {
         text += &format!(
             "
-At first only {} may do anything. klamm acl create allows others more, and klamm user create makes users with a
-password, who need a listener with SASL_SSL.
+Initially only {} has access. Grant access to others with `klamm acl create`. Users who log in with a password
+(`klamm user create`) need a SASL_SSL listener.
 ",
             first.name
         );
@@ -282,7 +283,7 @@ password, who need a listener with SASL_SSL.
 fn of_client(name: &str, ca: &str, file: &str) -> String {
     format!(
         "
-Settings of the client {name}, in client.properties for Java and for klamm --command-config:
+Settings for client {name}, in client.properties for Java and for klamm --command-config:
 
 security.protocol=SSL
 ssl.truststore.type=PEM
@@ -368,7 +369,10 @@ mod tests {
         }
         let refused = make(folder.path(), &[&node("kafka-2.example"), &alice]).unwrap_err();
         assert_eq!(refused.code, Failure::REFUSED);
-        assert!(refused.to_string().contains("client-alice.pem exists"), "{refused}");
+        assert!(
+            refused.to_string().contains("client-alice.pem already exists"),
+            "{refused}"
+        );
         assert!(!at("node-kafka-2.example.pem").exists());
         std::fs::remove_file(at(CA_KEY_FILE)).unwrap();
         make(folder.path(), &[]).unwrap();

@@ -104,9 +104,9 @@ fn bound_addresses(config: &NodeConfig) -> Vec<String> {
 fn end_with_parent() -> anyhow::Result<()> {
     let parent = rustix::process::getppid();
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
-        .context("requesting a signal for the end of the parent")?;
+        .context("requesting a signal for when the parent process exits")?;
     // The parent may have ended just before.
-    anyhow::ensure!(rustix::process::getppid() == parent, "the parent process has ended");
+    anyhow::ensure!(rustix::process::getppid() == parent, "the parent process has exited");
     Ok(())
 }
 
@@ -175,7 +175,7 @@ async fn serve(
     connections.spawn(klamm_http::serve(http, served.clone(), control.handle().clone()));
     let starting = start(config, bound.as_ref(), control, data);
     let Some((node, asked)) = until_started(starting, &mut stop).await? else {
-        tracing::warn!("stopped before the start was complete");
+        tracing::warn!("stopped before startup was complete");
         return Ok(ExitCode::SUCCESS);
     };
     served.set_node(&node);
@@ -244,7 +244,7 @@ async fn until_started(
     let mut starting = std::pin::pin!(starting);
     tokio::select! {
         started = &mut starting => return Ok(Some((started?, false))),
-        () = stop.recv() => tracing::info!("asked to stop during the start"),
+        () = stop.recv() => tracing::info!("asked to stop during startup"),
     }
     match timeout(START_REST_MAX, starting).await {
         Ok(started) => Ok(Some((started?, true))),
@@ -260,7 +260,7 @@ async fn metadata_is_known(node: &Node, is_secured: bool) {
         return node.knows_of_this_start().await;
     }
     if timeout(METADATA_MAX, node.knows_of_this_start()).await.is_err() {
-        tracing::warn!("serving clients with old metadata: no update from a controller within {METADATA_MAX:?}");
+        tracing::warn!("serving clients with stale metadata: no update from a controller within {METADATA_MAX:?}");
     }
 }
 
@@ -317,8 +317,8 @@ fn registered_listeners(config: &NodeConfig, bound: Option<&Bound>) -> Vec<Adver
             tracing::warn!(
                 listener = listener.name,
                 %address,
-                "this looks like an address of a container network, which clients outside cannot reach; set \
-                 advertised_listeners to a name that clients know"
+                "this looks like a container network address, which outside clients cannot reach; set \
+                 advertised_listeners to a name that clients can resolve"
             );
         }
         AdvertisedListener {
@@ -399,7 +399,7 @@ fn raise_open_files() {
         maximum: limit.maximum,
     };
     if let Err(error) = setrlimit(Resource::Nofile, all) {
-        tracing::warn!(%error, current = ?limit.current, "the limit on open files could not be raised");
+        tracing::warn!(%error, current = ?limit.current, "could not raise the open file limit");
     }
 }
 

@@ -32,7 +32,7 @@ const NUMBERS_MAX: usize = 8;
 /// Which nodes to ask, and for how many entries.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
-    /// Show at most this many of the latest entries.
+    /// Show at most this many of the latest events.
     #[arg(long, short)]
     pub max: Option<usize>,
     #[command(flatten)]
@@ -62,7 +62,9 @@ impl std::str::FromStr for TopicOrPartition {
         let (topic, partition) = match text.split_once('/') {
             None => (text, None),
             Some((topic, number)) => {
-                let number: u16 = number.parse().map_err(|_| format!("{number} is not a partition"))?;
+                let number: u16 = number
+                    .parse()
+                    .map_err(|_| format!("{number} is not a partition number"))?;
                 (topic, Some(i32::from(number)))
             }
         };
@@ -188,23 +190,23 @@ fn numbers(partitions: &[i32]) -> String {
 
 fn print(common: &Common, answer: &Answer, to_text: impl FnOnce(&[Entry]) -> String) -> Result<(), Failure> {
     if !answer.keeps_history {
-        let text = "this cluster keeps no history: it runs at klamm.metadata.level 1, and histories begin with level 2";
+        let text = "this cluster keeps no history: it runs at klamm.metadata.level 1, and history requires level 2";
         return Err(Failure::new(Failure::REFUSED, anyhow!(text)));
     }
     output::print(common.output, &answer.entries, |entries| {
         if entries.is_empty() {
-            return "nothing has changed since it was created".to_owned();
+            return "no changes since creation".to_owned();
         }
         let older = match answer.left_out {
             0 => String::new(),
-            left_out => format!("({left_out} older entries are not shown)\n"),
+            left_out => format!("({} not shown)\n", output::count(left_out, "older event")),
         };
         format!("{older}{}", to_text(entries))
     })
 }
 
 /// What was done when no node could be reached.
-pub const ASKING: &str = "asking a node by HTTP (--http HOST:PORT chooses another)";
+pub const ASKING: &str = "querying a node over HTTP (use --http HOST:PORT to choose another)";
 /// The default HTTP port of a node.
 const HTTP_PORT: u16 = 7080;
 /// How long to wait for further answers after the first one.
@@ -218,7 +220,7 @@ pub struct Places {
     /// Without TLS, a password is sent only to this machine or to an explicit http:// address.
     #[arg(long, value_name = "HOST:PORT,…", conflicts_with = "folder")]
     http: Option<String>,
-    /// The folder of a `klamm dev` cluster [default: klamm-data].
+    /// The directory of a `klamm dev` cluster [default: klamm-data].
     #[arg(long = "in", value_name = "DIR")]
     folder: Option<PathBuf>,
 }
@@ -329,7 +331,7 @@ fn more_useful(known: Option<Failure>, new: Failure) -> Option<Failure> {
 }
 
 fn no_address() -> Failure {
-    Failure::usage("no address to ask: give one with --http HOST:PORT")
+    Failure::usage("there is no node to query: specify one with --http HOST:PORT")
 }
 
 /// Why nodes did not give what was asked for by HTTP. `doing` is told if none could be reached.
@@ -349,7 +351,7 @@ async fn one<T: DeserializeOwned>(client: &http::Client, address: &str, path: &s
     let answered = client.ask(address, path).await;
     let (status, body) = answered.map_err(|error| unanswered(error, ASKING))?;
     if status == 200 {
-        let answer = serde_json::from_slice(&body).with_context(|| format!("reading the answer of {address}"));
+        let answer = serde_json::from_slice(&body).with_context(|| format!("reading the response from {address}"));
         return Ok(answer?);
     }
     let code = match status {
@@ -360,7 +362,7 @@ async fn one<T: DeserializeOwned>(client: &http::Client, address: &str, path: &s
     let error = match serde_json::from_slice(&body) {
         Ok(Refusal { error, message }) => anyhow!("{message} ({error})"),
         Err(_) => anyhow!(
-            "{address}{path} answered {status}: {}",
+            "{address}{path} returned {status}: {}",
             String::from_utf8_lossy(&body).trim()
         ),
     };

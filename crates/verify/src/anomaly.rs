@@ -70,20 +70,20 @@ impl Kind {
     /// A short explanation of the kind.
     pub fn meaning(self) -> &'static str {
         match self {
-            Kind::LostWrite => "acknowledged, but skipped by all readers",
-            Kind::G1a => "refused or aborted for good, and read all the same",
-            Kind::InconsistentOffsets => "one offset with two values, or a value elsewhere than acknowledged",
-            Kind::Duplicate => "one value at two offsets",
-            Kind::NonmonotonicSend => "a producer's later value stands before an earlier one",
-            Kind::NonmonotonicPoll => "a reader went back, or a group went back before its committed offset",
-            Kind::PollSkip => "a reader or a group passed over an offset that exists",
-            Kind::Unseen => "acknowledged, and not read when the time for reading was over",
-            Kind::TornTransaction => "a transaction counts in some of its partitions, and not in others",
-            Kind::WrongTotal => "a transfer between accounts was read that changes their sum",
-            Kind::Unprocessed => "a committed record that the workers have not processed, or have passed over",
-            Kind::Unfounded => "a worker's result for a record that was not committed, or is another one",
-            Kind::QueueRedelivery => "a share group got a record again after its acknowledgement was confirmed",
-            Kind::QueueSkip => "a share group never got a record, or never got an unfinished record again",
+            Kind::LostWrite => "an acknowledged record was skipped by all readers",
+            Kind::G1a => "a refused or aborted record was read",
+            Kind::InconsistentOffsets => "an offset has two values, or a value is not at its acknowledged offset",
+            Kind::Duplicate => "a value appears at two offsets",
+            Kind::NonmonotonicSend => "a producer's later value appears before an earlier one",
+            Kind::NonmonotonicPoll => "a reader moved backwards, or a group moved back past its committed offset",
+            Kind::PollSkip => "a reader or a group skipped an existing offset",
+            Kind::Unseen => "an acknowledged record was still unread at the deadline",
+            Kind::TornTransaction => "a transaction is visible in only some of its partitions",
+            Kind::WrongTotal => "a transfer between accounts changed their total",
+            Kind::Unprocessed => "the workers skipped or never processed a committed record",
+            Kind::Unfounded => "a worker's result does not match any committed record",
+            Kind::QueueRedelivery => "a record was redelivered after its acknowledgement was confirmed",
+            Kind::QueueSkip => "a record was never delivered, or an unfinished record was never redelivered",
             Kind::TwoHolders => "a broker delivered a record that a member of the share group still held",
         }
     }
@@ -305,11 +305,13 @@ impl fmt::Display for Anomaly {
                 "transaction {transaction} was read in partitions {seen:?}, not in {missing:?}"
             ),
             Anomaly::WrongTotal { value, difference, .. } => {
-                write!(f, "with {value} the accounts hold {difference} more than before")
+                write!(f, "{value} changed the accounts' total by {difference}")
             }
             Anomaly::Unprocessed { value, offset, .. } => write!(f, "{value} at {offset} has no receipt"),
             Anomaly::Unfounded { value, offset, .. } => write!(f, "{value} at {offset}, where no such record was read"),
-            Anomaly::QueueRedelivery { offset, .. } => write!(f, "offset {offset} returned after its confirmation"),
+            Anomaly::QueueRedelivery { offset, .. } => {
+                write!(f, "offset {offset} was redelivered after its confirmation")
+            }
             Anomaly::QueueSkip { offset, .. } => write!(f, "the share group skipped offset {offset}"),
             Anomaly::TwoHolders { offset, broker, .. } => write!(f, "broker {broker} locked offset {offset} twice"),
         }

@@ -19,7 +19,7 @@ pub struct Mark {
 
 /// A line that is not a valid mark.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{line:?} is not a valid mark: expected a time (RFC 3339, or milliseconds since 1970) and a text")]
+#[error("{line:?} is not a valid mark: expected a time (RFC 3339, or milliseconds since the epoch) followed by text")]
 pub struct MarkError {
     pub line: String,
 }

@@ -15,20 +15,20 @@ use crate::output::{self, Table};
 
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// List access rules, optionally filtered by resource and principal.
+    /// List ACLs, optionally filtered by resource and principal.
     List {
         #[command(flatten)]
         resources: Resources,
-        /// How to match resource names: literal, prefixed, any, or match for every rule that applies to the resource.
+        /// How to match resource names: literal, prefixed, any, or match (every ACL that applies to the resource).
         #[arg(long, value_name = "TYPE", default_value = "match", value_parser = pattern_type)]
         resource_pattern_type: PatternType,
-        /// Only rules for this principal, such as User:alice.
+        /// Only ACLs for this principal, such as User:alice.
         #[arg(long, value_name = "PRINCIPAL")]
         principal: Vec<Principal>,
     },
-    /// Create an access rule for each combination of the given resources, principals, hosts and operations.
+    /// Create an ACL for each combination of the given resources, principals, hosts and operations.
     Create(Rights),
-    /// Delete matching access rules. An omitted principal, host or operation matches any value.
+    /// Delete matching ACLs. An omitted principal, host or operation matches any value.
     Delete(Rights),
 }
 
@@ -37,7 +37,7 @@ pub struct Resources {
     /// A topic; * for all.
     #[arg(long, value_name = "NAME")]
     topic: Vec<String>,
-    /// A group.
+    /// A consumer group or share group; * for all.
     #[arg(long, value_name = "NAME")]
     group: Vec<String>,
     /// The transactional id of a producer.
@@ -58,7 +58,7 @@ pub struct Rights {
     /// The principal to allow, such as User:alice, or User:* for everyone.
     #[arg(long, value_name = "PRINCIPAL")]
     allow_principal: Vec<Principal>,
-    /// The principal to deny. Deny rules override allow rules.
+    /// The principal to deny. A deny overrides any allow.
     #[arg(long, value_name = "PRINCIPAL")]
     deny_principal: Vec<Principal>,
     /// The client IP address to allow [default: all].
@@ -110,13 +110,13 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
         Command::Create(rights) => {
             let rules = rights.filters().and_then(new_rules).map_err(Failure::usage)?;
             connect(common).await?.admin().create_access_rules(&rules).await?;
-            output::note(format_args!("created {}", output::count(rules.len(), "access rule")));
+            output::note(format_args!("created {}", output::count(rules.len(), "ACL")));
             print(common, &rules)?;
         }
         Command::Delete(rights) => {
             let filters = rights.filters().map_err(Failure::usage)?;
             let deleted = connect(common).await?.admin().delete_access_rules(&filters).await?;
-            output::note(format_args!("deleted {}", output::count(deleted.len(), "access rule")));
+            output::note(format_args!("deleted {}", output::count(deleted.len(), "ACL")));
             print(common, &deleted)?;
         }
     }
@@ -240,7 +240,7 @@ impl Rights {
     pub fn filters(&self) -> Result<Vec<AccessRuleFilter>, String> {
         let resources = self.resources.named();
         if resources.is_empty() {
-            return Err("name a resource: --topic, --group, --transactional-id or --cluster".to_owned());
+            return Err("specify a resource: --topic, --group, --transactional-id or --cluster".to_owned());
         }
         let mut whose = self.whose();
         if whose.is_empty() {
@@ -283,9 +283,9 @@ impl Rights {
 pub fn new_rules(filters: Vec<AccessRuleFilter>) -> Result<Vec<AccessRule>, String> {
     let rule = |filter: AccessRuleFilter| -> Result<AccessRule, String> {
         if !matches!(filter.pattern_type, PatternType::Literal | PatternType::Prefixed) {
-            return Err("--resource-pattern-type of a new rule is literal or prefixed".to_owned());
+            return Err("--resource-pattern-type of a new ACL must be literal or prefixed".to_owned());
         }
-        let whom = "name a principal: --allow-principal User:NAME or --deny-principal User:NAME";
+        let whom = "specify a principal: --allow-principal User:NAME or --deny-principal User:NAME";
         let principal = filter.principal.ok_or(whom)?;
         Ok(AccessRule {
             pattern_type: filter.pattern_type,

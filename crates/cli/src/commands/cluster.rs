@@ -21,7 +21,7 @@ pub enum Command {
     Describe,
     /// Even out replicas, leaders and disk usage. Without --execute, only the plan is shown.
     Balance(plan::Options),
-    /// Move all replicas off a broker, hand over its vote and unregister it. Without --execute, only the plan is shown.
+    /// Drain a broker, hand over its quorum vote and unregister it. Without --execute, only the plan is shown.
     Remove {
         /// The broker's id. The broker may be down.
         broker: i32,
@@ -36,9 +36,15 @@ pub enum Command {
     /// List the partitions that are moving between brokers.
     Moves,
     /// Stop placing new replicas on a broker.
-    Cordon { broker: i32 },
+    Cordon {
+        /// The broker's id.
+        broker: i32,
+    },
     /// Allow new replicas on a cordoned broker again.
-    Uncordon { broker: i32 },
+    Uncordon {
+        /// The broker's id.
+        broker: i32,
+    },
     /// Explain when and why brokers were fenced or registered, controllers were elected and replicas were moved.
     Why(why::Args),
     /// Finish an upgrade by raising the metadata level to the highest that all nodes support.
@@ -128,7 +134,7 @@ async fn describe(common: &Common) -> Result<(), Failure> {
         "moving_partitions": moves.count(),
     });
     output::print(common.output, &value, |_| {
-        let mut table = Table::new(&["BROKER", "ADDRESS", "RACK", "STATE", "LEADS", "REPLICAS"]);
+        let mut table = Table::new(&["BROKER", "ADDRESS", "RACK", "STATE", "LEADERS", "REPLICAS"]);
         for row in &rows {
             table.row(vec![
                 row.id.to_string(),
@@ -145,9 +151,9 @@ async fn describe(common: &Common) -> Result<(), Failure> {
             count => format!(", {count} moving"),
         };
         format!(
-            "cluster {}, active controller {controller}, {partitions} partitions, {short} of them \
-             under-replicated{moving}\n{table}",
-            cluster.cluster_id
+            "cluster {}, active controller {controller}, {}, {short} under-replicated{moving}\n{table}",
+            cluster.cluster_id,
+            output::count(partitions, "partition")
         )
     })
 }

@@ -39,7 +39,7 @@ pub enum Command {
     },
     /// Print a node's settings file with every setting and its default.
     Example,
-    /// Print Kafka's properties and KAFKA_* variables as a node's settings file, with remarks and without passwords.
+    /// Convert Kafka's properties and KAFKA_* variables to a node's settings file. Passwords are omitted.
     Translate(SettingsArgs),
 }
 
@@ -49,13 +49,13 @@ pub struct Whose {
     /// A topic's settings.
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
-    /// One broker's own settings.
+    /// One broker's settings.
     #[arg(long, value_name = "ID")]
     broker: Option<i32>,
-    /// A group's own settings.
+    /// A group's settings.
     #[arg(long, value_name = "NAME")]
     group: Option<String>,
-    /// Settings of the whole cluster, including the defaults for topics.
+    /// Cluster-wide settings, including the defaults for topics.
     #[arg(long)]
     cluster: bool,
 }
@@ -74,7 +74,7 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
             let delete = delete.into_iter().map(|name| AlterConfig::Delete { name });
             let changes: Vec<_> = set.chain(delete).collect();
             if changes.is_empty() {
-                return Err(Failure::usage("nothing to change: give KEY=VALUE or --delete KEY"));
+                return Err(Failure::usage("nothing to change: specify KEY=VALUE or --delete KEY"));
             }
             let admin = connect(common).await?.admin();
             alter(&admin, &whose, &changes).await?;
@@ -147,7 +147,7 @@ async fn describe(common: &Common, whose: &Whose, changed: bool) -> Result<(), F
         .collect();
     output::print(common.output, &value, |_| {
         let columns = if whose.broker.is_some() { 4 } else { 3 };
-        let mut table = Table::new(&["SETTING", "VALUE", "FROM", "NEEDS RESTART"][..columns]);
+        let mut table = Table::new(&["SETTING", "VALUE", "SOURCE", "NEEDS RESTART"][..columns]);
         for entry in &shown {
             let value = entry.value.clone().unwrap_or_default();
             let restart = if entry.read_only { "yes" } else { "no" };

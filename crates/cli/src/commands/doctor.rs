@@ -75,7 +75,7 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
     let cluster = admin.describe_cluster().await?;
     let mut findings = vec![Finding::good(
         "bootstrap",
-        format!("{} answers for {}", common.bootstrap(), cluster.cluster_id),
+        format!("connected to {}, cluster {}", common.bootstrap(), cluster.cluster_id),
     )];
     for broker in &cluster.brokers {
         findings.extend(check_broker(common, broker, &cluster.cluster_id, dial).await);
@@ -121,18 +121,23 @@ async fn check_broker(common: &Common, broker: &ClusterBroker, cluster: &str, di
     if let Ok(ip) = broker.host.parse::<IpAddr>()
         && is_container_network(ip)
     {
-        let advice = "nothing outside that network can reach it: set advertised_listeners to a name that clients know";
+        let advice =
+            "clients outside that network cannot reach it: set advertised_listeners to a name they can resolve";
         findings.push(Finding::wrong(
             Level::Warning,
             &subject,
-            format!("{address} looks like an address of a container network"),
+            format!("{address} looks like a container network address"),
             advice,
         ));
     }
     findings.push(match dial_broker(&address, dial).await {
         Ok(()) => speak(common, &subject, &address, cluster, dial).await,
         Err(reason) => {
-            let advice = format!("clients are told {address}: set advertised_listeners of node {} to an address that can be reached from here", broker.id);
+            let advice = format!(
+                "the broker advertises {address}: set advertised_listeners of node {} to an address that can be \
+                 reached from here",
+                broker.id
+            );
             Finding::wrong(Level::Bad, &subject, format!("{address}: {reason}"), advice)
         }
     });
@@ -141,16 +146,16 @@ async fn check_broker(common: &Common, broker: &ClusterBroker, cluster: &str, di
 
 async fn dial_broker(address: &str, dial: Duration) -> Result<(), String> {
     let resolved = timeout(dial, lookup_host(address)).await;
-    let found = resolved.map_err(|_| "the name was not resolved in time".to_owned())?;
+    let found = resolved.map_err(|_| "the host name lookup timed out".to_owned())?;
     let addresses: Vec<_> = found
-        .map_err(|error| format!("the name cannot be resolved ({error})"))?
+        .map_err(|error| format!("the host name cannot be resolved ({error})"))?
         .collect();
-    let mut last = "the name has no address".to_owned();
+    let mut last = "the host name has no address".to_owned();
     for one in addresses {
         match timeout(dial, TcpStream::connect(one)).await {
             Ok(Ok(_)) => return Ok(()),
             Ok(Err(error)) => last = format!("cannot connect ({error})"),
-            Err(_) => last = format!("no answer within {dial:?}"),
+            Err(_) => last = format!("no response within {dial:?}"),
         }
     }
     Err(last)
@@ -173,7 +178,7 @@ async fn speak(common: &Common, subject: &str, address: &str, cluster: &str, dia
     };
     match client.cluster().cluster_id.as_deref() {
         Some(other) if other != cluster => {
-            let advice = "the advertised address leads to a broker of another cluster";
+            let advice = "the advertised address leads to a broker in another cluster";
             Finding::wrong(
                 Level::Bad,
                 subject,
@@ -181,21 +186,22 @@ async fn speak(common: &Common, subject: &str, address: &str, cluster: &str, dia
                 advice,
             )
         }
-        _ => Finding::good(subject, format!("{address} answers")),
+        _ => Finding::good(subject, format!("{address} is reachable")),
     }
 }
 
 fn unusable(subject: &str, address: &str, error: &MetadataError) -> Finding {
     let (text, advice) = match error.security() {
         None => (
-            format!("{address} does not speak Kafka"),
-            "something else listens there, or the port is another protocol's (gRPC and HTTP have their own)",
+            format!("{address} does not speak the Kafka protocol"),
+            "another program is listening there, or this is the node's gRPC or HTTP port",
         ),
         Some(reason) => {
             let cause = reason.source().map(|cause| format!(": {cause}"));
             (
                 format!("{address}: {reason}{}", cause.unwrap_or_default()),
-                "the broker's certificate must be for this address, and its listener like those of the other brokers",
+                "the broker's certificate must be valid for this address, and its listener must have the same \
+                 security settings as the other brokers",
             )
         }
     };
@@ -205,9 +211,12 @@ fn unusable(subject: &str, address: &str, error: &MetadataError) -> Finding {
 async fn check_controller(admin: &Admin) -> Finding {
     match admin.describe_quorum().await {
         Ok(quorum) => match quorum.leader {
-            Some(leader) => Finding::good("quorum", format!("node {leader} leads {} voters", quorum.voters.len())),
+            Some(leader) => Finding::good(
+                "quorum",
+                format!("{}, led by node {leader}", output::count(quorum.voters.len(), "voter")),
+            ),
             None => {
-                let advice = "without a majority of controllers nothing can be changed; produce and consume go on";
+                let advice = "metadata changes need a majority of controllers; clients can still produce and consume";
                 Finding::wrong(Level::Bad, "quorum", "no active controller", advice)
             }
         },
@@ -237,20 +246,23 @@ async fn check_partitions(admin: &Admin) -> Finding {
             short += usize::from(moves.is_under_replicated(&topic.name, &partition));
         }
     }
-    let text = format!("{partitions} partitions, {leaderless} without leader, {short} under-replicated");
+    let text = format!(
+        "{}, {leaderless} without a leader, {short} under-replicated",
+        output::count(partitions, "partition")
+    );
     match (leaderless, short) {
         (0, 0) => Finding::good("partitions", text),
         (0, _) => Finding::wrong(
             Level::Warning,
             "partitions",
             text,
-            "a broker is down or behind; see `klamm cluster describe`",
+            "a broker is down or lagging; see `klamm cluster describe`",
         ),
         _ => Finding::wrong(
             Level::Bad,
             "partitions",
             text,
-            "start the brokers that hold them; see `klamm topic describe`",
+            "start the brokers that hold these partitions; see `klamm topic describe`",
         ),
     }
 }
@@ -270,7 +282,7 @@ async fn check_disks(admin: &Admin, broker: NodeId) -> Vec<Finding> {
     let directories = match admin.describe_log_dirs(broker).await {
         Ok(directories) => directories,
         Err(error) => {
-            let advice = "look at the broker's log: if a directory has failed, its replicas are offline";
+            let advice = "check the broker's log: if a directory has failed, its replicas are offline";
             return vec![Finding::wrong(
                 Level::Warning,
                 &subject,
@@ -328,7 +340,7 @@ fn level(marks: &Marks, total: u64, usable: u64) -> Level {
 
 fn consequence(level: Level) -> &'static str {
     match level {
-        Level::Bad => "too little to take records",
+        Level::Bad => "too little to accept writes",
         _ => "running low",
     }
 }
@@ -341,11 +353,11 @@ async fn advice(admin: &Admin, directory: &LogDirDescription) -> String {
         named.push(format!("{topic} {} ({retention})", size(bytes)));
     }
     if named.is_empty() {
-        return "no topic lies there: what else fills the disk?".to_owned();
+        return "this directory holds no topic data; check what else is filling the disk".to_owned();
     }
     format!(
-        "the largest topics there: {}; lower retention.ms or retention.bytes (`klamm topic alter NAME --config retention.bytes=BYTES`, \
-         per partition) or delete unused topics (`klamm topic delete NAME`)",
+        "largest topics: {}; lower retention.ms or retention.bytes (`klamm topic alter NAME --config \
+         retention.bytes=BYTES`, per partition) or delete unused topics (`klamm topic delete NAME`)",
         named.join(", ")
     )
 }
@@ -376,7 +388,7 @@ async fn retention(admin: &Admin, topic: &str) -> String {
 
 fn size(bytes: u64) -> String {
     match bytes {
-        0..=1_048_575 => format!("{bytes} bytes"),
+        0..=1_048_575 => output::count(bytes, "byte"),
         1_048_576..=1_073_741_823 => format!("{} MiB", bytes >> 20),
         _ => format!("{:.1} GiB", bytes as f64 / (1_u64 << 30) as f64),
     }

@@ -138,7 +138,7 @@ impl Schemas {
         for (schema, part) in [(&self.key, &mut record.key), (&self.value, &mut record.value)] {
             if let (Some(schema), Some(bytes)) = (schema, part.as_mut()) {
                 let line = &bytes[..];
-                let doing = || format!("writing with a schema: {}", String::from_utf8_lossy(line));
+                let doing = || format!("encoding with a schema: {}", String::from_utf8_lossy(line));
                 let json = str::from_utf8(line).context("JSON must be saved as UTF-8 or UTF-16")?;
                 *bytes = schema.encode_json(json).with_context(doing)?;
             }
@@ -169,7 +169,7 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
         delivery_timeout: Duration::from_secs(common.timeout.max(1)),
         ..ProducerConfig::default()
     };
-    let producer = client.producer(config).context("the producer's settings")?;
+    let producer = client.producer(config).context("checking the producer's settings")?;
     let reporting = Reporting {
         progress: args.progress && std::io::stderr().is_terminal(),
         offsets: args.offsets.then_some(common.output),

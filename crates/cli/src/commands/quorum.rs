@@ -24,6 +24,7 @@ pub enum Command {
     Describe,
     /// Add a running controller to the quorum as a voter.
     Add {
+        /// The controller's node id.
         node: i32,
         /// The controller's gRPC address, HOST:PORT.
         address: String,
@@ -33,6 +34,7 @@ pub enum Command {
     },
     /// Remove a voter from the quorum.
     Remove {
+        /// The voter's node id.
         node: i32,
         /// The id of the voter's metadata store, as shown by `klamm quorum describe` [default: the registered id].
         #[arg(long)]
@@ -164,7 +166,7 @@ async fn back_up(common: &Common, args: &BackupArgs) -> Result<(), Failure> {
         .as_ref()
         .ok_or_else(|| Failure::usage("no file given: use --to FILE"))?;
     if path.exists() {
-        return Err(Failure::usage(format!("{} exists already", path.display())));
+        return Err(Failure::usage(format!("{} already exists", path.display())));
     }
     let taken = match &args.data_dir {
         Some(directory) => {
@@ -210,13 +212,13 @@ async fn answers(common: &Common, places: &Places) -> Result<Vec<(String, Vec<u8
 fn newest(answers: Vec<(String, Vec<u8>)>) -> anyhow::Result<Vec<u8>> {
     let mut best: Option<(Backup, String, Vec<u8>)> = None;
     for (address, bytes) in answers {
-        let backup = Backup::decode(&bytes).with_context(|| format!("reading the answer of {address}"))?;
+        let backup = Backup::decode(&bytes).with_context(|| format!("reading the response from {address}"))?;
         if let Some((known, first, _)) = &best {
             let same = known.cluster_id == backup.cluster_id;
             let (one, other) = (known.cluster_id_text(), backup.cluster_id_text());
             ensure!(
                 same,
-                "{first} belongs to cluster {one}, and {address} to cluster {other}"
+                "{first} belongs to cluster {one}, but {address} belongs to cluster {other}"
             );
             if known.last_entry() >= backup.last_entry() {
                 continue;
@@ -224,13 +226,13 @@ fn newest(answers: Vec<(String, Vec<u8>)>) -> anyhow::Result<Vec<u8>> {
         }
         best = Some((backup, address, bytes));
     }
-    let (_, _, bytes) = best.context("no node was asked")?;
+    let (_, _, bytes) = best.context("there is no node to query")?;
     Ok(bytes)
 }
 
 fn read(path: &Path) -> anyhow::Result<(Backup, Vec<u8>)> {
     let bytes = std::fs::read(path).with_context(|| format!("reading {}", path.display()))?;
-    let backup = Backup::decode(&bytes).with_context(|| format!("{} is no backup of the metadata", path.display()))?;
+    let backup = Backup::decode(&bytes).with_context(|| format!("{} is not a metadata backup", path.display()))?;
     Ok((backup, bytes))
 }
 
@@ -251,11 +253,13 @@ fn show(common: &Common, path: &Path, backup: &Backup, bytes: usize) -> Result<(
     });
     output::print(common.output, &value, |_| {
         format!(
-            "{}: {bytes} bytes, whole\ncluster {}, taken at {}, up to entry {index}\n\
-             {brokers} brokers, {topics} topics with {partitions} partitions",
+            "{}: {bytes} bytes, intact\ncluster {}, taken at {}, up to entry {index}\n{}, {} with {}",
             path.display(),
             backup.cluster_id_text(),
-            backup.taken_at.utc()
+            backup.taken_at.utc(),
+            output::count(brokers, "broker"),
+            output::count(topics, "topic"),
+            output::count(partitions, "partition")
         )
     })
 }
@@ -290,7 +294,7 @@ fn recover(args: &RecoverArgs) -> Result<(), Failure> {
     let owner = stored_cluster(&args.data_dir).context("reading the cluster id of the data directory")?;
     if let Some(owner) = owner.filter(|owner| owner.id() != plan.cluster_id) {
         let error = anyhow!(
-            "the metadata belongs to cluster {}, but the data directory to cluster {owner}",
+            "the metadata belongs to cluster {}, but the data directory belongs to cluster {owner}",
             plan.cluster_id_text()
         );
         return Err(Failure::new(Failure::REFUSED, error));
@@ -317,7 +321,7 @@ mod tests {
     #[test]
     fn what_is_not_whole_is_named() {
         let error = newest(vec![("a.example:7080".into(), b"torn".to_vec())]).unwrap_err();
-        assert_eq!(error.to_string(), "reading the answer of a.example:7080");
-        assert_eq!(newest(Vec::new()).unwrap_err().to_string(), "no node was asked");
+        assert_eq!(error.to_string(), "reading the response from a.example:7080");
+        assert_eq!(newest(Vec::new()).unwrap_err().to_string(), "there is no node to query");
     }
 }

@@ -103,7 +103,7 @@ async fn delete(admin: &Admin, entity: &QuotaEntity, kinds: &[Kind]) -> Result<(
     let mut keys = keys_of(admin, entity).await?;
     keys.retain(|key| kinds.is_empty() || kinds.iter().any(|kind| kind.key() == key));
     if keys.is_empty() {
-        let error = anyhow!("{entity} has no such quota; klamm quota list shows all quotas");
+        let error = anyhow!("{entity} has no such quota; `klamm quota list` shows all quotas");
         return Err(Failure::new(Failure::REFUSED, error));
     }
     let changes: Vec<_> = keys.iter().map(|key| (key.as_str(), None)).collect();

@@ -65,6 +65,7 @@ pub enum PayloadFormat {
     Schema,
     /// Hexadecimal digits.
     Hex,
+    /// Base64 text.
     Base64,
     /// A 4-byte integer, as written by Java's IntegerSerializer.
     Int,
@@ -87,7 +88,7 @@ enum Undecoded {
     Other(&'static str),
     #[error(transparent)]
     Schema(#[from] DecodeError),
-    #[error("no schema registry answered within {AUTO_MAX:?}")]
+    #[error("no schema registry responded within {AUTO_MAX:?}")]
     TimedOut,
 }
 
@@ -190,7 +191,7 @@ impl Decoder {
             };
             let (topic, partition, offset) = (&record.topic, record.partition, record.offset);
             let error = anyhow::Error::new(error);
-            eprintln!("klamm: the {part} of {topic}-{partition} at {offset} is shown as it is: {error:#}");
+            eprintln!("klamm: the {part} of {topic}-{partition} at offset {offset} is shown undecoded: {error:#}");
         }
         if self.told == TOLD_MAX {
             eprintln!("klamm: further decoding errors are not reported");

@@ -23,7 +23,7 @@ pub enum Command {
     /// Print a schema.
     #[command(disable_version_flag = true)]
     Show {
-        /// Usually TOPIC-value or TOPIC-key.
+        /// The subject, usually TOPIC-value or TOPIC-key.
         subject: String,
         /// The version to show [default: the latest].
         #[arg(long)]
@@ -42,7 +42,7 @@ pub enum Command {
 
 #[derive(clap::Args)]
 pub struct DeleteArgs {
-    /// Usually TOPIC-value or TOPIC-key.
+    /// The subject, usually TOPIC-value or TOPIC-key.
     subject: String,
     /// Delete only this version [default: all versions].
     #[arg(long)]
@@ -56,7 +56,7 @@ pub struct DeleteArgs {
 
 #[derive(clap::Args)]
 pub struct Args {
-    /// Usually TOPIC-value or TOPIC-key.
+    /// The subject, usually TOPIC-value or TOPIC-key.
     subject: String,
     /// The schema file.
     file: PathBuf,
@@ -160,7 +160,7 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
             })?;
             if !found.is_empty() {
                 return Err(Failure::check(format!(
-                    "the schema can't become the next version of {}",
+                    "the schema cannot be registered as the next version of {}",
                     args.subject
                 )));
             }

@@ -418,7 +418,7 @@ async fn alter(
     let changes: Vec<_> = set.chain(delete).collect();
     if changes.is_empty() && partitions.is_none() {
         return Err(Failure::usage(
-            "nothing to change: give --config, --delete-config, --partitions or --replication-factor",
+            "nothing to change: specify --config, --delete-config, --partitions or --replication-factor",
         ));
     }
     if !changes.is_empty() {
@@ -431,7 +431,10 @@ async fn alter(
     }
     if let Some(count) = partitions {
         admin.create_partitions(name, count).await?;
-        output::note(format_args!("topic {name} now has {count} partitions"));
+        output::note(format_args!(
+            "topic {name} now has {}",
+            output::count(count, "partition")
+        ));
     }
     Ok(())
 }

@@ -56,17 +56,17 @@ async fn raise(common: &Common, level: u32) -> Result<(), Failure> {
 
 /// The answer of the first node that has one. Nodes that were not upgraded yet have none.
 async fn ask(common: &Common, places: &Places) -> Result<Programs, Failure> {
-    let (client, mut failure) = (places.client(common)?, anyhow!("no address to ask"));
+    let (client, mut failure) = (places.client(common)?, anyhow!("there is no node to query"));
     for address in places.addresses(common)? {
         match client.get(&address, "/cluster/programs").await {
             Ok(body) => {
                 let read = serde_json::from_slice(&body);
-                return Ok(read.with_context(|| format!("reading the answer of {address}"))?);
+                return Ok(read.with_context(|| format!("reading the response from {address}"))?);
             }
             Err(error) => failure = error,
         }
     }
-    let doing = "asking an upgraded node by HTTP (--http HOST:PORT chooses another)";
+    let doing = "querying an upgraded node over HTTP (use --http HOST:PORT to choose another)";
     Err(unanswered(failure, doing))
 }
 
@@ -75,7 +75,7 @@ fn target(programs: &Programs, asked: Option<u32>) -> Result<u32, String> {
     let now = programs.level;
     if let Some(lower) = asked.filter(|asked| *asked < now) {
         return Err(format!(
-            "the cluster is at metadata level {now} and can't go back to {lower}"
+            "the cluster is at metadata level {now} and cannot be downgraded to {lower}"
         ));
     }
     let mut common = u32::MAX;
@@ -83,14 +83,14 @@ fn target(programs: &Programs, asked: Option<u32>) -> Result<u32, String> {
         let NodeProgram { node: id, levels, .. } = node;
         if node.controller && !node.answers {
             return Err(format!(
-                "controller {id} does not answer, so nobody knows which levels it knows; start it, or remove it with \
+                "controller {id} is not responding, so its supported levels are unknown; start it, or remove it with \
                  `klamm quorum remove {id}`"
             ));
         }
         let highest = levels.map_or(0, |(_, highest)| highest);
         if let Some(asked) = asked.filter(|asked| *asked > highest) {
             return Err(format!(
-                "node {id} knows metadata levels up to {highest}, not {asked}; upgrade its program first"
+                "node {id} supports metadata levels up to {highest}, not {asked}; upgrade that node first"
             ));
         }
         common = common.min(highest);
@@ -103,7 +103,7 @@ fn table(nodes: &[NodeProgram]) -> Table {
     for node in nodes {
         let roles = [(node.broker, "broker"), (node.controller, "controller")];
         let roles = roles.iter().filter(|(has, _)| *has).map(|(_, role)| *role);
-        let unknown = if node.answers { "not told" } else { "does not answer" };
+        let unknown = if node.answers { "unknown" } else { "not responding" };
         table.row(vec![
             node.node.to_string(),
             roles.collect::<Vec<_>>().join(","),
@@ -134,10 +134,7 @@ fn outcome(programs: &Programs, level: u32, dry_run: bool) -> String {
     let behind = programs.nodes.iter().filter(|node| highest(node) < best);
     let behind: Vec<String> = behind.map(|node| node.node.to_string()).collect();
     if !behind.is_empty() {
-        text += &format!(
-            "for level {best}, upgrade the programs of these nodes: {}\n",
-            behind.join(", ")
-        );
+        text += &format!("to reach level {best}, upgrade these nodes: {}\n", behind.join(", "));
     }
     text
 }
@@ -167,21 +164,18 @@ mod tests {
         assert_eq!(target(&mixed, None), Ok(3));
         assert_eq!(target(&mixed, Some(3)), Ok(3));
         assert!(target(&mixed, Some(1)).is_err());
-        let text = "node 2 knows metadata levels up to 3, not 4; upgrade its program first";
+        let text = "node 2 supports metadata levels up to 3, not 4; upgrade that node first";
         assert_eq!(target(&mixed, Some(4)), Err(text.to_owned()));
         let told = outcome(&mixed, 3, true);
         assert!(told.contains("would be raised from metadata level 2 to 3"), "{told}");
-        assert!(
-            told.contains("for level 4, upgrade the programs of these nodes: 2"),
-            "{told}"
-        );
+        assert!(told.contains("to reach level 4, upgrade these nodes: 2"), "{told}");
     }
 
     #[test]
     fn a_silent_controller_stands_in_the_way() {
         let silent = programs(vec![node(1, true, Some(3)), node(2, true, None)]);
         let reason = target(&silent, None).unwrap_err();
-        assert!(reason.starts_with("controller 2 does not answer") && reason.contains("klamm quorum remove 2"));
-        assert!(table(&silent.nodes).to_string().contains("does not answer"));
+        assert!(reason.starts_with("controller 2 is not responding") && reason.contains("klamm quorum remove 2"));
+        assert!(table(&silent.nodes).to_string().contains("not responding"));
     }
 }

@@ -21,8 +21,9 @@ pub enum Command {
     Create(NewPassword),
     /// Change a user's password.
     Password(NewPassword),
-    /// Delete users. Their access rules remain until removed with `klamm acl delete`.
+    /// Delete users. Their ACLs remain until removed with `klamm acl delete`.
     Delete {
+        /// One or more user names.
         #[arg(required = true)]
         names: Vec<String>,
     },
@@ -43,7 +44,10 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
         Command::List => list(common, &admin).await?,
         Command::Create(args) => {
             if admin.has_user(&args.name).await? {
-                let advice = format!("{0} exists; klamm user password {0} changes the password", args.name);
+                let advice = format!(
+                    "user {0} already exists; change the password with `klamm user password {0}`",
+                    args.name
+                );
                 return Err(Failure::new(Failure::REFUSED, anyhow!(advice)));
             }
             set_password(&admin, &args).await?;
@@ -51,7 +55,10 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
         }
         Command::Password(args) => {
             if !admin.has_user(&args.name).await? {
-                let advice = format!("there is no user {0}; klamm user create {0} creates one", args.name);
+                let advice = format!(
+                    "user {0} does not exist; create it with `klamm user create {0}`",
+                    args.name
+                );
                 return Err(Failure::new(Failure::REFUSED, anyhow!(advice)));
             }
             set_password(&admin, &args).await?;

@@ -44,7 +44,7 @@ pub fn run(common: &Common, folder: &Folder, args: &Args) -> Result<ExitCode, Fa
     let value = json!({"node": id, "controller": args.controller, "kafka": node.kafka, "http": node.http});
     output::print(common.output, &value, |_| {
         let roles = if args.controller {
-            "a broker and controller"
+            "a broker and a controller"
         } else {
             "a broker"
         };

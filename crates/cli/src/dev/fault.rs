@@ -33,7 +33,7 @@ impl Fault {
     /// What is said of a node with this fault.
     pub fn told(self) -> &'static str {
         match self {
-            Fault::None => "is neither cut off nor full",
+            Fault::None => "is not cut off and has free disk space",
             Fault::Cut => "is cut off",
             Fault::Full => "has a full disk",
         }
@@ -56,5 +56,8 @@ pub fn obey() -> anyhow::Result<()> {
         }
     };
     let thread = std::thread::Builder::new().name("klamm-dev-faults".to_owned());
-    thread.spawn(work).map(drop).context("listening to klamm dev")
+    thread
+        .spawn(work)
+        .map(drop)
+        .context("listening for commands from klamm dev")
 }

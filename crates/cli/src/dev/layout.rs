@@ -150,9 +150,9 @@ pub fn addresses(folder: &Folder, nodes: u16, port: u16) -> anyhow::Result<Clust
     if let Some(cluster) = &previous {
         ensure!(
             cluster.nodes.len() == usize::from(nodes),
-            "{} holds a cluster of {} nodes, not {nodes}: choose another folder with --in, or remove it",
+            "{} holds a cluster of {}, not {nodes}: choose another directory with --in, or remove this one",
             folder.path().display(),
-            cluster.nodes.len()
+            crate::output::count(cluster.nodes.len(), "node")
         );
         let first = cluster.nodes.first().map(|node| port_of(&node.kafka)).transpose()?;
         let free = || cluster.nodes.iter().all(|node| node.ensure_free().is_ok());
@@ -177,7 +177,9 @@ pub fn addresses(folder: &Folder, nodes: u16, port: u16) -> anyhow::Result<Clust
 
 fn fixed_addresses(nodes: u16, port: u16) -> anyhow::Result<Cluster> {
     if port < 2013 || port.checked_add(98 + nodes).is_none() {
-        bail!("--port {port}: the HTTP port is 2012 lower and the gRPC port 98 higher; take 2013 to 65000, or 0");
+        bail!(
+            "--port {port} is invalid: use 0 or 2013 to 65000 (the HTTP port is 2012 lower, the gRPC port 98 higher)"
+        );
     }
     let node = |index: u16| Node {
         id: i32::from(index) + 1,

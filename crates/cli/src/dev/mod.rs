@@ -40,10 +40,10 @@ pub const DEFAULT_FOLDER: &str = "klamm-data";
 pub struct Args {
     #[command(subcommand)]
     command: Option<Command>,
-    /// How many nodes to run [default: as many as the folder already has, otherwise 3].
+    /// How many nodes to run [default: as many as the directory already has, otherwise 3].
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
     nodes: Option<u16>,
-    /// The folder of the cluster; node N keeps its files in DIR/node-N.
+    /// The cluster's directory; node N keeps its files in DIR/node-N.
     #[arg(long = "in", value_name = "DIR", default_value = DEFAULT_FOLDER, global = true)]
     folder: PathBuf,
     /// The first node's Kafka port; the other nodes use the ports after it. 0 picks free ports.
@@ -70,24 +70,51 @@ enum Command {
 
 #[derive(clap::Subcommand)]
 enum Action {
-    /// Kill node N immediately (SIGKILL).
-    Kill { node: i32 },
-    /// Stop node N cleanly (SIGTERM).
-    Stop { node: i32 },
-    /// Pause node N (SIGSTOP).
-    Pause { node: i32 },
-    /// Resume node N after a pause (SIGCONT).
-    Resume { node: i32 },
-    /// Start node N again.
-    Start { node: i32 },
-    /// Isolate node N from clients and other nodes. The process keeps running, but its connections stall.
-    Cut { node: i32 },
-    /// Reconnect node N after a cut.
-    Reconnect { node: i32 },
-    /// Simulate a full disk on node N, without using any disk space.
-    Fill { node: i32 },
-    /// Stop simulating a full disk on node N.
-    Free { node: i32 },
+    /// Kill a node immediately (SIGKILL).
+    Kill {
+        /// The node's id.
+        node: i32,
+    },
+    /// Stop a node cleanly (SIGTERM).
+    Stop {
+        /// The node's id.
+        node: i32,
+    },
+    /// Pause a node (SIGSTOP).
+    Pause {
+        /// The node's id.
+        node: i32,
+    },
+    /// Resume a paused node (SIGCONT).
+    Resume {
+        /// The node's id.
+        node: i32,
+    },
+    /// Restart a killed or stopped node.
+    Start {
+        /// The node's id.
+        node: i32,
+    },
+    /// Isolate a node from clients and other nodes. The process keeps running, but its connections stall.
+    Cut {
+        /// The node's id.
+        node: i32,
+    },
+    /// Reconnect an isolated node.
+    Reconnect {
+        /// The node's id.
+        node: i32,
+    },
+    /// Simulate a full disk on a node, without using any disk space.
+    Fill {
+        /// The node's id.
+        node: i32,
+    },
+    /// Stop simulating a full disk on a node.
+    Free {
+        /// The node's id.
+        node: i32,
+    },
 }
 
 impl Action {
@@ -154,11 +181,11 @@ pub fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
         common.output,
         &json!({"node": node, "state": state}),
         |_| match action {
-            Action::Resume { .. } | Action::Start { .. } => format!("node {node} runs again"),
+            Action::Resume { .. } | Action::Start { .. } => format!("node {node} is running again"),
             Action::Cut { .. } => format!("cut off node {node}"),
             Action::Reconnect { .. } => format!("reconnected node {node}"),
-            Action::Fill { .. } => format!("node {node} finds its disk full"),
-            Action::Free { .. } => format!("node {node} finds free space again"),
+            Action::Fill { .. } => format!("simulating a full disk on node {node}"),
+            Action::Free { .. } => format!("stopped simulating a full disk on node {node}"),
             _ => format!("{state} node {node}"),
         },
     )?;
@@ -272,8 +299,8 @@ fn act(folder: &Folder, action: &Action) -> anyhow::Result<()> {
         Action::Resume { node } => signal(folder, node, Signal::CONT),
         Action::Start { node } => match ask(folder, Kind::Start, node)?.trim() {
             "ok" => Ok(()),
-            "" => bail!("node {node} was not started: `klamm dev` is no longer running"),
-            reason => bail!("node {node} was not started: {reason}"),
+            "" => bail!("cannot start node {node}: `klamm dev` is no longer running"),
+            reason => bail!("cannot start node {node}: {reason}"),
         },
         Action::Kill { node } => {
             signal(folder, node, Signal::KILL)?;
@@ -314,7 +341,7 @@ fn wait_for_end(folder: &Folder, node: i32) -> anyhow::Result<()> {
     match ask(folder, Kind::End, node)?.trim() {
         // No answer: `klamm dev` has ended, and its nodes with it.
         "ok" | "" => Ok(()),
-        reason => bail!("node {node} was signalled, but waiting for its end failed: {reason}"),
+        reason => bail!("node {node} was signalled, but waiting for it to exit failed: {reason}"),
     }
 }
 
@@ -323,7 +350,7 @@ fn ask(folder: &Folder, kind: Kind, node: i32) -> anyhow::Result<String> {
     stream.set_read_timeout(Some(ANSWER_MAX))?;
     (&stream)
         .write_all(format!("{} {node}\n", kind.name()).as_bytes())
-        .context("asking `klamm dev`")?;
+        .context("contacting `klamm dev`")?;
     let mut answer = String::new();
     let read = BufReader::new(&stream).read_line(&mut answer);
     read.with_context(|| format!("node {node} took longer than {ANSWER_MAX:?} to {}", kind.name()))?;
@@ -343,7 +370,7 @@ pub fn listen(folder: &Folder, wishes: mpsc::Sender<Wish>) -> anyhow::Result<()>
     if path.exists() {
         ensure!(
             UnixStream::connect(&path).is_err(),
-            "another `klamm dev` is running in {}: stop it first, or choose another folder with --in",
+            "another `klamm dev` is running in {}: stop it first, or choose another directory with --in",
             folder.path().display()
         );
         std::fs::remove_file(&path).context("removing the socket of an earlier run")?;

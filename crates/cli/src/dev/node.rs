@@ -86,8 +86,8 @@ impl Process {
         ensure!(present == expected, "it {}", present.told());
         self.order(wanted);
         let confirmed = timeout(CONFIRMATION_MAX, confirmed.wait_for(|fault| *fault == wanted)).await;
-        let confirmed = confirmed.with_context(|| format!("it did not answer within {CONFIRMATION_MAX:?}"))?;
-        confirmed.map(drop).context("it has ended")
+        let confirmed = confirmed.with_context(|| format!("it did not respond within {CONFIRMATION_MAX:?}"))?;
+        confirmed.map(drop).context("it has exited")
     }
 
     /// Ends what keeps the node from stopping in order: a pause, a cut, or a full disk.
@@ -144,7 +144,7 @@ pub fn spawn(
     for setting in own_settings(&data, cluster, node)?.iter().chain(settings) {
         command.arg("--set").arg(setting);
     }
-    let (input, orders) = std::io::pipe().context("making a pipe to the node")?;
+    let (input, orders) = std::io::pipe().context("creating a pipe to the node")?;
     command
         .stdin(input)
         .stdout(Stdio::piped())
@@ -153,7 +153,7 @@ pub fn spawn(
     // A process group of its own, so that Ctrl-C reaches only `klamm dev`, which then stops the nodes in order.
     command.process_group(0);
     let mut child = command.spawn().with_context(|| format!("starting node {}", node.id))?;
-    let id = child.id().context("the node ended at once")?;
+    let id = child.id().context("the node exited immediately")?;
     std::fs::write(folder.pid_file(node.id), format!("{id}\n")).context("writing the process id")?;
     let log = std::fs::OpenOptions::new()
         .create(true)

@@ -173,7 +173,7 @@ impl DevCluster {
         let slot = &self.slots[index];
         if let Some(process) = &slot.process {
             let patience = if slot.ending { STOP_TIMEOUT } else { END_TIMEOUT };
-            ensure!(timeout(patience, process.end()).await.is_ok(), "it runs");
+            ensure!(timeout(patience, process.end()).await.is_ok(), "it is already running");
         }
         self.cluster.nodes[index].ensure_free()?;
         self.start_node(index)?;
@@ -218,7 +218,7 @@ impl DevCluster {
     fn ensure_runs(&self, index: usize) -> anyhow::Result<()> {
         let node = self.cluster.nodes[index].id;
         match self.slots[index].process.as_ref().and_then(Process::ended) {
-            Some(how) => bail!("node {node} ended with {how}; see {}", self.folder.log(node).display()),
+            Some(how) => bail!("node {node} exited with {how}; see {}", self.folder.log(node).display()),
             None => Ok(()),
         }
     }
@@ -242,7 +242,10 @@ impl DevCluster {
             directory_id,
             process_id,
         });
-        ensure!(own.is_some() && told == own, "another program answers at {address}");
+        ensure!(
+            own.is_some() && told == own,
+            "another program is listening on {address}"
+        );
         Ok(())
     }
 
@@ -254,7 +257,7 @@ impl DevCluster {
             self.http.get(address, path).await.map(drop)
         };
         let answer = timeout(ANSWER_TIMEOUT, asked).await;
-        answer.with_context(|| format!("{address} did not answer within {ANSWER_TIMEOUT:?}"))?
+        answer.with_context(|| format!("{address} did not respond within {ANSWER_TIMEOUT:?}"))?
     }
 
     /// Sets the defaults for development, unless they are set already: groups don't wait for further members, because
@@ -311,7 +314,7 @@ pub fn run(folder: &Folder, wanted: &Wanted<'_>) -> Result<ExitCode, Failure> {
     // Nodes end with the thread that started them, so that one only looks after them.
     let mut threads = Builder::new_multi_thread();
     let threads = threads.worker_threads(2).thread_name("klamm-console").enable_all();
-    let threads = threads.build().context("starting the threads of the console")?;
+    let threads = threads.build().context("starting the console's threads")?;
     let outcome = block_on_this_thread(supervise(folder, wanted, threads.handle()));
     threads.shutdown_background();
     outcome?

@@ -40,7 +40,7 @@ pub fn start(level: &str, format: &str) -> anyhow::Result<Log> {
             registry.with(coloured.with_target(false)).try_init()
         }
     };
-    started.context("starting the log")?;
+    started.context("setting up logging")?;
     Ok(Log {
         handle,
         initial: level.to_owned(),

@@ -19,7 +19,7 @@ async fn a_backup_is_whole_or_refused() {
     assert_eq!((&told["brokers"], &told["topics"]), (&1.into(), &1.into()), "{told}");
     let again = klamm(&take);
     assert_eq!(again.code, 2, "{again:?}");
-    assert!(again.stderr.contains("exists already"), "{again:?}");
+    assert!(again.stderr.contains("already exists"), "{again:?}");
     let checked = klamm(&["--output", "json", "quorum", "backup", "--check", &live]);
     assert_eq!(checked.json(), told);
 
@@ -28,7 +28,7 @@ async fn a_backup_is_whole_or_refused() {
     std::fs::write(&torn, &whole[..whole.len() - 1]).unwrap();
     let refused = klamm(&["quorum", "backup", "--check", &torn]);
     assert_eq!(refused.code, 1, "{refused:?}");
-    assert!(refused.stderr.contains("is no backup"), "{refused:?}");
+    assert!(refused.stderr.contains("is not a metadata backup"), "{refused:?}");
 
     let data = nodes.data(1).display().to_string();
     let stopped = path("stopped");

@@ -86,7 +86,7 @@ fn list_and_show(dev: &Dev) {
         .good();
     let row = listed.lines().nth(1).unwrap();
     assert!(
-        row.contains("orders-0 at 41") && row.ends_with("5      -         IOException: disk full"),
+        row.contains("orders-0 at 41") && row.ends_with("5         -         IOException: disk full"),
         "{listed}"
     );
     let json = |arguments: &[&str]| json(dev, arguments);
@@ -115,7 +115,7 @@ fn replay(dev: &Dev) {
     // The third doesn't say where it belongs.
     let rest = json(&["replay", "orders-dlt", "--all"]);
     assert_eq!(rest.code, 1, "{rest:?}");
-    let told = "sent 1 record; left out 1 that were replayed before (--again sends them, too); left out 1 that";
+    let told = "sent 1 record; skipped 1 already replayed (use --again to resend); skipped 1 with no original topic";
     assert!(
         rest.stdout.contains("\"offset\":0") && rest.stderr.contains(told),
         "{rest:?}"

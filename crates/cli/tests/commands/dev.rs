@@ -36,7 +36,7 @@ fn ports_that_another_cluster_has_are_named_with_their_process() {
     let holder = std::fs::read_to_string(first.join("node-1/klamm.pid")).unwrap();
     let refused = klamm(&["dev", "--in", second.to_str().unwrap(), "--port", port(&taken)]);
     assert_eq!((refused.code, refused.stdout.as_str()), (1, ""), "{refused:?}");
-    let expected = format!("port {} is taken by process {} (", port(&taken), holder.trim());
+    let expected = format!("port {} is in use by process {} (", port(&taken), holder.trim());
     assert!(refused.stderr.contains(&expected), "{refused:?}");
     assert!(!second.join("node-1").exists());
 }
@@ -64,7 +64,11 @@ fn a_server_names_who_has_its_port() {
         let others = free.iter().enumerate().filter(|(other, _)| *other != at);
         arguments.extend(others.flat_map(|(_, setting)| ["--set", setting]));
         let refused = klamm(&arguments);
-        let expected = format!("port {} is taken by process {} (", port(&taken[at]), std::process::id());
+        let expected = format!(
+            "port {} is in use by process {} (",
+            port(&taken[at]),
+            std::process::id()
+        );
         assert!(
             refused.code == 1 && refused.stderr.contains(&expected) && refused.stderr.contains(name),
             "{refused:?}"
@@ -84,13 +88,16 @@ fn a_node_that_was_stopped_or_killed_is_started_again_at_once() {
         let nodes = &act(folder, "status", "--output=json").json()["nodes"];
         assert_eq!([&nodes[0]["state"], &nodes[1]["state"]], ["running", done]);
         assert_eq!(act(folder, action, "2").code, 1, "it does not run");
-        assert_eq!(act(folder, "start", "2").good(), "node 2 runs again\n");
+        assert_eq!(act(folder, "start", "2").good(), "node 2 is running again\n");
         assert!(
             TcpStream::connect(&http).is_ok(),
             "start returns before the node is there"
         );
         let again = act(folder, "start", "2");
-        assert!(again.code == 1 && again.stderr.contains("it runs"), "{again:?}");
+        assert!(
+            again.code == 1 && again.stderr.contains("it is already running"),
+            "{again:?}"
+        );
     }
     // A paused node stops as well.
     act(folder, "pause", "2").good();
@@ -99,7 +106,7 @@ fn a_node_that_was_stopped_or_killed_is_started_again_at_once() {
     // Another program takes the port between the stop and the start.
     let _other = TcpListener::bind(&http).unwrap();
     let refused = act(folder, "start", "2");
-    let expected = format!("port {} is taken by process {} (", port(&http), std::process::id());
+    let expected = format!("port {} is in use by process {} (", port(&http), std::process::id());
     assert!(refused.code == 1 && refused.stderr.contains(&expected), "{refused:?}");
 
     drop(dev);
@@ -224,7 +231,7 @@ fn a_node_that_is_cut_off_is_silent_until_it_is_reconnected() {
     streams.iter().for_each(ask_for_versions);
     for (action, node, reason) in [
         ("fill", "2", "cannot fill the disk of node 2: it is cut off"),
-        ("reconnect", "1", "it is neither cut off nor full"),
+        ("reconnect", "1", "it is not cut off and has free disk space"),
         ("cut", "9", "there is no node 9"),
     ] {
         let refused = act(folder, action, node);

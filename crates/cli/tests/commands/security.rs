@@ -139,11 +139,15 @@ async fn a_certificate_is_enough_to_make_users_and_rules() {
     admin
         .with(&format!("{PASSWORD}\n"), &["user", "create", "alice"])
         .good();
-    refused(&admin.with("other", &["user", "create", "alice"]), 4, "alice exists");
+    refused(
+        &admin.with("other", &["user", "create", "alice"]),
+        4,
+        "alice already exists",
+    );
     refused(
         &admin.with("other", &["user", "password", "bob"]),
         4,
-        "there is no user bob",
+        "user bob does not exist",
     );
     refused(
         &admin.with("\n", &["user", "password", "alice"]),
@@ -164,7 +168,7 @@ async fn a_certificate_is_enough_to_make_users_and_rules() {
     refused(
         &admin.run(&["acl", "create", "--topic", "orders"]),
         2,
-        "name a principal",
+        "specify a principal",
     );
     assert_eq!(count(admin.run(&[&["acl", "delete"][..], &PREFIXED].concat())), 4);
     assert_eq!(count(admin.run(&["acl", "list"])), 1);
@@ -239,7 +243,7 @@ async fn a_user_sees_the_history_of_its_group_and_of_no_other() {
         if done.code == 0 {
             break done.json();
         }
-        let is_missing = done.stderr.contains("nothing is known about group ord");
+        let is_missing = done.stderr.contains("there is no history for group ord");
         assert!(is_missing && Instant::now() < deadline, "{done:?}");
     };
     assert_eq!(told[0]["happened"]["what"], "member_joined", "{told}");

@@ -144,7 +144,7 @@ fn dead_letters_wait_for_their_topic_and_are_replayed_with_or_without_a_copy() {
     queue.run("topic delete-records jobs --before end");
     let partial = queue.run_with("", "deadletter replay dlq.copies --all --again");
     assert!(
-        partial.code != 0 && partial.stderr.contains("offset 0 of jobs-2 is deleted"),
+        partial.code != 0 && partial.stderr.contains("offset 0 of jobs-2 was deleted"),
         "{partial:?}"
     );
     assert_eq!(queue.read("jobs", "%v"), ["rejected", "released"]);

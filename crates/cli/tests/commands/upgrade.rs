@@ -48,7 +48,7 @@ fn a_cluster_is_raised_to_what_all_nodes_know() {
         shown.contains(&row) && shown.contains(&format!("would be {step}")),
         "{shown}"
     );
-    let too_old = format!("node 1 knows metadata levels up to {MAX}");
+    let too_old = format!("node 1 supports metadata levels up to {MAX}");
     let refused = upgrade(&["--to", &(MAX + 1).to_string()]);
     assert!(refused.code == 4 && refused.stderr.contains(&too_old), "{refused:?}");
     assert!(refused.stdout.contains(&row), "{refused:?}");
@@ -61,7 +61,10 @@ fn a_cluster_is_raised_to_what_all_nodes_know() {
     let expected = json!({"level": MAX, "level_before": MAX, "level_possible": MAX, "nodes": [node]});
     assert_eq!(upgrade(&["--output", "json"]).json(), expected);
     let back = upgrade(&["--to", "1"]);
-    assert!(back.code == 4 && back.stderr.contains("can't go back to 1"), "{back:?}");
+    assert!(
+        back.code == 4 && back.stderr.contains("cannot be downgraded to 1"),
+        "{back:?}"
+    );
     let nobody = klamm(&["cluster", "upgrade", "--http", "127.0.0.1:1"]);
     assert!(
         nobody.code == 3 && nobody.stderr.contains("--http HOST:PORT"),

@@ -119,7 +119,10 @@ fn a_run_that_is_stopped_has_a_verdict_and_lost_records_a_bad_one() {
     let folder = tempfile::tempdir().unwrap();
     let dev = Dev::start(folder.path());
     let stopped = interrupt(begun(&dev, "stopped")).good();
-    assert!(stopped.contains("verdict: nothing acknowledged was lost"), "{stopped}");
+    assert!(
+        stopped.contains("verdict: no acknowledged record was lost"),
+        "{stopped}"
+    );
 
     let robbed = begun(&dev, "robbed");
     // Deleting the topic loses the acknowledged records. The load continues in a new topic with the same name.
@@ -127,5 +130,5 @@ fn a_run_that_is_stopped_has_a_verdict_and_lost_records_a_bad_one() {
     dev.klamm(&["topic", "create", "robbed", "--partitions", "3"]).good();
     let told = interrupt(robbed);
     assert_eq!(told.code, 5, "{told:?}");
-    assert!(told.stdout.contains("the cluster broke its word"), "{told:?}");
+    assert!(told.stdout.contains("the cluster violated its guarantees"), "{told:?}");
 }

@@ -41,7 +41,7 @@ fn a_killed_leader_is_named_with_the_cause_whoever_is_asked() {
     let folder = folder.path();
     produce(&cluster, "before\n");
     let nothing = why(folder, &["topic", "why", "orders/0"]).good();
-    assert_eq!(nothing, "nothing has changed since it was created\n");
+    assert_eq!(nothing, "no changes since creation\n");
 
     let victim = leader(&cluster, "orders");
     dev(folder, "kill", victim).good();

@@ -357,7 +357,7 @@ impl Partition {
         };
         // More of them may have been dropped, but at least this one exists.
         let forgotten = group.frontier < self.base.min(self.end);
-        let forgotten = forgotten.then(|| unseen(group.frontier, "what was there".to_owned()));
+        let forgotten = forgotten.then(|| unseen(group.frontier, "the record".to_owned()));
         let kept = self
             .log
             .range(group.frontier..)

@@ -39,11 +39,11 @@ fn head(report: &Report) -> String {
     let configs = run.configs.iter().map(|(key, value)| format!(", {key}={value}"));
     let members = match run.group_members {
         0 => String::new(),
-        count => format!(", a group of {count}"),
+        count => format!(" · group members: {count}"),
     };
     format!(
         "<h1 class=\"{tone}\">{}</h1>\n<p>{sentence}.</p>\n<p class=\"soft\">{} · topic <code>{}</code> · {} · {:.1} s · \
-         {} partitions on {} replicas{} · {} producers, {} records/s of {} bytes{members}</p>\n",
+         partitions: {}, replication factor: {}{} · producers: {}, {} records/s, {} B each{members}</p>\n",
         capital(report.verdict),
         escape(&run.bootstrap),
         escape(&run.topic),
@@ -87,10 +87,10 @@ fn timeline(report: &Report) -> String {
     };
     let hidden = match plot::hidden_rows(report) {
         0 => String::new(),
-        count => format!("<p class=\"soft\">{count} partitions with fewer events are not shown.</p>\n"),
+        count => format!("<p class=\"soft\">Partitions with fewer events are hidden ({count}).</p>\n"),
     };
     format!(
-        "<h2>Records per second, and the partitions under them</h2>\n<div class=\"panel\"><div class=\"legend\">{}</div>\n\
+        "<h2>Throughput and partition leaders</h2>\n<div class=\"panel\"><div class=\"legend\">{}</div>\n\
          {}</div>\n{hidden}{marks}",
         legend.concat(),
         plot::timeline(report)
@@ -122,8 +122,8 @@ fn anomalies(report: &Report) -> String {
     let examples = match examples.as_str() {
         "" => examples,
         rows => format!(
-            "<h2>Examples</h2>\n<p class=\"soft\">The first of each kind. A value is the producer's number and how many it \
-             had sent to the partition before.</p>\n<div class=\"panel\"><table>\n<tr><th>anomaly</th>\
+            "<h2>Examples</h2>\n<p class=\"soft\">The first examples of each kind. A value consists of the producer's \
+             number and its sequence number in the partition.</p>\n<div class=\"panel\"><table>\n<tr><th>anomaly</th>\
              <th class=\"number\">partition</th><th>what happened</th></tr>\n{rows}</table></div>\n"
         ),
     };
@@ -143,18 +143,18 @@ fn transactions(report: &Report) -> String {
         ("committed", count(totals.committed)),
         ("aborted, most of them on purpose", count(totals.aborted)),
         ("outcome unknown to the producer", count(totals.unknown)),
-        ("entries of transfers that were read", count(totals.entries)),
-        ("receipts of the workers that were read", count(totals.receipts)),
+        ("transfer entries read", count(totals.entries)),
+        ("worker receipts read", count(totals.receipts)),
         (
-            "median commit",
+            "median commit latency",
             commit.map_or_else(String::new, |commit| milliseconds(commit.p50)),
         ),
         (
-            "99th percentile",
+            "p99 commit latency",
             commit.map_or_else(String::new, |commit| milliseconds(commit.p99)),
         ),
         (
-            "longest gap between two commits of a producer",
+            "longest gap between a producer's commits",
             milliseconds(transactions.longest_gap_ms),
         ),
     ];
@@ -167,7 +167,7 @@ fn queue(report: &Report) -> String {
     };
     let rows = [
         ("deliveries", count(queue.totals.delivered)),
-        ("repeated deliveries", count(queue.totals.redelivered)),
+        ("redeliveries", count(queue.totals.redelivered)),
         ("accepted", count(queue.totals.accepted)),
         ("released", count(queue.totals.released)),
         ("rejected", count(queue.totals.rejected)),
@@ -210,7 +210,7 @@ fn outages(report: &Report) -> String {
     let heading = "<tr><th class=\"number\">partition</th><th class=\"number\">from</th>\
                    <th class=\"number\">length</th><th></th></tr>";
     table(
-        "Without an acknowledged write, the longest first",
+        "Periods without an acknowledged write, longest first",
         heading,
         longest.iter().map(row),
         report.unavailability.not_listed,
@@ -229,7 +229,7 @@ fn causes(report: &Report) -> String {
     };
     table(
         "Causes reported by the cluster",
-        "<tr><th class=\"number\">decided at</th><th>partitions</th><th>what and why</th></tr>",
+        "<tr><th class=\"number\">decided at</th><th>partitions</th><th>event and cause</th></tr>",
         report.causes.iter().map(row),
         0,
     )
@@ -279,7 +279,7 @@ fn table(title: &str, heading: &str, rows: impl Iterator<Item = String>, dropped
     rows.truncate(ROWS_MAX);
     let more = match more {
         0 => String::new(),
-        more => format!("<p class=\"soft\">{} more are not shown.</p>\n", count(more)),
+        more => format!("<p class=\"soft\">{} more not shown.</p>\n", count(more)),
     };
     format!(
         "<h2>{title}</h2>\n<div class=\"panel\"><table>\n{heading}\n{}</table></div>\n{more}",
@@ -394,7 +394,7 @@ fn read(report: &Report) -> Tile {
         figure: count(report.totals.read),
         more: match report.run.group_members {
             0 => String::new(),
-            _ => format!("{by_group} by the group, {again} of them again"),
+            _ => format!("{by_group} by the group, {again} redelivered"),
         },
     }
 }
@@ -419,7 +419,7 @@ fn longest_gap(report: &Report) -> Tile {
     Tile {
         name: "Longest gap",
         figure: milliseconds(report.unavailability.longest_gap_ms),
-        more: "between two acknowledgements of a partition".to_owned(),
+        more: "between acknowledgements in one partition".to_owned(),
     }
 }
 
@@ -431,7 +431,7 @@ fn unavailable(report: &Report) -> Tile {
             name,
             figure: milliseconds(max),
             more: format!(
-                "at most; p50 {}, p99 {}; {} spans of more than {bound} ms",
+                "at most; p50 {}, p99 {}; outages over {bound} ms: {}",
                 milliseconds(p50),
                 milliseconds(p99),
                 count(away.spans as u64 + away.not_listed)

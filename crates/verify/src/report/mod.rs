@@ -183,25 +183,25 @@ impl Report {
     pub fn sentence(&self) -> String {
         let unchecked = match self.totals.unchecked {
             0 => String::new(),
-            count => format!("; {count} sends or reads could not be checked"),
+            count => format!("; unchecked sends or reads: {count}"),
         };
         match self.verdict {
             "good" => {
                 let whole = if self.transactions.is_some() {
-                    ", and transactions are whole"
+                    ", and all transactions were atomic"
                 } else {
                     ""
                 };
-                let queue = self
-                    .queue
-                    .as_ref()
-                    .map_or("", |_| "; the queue skipped no record and repeated no confirmed one");
-                format!("nothing acknowledged was lost, doubled or reordered{whole}{queue}{unchecked}")
+                let queue = self.queue.as_ref().map_or(
+                    "",
+                    |_| "; the queue skipped no records and redelivered no confirmed ones",
+                );
+                format!("no acknowledged record was lost, duplicated or reordered{whole}{queue}{unchecked}")
             }
             "anomalies" => {
                 let found = self.anomalies.iter().filter(|(_, count)| **count > 0);
                 let found: Vec<_> = found.map(|(kind, count)| format!("{count} {}", kind.name())).collect();
-                format!("the cluster broke its word: {}{unchecked}", found.join(", "))
+                format!("the cluster violated its guarantees: {}{unchecked}", found.join(", "))
             }
             "queue unchecked" => "the share group did not finish, so the queue was not fully checked".to_owned(),
             "no transactions" => "no transaction was committed, so none was checked".to_owned(),

@@ -222,7 +222,7 @@ impl Plot<'_> {
             let ms = outage.length.as_millis();
             self.out += &format!(
                 "<rect class=\"outage\" x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{height}\">\
-                 <title>partition {partition}: no acknowledged write for {ms} ms, from {from:.2} s on</title></rect>\n"
+                 <title>partition {partition}: no acknowledged write for {ms} ms, starting at {from:.2} s</title></rect>\n"
             );
         }
     }
@@ -243,7 +243,7 @@ impl Plot<'_> {
         let (width, isr) = (right - x, nodes(&standing.isr));
         self.out += &format!(
             "<rect{short} style=\"fill: var(--b{colour})\" x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{height}\">\
-             <title>partition {partition}: node {leader} leads in epoch {}, in sync {isr}</title></rect>\n",
+             <title>partition {partition}: leader {leader}, epoch {}, in sync {isr}</title></rect>\n",
             standing.leader_epoch
         );
     }

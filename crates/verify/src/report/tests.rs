@@ -101,7 +101,7 @@ fn a_report_says_what_happened() {
     let report = report(2);
     assert_eq!(report.verdict, "anomalies");
     assert_eq!(report.anomalies[&Kind::LostWrite], 2);
-    assert_eq!(report.sentence(), "the cluster broke its word: 2 lost-write");
+    assert_eq!(report.sentence(), "the cluster violated its guarantees: 2 lost-write");
     assert_eq!(report.unavailability.spans, 2);
     // From the last acknowledgement before to the first after: 7.98 s to 11.04 s, and 7.95 s to 11.01 s.
     assert_eq!(report.unavailability.max_ms, Some(3060.0));
@@ -120,9 +120,12 @@ fn a_report_says_what_happened() {
 fn verdicts() {
     let mut good = report(0);
     assert!(good.is_good());
-    assert_eq!(good.sentence(), "nothing acknowledged was lost, doubled or reordered");
+    assert_eq!(
+        good.sentence(),
+        "no acknowledged record was lost, duplicated or reordered"
+    );
     good.totals.unchecked = 3;
-    assert!(good.sentence().contains("3 sends or reads could not be checked"));
+    assert!(good.sentence().contains("unchecked sends or reads: 3"));
     let nothing = Monitor::new(Judge::new(Limits::shared_by(10)), Outages::new(1, at(500)));
     let run = Description::default();
     let nothing = Report::new(run, &nothing, &Changes::default());
@@ -141,7 +144,7 @@ fn the_page_is_whole_and_stands_alone() {
         "<code>lost-write</code>",
         "0:20 acknowledged at 20, never read",
         "no acknowledged write for 3060 ms",
-        "node 2 leads in epoch 5, in sync 2,3",
+        "leader 2, epoch 5, in sync 2,3",
         "1 → 2",
         "prefers-color-scheme: dark",
     ] {

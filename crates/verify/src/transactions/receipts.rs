@@ -62,7 +62,9 @@ impl Receipts {
             findings.note(Anomaly::NonmonotonicSend {
                 partition,
                 earlier: receipt.to_string(),
-                later: self.last.map_or_else(String::new, |last| format!("that of {last}")),
+                later: self
+                    .last
+                    .map_or_else(String::new, |last| format!("the receipt of {last}")),
             });
         } else {
             self.last = Some(value);

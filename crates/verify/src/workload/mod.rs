@@ -112,9 +112,9 @@ pub enum WorkloadError {
     Connect(#[from] MetadataError),
     #[error("preparing the workload's topic")]
     Prepare(#[from] AdminError),
-    #[error("the workload's producer settings")]
+    #[error("checking the workload's producer settings")]
     Settings(#[from] ProducerConfigError),
-    #[error("reading partition {partition} to offset {end}: {at} was reached within {waited:?}: {reason}")]
+    #[error("reading partition {partition} to offset {end}: only reached offset {at} within {waited:?}: {reason}")]
     Unread {
         partition: i32,
         end: i64,
@@ -122,7 +122,7 @@ pub enum WorkloadError {
         waited: Duration,
         reason: String,
     },
-    #[error("the group has not read partitions {partitions:?} to their ends within {waited:?}: {reason}")]
+    #[error("the group did not finish reading partitions {partitions:?} within {waited:?}: {reason}")]
     UnreadByGroup {
         partitions: Vec<i32>,
         waited: Duration,
@@ -132,7 +132,7 @@ pub enum WorkloadError {
     PrepareQueue(#[source] AdminError),
     #[error("consuming the queue")]
     Queue(#[from] QueueError),
-    #[error("a task of the workload failed")]
+    #[error("a workload task failed")]
     Task(#[from] tokio::task::JoinError),
 }
 

@@ -176,7 +176,7 @@ impl QueueRun {
             .await;
         let error = admin.delete_group(&group).await.and(unset).err()?;
         Some(format!(
-            "could not delete the group {group}: {:#}",
+            "could not delete group {group}: {:#}",
             anyhow::Error::new(error)
         ))
     }

@@ -31,13 +31,16 @@ const KILL_AFTER: usize = 10;
 
 #[derive(Clone, clap::Args)]
 pub struct Args {
+    /// The number of consumer groups.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     groups: u32,
     /// Offsets that each group commits: one per partition of the topic, which is created if it does not exist.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(i32).range(1..=10_000))]
     partitions: i32,
+    /// The topic whose offsets are committed.
     #[arg(long, default_value = "klamm-bench-offsets")]
     topic: String,
+    /// The topic's replication factor.
     #[arg(long, default_value_t = 3)]
     replication_factor: i16,
     /// A shell command that kills the broker with the id $NODE.
@@ -93,8 +96,8 @@ pub(super) async fn run(common: &Common, args: &Args) -> Result<ExitCode, Failur
         first_commits_seconds,
         killed: killed.0,
         concerned: concerned.len(),
-        fetched_ms: times(|outage| outage.fetched_us).context("no group was concerned")?,
-        committed_ms: times(|outage| outage.committed_us).context("no group was concerned")?,
+        fetched_ms: times(|outage| outage.fetched_us).context("no group was affected")?,
+        committed_ms: times(|outage| outage.committed_us).context("no group was affected")?,
         wrong,
     };
     output::print(common.output, &report, to_text)?;
@@ -164,7 +167,7 @@ where
     });
     let (mut outages, mut wrong) = (Vec::new(), Wrong::default());
     for task in back.collect::<Vec<_>>() {
-        let (outage, found) = task.await.context("a group")??;
+        let (outage, found) = task.await.context("running a group")??;
         outages.push(outage);
         wrong.add(found);
     }
@@ -193,19 +196,19 @@ async fn kill(command: String, node: NodeId) -> anyhow::Result<()> {
         .status()
         .await
         .context("running the kill command")?;
-    ensure!(status.success(), "the kill command ended with {status}");
+    ensure!(status.success(), "the kill command failed with {status}");
     Ok(())
 }
 
 fn to_text(report: &Report) -> String {
     format!(
-        "{} groups, {} offsets, first committed in {:.1} s; killed node {}, the coordinator of {}\n\
-         fetched again:   {}\ncommitted again: {}\nlost {}, older {}, never committed {}",
-        report.groups,
-        report.offsets,
+        "{}, {}, first committed in {:.1} s; killed node {}, the coordinator of {}\n\
+         fetched again:   {}\ncommitted again: {}\nlost {}, stale {}, never committed {}",
+        output::count(report.groups, "group"),
+        output::count(report.offsets, "offset"),
         report.first_commits_seconds,
         report.killed,
-        report.concerned,
+        output::count(report.concerned, "group"),
         report.fetched_ms,
         report.committed_ms,
         report.wrong.lost,

@@ -20,7 +20,7 @@ impl fmt::Display for Usage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{:.2} CPU s ({:.2} per GB, {:.0} % of a core), largest RSS {:.0} MiB",
+            "{:.2} CPU s ({:.2} per GB, {:.0} % of a core), peak RSS {:.0} MiB",
             self.cpu_seconds, self.cpu_seconds_per_gigabyte, self.cpu_percent, self.rss_mib_max
         )
     }

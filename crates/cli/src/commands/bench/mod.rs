@@ -25,26 +25,27 @@ use measure::{Usage, Watch};
 pub enum Command {
     /// Measure producer throughput and acknowledgement latency.
     Produce(LoadArgs),
-    /// Measure bytes per second when reading a topic from its beginning.
+    /// Measure the throughput of reading a topic from its beginning.
     Consume(ConsumeArgs),
     /// Measure the latency from producer to consumer.
     EndToEnd(LoadArgs),
     /// Measure how long a group with many members takes to reach a stable assignment.
     Rebalance(rebalance::Args),
-    /// Kill a broker that coordinates groups, and measure how long they have no coordinator and whether offsets are
-    /// lost.
+    /// Kill a group coordinator, measure the failover time, and check that no offset is lost.
     Coordinator(coordinator::Args),
-    /// Measure commits per second, and how long a commit takes.
+    /// Measure the commit rate and commit latency of transactions.
     Transactions(transactions::Args),
 }
 
 #[derive(Clone, clap::Args)]
 pub struct LoadArgs {
+    /// The topic to write to.
     #[arg(long, default_value = "klamm-bench")]
     topic: String,
     /// Create the topic with this many partitions; it must not exist yet. Without this flag, the topic must exist.
     #[arg(long)]
     create_partitions: Option<i32>,
+    /// The replication factor of the created topic.
     #[arg(long, default_value_t = 3)]
     replication_factor: i16,
     /// A setting for the created topic.
@@ -53,17 +54,22 @@ pub struct LoadArgs {
     /// Size of a record's value in bytes.
     #[arg(long, default_value_t = 1024)]
     record_bytes: usize,
+    /// The total number of records to send.
     #[arg(long, default_value_t = 100_000)]
     records: u64,
     /// Total records per second across all producers [default: unlimited].
     #[arg(long)]
     rate: Option<u64>,
+    /// The number of concurrent producers.
     #[arg(long, default_value_t = 4)]
     producers: u32,
+    /// How long a batch may wait for more records, in milliseconds.
     #[arg(long, default_value_t = 0)]
     linger_ms: u64,
+    /// The batch size in bytes.
     #[arg(long, default_value_t = 65_536)]
     batch_bytes: usize,
+    /// Compression: none, gzip, snappy, lz4 or zstd.
     #[arg(long, default_value = "none", value_parser = super::produce::compression)]
     compression: Compression,
     /// Process ids of brokers whose CPU time and memory are measured.
@@ -73,6 +79,7 @@ pub struct LoadArgs {
 
 #[derive(clap::Args)]
 pub struct ConsumeArgs {
+    /// The topic to read.
     #[arg(long, default_value = "klamm-bench")]
     topic: String,
     /// Stop after this many records [default: at the end of the topic].
@@ -119,9 +126,9 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
 
 fn to_text(report: &Report) -> String {
     let mut text = format!(
-        "{}: {} records in {:.2} s: {:.0} records/s, {:.1} MB/s, {} failed",
+        "{}: {} in {:.2} s: {:.0} records/s, {:.1} MB/s, {} failed",
         report.what,
-        report.records,
+        output::count(report.records, "record"),
         report.seconds,
         report.records_per_second,
         report.megabytes_per_second,

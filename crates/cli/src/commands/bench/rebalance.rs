@@ -41,18 +41,22 @@ pub enum Protocol {
 
 #[derive(Clone, clap::Args)]
 pub struct Args {
+    /// The number of group members.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u16).range(2..=10_000))]
     members: u16,
-    /// Partitions of the topic, which is created if it does not exist.
+    /// The partition count of the topic, which is created if it does not exist.
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(i32).range(1..=100_000))]
     partitions: i32,
+    /// The group's protocol and assignor.
     #[arg(long, value_enum, default_value_t = Protocol::Consumer)]
     protocol: Protocol,
     /// How many times to measure, each time with a new group.
     #[arg(long, default_value_t = 3)]
     runs: u32,
+    /// The topic that the members subscribe to.
     #[arg(long, default_value = "klamm-bench-rebalance")]
     topic: String,
+    /// The topic's replication factor.
     #[arg(long, default_value_t = 3)]
     replication_factor: i16,
     /// Heartbeat interval of classic members; KIP-848 members get theirs from the cluster.
@@ -144,12 +148,13 @@ async fn prepare(common: &Common, args: &Args) -> Result<(), Failure> {
         Err(failure) if failure.code() != Some(ErrorCode::TopicAlreadyExists) => return Err(failure.into()),
         _ => {}
     }
-    let found = client.topic(&args.topic).await.context("looking the topic up")?;
+    let found = client.topic(&args.topic).await.context("looking up the topic")?;
     let (found, wanted) = (found.partitions.len(), args.partitions);
     if i32::try_from(found) != Ok(wanted) {
         return Err(Failure::usage(format!(
-            "{} has {found} partitions, not {wanted}: name another with --topic",
-            args.topic
+            "topic {} has {}, not {wanted}: choose another topic with --topic",
+            args.topic,
+            output::count(found, "partition")
         )));
     }
     Ok(())
@@ -184,9 +189,9 @@ fn to_text(report: &Report) -> String {
     let mut table = Table::new(&[
         "RUN",
         "STABLE AFTER START",
-        "AFTER ONE LEFT",
-        "DOUBLED",
-        "PARTITIONS EACH",
+        "STABLE AFTER LEAVE",
+        "ASSIGNED TWICE",
+        "PARTITIONS PER MEMBER",
     ]);
     for (number, run) in (1..).zip(&report.runs) {
         table.row(vec![
@@ -299,8 +304,8 @@ impl Round {
         let told_to_leave = begin.elapsed();
         ownership.lock().leaves(self.clients.len() / 2);
         leaving.leave.send_replace(());
-        let gone = leaving.task.await.context("a member that leaves")?;
-        gone.context("a member that leaves")?;
+        let gone = leaving.task.await.context("stopping a member")?;
+        gone.context("stopping a member")?;
         let leave = self.stable_since(&ownership, told_to_leave).await;
         let (doubled, spread) = {
             let ownership = ownership.lock();
@@ -361,7 +366,11 @@ impl Round {
             member.leave.send_replace(());
         }
         for member in members {
-            member.task.await.context("a member")?.context("a member")?;
+            member
+                .task
+                .await
+                .context("running a member")?
+                .context("running a member")?;
         }
         if let Err(failure) = self.admin.admin().delete_group(&self.group).await {
             tracing::debug!(group = self.group, %failure, "the group was not deleted");
@@ -378,8 +387,8 @@ async fn take_part(mut consumer: Consumer, mut told_to_leave: watch::Receiver<()
         }
     }
     // The topic is empty, so there is nothing to commit. A rebalance may refuse even that commit.
-    if let Err(failure) = consumer.close_because("the measurement wants it").await {
-        tracing::debug!(%failure, "a member left without its last commit");
+    if let Err(failure) = consumer.close_because("the benchmark stopped this member").await {
+        tracing::debug!(%failure, "a member's final commit failed");
     }
     Ok(())
 }

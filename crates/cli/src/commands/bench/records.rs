@@ -29,7 +29,7 @@ pub(super) async fn produce(common: &Common, args: &LoadArgs) -> Result<Report, 
     let tasks: Vec<_> = tasks.collect();
     let (mut samples, mut failed) = (Vec::new(), 0);
     for task in tasks {
-        let produced = task.await.context("a producer")??;
+        let produced = task.await.context("running a producer")??;
         samples.extend(produced.samples);
         failed += produced.failed;
     }
@@ -139,7 +139,7 @@ pub(super) async fn end_to_end(common: &Common, args: &LoadArgs) -> Result<Repor
         let done = done.clone();
         tokio::spawn(async move {
             if let Err(error) = task.await {
-                tracing::warn!(%error, "a producer of the benchmark failed");
+                tracing::warn!(%error, "a benchmark producer failed");
             }
             done.send_modify(|count| *count += 1);
         });

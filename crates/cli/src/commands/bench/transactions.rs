@@ -23,6 +23,7 @@ pub struct Args {
     /// The number of partitions. Records are distributed round-robin.
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(i32).range(1..=10_000))]
     partitions: i32,
+    /// The topic's replication factor.
     #[arg(long, default_value_t = 3)]
     replication_factor: i16,
     /// A setting for the topic.
@@ -96,10 +97,10 @@ pub(super) async fn run(common: &Common, args: &Args) -> Result<ExitCode, Failur
 
 fn to_text(report: &Report) -> String {
     format!(
-        "transactions: {} of {} records over {} partitions in {:.2} s: {:.1} commits/s\ncommit: {}\ntransaction: {}",
+        "transactions: {} with {} each, across {}, in {:.2} s: {:.1} commits/s\ncommit: {}\ntransaction: {}",
         report.transactions,
-        report.records_per_transaction,
-        report.partitions,
+        output::count(report.records_per_transaction, "record"),
+        output::count(report.partitions, "partition"),
         report.seconds,
         report.commits_per_second,
         report.commit_ms,

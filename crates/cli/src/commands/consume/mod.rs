@@ -35,7 +35,7 @@ pub struct Args {
     /// must then be beginning or end, and applies only to partitions without a committed offset.
     #[arg(long, short, conflicts_with = "partition")]
     group: Option<String>,
-    /// Take records from this share group's queue, and accept each record after printing it. The group's settings
+    /// Consume the topic as a queue in this share group, and accept each record after printing it. The group's settings
     /// decide the start position and the isolation level.
     #[arg(long, value_name = "GROUP", conflicts_with_all = ["group", "protocol", "partition", "rack"])]
     share_group: Option<String>,
@@ -94,7 +94,9 @@ enum Isolation {
 /// The protocol for joining a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Protocol {
+    /// The classic rebalance protocol.
     Classic,
+    /// The consumer protocol (KIP-848).
     Consumer,
 }
 
@@ -133,9 +135,10 @@ impl Args {
                  or `klamm group reset-offsets {group}` for an existing one"
             )
         } else if self.isolation.is_some() || self.committed {
-            format!("a share group has one isolation level: run `{alter} share.isolation.level=read_committed`")
+            format!("the share group sets the isolation level: run `{alter} share.isolation.level=read_committed`")
         } else if self.stop_at_end {
-            "--stop-at-end does not apply to a share group, whose records can return at any time: use --max".to_owned()
+            "--stop-at-end does not apply to a share group, whose records can be redelivered at any time: use --max"
+                .to_owned()
         } else {
             return Ok(());
         }))
@@ -147,7 +150,8 @@ impl Args {
             (None, _) | (Some(_), Origin::At(Start::Earliest)) => Ok(OffsetReset::Earliest),
             (Some(_), Origin::At(Start::Latest)) => Ok(OffsetReset::Latest),
             (Some(group), _) => Err(Failure::usage(format!(
-                "a group starts at committed offsets: use --from beginning or end, or klamm group reset-offsets {group}"
+                "a group resumes at its committed offsets: use --from beginning or end, or run \
+                 `klamm group reset-offsets {group}`"
             ))),
         }
     }
@@ -205,7 +209,7 @@ async fn run_queue(common: &Common, args: &Args, group: &str) -> Result<ExitCode
     let (mut decoder, topic) = (args.decoder(common)?, args.topic.as_str());
     let client = connect(common).await?;
     if is_missing(&client, topic).await? {
-        eprintln!("klamm: {}; waiting for it", not_found(topic));
+        eprintln!("klamm: {}; waiting for the topic", not_found(topic));
     }
     let mut stop = crate::runtime::stop_signals()?;
     let mut config = QueueConfig::new(group);
@@ -240,7 +244,7 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
         ensure_topic(&client, args.topic.as_str()).await?;
     } else if is_missing(&client, args.topic.as_str()).await? {
         // A group reads a topic as soon as it is there.
-        eprintln!("klamm: {}; waiting for it", not_found(args.topic.as_str()));
+        eprintln!("klamm: {}; waiting for the topic", not_found(args.topic.as_str()));
     }
     let config = ConsumerConfig {
         offset_reset: args.reset()?,

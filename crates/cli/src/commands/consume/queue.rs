@@ -45,7 +45,7 @@ impl QueueReading {
         loop {
             let mut deliveries = match tokio::time::timeout(self.idle_max, self.consumer.receive()).await {
                 Err(_) | Ok(Err(QueueError::LimitReached)) => return Ok(()),
-                Ok(received) => vec![received.context("reading")?],
+                Ok(received) => vec![received.context("reading records")?],
             };
             deliveries.extend(std::iter::from_fn(|| self.consumer.try_receive()).take(BATCH_MAX - 1));
             let (mut text, mut rendered, mut outcome) = (Vec::new(), Vec::new(), Ok(()));

@@ -149,7 +149,11 @@ impl Reading {
             {
                 return Ok(());
             }
-            let mut records = self.consumer.poll(POLL.min(self.idle_max)).await.context("reading")?;
+            let mut records = self
+                .consumer
+                .poll(POLL.min(self.idle_max))
+                .await
+                .context("reading records")?;
             self.note_start_positions(&records);
             let left = max.map_or(u64::MAX, |max| max - self.printed);
             records.retain(|record| !is_past(record, ends));

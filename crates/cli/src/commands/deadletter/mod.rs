@@ -24,8 +24,11 @@ pub enum Command {
     List(ListArgs),
     /// Show a dead letter with its headers, key and value.
     Show {
+        /// The dead-letter topic.
         topic: String,
+        /// The partition of the dead-letter topic.
         partition: i32,
+        /// The dead letter's offset.
         #[arg(value_parser = clap::value_parser!(i64).range(0..))]
         offset: i64,
         #[command(flatten)]
@@ -41,6 +44,7 @@ pub enum Command {
 
 #[derive(clap::Args)]
 pub struct ListArgs {
+    /// The dead-letter topic.
     topic: String,
     /// Only records whose error or message contains this text, ignoring case.
     #[arg(long, short, value_name = "TEXT")]
@@ -205,11 +209,14 @@ async fn list(common: &Common, client: &Client, args: &ListArgs) -> Result<(), F
     }
     newest(&mut rows, args.max);
     if rows.len() < count {
-        eprintln!("klamm: the newest {} of {count}; --max shows more", rows.len());
+        eprintln!(
+            "klamm: showing the newest {} of {count}; raise --max to see more",
+            rows.len()
+        );
     }
     let values: Vec<Value> = rows.iter().map(Row::json).collect();
     output::print(common.output, &values, |_| {
-        let mut table = Table::new(&["PARTITION", "OFFSET", "TIME", "FROM", "TRIES", "REPLAYED", "ERROR"]);
+        let mut table = Table::new(&["PARTITION", "OFFSET", "TIME", "FROM", "ATTEMPTS", "REPLAYED", "ERROR"]);
         rows.iter().for_each(|row| table.row(row.cells()));
         table.to_string()
     })
@@ -238,7 +245,7 @@ fn description(row: &Row) -> String {
     let record = &row.record;
     let time = record.timestamp.utc();
     let mut lines = vec![format!(
-        "{}-{} at {}, {time}",
+        "{}-{} at offset {}, {time}",
         record.topic, record.partition, record.offset
     )];
     let letter = row.letter.as_ref();
@@ -247,7 +254,7 @@ fn description(row: &Row) -> String {
         ("read by", letter.and_then(|letter| letter.reader.clone())),
         ("error", letter.and_then(|letter| letter.error.clone())),
         ("message", letter.and_then(|letter| letter.message.clone())),
-        ("tries", letter.and_then(|letter| Some(letter.tries?.to_string()))),
+        ("attempts", letter.and_then(|letter| Some(letter.tries?.to_string()))),
         ("replayed", row.replayed.then(|| "yes".to_owned())),
     ];
     let told = told.into_iter().filter_map(|(name, text)| Some((name, text?)));

@@ -26,6 +26,7 @@ const NOTED_FOR: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 #[derive(clap::Args)]
 #[command(group(clap::ArgGroup::new("which").args(["offset", "all", "error"])))]
 pub struct Args {
+    /// The dead-letter topic.
     topic: String,
     /// Only dead letters in this partition of the dead-letter topic.
     #[arg(long, short)]
@@ -88,7 +89,7 @@ type Replayed<'r> = dyn Fn(&ConsumerRecord) -> bool + 'r;
 
 pub async fn run(common: &Common, client: Client, args: Args) -> Result<(), Failure> {
     if args.to.as_deref() == Some(args.topic.as_str()) {
-        return Err(Failure::usage("--to is the dead-letter topic itself"));
+        return Err(Failure::usage("--to must not be the dead-letter topic itself"));
     }
     let timeout = Duration::from_secs(common.timeout.max(1));
     let producer = client.producer(ProducerConfig {
@@ -101,7 +102,7 @@ pub async fn run(common: &Common, client: Client, args: Args) -> Result<(), Fail
     });
     let mut replay = Replay {
         replays: Replays::load(&client, &args.topic).await?,
-        producer: producer.context("the producer's settings")?,
+        producer: producer.context("checking the producer's settings")?,
         format: common.output,
         client,
         next: BTreeMap::new(),
@@ -140,21 +141,21 @@ impl Tally {
         let mut told = vec![sent];
         if self.replayed_before > 0 {
             let before = self.replayed_before;
-            told.push(format!(
-                "left out {before} that were replayed before (--again sends them, too)"
-            ));
+            told.push(format!("skipped {before} already replayed (use --again to resend)"));
         }
         if self.no_origin > 0 {
             let count = self.no_origin;
             told.push(format!(
-                "left out {count} that don't say where they come from (--to chooses a topic)"
+                "skipped {count} with no original topic (use --to to choose one)"
             ));
         }
         if self.refused > 0 {
             told.push(format!("{} could not be sent", self.refused));
         }
         if self.forgotten {
-            told.push("there are too many gaps to note them all, so the next replay repeats some".to_owned());
+            told.push(
+                "the replay history has too many gaps to store, so the next replay will resend some records".to_owned(),
+            );
         }
         told.join("; ")
     }
@@ -197,7 +198,7 @@ impl Replay {
             // What was begun is finished and noted.
             let records = tokio::select! {
                 records = scan.next() => records?,
-                () = stop.recv() => return Err(Failure::from(anyhow!("stopped before the end"))),
+                () = stop.recv() => return Err(Failure::from(anyhow!("the replay was interrupted"))),
             };
             match records {
                 Some(records) => self.some(records).await?,
@@ -222,8 +223,8 @@ impl Replay {
         while let Some(records) = scan.next().await? {
             if records.iter().any(is_doubtful) {
                 return Err(Failure::from(anyhow!(
-                    "some dead letters are older than a week, and the cluster may have forgotten that they were \
-                     replayed; --old sends them, and --again also those that are known to have been"
+                    "some dead letters are older than a week, so their replay history may have expired; use --old \
+                     to send them anyway, or --again to also resend records that are known to have been replayed"
                 )));
             }
         }

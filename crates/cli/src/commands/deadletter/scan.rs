@@ -47,8 +47,8 @@ impl Scan {
             Some(partition) => {
                 let found = client.topic(topic).await.with_context(doing)?;
                 if !found.partitions.iter().any(|one| one.id == partition) {
-                    let count = found.partitions.len();
-                    let text = format!("topic \"{topic}\" has {count} partitions and no partition {partition}");
+                    let count = crate::output::count(found.partitions.len(), "partition");
+                    let text = format!("topic \"{topic}\" has no partition {partition}; it has {count}");
                     return Err(Failure::new(Failure::REFUSED, anyhow!(text)));
                 }
                 consumer.assign([(TopicPartition::new(topic, partition.0), start)]);
@@ -63,7 +63,7 @@ impl Scan {
         if self.consumer.has_reached(&self.ends) {
             return Ok(None);
         }
-        let mut records = self.consumer.poll(POLL).await.context("reading")?;
+        let mut records = self.consumer.poll(POLL).await.context("reading records")?;
         // Some may have been written since.
         records.retain(|record| {
             let key = TopicPartition::new(record.topic.clone(), record.partition.0);
@@ -123,7 +123,7 @@ pub async fn completed(client: &Client, record: &ConsumerRecord) -> Result<Optio
     match original.and_then(|original| DeadLetter::with_original(record, original)) {
         None => {
             let text = format!(
-                "the dead letter has no copy, and offset {offset} of {source} is deleted or has a newer record"
+                "the dead letter holds no copy of the record, and offset {offset} of {source} was deleted or replaced"
             );
             Err(Failure::new(Failure::REFUSED, anyhow!(text)))
         }

@@ -37,26 +37,39 @@ pub enum Command {
     },
     /// Show the state, protocol, epochs, members and lag of groups.
     Describe {
+        /// One or more group ids.
         #[arg(required = true)]
         groups: Vec<String>,
     },
     /// Show the members of a group and their partitions.
-    Members { group: String },
+    Members {
+        /// The group id.
+        group: String,
+    },
     /// Show the committed offsets of a group, or the start offsets of a share group.
-    Offsets { group: String },
+    Offsets {
+        /// The group id.
+        group: String,
+    },
     /// Show a group's lag and the assigned member for each partition. Partitions without a committed offset are
     /// excluded from the total. For a share group, show the records in flight and the redeliveries instead of members.
-    Lag { group: String },
+    Lag {
+        /// The group id.
+        group: String,
+    },
     /// Reset the offsets of an inactive group. This is a dry run unless --execute is given.
     ResetOffsets(offsets::ResetArgs),
     /// Delete inactive groups and their offsets.
     Delete {
+        /// One or more group ids.
         #[arg(required = true)]
         groups: Vec<String>,
     },
     /// Delete a group's committed offsets for a topic that it no longer subscribes to. A share group must be inactive.
     DeleteOffsets {
+        /// The group id.
         group: String,
+        /// The topic whose offsets are deleted.
         #[arg(long, short)]
         topic: String,
         /// Only this partition; may be repeated [default: all partitions with a committed offset].
@@ -65,6 +78,7 @@ pub enum Command {
     },
     /// Explain what happened in a group: who joined, left or was removed and why, and how long rebalances took.
     Why {
+        /// The group id.
         group: String,
         #[command(flatten)]
         args: why::Args,
@@ -184,7 +198,7 @@ async fn lag_if_available(admin: &Admin, group: &GroupDescription) -> Option<Rep
     let reason = match tokio::time::timeout(LAG_WAIT_MAX, Report::fetch(admin, group)).await {
         Ok(Ok(lag)) => return Some(lag),
         Ok(Err(failure)) => failure.to_string(),
-        Err(_) => format!("no answer within {LAG_WAIT_MAX:?}; `klamm group lag` waits longer"),
+        Err(_) => format!("no response within {LAG_WAIT_MAX:?}; `klamm group lag` waits longer"),
     };
     output::note(format_args!("the lag of {name} is unavailable: {reason}"));
     None
@@ -197,7 +211,15 @@ async fn members(common: &Common, admin: &Admin, name: &str) -> Result<(), Failu
 }
 
 fn table(members: &[GroupMember]) -> String {
-    let mut table = Table::new(&["MEMBER", "INSTANCE", "CLIENT", "HOST", "EPOCH", "PARTITIONS", "HAS"]);
+    let mut table = Table::new(&[
+        "MEMBER",
+        "INSTANCE",
+        "CLIENT",
+        "HOST",
+        "EPOCH",
+        "PARTITIONS",
+        "ASSIGNMENT",
+    ]);
     for member in members {
         table.row(vec![
             member.member_id.clone(),
@@ -294,7 +316,7 @@ async fn from_topic(client: &Client, group: &str) -> Result<Vec<Entry>, Failure>
 fn no_history(group: &str) -> Failure {
     Failure::new(
         Failure::REFUSED,
-        anyhow!("nothing is known about group {group}: it has never had a member, or its history has expired"),
+        anyhow!("there is no history for group {group}: it has never had a member, or its history has expired"),
     )
 }
 

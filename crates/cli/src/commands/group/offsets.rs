@@ -73,6 +73,7 @@ pub(super) fn all_done(doing: &str, refused: &BTreeMap<TopicPartition, ErrorCode
 
 #[derive(clap::Args)]
 pub struct ResetArgs {
+    /// The group id.
     group: String,
     /// The topic to set offsets for.
     #[arg(long, short)]
@@ -215,7 +216,7 @@ fn print_changes(common: &Common, args: &ResetArgs, changes: &[Change]) -> Resul
     let end = if args.execute {
         "done"
     } else {
-        "nothing was changed: add --execute to apply this"
+        "nothing was changed; add --execute to apply these offsets"
     };
     let values = changes.iter().map(|change| {
         json!({

@@ -20,7 +20,7 @@ use crate::output;
 
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// Start to copy topics, their settings and their groups' offsets from a Kafka or Klamm cluster.
+    /// Start copying topics, their settings and group offsets from a Kafka or Klamm cluster.
     Create(CreateArgs),
     /// List mirrors.
     List,
@@ -28,7 +28,7 @@ pub enum Command {
     Status(status::Args),
     /// Compare both clusters record by record. The exit code is 5 if they differ.
     Verify(Box<verify::Args>),
-    /// Wait until nothing is missing, then make topics writable. Producers must have stopped at the source.
+    /// Wait until the mirror has caught up, then make topics writable. Producers must have stopped at the source.
     Promote {
         #[command(flatten)]
         selection: Selection,
@@ -46,7 +46,7 @@ pub enum Command {
     Rate {
         #[command(flatten)]
         mirror: Name,
-        /// The bytes per second for the whole mirror, such as 50MiB, or "unlimited".
+        /// The rate limit for the whole mirror in bytes per second, such as 50MiB, or "unlimited".
         #[arg(value_parser = parse_rate)]
         rate: PlanRate,
     },
@@ -54,7 +54,7 @@ pub enum Command {
     Topics {
         #[command(flatten)]
         mirror: Name,
-        /// A regular expression for whole topic names.
+        /// A regular expression that must match the whole topic name.
         #[arg(value_name = "REGEX", value_parser = parse_pattern)]
         pattern: TopicPattern,
     },
@@ -79,7 +79,7 @@ pub struct Name {
 pub struct Selection {
     /// The mirror's name.
     name: String,
-    /// A regular expression for whole topic names [default: all topics].
+    /// A regular expression that must match the whole topic name [default: all topics].
     #[arg(long, value_name = "REGEX", value_parser = parse_pattern)]
     topics: Option<TopicPattern>,
 }
@@ -91,14 +91,14 @@ pub struct CreateArgs {
     /// The source's bootstrap brokers. List several, so that copying can start while one is down.
     #[arg(long, value_name = "HOST:PORT,…")]
     from: String,
-    /// A Kafka client properties file with TLS and SASL settings for the source. The path refers to this cluster's
-    /// brokers, each of which needs the file.
+    /// A Kafka client properties file with TLS and SASL settings for the source. The file must exist at this path on
+    /// every broker of the destination cluster.
     #[arg(long, value_name = "FILE")]
     from_config: Option<String>,
-    /// Also copy access rules (ACLs).
+    /// Also copy ACLs.
     #[arg(long)]
     acls: bool,
-    /// The bytes per second for the whole mirror, such as 50MiB.
+    /// The rate limit for the whole mirror in bytes per second, such as 50MiB.
     #[arg(long, value_parser = parse_rate, default_value = "unlimited")]
     rate: PlanRate,
     /// Only list what would be copied, and what would not.
@@ -185,7 +185,7 @@ async fn create(common: &Common, admin: &Admin, args: CreateArgs) -> Result<(), 
     } else {
         print(common, &admin.create_mirror(&mirror).await?, text::summary)?;
         output::note(format_args!(
-            "follow the copy with `klamm mirror status {name} --watch`"
+            "follow the progress with `klamm mirror status {name} --watch`"
         ));
     }
     Ok(())

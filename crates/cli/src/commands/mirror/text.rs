@@ -98,7 +98,7 @@ pub fn preview(preview: &MirrorPreview) -> String {
         count(preview.topics.len(), "topic"),
         total_bytes(preview).map_or("size unknown".to_owned(), |bytes| size(bytes) + " before replication"),
         count(preview.groups.len(), "group"),
-        count(preview.acls, "access rule"),
+        count(preview.acls, "ACL"),
     );
     let groups = titled("GROUP", preview.groups.iter().cloned());
     paragraphs([totals, table.to_string(), groups, not_copied(&preview.not_copied)])
@@ -148,7 +148,7 @@ fn failover(mirror: &Mirror) -> String {
     if !mirror.topics.iter().any(|topic| topic.failed_over) {
         return String::new();
     }
-    let mut table = Table::new(&["PARTITION", "FROM OFFSET", "MISSING AT LEAST", "LAST KNOWN COMPLETE"]);
+    let mut table = Table::new(&["PARTITION", "FROM OFFSET", "MISSING AT LEAST", "LAST CAUGHT UP"]);
     let mut aborted = Vec::new();
     for topic in mirror.topics.iter().filter(|topic| topic.failed_over) {
         for partition in &topic.partitions {
@@ -174,7 +174,7 @@ fn failover(mirror: &Mirror) -> String {
         }
     }
     paragraphs([
-        format!("These records of the source may be missing, as may its latest group offsets:\n{table}"),
+        format!("The following source records, and the latest group offsets, may be missing:\n{table}"),
         titled(
             "These open transactions were aborted, but may have committed in other partitions:",
             aborted,

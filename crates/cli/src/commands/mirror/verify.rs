@@ -103,7 +103,7 @@ async fn connect_to_source(common: &Common, args: &Args, mirror: &Mirror) -> Res
         (Some(config), _) => config.security()?,
         // The cluster must not choose which of this machine's credentials are sent, so its path is not a default.
         (None, Some(path)) if args.from.is_none() => {
-            let hint = "give --from-config with an equivalent file on this machine";
+            let hint = "use --from-config to specify an equivalent file on this machine";
             return Err(Failure::usage(format!(
                 "the brokers connect to the source with {path}; {hint}"
             )));
@@ -213,7 +213,7 @@ fn report(common: &Common, name: &str, partitions: &[Compared], problems: &[Prob
         )));
     }
     output::note(format_args!(
-        "no difference in {} of {}",
+        "no difference in {} across {}",
         count(records, "record"),
         count(partitions.len(), "partition")
     ));

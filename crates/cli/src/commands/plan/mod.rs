@@ -21,7 +21,7 @@ pub struct Options {
     /// Carry out the plan and wait for it. Without this flag, the plan is only shown.
     #[arg(long)]
     execute: bool,
-    /// The bytes per second that each broker may send and receive, such as 50MiB, or "unlimited" [default: the
+    /// How many bytes per second each broker may send and receive, such as 50MiB, or "unlimited" [default: the
     /// cluster's cluster.move.rate].
     #[arg(long, value_parser = parse_rate)]
     rate: Option<PlanRate>,
@@ -32,7 +32,7 @@ pub struct Options {
 
 #[derive(Default, clap::Subcommand)]
 pub enum Command {
-    /// Show the active plan, or else the latest plan. This is the default.
+    /// Show the active plan, or the latest one if none is active. This is the default.
     #[default]
     Show,
     /// Show a progress bar until the plan ends. The exit code is 0 only if the plan reaches its goal.
@@ -43,7 +43,7 @@ pub enum Command {
     Resume,
     /// Change the plan's rate.
     Rate {
-        /// The bytes per second that each broker may send and receive, such as 50MiB, or "unlimited".
+        /// How many bytes per second each broker may send and receive, such as 50MiB, or "unlimited".
         #[arg(value_parser = parse_rate)]
         rate: PlanRate,
     },

@@ -106,7 +106,7 @@ pub fn summary(plan: &Plan) -> String {
     );
     let mut lines = vec![match state {
         PlanState::Proposed if plan.moves_total == 0 && plan.warnings.is_empty() => {
-            format!("no partition has to move to {goal}")
+            format!("no moves are needed to {goal}")
         }
         PlanState::Proposed if plan.moves_total == 0 => format!("plan to {goal}: 0 moves"),
         PlanState::Proposed => {

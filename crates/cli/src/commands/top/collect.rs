@@ -264,7 +264,7 @@ async fn answer<T, E: Display>(asked: impl Future<Output = Result<T, E>>) -> Res
     match timeout(ANSWER_MAX, asked).await {
         Ok(Ok(answered)) => Ok(answered),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("no answer within {ANSWER_MAX:?}")),
+        Err(_) => Err(format!("no response within {ANSWER_MAX:?}")),
     }
 }
 

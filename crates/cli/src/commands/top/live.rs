@@ -72,9 +72,10 @@ impl Live {
             None => screen(&self.model, &self.state, size, pace),
             Some(reason) => {
                 let mut model = self.model.clone();
-                model
-                    .troubles
-                    .insert(0, format!("the cluster does not answer, showing old data: {reason}"));
+                model.troubles.insert(
+                    0,
+                    format!("showing stale data because the cluster is not responding: {reason}"),
+                );
                 screen(&model, &self.state, size, pace)
             }
         }
@@ -100,7 +101,7 @@ pub async fn run(collector: Collector, first: Sample, pace: Duration) -> Result<
                 // The terminal is gone, or the user has quit.
                 _ => return Ok(()),
             },
-            () = &mut looking => return Err(Failure::from(anyhow!("collecting samples has ended unexpectedly"))),
+            () = &mut looking => return Err(Failure::from(anyhow!("sampling stopped unexpectedly"))),
             Some(looked) = looks.recv() => live.looked(looked),
         }
     }
@@ -160,7 +161,7 @@ pub fn has_terminal() -> bool {
 
 impl Terminal {
     pub fn open() -> anyhow::Result<Terminal> {
-        let doing = "setting the terminal up";
+        let doing = "setting up the terminal";
         let before = tcgetattr(io::stdin()).context(doing)?;
         let mut raw = before.clone();
         raw.make_raw();

@@ -29,7 +29,7 @@ const REQUEST_MAX: Duration = Duration::from_millis(1500);
 
 #[derive(clap::Args)]
 pub struct Args {
-    /// Seconds between two samples; rates are averages over that time.
+    /// Seconds between samples; rates are averages over that time.
     #[arg(long, short, default_value_t = 2.0, value_name = "SECONDS", value_parser = seconds)]
     interval: f64,
     /// Take two samples, print the result once, and exit. This is also the default without a terminal.
@@ -45,7 +45,7 @@ pub struct Args {
 fn seconds(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
         Ok(seconds) if (0.1..=3600.0).contains(&seconds) => Ok(seconds),
-        _ => Err("expected seconds, from 0.1 to 3600".to_owned()),
+        _ => Err("expected a number of seconds from 0.1 to 3600".to_owned()),
     }
 }
 

@@ -23,7 +23,7 @@ const KEYS: &str = "q quit  1-5 or Tab views  s sort  p pause  ↑↓ scroll  ? 
 const HELP: &[&str] = &[
     "q, Ctrl-C     quit",
     "1 2 3 4 5     overview, brokers, topics, partitions, groups (also b, t, g); Tab cycles",
-    "s             sort by the next column; the current one has a *",
+    "s             sort by the next column; * marks the current one",
     "p, space      pause or resume",
     "↑ ↓ PgUp PgDn scroll (also k, j)",
     "",
@@ -75,7 +75,10 @@ pub fn report(model: &Model, rows: usize) -> String {
         lines.extend(rows_of(model, view, window));
         let left_out = rows_in(model, view).saturating_sub(window.rows);
         if left_out > 0 {
-            lines.push(Line::plain(format!("({left_out} more {} are not shown)", view.name())));
+            lines.push(Line::plain(format!(
+                "({} not shown)",
+                crate::output::count(left_out, "more row")
+            )));
         }
     }
     if !model.troubles.is_empty() {
@@ -390,7 +393,7 @@ mod tests {
     #[test]
     fn a_report_tells_what_it_leaves_out() {
         let report = report(&model(), 1);
-        assert!(report.contains("(1 more topics are not shown)"), "{report}");
+        assert!(report.contains("(1 more row not shown)"), "{report}");
         assert!(report.contains("\nwarning: broker 3: connecting"), "{report}");
         assert!(report.contains("  3  down "), "{report}");
         assert!(!report.contains('\u{1b}'));

@@ -31,10 +31,11 @@ pub enum Command {
     List(ListArgs),
     /// Show the state, producer, age and partitions of transactions.
     Describe {
+        /// One or more transactional ids.
         #[arg(required = true, value_name = "TRANSACTIONAL_ID")]
         ids: Vec<String>,
     },
-    /// Abort a hanging transaction in one partition, as shown by klamm transaction list --hanging.
+    /// Abort a hanging transaction in one partition, as shown by `klamm transaction list --hanging`.
     Abort(AbortArgs),
 }
 
@@ -57,8 +58,10 @@ pub struct ListArgs {
 
 #[derive(clap::Args)]
 pub struct AbortArgs {
+    /// The topic with the hanging transaction.
     #[arg(long, short)]
     topic: String,
+    /// The partition with the hanging transaction.
     #[arg(long, short)]
     partition: i32,
     /// The offset of the transaction's first record in the partition.
@@ -179,7 +182,7 @@ async fn abort(admin: &Admin, args: &AbortArgs) -> Result<(), Failure> {
         return Err(Failure::new(
             Failure::REFUSED,
             anyhow!(
-                "no open transaction in {}-{partition} begins at offset {}: see klamm transaction list --hanging",
+                "no open transaction in {}-{partition} begins at offset {}; see `klamm transaction list --hanging`",
                 args.topic,
                 args.start_offset
             ),

@@ -7,7 +7,7 @@ use klamm_verify::{Cause, Report, Snapshot};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use super::watch::counted;
-use crate::output::Format;
+use crate::output::{Format, count};
 
 const TERMINAL_INTERVAL: Duration = Duration::from_millis(500);
 const PLAIN_INTERVAL: Duration = Duration::from_secs(5);
@@ -105,6 +105,7 @@ fn line(now: Duration, snapshot: &Snapshot, (span, before): (Duration, &Snapshot
     let verdict = match (snapshot.anomalies, snapshot.unchecked) {
         (0, 0) => "good so far".to_owned(),
         (0, unchecked) => format!("good so far, {unchecked} unchecked"),
+        (1, _) => "1 ANOMALY".to_owned(),
         (anomalies, _) => format!("{anomalies} ANOMALIES"),
     };
     format!(
@@ -121,8 +122,12 @@ fn line(now: Duration, snapshot: &Snapshot, (span, before): (Duration, &Snapshot
 pub fn to_text(report: &Report) -> String {
     let (run, totals, away) = (&report.run, &report.totals, &report.unavailability);
     let mut lines = vec![format!(
-        "{}  topic {}, {} partitions on {} replicas, {:.1} s",
-        run.bootstrap, run.topic, run.partitions, run.replication_factor, run.seconds
+        "{}  topic {}, {}, replication factor {}, {:.1} s",
+        run.bootstrap,
+        run.topic,
+        count(run.partitions, "partition"),
+        run.replication_factor,
+        run.seconds
     )];
     lines.push(format!(
         "{} sent, {} acknowledged, {} refused, {} unknown, {} read",
@@ -130,7 +135,7 @@ pub fn to_text(report: &Report) -> String {
     ));
     if run.group_members > 0 {
         lines.push(format!(
-            "{} read by the group, {} of them again",
+            "{} read by the group, {} redelivered",
             totals.read_by_group, totals.redelivered
         ));
     }
@@ -146,31 +151,35 @@ pub fn to_text(report: &Report) -> String {
             format!("; commit p50 {:.1} ms, p99 {:.1} ms", commit.p50, commit.p99)
         });
         lines.push(format!(
-            "{} transactions committed, {} aborted, {} unknown, {} entries read, {} processed{commit}, longest gap {:.0} ms",
+            "transactions: {} committed, {} aborted, {} unknown; entries: {} read, {} processed{commit}, longest gap {:.0} ms",
             totals.committed, totals.aborted, totals.unknown, totals.entries, totals.receipts, transactions.longest_gap_ms
         ));
     }
     if let Some(queue) = &report.queue {
         let totals = &queue.totals;
         lines.push(format!(
-            "queue: {} deliveries ({} repeated), {} accepted, {} released, {} rejected, {} unconfirmed, longest gap {:.0} ms",
+            "queue: {} delivered ({} redelivered), {} accepted, {} released, {} rejected, {} unconfirmed, longest gap {:.0} ms",
             totals.delivered, totals.redelivered, totals.accepted, totals.released, totals.rejected,
             totals.refused + totals.unknown, queue.longest_gap_ms
         ));
     }
     let spans = match (away.p50_ms, away.p99_ms, away.max_ms) {
         (Some(p50), Some(p99), Some(max)) => {
-            let spans = away.spans as u64 + away.not_listed;
-            format!("{spans} spans, p50 {p50:.0} ms, p99 {p99:.0} ms, max {max:.0} ms")
+            let times = count(away.spans as u64 + away.not_listed, "time");
+            format!("{times}, p50 {p50:.0} ms, p99 {p99:.0} ms, max {max:.0} ms")
         }
         _ => "never".to_owned(),
     };
     lines.push(format!(
-        "longest gap {:.0} ms; a partition without writes for more than {} ms: {spans}",
+        "longest gap {:.0} ms; a partition was unavailable for more than {} ms: {spans}",
         away.longest_gap_ms, away.bound_ms
     ));
     let (leaders, isr) = counted(&report.changes);
-    lines.push(format!("{leaders} changes of leaders, {isr} of in-sync replicas alone"));
+    lines.push(format!(
+        "{}, {}",
+        count(leaders, "leader change"),
+        count(isr, "ISR-only change")
+    ));
     lines.extend(why(report));
     lines.extend(report.examples.iter().map(|anomaly| {
         let (kind, partition) = (anomaly.kind().name(), anomaly.partition());
@@ -187,6 +196,7 @@ fn why(report: &Report) -> impl Iterator<Item = String> {
         let numbers: Vec<_> = cause.partitions.iter().map(ToString::to_string).collect();
         let partitions = match numbers.len() {
             0 => String::new(),
+            1 => format!("partition {}: ", numbers[0]),
             _ => format!("partitions {}: ", numbers.join(",")),
         };
         format!("why: {:.1} s  {partitions}{}", cause.at.as_secs_f64(), cause.text)

@@ -41,14 +41,16 @@ pub struct Args {
     /// Keep the topic and the group afterwards.
     #[arg(long)]
     keep_topic: bool,
+    /// The number of partitions.
     #[arg(long, default_value_t = 12, value_parser = clap::value_parser!(i32).range(1..=10_000))]
     partitions: i32,
-    /// Replicas of each partition [default: 3, or as many as there are brokers].
+    /// The topic's replication factor [default: 3, or the number of brokers if there are fewer].
     #[arg(long)]
     replication_factor: Option<i16>,
-    /// A setting of the topic; consider min.insync.replicas=2.
+    /// A topic setting; consider min.insync.replicas=2.
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     config: Vec<(String, String)>,
+    /// The number of concurrent producers.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=1000))]
     producers: u32,
     /// Total records per second across all producers.
@@ -63,7 +65,7 @@ pub struct Args {
     /// The group's protocol: classic or consumer (KIP-848).
     #[arg(long, default_value = "classic", value_parser = group_protocol)]
     group_protocol: GroupProtocol,
-    /// The interval at which members take turns to leave without committing and rejoin; 0 disables this.
+    /// The interval at which members take turns leaving without a commit and rejoining; 0 disables this.
     #[arg(long, default_value_t = 20, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(..=86_400))]
     rejoin_seconds: u64,
     /// Also run this many transactions per second (100 if no number is given): account transfers and exactly-once
@@ -98,7 +100,7 @@ fn duration(text: &str) -> Result<Duration, String> {
     let (number, unit) = text.split_at(end);
     let number: u64 = number
         .parse()
-        .map_err(|_| "expected a number, and s, m or h".to_owned())?;
+        .map_err(|_| "expected a number followed by s, m or h".to_owned())?;
     let seconds = match unit {
         "" | "s" => 1,
         "m" => 60,
@@ -107,7 +109,7 @@ fn duration(text: &str) -> Result<Duration, String> {
     };
     match number.checked_mul(seconds) {
         Some(seconds @ 1..=31_536_000) => Ok(Duration::from_secs(seconds)),
-        _ => Err("expected between a second and a year".to_owned()),
+        _ => Err("expected a duration between one second and one year".to_owned()),
     }
 }
 
@@ -328,7 +330,10 @@ async fn finished(running: &mut Running, stop: &mut StopSignals) -> (Ending, Vec
         () = stop.recv() => None,
     };
     let Some(unread) = unread else {
-        return (Ending::CutShort, vec!["stopped before everything was read".to_owned()]);
+        return (
+            Ending::CutShort,
+            vec!["stopped before all records were read".to_owned()],
+        );
     };
     let tell = |error: WorkloadError| format!("{:#}", anyhow::Error::new(error));
     (Ending::Read, unread.into_iter().map(tell).collect())
@@ -356,7 +361,7 @@ async fn clean_up(client: &Client, load: &Load) -> Vec<String> {
     let mut left = Vec::new();
     if let Err(error) = admin.delete_topic(&load.topic).await {
         left.push(format!(
-            "the topic {} is still there: {:#}",
+            "could not delete topic {}: {:#}",
             load.topic,
             anyhow::Error::new(error)
         ));
@@ -365,7 +370,7 @@ async fn clean_up(client: &Client, load: &Load) -> Vec<String> {
         && let Err(error) = admin.delete_group(&load.topic).await
     {
         left.push(format!(
-            "the group {} is still there: {:#}",
+            "could not delete group {}: {:#}",
             load.topic,
             anyhow::Error::new(error)
         ));

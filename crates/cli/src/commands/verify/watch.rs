@@ -139,11 +139,12 @@ pub async fn causes_since(common: &Common, places: &Places, topic: &str, started
     match why::both(common, places, topic).await {
         Ok((of_topic, of_cluster)) => {
             let (causes, left_out) = told(&of_topic, &of_cluster, started_ms);
-            let untold = (left_out > 0).then(|| format!("{left_out} older causes are missing"));
+            let untold =
+                (left_out > 0).then(|| format!("the report omits {}", crate::output::count(left_out, "older cause")));
             (causes, untold.into_iter().collect())
         }
         Err(failure) if places.are_given() => {
-            let trouble = format!("no node explained why leaders changed: {:#}", failure.error);
+            let trouble = format!("could not fetch the causes of leader changes: {:#}", failure.error);
             (Vec::new(), vec![trouble])
         }
         Err(_) => (Vec::new(), Vec::new()),

@@ -41,7 +41,7 @@ pub enum LoadError {
     Busy(&'static str),
     #[error("connecting to the nodes")]
     Connect(#[from] klamm_client::MetadataError),
-    #[error("deleting the topic of the last load")]
+    #[error("deleting the previous load's topic")]
     Topic(#[from] AdminError),
     #[error(transparent)]
     Start(#[from] WorkloadError),
@@ -114,8 +114,8 @@ impl Load {
             let phase = &mut self.state.lock().phase;
             match phase {
                 Phase::Idle => *phase = Phase::Starting,
-                Phase::Starting | Phase::Running(_) => return Err(LoadError::Busy("running already")),
-                Phase::Ending => return Err(LoadError::Busy("still ending: it reads what it has written")),
+                Phase::Starting | Phase::Running(_) => return Err(LoadError::Busy("already running")),
+                Phase::Ending => return Err(LoadError::Busy("still ending: it is reading back its records")),
             }
         }
         self.runtime.spawn(Arc::clone(self).begin()).await?

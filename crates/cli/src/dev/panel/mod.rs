@@ -208,7 +208,7 @@ async fn json_of(answer: impl Future<Output = Response>) -> Option<Value> {
 /// What only a node can answer.
 async fn others(State(panel): State<Arc<Panel>>, request: Request) -> Response {
     let answer = panel.pass_on(request).await;
-    answer.unwrap_or_else(|| problem(StatusCode::SERVICE_UNAVAILABLE, "no node answers"))
+    answer.unwrap_or_else(|| problem(StatusCode::SERVICE_UNAVAILABLE, "no node is responding"))
 }
 
 /// What a node says about the session, and that it can be broken. The page must also open while no node lives.

@@ -260,7 +260,7 @@ impl TransactionRun {
             left.extend(
                 deleted
                     .err()
-                    .map(|error| format!("the topic {topic} is still there: {error}")),
+                    .map(|error| format!("could not delete topic {topic}: {error}")),
             );
         }
         let group = worker::group(&self.shared);
@@ -268,7 +268,7 @@ impl TransactionRun {
         left.extend(
             deleted
                 .err()
-                .map(|error| format!("the group {group} is still there: {error}")),
+                .map(|error| format!("could not delete group {group}: {error}")),
         );
         left
     }

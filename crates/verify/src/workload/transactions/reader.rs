@@ -118,7 +118,7 @@ fn unread(consumer: &Consumer, ends: &BTreeMap<TopicPartition, Offset>, reason: 
     let at = |partition: &TopicPartition| consumer.position(partition).unwrap_or(Offset(0));
     let first = ends.iter().find(|(partition, end)| at(partition) < **end);
     let (partition, end, at) = first.map_or((0, 0, 0), |(one, end)| (one.partition.0, end.0, at(one).0));
-    let is_open = "a transaction is still open there".to_owned();
+    let is_open = "a transaction is still open in the partition".to_owned();
     WorkloadError::Unread {
         partition,
         end,

@@ -112,7 +112,7 @@ impl Task {
             match self.ready(producer.take()).await {
                 Ok(ready) => producer = self.transfer(ready).await,
                 Err(failure) => {
-                    tracing::debug!(error = %failure, "starting a producer of transfers failed");
+                    tracing::debug!(error = %failure, "a transfer producer failed to start");
                     sleep(PAUSE).await;
                 }
             }
@@ -277,7 +277,7 @@ pub(super) async fn outcome(
     };
     let begun = Instant::now();
     while failure.recovery() != Recovery::Stop && begun.elapsed() < max {
-        tracing::debug!(error = %failure, "a transaction was not committed at once");
+        tracing::debug!(error = %failure, "a transaction was not committed on the first attempt");
         match producer.finish().await {
             Ok(Some(TransactionOutcome::Committed)) => return Ended::Committed,
             Ok(Some(TransactionOutcome::Aborted)) => return Ended::Aborted,

@@ -57,7 +57,7 @@ impl Task {
     pub async fn run(mut self) {
         while !*self.stop.borrow() {
             if let Err(failure) = self.work().await {
-                tracing::debug!(error = %failure, "a worker joins anew");
+                tracing::debug!(error = %failure, "a worker is rejoining");
                 sleep(PAUSE).await;
             }
         }
