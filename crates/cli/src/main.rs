@@ -5,8 +5,11 @@
 mod addresses;
 mod command_config;
 mod commands;
+#[cfg(test)]
+mod commands_page_test;
 mod demo;
 mod dev;
+mod examples;
 mod failure;
 mod format;
 mod healthcheck;
@@ -41,7 +44,7 @@ const VERSION: &str = env!("BUILD_VERSION");
 #[command(name = "klamm", version = VERSION, propagate_version = true, arg_required_else_help = true)]
 #[command(after_help = failure::EXIT_CODES)]
 struct Arguments {
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "Global options")]
     common: Common,
     #[command(subcommand)]
     command: Command,
@@ -128,7 +131,7 @@ enum Command {
     /// List and describe transactions, and abort hanging ones.
     #[command(subcommand)]
     Transaction(commands::transaction::Command),
-    /// Copy another cluster with the same offsets, to migrate from it or to keep a standby.
+    /// Mirror another cluster with its offsets preserved, for a migration or a standby.
     #[command(subcommand)]
     Mirror(commands::mirror::Command),
     /// Manage the quotas of users, client ids and IP addresses.
@@ -137,7 +140,7 @@ enum Command {
     /// Manage users and their passwords.
     #[command(subcommand)]
     User(commands::user::Command),
-    /// List, create and delete access rules (ACLs).
+    /// List, create and delete ACLs.
     #[command(subcommand)]
     Acl(commands::acl::Command),
     /// Generate TLS certificates.
@@ -161,17 +164,26 @@ enum Command {
     Bench(commands::bench::Command),
     /// Put load on any Kafka cluster and check that no acknowledged record is lost, duplicated or reordered.
     Verify(commands::verify::Args),
-    /// Create links that run this program as kafka-topics.sh and Kafka's other commands.
+    /// Create links that run this program as Kafka's commands, such as kafka-topics.sh.
     InstallKafkaCommands(kafka_commands::install::Args),
-    /// Print shell completions: `source <(klamm completions bash)`.
-    Completions { shell: clap_complete::Shell },
+    /// Print a completion script for a shell.
+    Completions {
+        /// The shell to generate completions for.
+        shell: clap_complete::Shell,
+    },
+}
+
+/// The parser for `klamm`'s own commands.
+fn parser() -> clap::Command {
+    let command = kafka_commands::with_negative_numbers(Arguments::command());
+    examples::attach(command, &examples::of("klamm"))
 }
 
 fn main() -> ExitCode {
     if let Some(code) = kafka_commands::run_if_named(std::env::args_os().collect()) {
         return code;
     }
-    let matches = kafka_commands::with_negative_numbers(Arguments::command()).get_matches();
+    let matches = parser().get_matches();
     let Arguments { mut common, command } = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     common.timeout_is_explicit = matches.value_source("timeout") == Some(ValueSource::CommandLine);
     match run(&common, command) {
@@ -224,6 +236,11 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        Arguments::command().debug_assert();
+        parser().debug_assert();
+    }
+
+    #[test]
+    fn every_command_has_a_valid_example() {
+        examples::check(&parser(), "klamm");
     }
 }

@@ -6,13 +6,11 @@ use klamm_http::metrics;
 use klamm_metadata::config::{BROKER_SETTINGS, CLUSTER_SETTINGS, GROUP_SETTINGS, TOPIC_SETTINGS};
 use klamm_node::config::SETTINGS;
 
-/// Compares the table that begins with `head` with `rows`. If `KLAMM_WRITE_DOCS` is set, writes the page instead.
-fn has_table(page: &str, head: &str, rows: String) {
+/// Compares a page with the text that `update` makes of it. If `KLAMM_WRITE_DOCS` is set, writes the page instead.
+pub fn has_text(page: &str, update: impl FnOnce(&str) -> String) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(page);
     let text = std::fs::read_to_string(&path).expect("the page is there");
-    let begin = text.find(head).expect("the page has the table") + head.len();
-    let end = text[begin - 1..].find("\n\n").map_or(text.len(), |end| begin + end);
-    let wanted = [&text[..begin], &rows, &text[end..]].concat();
+    let wanted = update(&text);
     if std::env::var_os("KLAMM_WRITE_DOCS").is_some() {
         std::fs::write(&path, wanted).expect("the page can be written");
         return;
@@ -21,6 +19,15 @@ fn has_table(page: &str, head: &str, rows: String) {
         text == wanted,
         "{page} differs from the code: run this test with KLAMM_WRITE_DOCS=1"
     );
+}
+
+/// Compares the table that begins with `head` with `rows`.
+fn has_table(page: &str, head: &str, rows: String) {
+    has_text(page, |text| {
+        let begin = text.find(head).expect("the page has the table") + head.len();
+        let end = text[begin - 1..].find("\n\n").map_or(text.len(), |end| begin + end);
+        [&text[..begin], &rows, &text[end..]].concat()
+    });
 }
 
 #[test]

@@ -6,7 +6,7 @@ use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, ArgAction, Command, Parser};
 use regex::Regex;
 
-use crate::output;
+use crate::{examples, output};
 
 /// Flags of Kafka's tools that have no equivalent here, with advice.
 const UNSUPPORTED: [(&str, &str); 8] = [
@@ -57,8 +57,12 @@ pub fn with_negative_numbers(command: Command) -> Command {
     command.mut_args(allow).mut_subcommands(with_negative_numbers)
 }
 
-fn matches(command: Command, line: &[OsString]) -> clap::ArgMatches {
-    let mut command = with_negative_numbers(command)
+/// Completes the parser of the tool with this name.
+pub fn parser(command: Command, name: &str) -> Command {
+    let examples = examples::of(name);
+    // A tool with subcommands also shows all their examples in its own help.
+    let mut command = examples::attach(with_negative_numbers(command), &examples)
+        .after_help(examples::section(&examples))
         .version(crate::VERSION)
         .infer_long_args(true);
     // Kafka's tools ignore words that belong to no flag, and scripts contain some: `--cluster kafka-cluster`.
@@ -68,6 +72,12 @@ fn matches(command: Command, line: &[OsString]) -> clap::ArgMatches {
     {
         command = command.arg(Arg::new(STRAY).action(ArgAction::Append).hide(true));
     }
+    command
+}
+
+fn matches(command: Command, line: &[OsString]) -> clap::ArgMatches {
+    let name = line.first().and_then(|program| super::tool_name(program));
+    let mut command = parser(command, name.unwrap_or_default());
     command.build();
     let is_flag = |name: &str| {
         name == "zookeeper"

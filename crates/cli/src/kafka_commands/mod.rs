@@ -76,3 +76,36 @@ fn tool_name(program: &OsStr) -> Option<&str> {
     let name = Path::new(program).file_name()?.to_str()?;
     Some(name.strip_suffix(".sh").unwrap_or(name))
 }
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    #[test]
+    fn every_tool_has_a_valid_example() {
+        // In the order of `TOOLS`.
+        let commands: [clap::Command; TOOLS.len()] = [
+            topics::Args::command(),
+            producer::Args::command(),
+            consumer::Args::command(),
+            groups::Args::command(),
+            share_consumer::Args::command(),
+            groups::share::Args::command(),
+            configs::Args::command(),
+            acls::Args::command(),
+            reassign::Args::command(),
+            offsets::Args::command(),
+            cluster::ApiVersionsArgs::command(),
+            cluster::Command::command(),
+            server::Storage::command(),
+            server::Start::command(),
+            server::Stop::command(),
+            cluster::Cub::command(),
+        ];
+        for ((name, _), command) in TOOLS.iter().zip(commands) {
+            crate::examples::check(&flags::parser(command, name), name);
+        }
+    }
+}

@@ -1,5 +1,5 @@
-//! What a shell sees: the exit codes documented in `klamm --help` and docs/guide/operations.md, with one command for each,
-//! and the completions, in a real shell.
+//! What a shell sees: the exit codes documented in `klamm --help` and docs/reference/commands.md, with one command for
+//! each, the layout of the help, and the completions, in a real shell.
 
 use std::process::Command;
 
@@ -17,7 +17,7 @@ fn ends_with(done: &Done, code: i32, reason: &str) {
 #[test]
 fn the_table_is_the_same_everywhere() {
     let help = klamm(&["--help"]).good();
-    let page = include_str!("../../../../docs/guide/operations.md");
+    let page = include_str!("../../../../docs/reference/commands.md");
     let rows: Vec<_> = page.lines().filter(|line| line.starts_with("| ")).collect();
     for code in 0..=5 {
         let row = rows
@@ -27,6 +27,23 @@ fn the_table_is_the_same_everywhere() {
         let meaning = row.split('|').nth(2).unwrap().replace('`', "");
         let told = format!("  {code}  {}", meaning.trim());
         assert!(help.contains(&told), "{told:?} is not in the help:\n{help}");
+    }
+}
+
+#[test]
+fn help_shows_own_flags_then_global_flags_then_examples() {
+    for flag in ["-h", "--help"] {
+        let help = klamm(&["quota", "set", flag]).good();
+        let parts = [
+            "\nOptions:",
+            "--default-ip",
+            "\nGlobal options:",
+            "--bootstrap",
+            "--timeout",
+            "\nExamples:\n  klamm quota set ",
+        ];
+        let positions = parts.map(|part| help.rfind(part).expect(part));
+        assert!(positions.is_sorted(), "{help}");
     }
 }
 
