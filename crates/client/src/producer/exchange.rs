@@ -1,4 +1,4 @@
-//! Turns the core's orders into Produce requests, and responses into events.
+//! Turns the core's requests into Produce messages, and responses into events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use klamm_wire::produce_request::{PartitionProduceData, TopicProduceData};
 use klamm_wire::produce_response::{NodeEndpoint, PartitionProduceResponse};
 use klamm_wire::{InitProducerIdRequest, ProduceRequest};
 
-use super::core::{Event, Generation, Identity, Order, Part, PartitionAnswer};
+use super::core::{Event, Generation, Identity, Part, PartitionAnswer, Request};
 use super::error::ProduceError;
 use crate::client::{Client, check};
 use crate::error::{RequestError, code_from_wire};
@@ -28,7 +28,7 @@ pub(super) struct ExchangeConfig {
     pub request_timeout: Duration,
 }
 
-/// The result of an order: the event for the core, and the leaders named in the response.
+/// The result of a request: the event for the core, and the leaders named in the response.
 pub(super) struct Exchanged {
     pub event: Event,
     pub hints: Vec<LeaderHint>,
@@ -46,12 +46,12 @@ impl Exchanged {
 /// Queues the request on the connection. Requests are written in the order of these calls.
 pub(super) fn submit(
     connection: &Connection,
-    order: &Order,
+    request: &Request,
     config: ExchangeConfig,
     transactional_id: Option<&str>,
 ) -> Result<PendingReply, RequestError> {
-    let named = order.parts.iter().any(|part| part.topic_id == TopicId::ZERO);
-    let version_max = match order.generation {
+    let named = request.parts.iter().any(|part| part.topic_id == TopicId::ZERO);
+    let version_max = match request.generation {
         Some(Generation::First) => SECOND_GENERATION_FROM - 1,
         _ if named => TOPIC_IDS_FROM - 1,
         _ => i16::MAX,
@@ -59,18 +59,18 @@ pub(super) fn submit(
     let version = connection.version::<ProduceRequest<'_>>(version_max)?;
     // The broker's timeout is shorter than the client's, so that its answer still arrives in time.
     let broker_wait = config.request_timeout.mul_f64(0.8).as_millis();
-    let request = ProduceRequest {
+    let message = ProduceRequest {
         transactional_id,
         acks: config.acks,
         timeout_ms: i32::try_from(broker_wait).unwrap_or(i32::MAX),
-        topic_data: topics(&order.parts, version),
+        topic_data: topics(&request.parts, version),
     };
     let expect = if config.acks == 0 {
         Expect::Nothing
     } else {
         Expect::Answer
     };
-    connection.submit_now(&request, version, expect)
+    connection.submit_now(&message, version, expect)
 }
 
 /// Groups the batches by topic.
@@ -99,19 +99,19 @@ fn topics<'a>(parts: &'a [Part], version: i16) -> Vec<TopicProduceData<'a>> {
     topics
 }
 
-/// Waits for the response to an order and decodes it.
-pub(super) async fn finish(pending: PendingReply, order: Order, config: ExchangeConfig) -> Exchanged {
-    let id = order.id;
+/// Waits for the response to a request and decodes it.
+pub(super) async fn finish(pending: PendingReply, request: Request, config: ExchangeConfig) -> Exchanged {
+    let id = request.id;
     match pending.wait_for(config.request_timeout).await {
         Ok(_) if config.acks == 0 => {
-            let answers = order.parts.iter().map(unacknowledged).collect();
+            let answers = request.parts.iter().map(unacknowledged).collect();
             Exchanged::plain(Event::Answered {
                 id,
                 answers,
                 throttle: Duration::ZERO,
             })
         }
-        Ok(reply) => read(&reply, &order).unwrap_or_else(|failure| failed(id, failure)),
+        Ok(reply) => read(&reply, &request).unwrap_or_else(|failure| failed(id, failure)),
         Err(failure) => failed(id, failure),
     }
 }
@@ -142,7 +142,7 @@ fn unacknowledged(part: &Part) -> PartitionAnswer {
     }
 }
 
-fn read(reply: &Reply, order: &Order) -> Result<Exchanged, RequestError> {
+fn read(reply: &Reply, request: &Request) -> Result<Exchanged, RequestError> {
     let response = reply.read::<ProduceRequest<'_>>()?;
     let (mut answers, mut hints) = (Vec::new(), Vec::new());
     for topic in &response.responses {
@@ -150,7 +150,7 @@ fn read(reply: &Reply, order: &Order) -> Result<Exchanged, RequestError> {
             true => *part.topic == *topic.name,
             false => part.topic_id.0 == topic.topic_id,
         };
-        let Some(part) = order.parts.iter().find(named) else {
+        let Some(part) = request.parts.iter().find(named) else {
             continue;
         };
         for partition in &topic.partition_responses {
@@ -161,7 +161,7 @@ fn read(reply: &Reply, order: &Order) -> Result<Exchanged, RequestError> {
     let throttle = Duration::from_millis(u64::try_from(response.throttle_time_ms).unwrap_or(0));
     Ok(Exchanged {
         event: Event::Answered {
-            id: order.id,
+            id: request.id,
             answers,
             throttle,
         },

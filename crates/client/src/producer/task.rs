@@ -12,7 +12,7 @@ use klamm_types::{Moment, NodeId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore, watch};
 
-use super::core::{Core, Effect, Event, Identity, Order};
+use super::core::{Core, Effect, Event, Identity, Request};
 use super::exchange::{ExchangeConfig, Exchanged, ask_identity, failed, finish, submit};
 use super::record::Ticket;
 use super::transaction::Coordinator;
@@ -158,7 +158,7 @@ impl Task {
         for effect in std::mem::take(&mut self.effects) {
             match effect {
                 Effect::Dial(node) => self.dial(node),
-                Effect::Send(order) => self.send(order),
+                Effect::Send(request) => self.send(request),
                 Effect::Disconnect(node) => {
                     if let Some(connection) = self.links.remove(&node) {
                         connection.close();
@@ -200,18 +200,18 @@ impl Task {
         self.running.push(dialled.boxed());
     }
 
-    fn send(&mut self, order: Order) {
+    fn send(&mut self, request: Request) {
         let config = self.exchange;
-        let submitted = match self.links.get(&order.node) {
+        let submitted = match self.links.get(&request.node) {
             Some(connection) => submit(
                 connection,
-                &order,
+                &request,
                 config,
                 self.coordinator.as_deref().map(Coordinator::id),
             ),
             None => {
                 self.events.push(Event::Lost {
-                    id: order.id,
+                    id: request.id,
                     sent: false,
                 });
                 return;
@@ -220,8 +220,8 @@ impl Task {
         match submitted {
             Ok(pending) => self
                 .running
-                .push(async move { Happened::Core(finish(pending, order, config).await) }.boxed()),
-            Err(failure) => self.events.push(failed(order.id, failure).event),
+                .push(async move { Happened::Core(finish(pending, request, config).await) }.boxed()),
+            Err(failure) => self.events.push(failed(request.id, failure).event),
         }
     }
 

@@ -11,7 +11,7 @@ use klamm_wire::share_fetch_response::{NodeEndpoint, PartitionData};
 use klamm_wire::{ApiKey, ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest};
 
 use super::config::{AcquireMode, QueueConfig};
-use super::core::{Answer, FINAL_EPOCH, Failed, Fetch, Key, Kind, Membership, Order, Range};
+use super::core::{FINAL_EPOCH, Failure, Fetch, Key, Kind, Membership, Range, Request, Response};
 use super::records::Unpacker;
 use crate::client::Client;
 use crate::consumer::TopicPartition;
@@ -32,14 +32,14 @@ pub(super) struct Exchange {
     pub member_id: String,
 }
 
-impl From<RequestError> for Failed {
-    fn from(cause: RequestError) -> Failed {
-        Failed::Request(Arc::new(cause))
+impl From<RequestError> for Failure {
+    fn from(cause: RequestError) -> Failure {
+        Failure::Request(Arc::new(cause))
     }
 }
 
 impl Exchange {
-    pub async fn find_coordinator(&self) -> Result<NodeId, Failed> {
+    pub async fn find_coordinator(&self) -> Result<NodeId, Failure> {
         let ask = |connection: Connection| async move {
             find_coordinator(&connection, &self.config.group_id, self.timeout()).await
         };
@@ -48,7 +48,7 @@ impl Exchange {
         Ok(found.node)
     }
 
-    pub async fn heartbeat(&self, node: NodeId, epoch: i32) -> Result<Membership, Failed> {
+    pub async fn heartbeat(&self, node: NodeId, epoch: i32) -> Result<Membership, Failure> {
         let request = ShareGroupHeartbeatRequest {
             group_id: &self.config.group_id,
             member_id: &self.member_id,
@@ -89,32 +89,32 @@ impl Exchange {
         Ok(connection)
     }
 
-    pub async fn send(&self, connection: &Connection, order: &Order) -> Result<Answer, Failed> {
-        let Some(fetch) = &order.fetch else {
-            let request = self.acknowledge_request(order);
-            return read_acknowledge(&connection.call_in(&request, VERSION, self.timeout()).await?);
+    pub async fn send(&self, connection: &Connection, request: &Request) -> Result<Response, Failure> {
+        let Some(fetch) = &request.fetch else {
+            let message = self.acknowledge_request(request);
+            return read_acknowledge(&connection.call_in(&message, VERSION, self.timeout()).await?);
         };
-        let (request, timeout) = (
-            self.fetch_request(order, fetch),
+        let (message, timeout) = (
+            self.fetch_request(request, fetch),
             self.timeout().saturating_add(fetch.wait_max),
         );
-        self.read_fetch(&connection.call_in(&request, VERSION, timeout).await?)
+        self.read_fetch(&connection.call_in(&message, VERSION, timeout).await?)
     }
 
     fn timeout(&self) -> Duration {
         self.client.config().request_timeout
     }
 
-    fn fetch_request(&self, order: &Order, fetch: &Fetch) -> ShareFetchRequest<'_> {
+    fn fetch_request(&self, request: &Request, fetch: &Fetch) -> ShareFetchRequest<'_> {
         let batch = |range: &Range| share_fetch_request::AcknowledgementBatch {
             first_offset: range.first.0,
             last_offset: range.last.0,
             acknowledge_types: vec![range.kind as i8],
         };
-        let named = by_topic(fetch.added.iter().chain(order.acknowledgements.keys()), |key| {
+        let named = by_topic(fetch.added.iter().chain(request.acknowledgements.keys()), |key| {
             FetchPartition {
                 partition_index: key.1.0,
-                acknowledgement_batches: order
+                acknowledgement_batches: request
                     .acknowledgements
                     .get(key)
                     .into_iter()
@@ -128,7 +128,7 @@ impl Exchange {
         ShareFetchRequest {
             group_id: Some(&self.config.group_id),
             member_id: Some(&self.member_id),
-            share_session_epoch: order.epoch,
+            share_session_epoch: request.epoch,
             max_wait_ms: i32::try_from(fetch.wait_max.as_millis()).unwrap_or(i32::MAX),
             min_bytes: 1,
             max_bytes: i32::try_from(self.config.fetch_bytes_max).unwrap_or(i32::MAX),
@@ -145,21 +145,21 @@ impl Exchange {
         }
     }
 
-    fn acknowledge_request(&self, order: &Order) -> ShareAcknowledgeRequest<'_> {
+    fn acknowledge_request(&self, request: &Request) -> ShareAcknowledgeRequest<'_> {
         let batch = |range: &Range| share_acknowledge_request::AcknowledgementBatch {
             first_offset: range.first.0,
             last_offset: range.last.0,
             acknowledge_types: vec![range.kind as i8],
         };
-        let named = by_topic(order.acknowledgements.keys(), |key| AcknowledgePartition {
+        let named = by_topic(request.acknowledgements.keys(), |key| AcknowledgePartition {
             partition_index: key.1.0,
-            acknowledgement_batches: order.acknowledgements[key].iter().map(batch).collect(),
+            acknowledgement_batches: request.acknowledgements[key].iter().map(batch).collect(),
         });
         ShareAcknowledgeRequest {
             group_id: Some(&self.config.group_id),
             member_id: Some(&self.member_id),
-            share_session_epoch: order.epoch,
-            is_renew_ack: order
+            share_session_epoch: request.epoch,
+            is_renew_ack: request
                 .acknowledgements
                 .values()
                 .flatten()
@@ -170,54 +170,54 @@ impl Exchange {
         }
     }
 
-    fn read_fetch(&self, reply: &Reply) -> Result<Answer, Failed> {
-        let response = reply.read::<ShareFetchRequest<'_>>()?;
-        check(response.error_code, response.error_message)?;
-        let mut answer = Answer {
-            lock_duration: duration(response.acquisition_lock_timeout_ms),
-            ..Answer::default()
+    fn read_fetch(&self, reply: &Reply) -> Result<Response, Failure> {
+        let message = reply.read::<ShareFetchRequest<'_>>()?;
+        check(message.error_code, message.error_message)?;
+        let mut response = Response {
+            lock_duration: duration(message.acquisition_lock_timeout_ms),
+            ..Response::default()
         };
         let (cluster, mut hints) = (self.client.cluster(), Vec::new());
-        for topic in response.responses {
+        for topic in message.responses {
             let known = cluster.topics.values().find(|known| known.id.0 == topic.topic_id);
             for data in topic.partitions {
                 let key = key(topic.topic_id, data.partition_index);
-                answer
+                response
                     .acknowledged
                     .insert(key, code_from_wire(data.acknowledge_error_code));
                 // The topic may have been deleted during the fetch.
                 let Some(known) = known else { continue };
-                if let Err(failed) = check(data.error_code, data.error_message) {
-                    hints.extend(hint(&known.name, &data, &response.node_endpoints));
-                    answer.fetched.push((key, Err(failed)));
+                if let Err(failure) = check(data.error_code, data.error_message) {
+                    hints.extend(hint(&known.name, &data, &message.node_endpoints));
+                    response.fetched.push((key, Err(failure)));
                     continue;
                 }
                 let partition = TopicPartition::new(Arc::clone(&known.name), data.partition_index);
                 let unpacker = Unpacker::new(partition, data.acquired_records, self.config.decompressed_bytes_max);
-                answer.fetched.push((key, Ok(unpacker.unpack(data.records))));
+                response.fetched.push((key, Ok(unpacker.unpack(data.records))));
             }
         }
         self.client.take_hints(hints);
-        Ok(answer)
+        Ok(response)
     }
 }
 
-fn read_acknowledge(reply: &Reply) -> Result<Answer, Failed> {
-    let response = reply.read::<ShareAcknowledgeRequest<'_>>()?;
-    check(response.error_code, response.error_message)?;
-    let mut answer = Answer {
-        lock_duration: duration(response.acquisition_lock_timeout_ms),
-        ..Answer::default()
+fn read_acknowledge(reply: &Reply) -> Result<Response, Failure> {
+    let message = reply.read::<ShareAcknowledgeRequest<'_>>()?;
+    check(message.error_code, message.error_message)?;
+    let mut response = Response {
+        lock_duration: duration(message.acquisition_lock_timeout_ms),
+        ..Response::default()
     };
-    for topic in response.responses {
+    for topic in message.responses {
         for data in topic.partitions {
-            answer.acknowledged.insert(
+            response.acknowledged.insert(
                 key(topic.topic_id, data.partition_index),
                 code_from_wire(data.error_code),
             );
         }
     }
-    Ok(answer)
+    Ok(response)
 }
 
 fn hint(topic: &Arc<str>, data: &PartitionData<'_>, nodes: &[NodeEndpoint<'_>]) -> Option<LeaderHint> {
@@ -252,7 +252,7 @@ fn duration(millis: i32) -> Duration {
     Duration::from_millis(u64::try_from(millis).unwrap_or(0))
 }
 
-fn check(code: i16, message: Option<&str>) -> Result<(), Failed> {
+fn check(code: i16, message: Option<&str>) -> Result<(), Failure> {
     let message = message.filter(|message| !message.is_empty());
-    crate::client::check(code).map_err(|code| Failed::Code(code, message.map(str::to_owned)))
+    crate::client::check(code).map_err(|code| Failure::Code(code, message.map(str::to_owned)))
 }

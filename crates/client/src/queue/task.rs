@@ -13,7 +13,7 @@ use klamm_types::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell, oneshot};
 
-use super::core::{Core, Effect, Event, Kind, Order, Outcome, Ticket};
+use super::core::{Core, Effect, Event, Kind, Outcome, Request, Ticket};
 use super::exchange::Exchange;
 use crate::client::Client;
 use crate::net::Connection;
@@ -139,7 +139,7 @@ impl Task {
                 let answered = async move { Some(Event::Heartbeat(exchange.heartbeat(node, epoch).await)) };
                 self.running.push(answered.boxed());
             }
-            Effect::Send(node, order) => self.send(node, order),
+            Effect::Send(node, request) => self.send(node, request),
             Effect::Disconnect(node) => drop(self.links.remove(&node)),
             Effect::Settle { waiter, outcome } => {
                 if let Some(sender) = self.shared.state.lock().waiters.remove(&waiter) {
@@ -151,14 +151,14 @@ impl Task {
         }
     }
 
-    fn send(&mut self, node: NodeId, order: Order) {
+    fn send(&mut self, node: NodeId, request: Request) {
         let link = self.links.entry(node).or_default();
         let (exchange, connection) = (Arc::clone(&self.exchange), Arc::clone(&link.connection));
-        let (answered, request) = abortable(async move {
+        let (answered, abort) = abortable(async move {
             let connection = connection.get_or_try_init(|| exchange.dial(node)).await?;
-            exchange.send(connection, &order).await
+            exchange.send(connection, &request).await
         });
-        link.request = Some(request);
+        link.request = Some(abort);
         self.running.push(
             answered
                 .map(move |outcome| Some(Event::Answered(node, outcome.ok()?)))

@@ -16,7 +16,7 @@ use klamm_wire::{
 };
 
 use super::core::{
-    Answer, Call, ConsumerHeartbeatAnswer, ConsumerHeartbeatCall, Identity, JoinAnswer, JoinCall, JoinedMember,
+    Call, ConsumerHeartbeatCall, ConsumerHeartbeatResponse, Identity, JoinCall, JoinResponse, JoinedMember, Response,
     SyncCall, TopicFacts, TopicQuery,
 };
 use super::offset_requests::{commit, committed, find_coordinator};
@@ -55,12 +55,12 @@ pub(super) async fn perform(
     connection: &Connection,
     config: &ExchangeConfig,
     call: &Call,
-) -> Result<Answer, RequestError> {
+) -> Result<Response, RequestError> {
     let (group_id, timeout) = (config.group_id.as_str(), config.request_timeout);
     match call {
         Call::FindCoordinator => {
             let found = find_coordinator(connection, group_id, timeout).await?;
-            Ok(Answer::Coordinator {
+            Ok(Response::Coordinator {
                 code: found.code,
                 node: found.node,
                 message: found.message,
@@ -74,11 +74,11 @@ pub(super) async fn perform(
         Call::ConsumerHeartbeat(call) => consumer_heartbeat(connection, config, call).await,
         Call::Commit { identity, offsets } => {
             let parts = commit(connection, group_id, identity, offsets, timeout).await?;
-            Ok(Answer::Committed(parts))
+            Ok(Response::Committed(parts))
         }
         Call::Committed { identity, partitions } => {
             let found = committed(connection, group_id, identity, Some(partitions), timeout).await?;
-            Ok(Answer::Offsets {
+            Ok(Response::Offsets {
                 code: found.code,
                 parts: found.parts,
             })
@@ -86,7 +86,7 @@ pub(super) async fn perform(
     }
 }
 
-async fn topics(connection: &Connection, query: &TopicQuery, timeout: Duration) -> Result<Answer, RequestError> {
+async fn topics(connection: &Connection, query: &TopicQuery, timeout: Duration) -> Result<Response, RequestError> {
     let version = connection.version::<MetadataRequest<'_>>(i16::MAX)?;
     let topics = match query {
         TopicQuery::All => None,
@@ -119,7 +119,7 @@ async fn topics(connection: &Connection, query: &TopicQuery, timeout: Duration) 
             partitions: exists.then_some(count),
         })
     });
-    Ok(Answer::Topics(facts.collect()))
+    Ok(Response::Topics(facts.collect()))
 }
 
 fn named(name: &str) -> MetadataRequestTopic<'_> {
@@ -136,7 +136,7 @@ fn identified<'a>(id: TopicId) -> MetadataRequestTopic<'a> {
     }
 }
 
-async fn join(connection: &Connection, config: &ExchangeConfig, call: &JoinCall) -> Result<Answer, RequestError> {
+async fn join(connection: &Connection, config: &ExchangeConfig, call: &JoinCall) -> Result<Response, RequestError> {
     let protocols = call.protocols.iter().map(|(name, metadata)| JoinGroupRequestProtocol {
         name,
         metadata: metadata.clone(),
@@ -158,7 +158,7 @@ async fn join(connection: &Connection, config: &ExchangeConfig, call: &JoinCall)
         instance_id: member.group_instance_id.map(str::to_owned),
         metadata: member.metadata.clone(),
     };
-    Ok(Answer::Joined(JoinAnswer {
+    Ok(Response::Joined(JoinResponse {
         code: code_from_wire(answer.error_code),
         generation: answer.generation_id,
         protocol_type: answer.protocol_type.map(str::to_owned),
@@ -170,7 +170,7 @@ async fn join(connection: &Connection, config: &ExchangeConfig, call: &JoinCall)
     }))
 }
 
-async fn sync(connection: &Connection, config: &ExchangeConfig, call: &SyncCall) -> Result<Answer, RequestError> {
+async fn sync(connection: &Connection, config: &ExchangeConfig, call: &SyncCall) -> Result<Response, RequestError> {
     let assignments = call
         .assignments
         .iter()
@@ -194,7 +194,7 @@ async fn sync(connection: &Connection, config: &ExchangeConfig, call: &SyncCall)
         ErrorCode::None if !agrees => ErrorCode::InconsistentGroupProtocol,
         code => code,
     };
-    Ok(Answer::Synced {
+    Ok(Response::Synced {
         code,
         assignment: answer.assignment.clone(),
     })
@@ -204,7 +204,7 @@ async fn heartbeat(
     connection: &Connection,
     config: &ExchangeConfig,
     identity: &Identity,
-) -> Result<Answer, RequestError> {
+) -> Result<Response, RequestError> {
     let request = HeartbeatRequest {
         group_id: &config.group_id,
         generation_id: identity.generation,
@@ -213,7 +213,7 @@ async fn heartbeat(
     };
     let reply = connection.call(&request, config.heartbeat_timeout).await?;
     let answer = reply.read::<HeartbeatRequest<'_>>()?;
-    Ok(Answer::Heartbeat(code_from_wire(answer.error_code)))
+    Ok(Response::Heartbeat(code_from_wire(answer.error_code)))
 }
 
 async fn leave(
@@ -221,7 +221,7 @@ async fn leave(
     config: &ExchangeConfig,
     identity: &Identity,
     reason: &str,
-) -> Result<Answer, RequestError> {
+) -> Result<Response, RequestError> {
     let version = connection.version::<LeaveGroupRequest<'_>>(i16::MAX)?;
     let member = MemberIdentity {
         member_id: &identity.member_id,
@@ -240,14 +240,14 @@ async fn leave(
         .members
         .first()
         .map_or(answer.error_code, |member| member.error_code);
-    Ok(Answer::Left(code_from_wire(code)))
+    Ok(Response::Left(code_from_wire(code)))
 }
 
 async fn consumer_heartbeat(
     connection: &Connection,
     config: &ExchangeConfig,
     call: &ConsumerHeartbeatCall,
-) -> Result<Answer, RequestError> {
+) -> Result<Response, RequestError> {
     let mut owned: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
     for (id, partition) in call.owned.iter().flatten() {
         owned.entry(*id).or_default().push(*partition);
@@ -282,7 +282,7 @@ async fn consumer_heartbeat(
             .or_default()
             .extend(&topic.partitions);
     }
-    Ok(Answer::ConsumerHeartbeat(ConsumerHeartbeatAnswer {
+    Ok(Response::ConsumerHeartbeat(ConsumerHeartbeatResponse {
         code: code_from_wire(answer.error_code),
         message: answer.error_message.unwrap_or_default().to_owned(),
         epoch: answer.member_epoch,

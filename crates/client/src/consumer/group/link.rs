@@ -13,7 +13,7 @@ use klamm_types::{Moment, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use super::core::{Answer, Call, Core, CoreConfig, Effect, Event, Order, Settled, Turn};
+use super::core::{Call, Core, CoreConfig, Effect, Event, Request, Response, Settled, Turn};
 use super::exchange::{ExchangeConfig, perform};
 use crate::client::Client;
 use crate::consumer::error::GroupError;
@@ -33,7 +33,7 @@ pub(super) struct Link {
 
 struct State {
     core: Core,
-    orders: Vec<Order>,
+    requests: Vec<Request>,
     waiters: BTreeMap<u64, oneshot::Sender<Settled>>,
     last_waiter: u64,
     wake_at: Option<Moment>,
@@ -51,7 +51,7 @@ impl Link {
         let core = Core::new(config, client.cluster());
         let state = State {
             core,
-            orders: Vec::new(),
+            requests: Vec::new(),
             waiters: BTreeMap::new(),
             last_waiter: 0,
             wake_at: None,
@@ -124,7 +124,7 @@ impl Link {
 
     fn perform(&self, state: &mut State, effect: Effect, events: &mut VecDeque<Event>) {
         match effect {
-            Effect::Send(order) => state.orders.push(order),
+            Effect::Send(request) => state.requests.push(request),
             Effect::Begin(partitions) => {
                 let mut core = self.fetching.core();
                 for (key, begin) in &partitions {
@@ -145,9 +145,9 @@ impl Link {
     }
 
     /// The requests that the task has to send, and when it has to call `step` again.
-    fn take_orders(&self) -> (Vec<Order>, Option<Moment>) {
+    fn take_requests(&self) -> (Vec<Request>, Option<Moment>) {
         let mut state = self.state.lock();
-        (std::mem::take(&mut state.orders), state.wake_at)
+        (std::mem::take(&mut state.requests), state.wake_at)
     }
 }
 
@@ -163,10 +163,10 @@ pub(super) async fn run(link: Arc<Link>, exchange: ExchangeConfig) {
     let mut cluster = link.client.watch_cluster();
     let mut running: FuturesUnordered<BoxFuture<'static, Event>> = FuturesUnordered::new();
     loop {
-        let (orders, wake_at) = link.take_orders();
-        for order in orders {
+        let (requests, wake_at) = link.take_requests();
+        for request in requests {
             let (client, exchange, slot) = (link.client.clone(), Arc::clone(&exchange), Arc::clone(&slot));
-            running.push(exchange_one(client, exchange, slot, order).boxed());
+            running.push(exchange_one(client, exchange, slot, request).boxed());
         }
         let event = tokio::select! {
             Some(event) = running.next() => event,
@@ -178,14 +178,14 @@ pub(super) async fn run(link: Arc<Link>, exchange: ExchangeConfig) {
     }
 }
 
-async fn exchange_one(client: Client, exchange: Arc<ExchangeConfig>, slot: Slot, order: Order) -> Event {
-    let waits = matches!(order.call, Call::Join(_) | Call::Sync(_));
-    let outcome = match order.node {
-        Some(node) if waits => wait_at(&client, &exchange, &slot, node, &order.call).await,
-        node => at_once(&client, &exchange, node, &order.call).await,
+async fn exchange_one(client: Client, exchange: Arc<ExchangeConfig>, slot: Slot, request: Request) -> Event {
+    let waits = matches!(request.call, Call::Join(_) | Call::Sync(_));
+    let outcome = match request.node {
+        Some(node) if waits => wait_at(&client, &exchange, &slot, node, &request.call).await,
+        node => at_once(&client, &exchange, node, &request.call).await,
     };
     Event::Answered {
-        id: order.id,
+        id: request.id,
         outcome: outcome.map_err(Arc::new),
     }
 }
@@ -195,7 +195,7 @@ async fn at_once(
     exchange: &ExchangeConfig,
     node: Option<NodeId>,
     call: &Call,
-) -> Result<Answer, RequestError> {
+) -> Result<Response, RequestError> {
     if let Some(node) = node {
         let connection = client.connection(node).await?;
         return perform(&connection, exchange, call).await;
@@ -211,7 +211,7 @@ async fn wait_at(
     slot: &Slot,
     node: NodeId,
     call: &Call,
-) -> Result<Answer, RequestError> {
+) -> Result<Response, RequestError> {
     let address = client.cluster().brokers.get(&node).map(Broker::address);
     let address = address.ok_or(RequestError::UnknownBroker { node: node.0 })?;
     let idle = slot.lock().take();

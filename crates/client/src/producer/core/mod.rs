@@ -122,7 +122,7 @@ pub(super) enum Event {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Effect<T> {
     Dial(NodeId),
-    Send(Order),
+    Send(Request),
     /// Close the connection to a former leader that still owes answers. Its requests come back as [`Event::Lost`].
     Disconnect(NodeId),
     /// Refresh the cluster metadata.
@@ -138,7 +138,7 @@ pub(super) enum Effect<T> {
 
 /// A produce request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Order {
+pub(super) struct Request {
     pub id: RequestId,
     pub node: NodeId,
     pub parts: Vec<Part>,

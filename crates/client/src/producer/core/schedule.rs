@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use klamm_types::{ErrorCode, Moment, NodeId};
 
 use super::queue::{FlightState, Queue, Sealed};
-use super::{Core, Effect, IdentityState, InFlight, Link, Order, Part, RequestId};
+use super::{Core, Effect, IdentityState, InFlight, Link, Part, Request, RequestId};
 use crate::producer::config::Acks;
 use crate::producer::error::{self, ProduceError};
 
@@ -225,7 +225,7 @@ impl<T: Clone> Core<T> {
             );
             self.mark_begun();
             let generation = self.transaction.as_ref().map(|transaction| transaction.generation);
-            effects.push(Effect::Send(Order {
+            effects.push(Effect::Send(Request {
                 id,
                 node,
                 parts,

@@ -167,16 +167,16 @@ impl Simulation {
                 self.wires.get_mut(&node).unwrap().open = true;
                 self.tell(Event::Connected(node));
             }
-            Effect::Send(order) => {
-                let wire = self.wires.get_mut(&order.node).unwrap();
+            Effect::Send(request) => {
+                let wire = self.wires.get_mut(&request.node).unwrap();
                 if !wire.open {
                     return self.tell(Event::Lost {
-                        id: order.id,
+                        id: request.id,
                         sent: false,
                     });
                 }
-                wire.unanswered.push(order.id);
-                wire.to_broker.push_back(order);
+                wire.unanswered.push(request.id);
+                wire.to_broker.push_back(request);
             }
             Effect::Disconnect(node) => self.disconnect(node),
             Effect::Refresh => {

@@ -168,9 +168,14 @@ fn failed(ticket: u32, error: ProduceError) -> Effect<u32> {
 }
 
 fn stamp(effect: &Effect<u32>) -> Option<(RequestId, i32, i16, Sequence)> {
-    let Effect::Send(order) = effect else { return None };
-    let header = *Batch::parse(order.parts[0].batch.clone()).unwrap().header();
-    Some((order.id, order.node.0, header.producer_epoch.0, header.base_sequence))
+    let Effect::Send(request) = effect else { return None };
+    let header = *Batch::parse(request.parts[0].batch.clone()).unwrap().header();
+    Some((
+        request.id,
+        request.node.0,
+        header.producer_epoch.0,
+        header.base_sequence,
+    ))
 }
 
 /// Request id, broker and base sequence of each request that was sent.

@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::error::TransactionError;
-use super::judge::{Failed, Step, Verdict, is_inconclusive, judge};
+use super::judge::{Failure, Step, Verdict, is_inconclusive, judge};
 use super::requests::{self, Answered, GroupOffsets};
 use crate::client::Client;
 use crate::consumer::TopicPartition;
@@ -122,7 +122,7 @@ impl Coordinator {
         identity: Identity,
         generation: Generation,
         committed: bool,
-    ) -> Result<Identity, Failed> {
+    ) -> Result<Identity, Failure> {
         let producer = (identity, generation);
         let attempt = |connection: Connection| async move {
             requests::end(&connection, &self.id, producer, committed, self.timeout()).await
@@ -131,7 +131,7 @@ impl Coordinator {
         self.call(step, self.own(), attempt).await
     }
 
-    async fn call<T, F>(&self, step: Step, key: Key, attempt: impl Fn(Connection) -> F) -> Result<T, Failed>
+    async fn call<T, F>(&self, step: Step, key: Key, attempt: impl Fn(Connection) -> F) -> Result<T, Failure>
     where
         F: Future<Output = Answered<T>>,
     {
@@ -157,7 +157,7 @@ impl Coordinator {
                 Ok(Found::Refused(code)) => Ok((code, None)),
                 Err(failure) => Err(failure),
             };
-            let failed = |error| Err(Failed { error, in_doubt });
+            let failed = |error| Err(Failure { error, in_doubt });
             let cause = match answered {
                 Ok((code, value)) => match (judge(step, code), value) {
                     (Verdict::Done, Some(value)) => return Ok(value),

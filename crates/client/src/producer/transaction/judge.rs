@@ -90,19 +90,19 @@ pub(super) fn is_inconclusive(code: ErrorCode) -> bool {
 }
 
 /// Why a call failed.
-pub(super) struct Failed {
+pub(super) struct Failure {
     pub error: TransactionError,
     /// Whether an attempt may have been carried out.
     pub in_doubt: bool,
 }
 
-impl From<Failed> for TransactionError {
-    fn from(failed: Failed) -> TransactionError {
-        failed.error
+impl From<Failure> for TransactionError {
+    fn from(failure: Failure) -> TransactionError {
+        failure.error
     }
 }
 
-impl Failed {
+impl Failure {
     /// The error of a commit. `asked_before`: an earlier call has asked for it as well, and got no answer.
     pub fn of_commit(self, asked_before: bool) -> TransactionError {
         let uncertain = match &self.error {

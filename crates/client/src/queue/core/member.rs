@@ -7,7 +7,7 @@ use std::time::Duration;
 use klamm_types::{ErrorCode, Moment, NodeId};
 
 use super::retry::Retry;
-use super::{CoreConfig, Effect, FINAL_EPOCH, FIRST_EPOCH, Failed, Key, Membership, Output};
+use super::{CoreConfig, Effect, FINAL_EPOCH, FIRST_EPOCH, Failure, Key, Membership, Output};
 use crate::net::backoff::Backoff;
 
 /// The first heartbeat interval of a member without partitions. Kafka assigns a topic only after it has initialised the
@@ -64,15 +64,15 @@ impl Member {
         self.epoch == FIRST_EPOCH && !self.in_flight
     }
 
-    pub fn found(&mut self, now: Moment, outcome: Result<NodeId, Failed>, out: &mut Output) {
+    pub fn found(&mut self, now: Moment, outcome: Result<NodeId, Failure>, out: &mut Output) {
         self.in_flight = false;
         match outcome {
             Ok(node) => self.coordinator = Some(node),
-            Err(failed) => self.retry.failed(now, failed, out),
+            Err(failure) => self.retry.failed(now, failure, out),
         }
     }
 
-    pub fn answered(&mut self, now: Moment, outcome: Result<Membership, Failed>, out: &mut Output) {
+    pub fn answered(&mut self, now: Moment, outcome: Result<Membership, Failure>, out: &mut Output) {
         self.in_flight = false;
         match outcome {
             Ok(_) if self.epoch == FINAL_EPOCH => self.epoch = FIRST_EPOCH,
@@ -88,13 +88,13 @@ impl Member {
                 self.retry.reset();
                 self.retry.at = now + interval;
             }
-            Err(Failed::Code(
+            Err(Failure::Code(
                 ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch | ErrorCode::GroupIdNotFound,
                 _,
             )) if self.epoch != FIRST_EPOCH => self.epoch = FIRST_EPOCH,
-            Err(failed) => {
+            Err(failure) => {
                 self.coordinator = None;
-                self.retry.failed(now, failed, out);
+                self.retry.failed(now, failure, out);
             }
         }
     }

@@ -4,7 +4,7 @@
 mod member;
 mod retry;
 mod session;
-mod words;
+mod types;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use klamm_types::{Moment, NodeId};
 use self::member::Member;
 use self::retry::Retry;
 use self::session::{Allowance, Session};
-pub use self::words::*;
+pub use self::types::*;
 use super::error::{AcknowledgeError, QueueError};
 use crate::consumer::Obstacle;
 use crate::metadata::Cluster;
@@ -133,8 +133,8 @@ impl Core {
                 self.route();
             }
             Event::Answered(node, outcome) => match (self.sessions.get_mut(&node), outcome) {
-                (Some(session), Ok(answer)) => session.answered(now, answer, &mut self.out),
-                (Some(session), Err(failed)) => session.failed(now, failed, &mut self.out),
+                (Some(session), Ok(response)) => session.answered(now, response, &mut self.out),
+                (Some(session), Err(failure)) => session.failed(now, failure, &mut self.out),
                 (None, _) => {}
             },
         }

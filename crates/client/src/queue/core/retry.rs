@@ -2,7 +2,7 @@
 
 use klamm_types::{ErrorCode, Moment};
 
-use super::{CoreConfig, Failed, Output};
+use super::{CoreConfig, Failure, Output};
 use crate::consumer::Obstacle;
 use crate::net::backoff::{Backoff, REFUSED_REST};
 use crate::queue::error::QueueError;
@@ -34,12 +34,14 @@ impl Retry {
         self.failing_since.is_some()
     }
 
-    pub fn failed(&mut self, now: Moment, failed: Failed, out: &mut Output) {
-        let error = match failed {
-            Failed::Request(cause) if cause.is_retriable() => return self.hindered(now, Obstacle::Request(cause), out),
-            Failed::Code(code, _) if is_transient(code) => return self.hindered(now, Obstacle::Refused(code), out),
-            Failed::Request(cause) => QueueError::Request(cause),
-            Failed::Code(code, message) => QueueError::Refused {
+    pub fn failed(&mut self, now: Moment, failure: Failure, out: &mut Output) {
+        let error = match failure {
+            Failure::Request(cause) if cause.is_retriable() => {
+                return self.hindered(now, Obstacle::Request(cause), out);
+            }
+            Failure::Code(code, _) if is_transient(code) => return self.hindered(now, Obstacle::Refused(code), out),
+            Failure::Request(cause) => QueueError::Request(cause),
+            Failure::Code(code, message) => QueueError::Refused {
                 code,
                 message: message.unwrap_or_else(|| code.sentence().to_owned()),
             },

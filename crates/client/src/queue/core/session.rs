@@ -10,8 +10,8 @@ use klamm_types::{ErrorCode, Moment, NodeId, Offset};
 
 use super::retry::Retry;
 use super::{
-    Acquired, Answer, CoreConfig, Effect, FINAL_EPOCH, FIRST_EPOCH, Failed, Fetch, Key, Kind, Order, Output,
-    Prefetched, Range, SHORT_WAIT, Ticket,
+    Acquired, CoreConfig, Effect, FINAL_EPOCH, FIRST_EPOCH, Failure, Fetch, Key, Kind, Output, Prefetched, Range,
+    Request, Response, SHORT_WAIT, Ticket,
 };
 use crate::queue::error::AcknowledgeError;
 
@@ -179,12 +179,12 @@ impl Session {
             reserved: fetch.as_ref().map_or(0, |fetch| fetch.records_max),
             acknowledgements: std::mem::take(&mut self.unsent),
         });
-        let order = Order {
+        let request = Request {
             epoch: self.epoch,
             acknowledgements,
             fetch,
         };
-        out.effects.push(Effect::Send(self.node, order));
+        out.effects.push(Effect::Send(self.node, request));
     }
 
     fn next_fetch(&self, now: Moment, allowance: Allowance, out: &mut Output) -> Option<Fetch> {
@@ -210,13 +210,13 @@ impl Session {
         })
     }
 
-    pub fn answered(&mut self, now: Moment, answer: Answer, out: &mut Output) {
+    pub fn answered(&mut self, now: Moment, response: Response, out: &mut Output) {
         let Some(mut request) = self.in_flight.take() else {
             return;
         };
-        let expires = now + answer.lock_duration;
+        let expires = now + response.lock_duration;
         for (place, (range, waiters)) in std::mem::take(&mut request.acknowledgements) {
-            let outcome = match answer.acknowledged.get(&place.0) {
+            let outcome = match response.acknowledged.get(&place.0) {
                 Some(ErrorCode::None) => Ok(()),
                 Some(&code) => Err(AcknowledgeError::from_code(code)),
                 None => Err(AcknowledgeError::Unknown(ErrorCode::UnknownServerError)),
@@ -235,15 +235,15 @@ impl Session {
             return;
         }
         let mut failure = None;
-        for (key, fetched) in answer.fetched {
+        for (key, fetched) in response.fetched {
             match fetched {
                 Ok(acquired) => self.admit(key, acquired, &request, expires, out),
-                Err(failed) if self.wanted.contains(&key) => failure = Some(failed),
+                Err(failure) if self.wanted.contains(&key) => failure = Some(failure),
                 Err(_) => {}
             }
         }
         match failure {
-            Some(failed) => self.retry.failed(now, failed, out),
+            Some(failure) => self.retry.failed(now, failure, out),
             None => self.retry.reset(),
         }
         self.probe_at = if self.buffer.is_empty() { now + SHORT_WAIT } else { now };
@@ -293,14 +293,14 @@ impl Session {
     }
 
     /// Ends the session after a request failed as a whole, because the broker's epoch is then unknown.
-    pub fn failed(&mut self, now: Moment, failed: Failed, out: &mut Output) {
-        let error = match &failed {
-            Failed::Request(cause) if cause.may_have_had_effect() => AcknowledgeError::UNANSWERED,
-            Failed::Request(_) => AcknowledgeError::LOCK_LOST,
-            Failed::Code(code, _) => AcknowledgeError::from_code(*code),
+    pub fn failed(&mut self, now: Moment, failure: Failure, out: &mut Output) {
+        let error = match &failure {
+            Failure::Request(cause) if cause.may_have_had_effect() => AcknowledgeError::UNANSWERED,
+            Failure::Request(_) => AcknowledgeError::LOCK_LOST,
+            Failure::Code(code, _) => AcknowledgeError::from_code(*code),
         };
         self.disconnect(error, out);
-        self.retry.failed(now, failed, out);
+        self.retry.failed(now, failure, out);
     }
 
     /// Closes the connection, which makes the broker release the locks. Acknowledgements in flight fail with `error`.

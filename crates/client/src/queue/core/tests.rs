@@ -37,7 +37,7 @@ impl Scene {
     fn holding() -> (Scene, [Ticket; 3]) {
         let mut scene = Scene::joined(&[ONE], u64::MAX);
         assert_eq!(scene.poll(), [send(ONE, 0, &[], fetch(&[KEY], 10, WAIT))]);
-        assert_eq!(scene.step(answer(ONE, 3, ErrorCode::None)), []);
+        assert_eq!(scene.step(response(ONE, 3, ErrorCode::None)), []);
         let tickets = [(); 3].map(|()| scene.core.take(scene.now).unwrap().ticket);
         (scene, tickets)
     }
@@ -97,11 +97,11 @@ fn assigned(partitions: i32) -> Event {
     }))
 }
 
-fn answer(node: NodeId, records: i64, acknowledged: ErrorCode) -> Event {
+fn response(node: NodeId, records: i64, acknowledged: ErrorCode) -> Event {
     let fetched = vec![(KEY, Ok(unpack(batch(0, 9), &[(0, records - 1, 1)])))];
     Event::Answered(
         node,
-        Ok(Answer {
+        Ok(Response {
             lock_duration: LOCK,
             acknowledged: [(KEY, acknowledged)].into(),
             fetched,
@@ -130,7 +130,7 @@ fn send(node: NodeId, epoch: i32, ranges: &[Range], fetch: Option<Fetch>) -> Eff
     let acknowledgements = ranges.first().map(|_| (KEY, ranges.to_vec())).into_iter().collect();
     Effect::Send(
         node,
-        Order {
+        Request {
             epoch,
             acknowledgements,
             fetch,
@@ -146,7 +146,7 @@ fn settle(waiter: u64, outcome: Outcome) -> Effect {
 fn a_fetch_waits_at_the_broker_only_when_no_acknowledgement_can_follow() {
     let (mut scene, [a, b, c]) = Scene::holding();
     assert_eq!(scene.poll(), [send(ONE, 1, &[], probe())]);
-    assert_eq!(scene.step(answer(ONE, 0, ErrorCode::None)), []);
+    assert_eq!(scene.step(response(ONE, 0, ErrorCode::None)), []);
     assert_eq!(scene.core.poll(scene.now).1, Some(scene.now + SHORT_WAIT));
     for (ticket, kind) in [(c, Kind::Reject), (b, Kind::Accept), (a, Kind::Accept)] {
         scene.acknowledge(ticket, kind).unwrap();
@@ -154,7 +154,7 @@ fn a_fetch_waits_at_the_broker_only_when_no_acknowledgement_can_follow() {
     let ranges = [range(0, 1, Kind::Accept), range(2, 2, Kind::Reject)];
     assert_eq!(scene.poll(), [send(ONE, 2, &ranges, probe())]);
     assert_eq!(
-        scene.step(answer(ONE, 0, ErrorCode::None)),
+        scene.step(response(ONE, 0, ErrorCode::None)),
         [
             settle(0, Ok(())),
             settle(1, Ok(())),
@@ -174,7 +174,7 @@ fn an_error_is_a_refusal_only_if_nothing_can_have_been_stored() {
         let (mut scene, [a, ..]) = Scene::holding();
         scene.acknowledge(a, Kind::Accept).unwrap();
         scene.poll();
-        assert_eq!(scene.step(answer(ONE, 0, code)), [settle(0, Err(error))]);
+        assert_eq!(scene.step(response(ONE, 0, code)), [settle(0, Err(error))]);
     }
 }
 
@@ -183,7 +183,7 @@ fn a_renewal_extends_one_lock_and_expired_locks_are_refused_locally() {
     let (mut scene, [a, b, _]) = Scene::holding();
     scene.acknowledge(a, Kind::Renew).unwrap();
     assert_eq!(scene.after(LOCK / 2), [send(ONE, 1, &[range(0, 0, Kind::Renew)], None)]);
-    scene.step(answer(ONE, 0, ErrorCode::None));
+    scene.step(response(ONE, 0, ErrorCode::None));
     scene.after(LOCK / 2);
     assert_eq!(scene.acknowledge(a, Kind::Accept), Ok(()));
     assert_eq!(scene.acknowledge(b, Kind::Accept), Err(AcknowledgeError::LOCK_LOST));
@@ -195,7 +195,7 @@ fn an_earlier_delivery_cannot_acknowledge_a_later_one() {
     scene.poll();
     scene.acknowledge(a, Kind::Release).unwrap();
     assert_eq!(
-        scene.step(answer(ONE, 2, ErrorCode::None)),
+        scene.step(response(ONE, 2, ErrorCode::None)),
         [settle(0, Err(AcknowledgeError::LOCK_LOST))]
     );
     assert_eq!(scene.acknowledge(b, Kind::Release), Err(AcknowledgeError::LOCK_LOST));
@@ -205,7 +205,7 @@ fn an_earlier_delivery_cannot_acknowledge_a_later_one() {
 fn an_inactive_consumer_does_not_use_up_delivery_attempts() {
     let mut scene = Scene::joined(&[ONE], u64::MAX);
     scene.poll();
-    scene.step(answer(ONE, 1, ErrorCode::None));
+    scene.step(response(ONE, 1, ErrorCode::None));
     assert_eq!(scene.after(LOCK * 2), []);
     assert!(scene.core.take(scene.now).is_none());
     assert_eq!(scene.poll(), [send(ONE, 1, &[], probe())]);
@@ -216,12 +216,15 @@ fn brokers_take_turns_when_the_limit_is_too_small_to_share() {
     let mut scene = Scene::joined(&[ONE, TWO], 1);
     assert_eq!(scene.poll(), [send(ONE, 0, &[], fetch(&[KEY], 1, SHORT_WAIT))]);
     let second = fetch(&[(KEY.0, PartitionId(1))], 1, SHORT_WAIT);
-    assert_eq!(scene.step(answer(ONE, 0, ErrorCode::None)), [send(TWO, 0, &[], second)]);
     assert_eq!(
-        scene.step(answer(TWO, 0, ErrorCode::None)),
+        scene.step(response(ONE, 0, ErrorCode::None)),
+        [send(TWO, 0, &[], second)]
+    );
+    assert_eq!(
+        scene.step(response(TWO, 0, ErrorCode::None)),
         [send(ONE, 1, &[], fetch(&[], 1, SHORT_WAIT))]
     );
-    assert_eq!(scene.step(answer(ONE, 1, ErrorCode::None)), []);
+    assert_eq!(scene.step(response(ONE, 1, ErrorCode::None)), []);
     assert!(scene.core.take(scene.now).is_some());
     assert_eq!(scene.poll(), []);
     assert!(matches!(scene.core.take_failure(), Some(QueueError::LimitReached)));
@@ -249,7 +252,7 @@ fn a_frozen_leader_is_abandoned_as_soon_as_its_successor_is_known() {
 #[test]
 fn a_lost_session_is_reopened_and_reported_only_if_the_failure_lasts() {
     let (mut scene, _) = Scene::holding();
-    let lost = || Event::Answered(ONE, Err(Failed::Code(ErrorCode::ShareSessionNotFound, None)));
+    let lost = || Event::Answered(ONE, Err(Failure::Code(ErrorCode::ShareSessionNotFound, None)));
     scene.poll();
     assert_eq!(scene.step(lost()), [Effect::Disconnect(ONE), Effect::Refresh]);
     assert!(!scene.core.has_news());
@@ -269,7 +272,7 @@ fn locks_outlive_the_assignment_and_a_fenced_member_rejoins() {
     let (mut scene, [a, ..]) = Scene::holding();
     assert_eq!(scene.step(assigned(0)), []);
     assert_eq!(scene.after(WAIT), [heartbeat(7)]);
-    let fenced = Event::Heartbeat(Err(Failed::Code(ErrorCode::UnknownMemberId, None)));
+    let fenced = Event::Heartbeat(Err(Failure::Code(ErrorCode::UnknownMemberId, None)));
     assert_eq!(scene.step(fenced), [heartbeat(0)]);
     scene.acknowledge(a, Kind::Accept).unwrap();
     assert_eq!(scene.poll(), [send(ONE, 1, &[range(0, 0, Kind::Accept)], None)]);
@@ -294,7 +297,7 @@ fn closing_acknowledges_and_releases_before_it_leaves() {
             )]
         );
         assert_eq!(
-            scene.step(answer(ONE, 0, code)),
+            scene.step(response(ONE, 0, code)),
             [settle(0, outcome), Effect::Disconnect(ONE), heartbeat(-1)]
         );
         assert_eq!(scene.core.closed(), None);

@@ -2,7 +2,7 @@
 //! order, and error messages begin with Kafka's own words, because scripts search for them. The core delays the replies
 //! until the brokers know the change. Brokers delete a topic's files when they see its record.
 
-mod room;
+mod limits;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::config::{
     HISTORY_TOPIC, OFFSETS_TOPIC, SCHEMAS_TOPIC, SettingError, check_topic_setting, check_topic_settings,
 };
 use crate::image::{Image, PartitionState, Resource, config_message, partition_message};
-pub(super) use room::Room;
+pub(super) use limits::ClusterLimits;
 
 /// The error message for a request that names a topic twice.
 const TWICE: &str = "Duplicate topic name.";
@@ -39,7 +39,7 @@ pub(super) fn create_topics(overlay: &mut Overlay, request: &CreateTopicsRequest
     let mut trial = request.validate_only.then(|| overlay.clone());
     let overlay = trial.as_mut().unwrap_or(overlay);
     let too_many = too_many_partitions(overlay.image(), request);
-    let mut room = Room::of(overlay.image());
+    let mut limits = ClusterLimits::of(overlay.image());
     let mut topics = Vec::new();
     for (topic, is_repeated) in named_once(&request.topics, |topic| &topic.name) {
         let outcome = if is_repeated {
@@ -50,7 +50,7 @@ pub(super) fn create_topics(overlay: &mut Overlay, request: &CreateTopicsRequest
             );
             Err(Refusal::new(ErrorCode::PolicyViolation, text))
         } else {
-            create(overlay, topic, &mut room)
+            create(overlay, topic, &mut limits)
         };
         topics.push(match outcome {
             Ok(id) => describe(overlay.image(), id, &topic.name),
@@ -79,7 +79,11 @@ fn too_many_partitions(image: &Image, request: &CreateTopicsRequest) -> bool {
     counts.sum::<i64>() > i64::from(PARTITIONS_PER_REQUEST_MAX)
 }
 
-pub(super) fn create(overlay: &mut Overlay, asked: &CreatableTopic, room: &mut Room) -> Result<TopicId, Refusal> {
+pub(super) fn create(
+    overlay: &mut Overlay,
+    asked: &CreatableTopic,
+    limits: &mut ClusterLimits,
+) -> Result<TopicId, Refusal> {
     let wanted = TopicId::from_slice(&asked.topic_id).filter(|id| *id != TopicId::ZERO);
     let holder = wanted.and_then(|id| overlay.image().topic(id));
     if let (Some(id), Some(topic)) = (wanted, holder)
@@ -96,7 +100,7 @@ pub(super) fn create(overlay: &mut Overlay, asked: &CreatableTopic, room: &mut R
     } else {
         read_assignments(overlay.image(), asked)?
     };
-    room.take_topic(&asked.name, assignments.len())?;
+    limits.reserve_topic(&asked.name, assignments.len())?;
     let id = free.unwrap_or_else(|| draw_topic_id(overlay));
     overlay.write(Record::Topic(schema::Topic {
         topic_id: id_bytes(id.as_bytes()),
@@ -290,14 +294,14 @@ pub(super) fn create_partitions(overlay: &mut Overlay, request: &CreatePartition
     let mut trial = request.validate_only.then(|| overlay.clone());
     let overlay = trial.as_mut().unwrap_or(overlay);
     let mut left = PARTITIONS_PER_REQUEST_MAX;
-    let mut room = Room::of(overlay.image());
+    let mut limits = ClusterLimits::of(overlay.image());
     let mut results = Vec::new();
     for (topic, is_repeated) in named_once(&request.topics, |topic| &topic.name) {
         let outcome = if is_repeated {
             Err(Refusal::new(ErrorCode::InvalidRequest, TWICE))
         } else {
             mirrors::check_writable(overlay.image(), &topic.name)
-                .and_then(|()| add_partitions(overlay, topic, &mut left, &mut room, request.again))
+                .and_then(|()| add_partitions(overlay, topic, &mut left, &mut limits, request.again))
         };
         let (error_code, error_message) = error_fields(&outcome);
         results.push(CreatePartitionsTopicResult {
@@ -314,7 +318,7 @@ pub(super) fn add_partitions(
     overlay: &mut Overlay,
     asked: &CreatePartitionsTopic,
     left: &mut i32,
-    room: &mut Room,
+    limits: &mut ClusterLimits,
     again: bool,
 ) -> Result<(), Refusal> {
     let topic = overlay.image().topic_by_name(&asked.name);
@@ -368,7 +372,7 @@ pub(super) fn add_partitions(
         }
         lists
     };
-    room.take_growth(name, existing.len(), assignments.len())?;
+    limits.reserve_added_partitions(name, existing.len(), assignments.len())?;
     for (replicas, number) in assignments.into_iter().zip(first..) {
         let state = new_partition(overlay, replicas);
         write_partition(overlay, id, number, &state);

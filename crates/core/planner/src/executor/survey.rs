@@ -15,15 +15,18 @@ use crate::layout::{Broker, BrokerIndex, Cluster, Partition, Role};
 /// and forth.
 const HYSTERESIS_PERCENT: u64 = 5;
 
-pub(super) fn survey(view: &View<'_>, known: &Brokers, plan: &Plan) -> Cluster {
+/// Describes the cluster as it will be once the current moves have finished: each broker's role and free space, and each
+/// partition's target replicas. `reports` holds the brokers' disk usage and downtime. A partition that is already moving
+/// may be redirected only if `plan` started the move and one of its targets is no longer suitable.
+pub(super) fn survey(view: &View<'_>, reports: &Brokers, plan: &Plan) -> Cluster {
     let (image, goal) = (view.image, Goal::of(plan));
     // Replica lists can name brokers that have been unregistered.
     let mut ids: BTreeSet<NodeId> = image.brokers().keys().copied().collect();
     ids.extend(image.partitions().flat_map(|(_, _, state)| &state.replicas));
     let index: BTreeMap<NodeId, BrokerIndex> = ids.iter().copied().zip(0..).collect();
     let indexes = |ids: &[NodeId]| ids.iter().map(|id| index[id]).collect::<Vec<_>>();
-    let mut brokers: Vec<_> = ids.iter().map(|&id| broker(view, known, goal, id)).collect();
-    let own: BTreeSet<_> = plan.moves.iter().map(PlanMove::key).collect();
+    let mut brokers: Vec<_> = ids.iter().map(|&id| broker(view, reports, goal, id)).collect();
+    let planned_moves: BTreeSet<_> = plan.moves.iter().map(PlanMove::key).collect();
     let mut partitions = Vec::new();
     for (topic, partition, state) in image.partitions() {
         let key = TopicPartition {
@@ -36,10 +39,10 @@ pub(super) fn survey(view: &View<'_>, known: &Brokers, plan: &Plan) -> Cluster {
         if &*topic.name == HISTORY_TOPIC && companion.is_some_and(|offsets| offsets.target() == state.target()) {
             continue;
         }
-        let bytes = known.partition_bytes(image, key);
+        let bytes = reports.partition_bytes(image, key);
         for id in &state.replicas {
             // Data that a report does not include yet will still take space, even if its move has finished since.
-            let reported = known.replica_bytes(image, key, *id);
+            let reported = reports.replica_bytes(image, key, *id);
             let broker = &mut brokers[index[id]];
             broker.room_bytes = broker.room_bytes.saturating_sub(bytes - reported);
             if !state.target().contains(id) {
@@ -47,15 +50,19 @@ pub(super) fn survey(view: &View<'_>, known: &Brokers, plan: &Plan) -> Cluster {
             }
         }
         let role = |id: &NodeId| brokers[index[id]].role;
-        let is_low = |id| known.usage(id).is_some_and(|usage| usage.free_bytes < usage.low_bytes);
+        let is_low = |id| {
+            reports
+                .usage(id)
+                .is_some_and(|usage| usage.free_bytes < usage.low_bytes)
+        };
         let copying = state
             .adding()
-            .filter(|id| own.contains(&key) && !state.isr.contains(id));
+            .filter(|id| planned_moves.contains(&key) && !state.isr.contains(id));
         let failed: Vec<_> = copying.filter(|id| role(id) != Role::Open || is_low(*id)).collect();
-        let redirect =
-            own.contains(&key) && (!failed.is_empty() || state.target().iter().any(|id| role(id) == Role::Draining));
+        let redirect = planned_moves.contains(&key)
+            && (!failed.is_empty() || state.target().iter().any(|id| role(id) == Role::Draining));
         // Without a leader there is nothing to copy from, and a replica that is down may be the only complete one.
-        let has_source = state.leader.is_some_and(|leader| known.usage(leader).is_some());
+        let has_source = state.leader.is_some_and(|leader| reports.usage(leader).is_some());
         partitions.push(Partition {
             key,
             replicas: indexes(state.target()),
@@ -70,11 +77,11 @@ pub(super) fn survey(view: &View<'_>, known: &Brokers, plan: &Plan) -> Cluster {
     Cluster { brokers, partitions }
 }
 
-fn broker(view: &View<'_>, known: &Brokers, goal: Goal<'_>, id: NodeId) -> Broker {
+fn broker(view: &View<'_>, reports: &Brokers, goal: Goal<'_>, id: NodeId) -> Broker {
     let image = view.image;
-    let role = if goal == Goal::Remove(id) || known.is_lost(view, id) {
+    let role = if goal == Goal::Remove(id) || reports.is_lost(view, id) {
         Role::Draining
-    } else if image.broker(id).is_none() || image.is_cordoned(id) || known.is_absent(view, id) {
+    } else if image.broker(id).is_none() || image.is_cordoned(id) || reports.is_absent(view, id) {
         Role::Closed
     } else {
         Role::Open
@@ -83,10 +90,10 @@ fn broker(view: &View<'_>, known: &Brokers, goal: Goal<'_>, id: NodeId) -> Broke
         id,
         rack: image.broker(id).and_then(|state| state.rack.clone()),
         role,
-        down: !image.may_lead(id) || known.usage(id).is_none(),
+        down: !image.may_lead(id) || reports.usage(id).is_none(),
         ..Broker::default()
     };
-    let Some(usage) = known.usage(id) else { return broker };
+    let Some(usage) = reports.usage(id) else { return broker };
     broker.capacity_bytes = usage.capacity_bytes;
     // The margin lets partitions grow while they are copied.
     let floor = usage.low_bytes + usage.low_bytes / 10;

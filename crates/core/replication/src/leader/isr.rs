@@ -58,7 +58,7 @@ impl Leader {
         let mut least = ctx.log.counted(durability);
         for node in self.counted() {
             if node != ctx.me {
-                least = least.min(self.peers.get(&node)?.level(durability)?);
+                least = least.min(self.peers.get(&node)?.durable_end(durability)?);
             }
         }
         Some(least)
@@ -208,11 +208,11 @@ impl Leader {
         self.excused = self.view.isr.iter().filter(is_overloaded).map(next_check).collect();
     }
 
-    /// When a member that stays at `level` falls, or fell, out of sync. If no other member is ahead of it, all disks
+    /// When a member that stays at `end_offset` falls, or fell, out of sync. If no other member is ahead of it, all disks
     /// are stalled and removing one member would not help, so the leader waits much longer.
-    fn behind_at(&self, node: NodeId, level: Option<Offset>) -> Option<Moment> {
+    fn behind_at(&self, node: NodeId, end_offset: Option<Offset>) -> Option<Moment> {
         let lag_time_max = self.view.settings.lag_time_max;
-        match self.marks.late_at(level, lag_time_max) {
+        match self.marks.late_at(end_offset, lag_time_max) {
             Some(behind) => Some(self.excused.get(&node).map_or(behind, |&until| until.max(behind))),
             None => Some(self.paces.waiting_since(node)? + lag_time_max.saturating_mul(PATIENCE_TIMES)),
         }
@@ -221,7 +221,7 @@ impl Leader {
     /// When a follower that acknowledges nothing more falls, or fell, out of sync. `None` if it holds everything.
     fn late_at(&self, node: NodeId, peer: &Peer) -> Option<Moment> {
         let settings = self.view.settings;
-        let behind = self.behind_at(node, peer.level(settings.durability))?;
+        let behind = self.behind_at(node, peer.durable_end(settings.durability))?;
         let receiving = peer.subscription.as_ref().and_then(|one| one.receiving.as_ref());
         let patience = receiving.map(|receiving| receiving.late_at(settings.lag_time_max));
         Some(patience.map_or(behind, |patience| patience.max(behind)))
@@ -288,7 +288,9 @@ impl Leader {
         let Some(peer) = self.peers.get(&node) else {
             return false;
         };
-        let (Some(subscription), Some(level)) = (&peer.subscription, peer.level(self.view.settings.durability)) else {
+        let (Some(subscription), Some(end_offset)) =
+            (&peer.subscription, peer.durable_end(self.view.settings.durability))
+        else {
             return false;
         };
         let active = self
@@ -299,9 +301,9 @@ impl Leader {
         // Otherwise deleted records might be back after an election.
         let log_start = peer.acked.and_then(|acked| acked.log_start);
         active
-            && level >= ctx.log.high_watermark.into()
-            && level >= self.epoch_start
-            && self.marks.reaches(Some(level))
+            && end_offset >= ctx.log.high_watermark.into()
+            && end_offset >= self.epoch_start
+            && self.marks.reaches(Some(end_offset))
             && log_start.is_none_or(|log_start| log_start >= ctx.log.log_start)
     }
 

@@ -72,7 +72,7 @@ impl Samples {
 /// The recent progress of one replica.
 #[derive(Debug)]
 struct Pace {
-    level: Offset,
+    end_offset: Offset,
     /// Since when the replica has lacked records without advancing.
     waiting_since: Option<Moment>,
     offsets: Samples,
@@ -94,22 +94,25 @@ impl Pace {
 pub(super) struct Paces(BTreeMap<NodeId, Pace>);
 
 impl Paces {
-    /// Records that `node` holds the log up to `level`.
-    pub fn observe(&mut self, now: Moment, node: NodeId, level: Offset, log_end: Offset, lag_time_max: Duration) {
+    /// Records that `node` holds the log up to `end_offset`.
+    pub fn observe(&mut self, now: Moment, node: NodeId, end_offset: Offset, log_end: Offset, lag_time_max: Duration) {
         let pace = self.0.entry(node).or_insert_with(|| Pace {
-            level,
+            end_offset,
             waiting_since: None,
             offsets: Samples::default(),
             unshared: None,
             is_congested: false,
         });
-        if level > pace.level {
-            let (offsets, since) = (level.0 - pace.level.0, pace.waiting_since.take().unwrap_or(now));
+        if end_offset > pace.end_offset {
+            let (offsets, since) = (
+                end_offset.0 - pace.end_offset.0,
+                pace.waiting_since.take().unwrap_or(now),
+            );
             pace.offsets.add(now, offsets, now.since(since), lag_time_max);
             pace.unshared.get_or_insert((0, since)).0 += offsets;
         }
-        pace.level = level;
-        if level < log_end {
+        pace.end_offset = end_offset;
+        if end_offset < log_end {
             pace.waiting_since.get_or_insert(now);
         }
     }

@@ -25,7 +25,7 @@ pub(crate) struct Acked {
 
 impl Acked {
     /// The offset that counts under the topic's durability.
-    pub fn level(self, durability: Durability) -> Offset {
+    pub fn durable_end(self, durability: Durability) -> Offset {
         match durability {
             Durability::Fsync if is_planted(Bug::CountWrittenAsFlushed) => self.written,
             Durability::Fsync => self.flushed,
@@ -86,8 +86,8 @@ impl Peer {
         }
     }
 
-    pub fn level(&self, durability: Durability) -> Option<Offset> {
-        self.acked.map(|acked| acked.level(durability))
+    pub fn durable_end(&self, durability: Durability) -> Option<Offset> {
+        self.acked.map(|acked| acked.durable_end(durability))
     }
 
     pub fn end_subscription(&mut self, now: Moment) -> Option<Subscription> {

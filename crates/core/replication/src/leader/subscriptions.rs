@@ -128,11 +128,11 @@ impl Leader {
             log_start: acknowledge.log_start,
         });
         let durability = self.view.settings.durability;
-        let level = peer.acked.map(|acked| acked.level(durability));
-        if let (Some(receiving), Some(level)) = (&mut subscription.receiving, level) {
-            receiving.acknowledged(ctx.now.moment, level, ctx.log.written);
+        let end_offset = peer.acked.map(|acked| acked.durable_end(durability));
+        if let (Some(receiving), Some(end_offset)) = (&mut subscription.receiving, end_offset) {
+            receiving.acknowledged(ctx.now.moment, end_offset, ctx.log.written);
         }
-        if self.late.contains(&acknowledge.follower) && self.marks.reaches(level) {
+        if self.late.contains(&acknowledge.follower) && self.marks.reaches(end_offset) {
             self.late.remove(&acknowledge.follower);
         }
     }

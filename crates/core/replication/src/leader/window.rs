@@ -75,7 +75,7 @@ impl Leader {
         let durability = self.view.settings.durability;
         match node == ctx.me {
             true => Some(ctx.log.counted(durability)),
-            false => self.peers.get(&node)?.level(durability),
+            false => self.peers.get(&node)?.durable_end(durability),
         }
     }
 
@@ -84,9 +84,9 @@ impl Leader {
         let (now, lag_time_max) = (ctx.now.moment, self.view.settings.lag_time_max);
         for &node in &self.view.isr {
             match self.level_of(ctx, node) {
-                Some(level) => {
-                    self.paces.observe(now, node, level, ctx.log.written, lag_time_max);
-                    self.marks.note(now, level, lag_time_max);
+                Some(end_offset) => {
+                    self.paces.observe(now, node, end_offset, ctx.log.written, lag_time_max);
+                    self.marks.note(now, end_offset, lag_time_max);
                 }
                 None => self.paces.forget(node),
             }

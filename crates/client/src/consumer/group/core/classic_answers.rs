@@ -8,25 +8,25 @@ use klamm_types::{ErrorCode, Moment};
 
 use super::classic::{Assigning, Awaited, Classic, State, counts};
 use super::coordinator::is_elsewhere;
-use super::words::refused;
-use super::{Answer, Core, JoinAnswer, TopicFacts};
+use super::types::refused;
+use super::{Core, JoinResponse, Response, TopicFacts};
 use crate::consumer::error::GroupError;
 use crate::consumer::group::assignor::Assignor;
 use crate::consumer::group::protocol::{PROTOCOL_TYPE, read_assignment, read_subscription};
 use crate::error::RequestError;
 
 impl Core {
-    pub(super) fn classic_answered(&mut self, now: Moment, id: u64, outcome: Result<Answer, Arc<RequestError>>) {
+    pub(super) fn classic_answered(&mut self, now: Moment, id: u64, outcome: Result<Response, Arc<RequestError>>) {
         let Some(awaited) = self.awaited(id) else { return };
         let answer = match outcome {
             Ok(answer) => answer,
             Err(cause) => return self.classic_unanswered(now, awaited, cause),
         };
         match (awaited, answer) {
-            (Awaited::Heartbeat, Answer::Heartbeat(code)) => self.beaten(now, code),
-            (Awaited::Join, Answer::Joined(answer)) => self.joined(now, answer),
-            (Awaited::Topics, Answer::Topics(topics)) => self.counted(&topics),
-            (Awaited::Sync, Answer::Synced { code, assignment }) => self.synced(now, code, &assignment),
+            (Awaited::Heartbeat, Response::Heartbeat(code)) => self.beaten(now, code),
+            (Awaited::Join, Response::Joined(answer)) => self.joined(now, answer),
+            (Awaited::Topics, Response::Topics(topics)) => self.counted(&topics),
+            (Awaited::Sync, Response::Synced { code, assignment }) => self.synced(now, code, &assignment),
             _ => {}
         }
     }
@@ -47,7 +47,7 @@ impl Core {
         }
     }
 
-    fn joined(&mut self, now: Moment, answer: JoinAnswer) {
+    fn joined(&mut self, now: Moment, answer: JoinResponse) {
         self.classic.state = State::Joining { asked: None };
         match answer.code {
             ErrorCode::None => self.enter(now, answer),
@@ -62,7 +62,7 @@ impl Core {
         }
     }
 
-    fn enter(&mut self, now: Moment, answer: JoinAnswer) {
+    fn enter(&mut self, now: Moment, answer: JoinResponse) {
         // Stored even if joining fails below, because the leave request needs it.
         self.classic.member_id = answer.member_id.clone();
         let protocol = Assignor::from_name(&answer.protocol_name);

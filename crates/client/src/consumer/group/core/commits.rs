@@ -12,8 +12,8 @@ use std::time::Duration;
 use klamm_types::{ErrorCode, Moment};
 
 use super::coordinator::is_elsewhere;
-use super::words::refused;
-use super::{Answer, Call, Core, Effect, Identity, Settled};
+use super::types::refused;
+use super::{Call, Core, Effect, Identity, Response, Settled};
 use crate::consumer::config::GroupProtocol;
 use crate::consumer::error::{CommitError, GroupError};
 use crate::consumer::group::listener::CommittedOffset;
@@ -213,12 +213,12 @@ impl Core {
         }
     }
 
-    pub(super) fn commit_answered(&mut self, now: Moment, outcome: Result<Answer, Arc<RequestError>>) {
+    pub(super) fn commit_answered(&mut self, now: Moment, outcome: Result<Response, Arc<RequestError>>) {
         let Some((_, identity)) = self.commits.asked.take() else {
             return;
         };
         let verdict = match outcome {
-            Ok(Answer::Committed(parts)) => self.judge_commit(now, &identity, &parts),
+            Ok(Response::Committed(parts)) => self.judge_commit(now, &identity, &parts),
             Ok(_) => Verdict::Again,
             Err(cause) if self.unanswered(now, &cause) => {
                 if let Some(first) = self.commits.queue.front_mut() {

@@ -7,8 +7,10 @@ use std::time::Duration;
 use klamm_types::{ErrorCode, Moment, TopicId};
 
 use super::coordinator::is_elsewhere;
-use super::words::refused;
-use super::{Answer, Call, ConsumerHeartbeatAnswer, ConsumerHeartbeatCall, Core, Identity, Told, TopicQuery, TurnKind};
+use super::types::refused;
+use super::{
+    Call, ConsumerHeartbeatCall, ConsumerHeartbeatResponse, Core, Identity, Response, Told, TopicQuery, TurnKind,
+};
 use crate::consumer::error::{CommitError, GroupError};
 use crate::consumer::record::TopicPartition;
 use crate::error::RequestError;
@@ -232,11 +234,11 @@ impl Core {
         Some(Call::ConsumerHeartbeat(call))
     }
 
-    pub(super) fn consumer_answered(&mut self, now: Moment, id: u64, outcome: Result<Answer, Arc<RequestError>>) {
+    pub(super) fn consumer_answered(&mut self, now: Moment, id: u64, outcome: Result<Response, Arc<RequestError>>) {
         if self.reconciler.naming == Some(id) {
             self.reconciler.naming = None;
             self.reconciler.naming_at = now + super::LOOK_INTERVAL;
-            if let Ok(Answer::Topics(topics)) = outcome {
+            if let Ok(Response::Topics(topics)) = outcome {
                 let named = topics.into_iter().filter(|topic| topic.partitions.is_some());
                 self.reconciler.names.extend(named.map(|topic| (topic.id, topic.name)));
             }
@@ -246,7 +248,7 @@ impl Core {
             return;
         };
         match outcome {
-            Ok(Answer::ConsumerHeartbeat(answer)) => self.consumer_beaten(now, known, answer),
+            Ok(Response::ConsumerHeartbeat(answer)) => self.consumer_beaten(now, known, answer),
             Ok(_) => {}
             Err(cause) => {
                 // The coordinator may or may not have received it, so the next heartbeat contains everything.
@@ -258,7 +260,7 @@ impl Core {
         }
     }
 
-    fn consumer_beaten(&mut self, now: Moment, known: Known, answer: ConsumerHeartbeatAnswer) {
+    fn consumer_beaten(&mut self, now: Moment, known: Known, answer: ConsumerHeartbeatResponse) {
         match answer.code {
             ErrorCode::None => {
                 self.backoff.reset();

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use klamm_types::{ErrorCode, Moment, NodeId};
 
 use super::goodbye::Goodbye;
-use super::words::refused;
-use super::{Answer, Call, Core, Effect, Subscription, TopicFacts};
+use super::types::refused;
+use super::{Call, Core, Effect, Response, Subscription, TopicFacts};
 use crate::consumer::error::{CommitError, GroupError};
 use crate::error::RequestError;
 use crate::net::backoff::Backoff;
 
-pub(super) type Outcome = Result<Answer, Arc<RequestError>>;
+pub(super) type Outcome = Result<Response, Arc<RequestError>>;
 
 #[derive(Debug)]
 pub(super) struct Coordinator {
@@ -55,7 +55,7 @@ impl Coordinator {
     }
 
     /// Records a response. It does not count if it came from an earlier coordinator.
-    pub fn answered(&mut self, id: u64, outcome: Result<&Answer, &Arc<RequestError>>) {
+    pub fn answered(&mut self, id: u64, outcome: Result<&Response, &Arc<RequestError>>) {
         let asked = self.sent.remove(&id).is_some();
         if asked && outcome.is_ok_and(has_served) {
             self.backoff.reset();
@@ -64,15 +64,16 @@ impl Coordinator {
 }
 
 /// Whether this response shows that the coordinator works.
-fn has_served(answer: &Answer) -> bool {
+fn has_served(answer: &Response) -> bool {
     let code = match answer {
-        Answer::Joined(answer) => answer.code,
-        Answer::Synced { code, .. } | Answer::Heartbeat(code) | Answer::Left(code) | Answer::Offsets { code, .. } => {
-            *code
-        }
-        Answer::ConsumerHeartbeat(answer) => answer.code,
-        Answer::Committed(parts) => return parts.iter().all(|(_, code)| *code == ErrorCode::None),
-        Answer::Coordinator { .. } | Answer::Topics(_) => return false,
+        Response::Joined(answer) => answer.code,
+        Response::Synced { code, .. }
+        | Response::Heartbeat(code)
+        | Response::Left(code)
+        | Response::Offsets { code, .. } => *code,
+        Response::ConsumerHeartbeat(answer) => answer.code,
+        Response::Committed(parts) => return parts.iter().all(|(_, code)| *code == ErrorCode::None),
+        Response::Coordinator { .. } | Response::Topics(_) => return false,
     };
     matches!(
         code,
@@ -142,7 +143,7 @@ impl Core {
         self.coordinator.answered(id, outcome.as_ref());
         if self.coordinator.waits_for(id) {
             return match outcome {
-                Ok(Answer::Coordinator { code, node, message }) => self.found_coordinator(now, code, node, &message),
+                Ok(Response::Coordinator { code, node, message }) => self.found_coordinator(now, code, node, &message),
                 Ok(_) => self.lose_coordinator(now),
                 Err(cause) if cause.is_retriable() => self.lose_coordinator(now),
                 Err(cause) => self.give_up(GroupError::Request(cause)),
@@ -170,7 +171,7 @@ impl Core {
 
     fn matched(&mut self, now: Moment, outcome: Outcome) {
         self.matching.asked = None;
-        let Ok(Answer::Topics(topics)) = outcome else {
+        let Ok(Response::Topics(topics)) = outcome else {
             self.matching.due = now + self.backoff.next();
             return;
         };

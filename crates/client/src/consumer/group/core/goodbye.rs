@@ -9,7 +9,7 @@ use std::time::Duration;
 use klamm_types::{ErrorCode, Moment};
 
 use super::coordinator::{Outcome, is_elsewhere};
-use super::{Answer, Call, Core, Settled};
+use super::{Call, Core, Response, Settled};
 use crate::consumer::config::GroupProtocol;
 
 /// A leave request is abandoned after this time. A coordinator takes less to move, and a program that ends while the whole
@@ -87,8 +87,8 @@ impl Core {
             return false;
         };
         let again = match outcome {
-            Ok(Answer::Left(code)) => is_not_serving(*code),
-            Ok(Answer::ConsumerHeartbeat(answer)) => is_not_serving(answer.code),
+            Ok(Response::Left(code)) => is_not_serving(*code),
+            Ok(Response::ConsumerHeartbeat(answer)) => is_not_serving(answer.code),
             Ok(_) => false,
             Err(cause) => cause.is_retriable(),
         };

@@ -38,7 +38,7 @@ mod goodbye;
 mod questions;
 #[cfg(test)]
 mod tests;
-mod words;
+mod types;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -58,8 +58,8 @@ use crate::consumer::record::TopicPartition;
 use crate::metadata::Cluster;
 use crate::net::backoff::Backoff;
 
-pub(crate) use self::words::Identity;
-pub(in crate::consumer) use self::words::*;
+pub(crate) use self::types::Identity;
+pub(in crate::consumer) use self::types::*;
 
 /// Upper limit of the retry back-off.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
@@ -412,7 +412,7 @@ impl Core {
         if node.is_some() {
             self.coordinator.sent(now, id);
         }
-        self.out.push(Effect::Send(Order { id, node, call }));
+        self.out.push(Effect::Send(Request { id, node, call }));
         id
     }
 

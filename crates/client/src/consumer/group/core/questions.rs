@@ -6,8 +6,8 @@ use std::sync::Arc;
 use klamm_types::{ErrorCode, Moment};
 
 use super::coordinator::is_elsewhere;
-use super::words::refused;
-use super::{Answer, Begin, Call, Core, Effect, Identity, Settled};
+use super::types::refused;
+use super::{Begin, Call, Core, Effect, Identity, Response, Settled};
 use crate::consumer::config::GroupProtocol;
 use crate::consumer::error::{CommitError, GroupError};
 use crate::consumer::group::listener::CommittedOffset;
@@ -110,14 +110,14 @@ impl Core {
         }
     }
 
-    pub(super) fn question_answered(&mut self, now: Moment, key: u64, outcome: Result<Answer, Arc<RequestError>>) {
+    pub(super) fn question_answered(&mut self, now: Moment, key: u64, outcome: Result<Response, Arc<RequestError>>) {
         let again = |core: &mut Core, cause| {
             if let Some(question) = core.questions.iter_mut().find(|question| question.key == key) {
                 (question.retry_at, question.cause) = (now + question.backoff.next(), cause);
             }
         };
         let (code, parts) = match outcome {
-            Ok(Answer::Offsets { code, parts }) => (code, parts),
+            Ok(Response::Offsets { code, parts }) => (code, parts),
             Ok(_) => return again(self, None),
             Err(cause) if self.unanswered(now, &cause) => return again(self, Some(cause)),
             Err(cause) => return self.refuse_question(key, GroupError::Request(cause)),

@@ -86,14 +86,14 @@ fn topic_id(name: &str) -> TopicId {
     TopicId(Uuid::from_u128(u128::from(name.as_bytes()[0])))
 }
 
-fn facts(topics: &[(&str, i32)]) -> Answer {
+fn facts(topics: &[(&str, i32)]) -> Response {
     let fact = |&(name, count): &(&str, i32)| TopicFacts {
         name: Arc::from(name),
         id: topic_id(name),
         internal: name.starts_with("__"),
         partitions: Some(count),
     };
-    Answer::Topics(topics.iter().map(fact).collect())
+    Response::Topics(topics.iter().map(fact).collect())
 }
 
 fn keys(list: &[(&str, i32)]) -> BTreeSet<TopicPartition> {
@@ -109,7 +109,7 @@ fn offsets(list: &[(&str, i32, i64)]) -> BTreeMap<TopicPartition, CommittedOffse
     list.iter().map(one).collect()
 }
 
-fn lost() -> Result<Answer, Arc<RequestError>> {
+fn lost() -> Result<Response, Arc<RequestError>> {
     Err(Arc::new(RequestError::UnknownBroker { node: 1 }))
 }
 
@@ -118,7 +118,7 @@ struct Bench {
     core: Core,
     now: Moment,
     /// The unanswered requests.
-    open: Vec<Order>,
+    open: Vec<Request>,
     /// All other effects.
     happened: Vec<Effect>,
     wake: Option<Moment>,
@@ -152,7 +152,7 @@ impl Bench {
         for effect in effects {
             lines.extend(show(&effect));
             match effect {
-                Effect::Send(order) => self.open.push(order),
+                Effect::Send(request) => self.open.push(request),
                 other => self.happened.push(other),
             }
         }
@@ -165,20 +165,23 @@ impl Bench {
     }
 
     /// Answers the oldest open request of this kind.
-    fn answer(&mut self, call: &str, answer: Answer) -> Vec<String> {
+    fn answer(&mut self, call: &str, answer: Response) -> Vec<String> {
         self.outcome(call, Ok(answer))
     }
 
-    fn outcome(&mut self, call: &str, outcome: Result<Answer, Arc<RequestError>>) -> Vec<String> {
-        let index = self.open.iter().position(|order| name(&order.call) == call);
-        let order = self
+    fn outcome(&mut self, call: &str, outcome: Result<Response, Arc<RequestError>>) -> Vec<String> {
+        let index = self.open.iter().position(|request| name(&request.call) == call);
+        let request = self
             .open
             .remove(index.unwrap_or_else(|| panic!("no {call} in {:?}", self.open)));
-        self.step(Event::Answered { id: order.id, outcome })
+        self.step(Event::Answered {
+            id: request.id,
+            outcome,
+        })
     }
 
     fn coordinator(&mut self, node: i32) -> Vec<String> {
-        let answer = Answer::Coordinator {
+        let answer = Response::Coordinator {
             code: ErrorCode::None,
             node: NodeId(node),
             message: String::new(),
@@ -247,7 +250,7 @@ fn who(identity: &Identity) -> String {
 
 fn show(effect: &Effect) -> Option<String> {
     Some(match effect {
-        Effect::Send(order) => show_call(&order.call),
+        Effect::Send(request) => show_call(&request.call),
         Effect::Begin(parts) => {
             let parts = parts.iter().map(|(key, begin)| match begin {
                 Begin::At { offset, .. } => format!("{key}:{offset}"),

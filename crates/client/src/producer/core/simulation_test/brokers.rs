@@ -10,7 +10,7 @@ use klamm_record::{Batch, CheckRules};
 use klamm_types::{ErrorCode, NodeId, Offset, PartitionId, Timestamp};
 use rand::RngExt;
 
-use super::{Event, NODES, Order, PARTITIONS, Part, PartitionAnswer, RequestId, Simulation};
+use super::{Event, NODES, PARTITIONS, Part, PartitionAnswer, Request, RequestId, Simulation};
 
 /// A batch in a partition's log.
 #[derive(Clone)]
@@ -46,10 +46,10 @@ pub(super) struct Wire {
     pub open: bool,
     /// The broker is stopped: it neither receives nor answers requests.
     pub stopped: bool,
-    pub to_broker: VecDeque<Order>,
+    pub to_broker: VecDeque<Request>,
     pub owed: VecDeque<(RequestId, Vec<Owed>)>,
     /// Requests from closed connections that the broker has received, but not processed yet.
-    pub leftovers: VecDeque<Order>,
+    pub leftovers: VecDeque<Request>,
     pub unanswered: Vec<RequestId>,
 }
 
@@ -73,18 +73,22 @@ impl Simulation {
         if wire.stopped {
             return;
         }
-        if let Some(order) = wire.leftovers.pop_front() {
-            self.owed_for(&order);
+        if let Some(request) = wire.leftovers.pop_front() {
+            self.owed_for(&request);
             return;
         }
-        if let Some(order) = wire.to_broker.pop_front() {
-            let owed = self.owed_for(&order);
-            self.wires.get_mut(&node).unwrap().owed.push_back((order.id, owed));
+        if let Some(request) = wire.to_broker.pop_front() {
+            let owed = self.owed_for(&request);
+            self.wires.get_mut(&node).unwrap().owed.push_back((request.id, owed));
         }
     }
 
-    fn owed_for(&mut self, order: &Order) -> Vec<Owed> {
-        order.parts.iter().map(|part| self.produce(order.node, part)).collect()
+    fn owed_for(&mut self, request: &Request) -> Vec<Owed> {
+        request
+            .parts
+            .iter()
+            .map(|part| self.produce(request.node, part))
+            .collect()
     }
 
     fn produce(&mut self, node: NodeId, part: &Part) -> Owed {

@@ -16,8 +16,8 @@ fn story(generation: Generation) -> Story {
 }
 
 fn is_transactional(effect: &Effect<u32>) -> bool {
-    let Effect::Send(order) = effect else { return false };
-    let batch = Batch::parse(order.parts[0].batch.clone()).unwrap();
+    let Effect::Send(request) = effect else { return false };
+    let batch = Batch::parse(request.parts[0].batch.clone()).unwrap();
     batch.header().attributes.is_transactional()
 }
 
@@ -61,7 +61,7 @@ fn in_the_second_generation_the_leader_adds_the_partition() {
     story.append(0);
     let sent = story.poll(0);
     assert_eq!(requests(&sent), vec![(1, 1, 0)]);
-    assert!(matches!(&sent[0], Effect::Send(order) if order.generation == Some(Generation::Second)));
+    assert!(matches!(&sent[0], Effect::Send(request) if request.generation == Some(Generation::Second)));
     assert!(story.core.has_begun());
     // The transaction before is still being completed.
     assert_eq!(story.answer(1, 1, ErrorCode::ConcurrentTransactions, -1), vec![]);

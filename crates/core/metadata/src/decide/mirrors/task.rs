@@ -19,12 +19,12 @@ use super::{
 };
 use crate::decide::configs::follow_source;
 use crate::decide::overlay::{Overlay, Refusal, error_fields};
-use crate::decide::topics::{self, PARTITIONS_PER_REQUEST_MAX, Room};
+use crate::decide::topics::{self, ClusterLimits, PARTITIONS_PER_REQUEST_MAX};
 use crate::mirror::{COPIED_SETTINGS, Link, MirroredTopic, Phase};
 
 /// The limits on the topics and partitions that one request creates.
 struct Budget {
-    room: Room,
+    limits: ClusterLimits,
     partitions: i32,
 }
 
@@ -36,7 +36,7 @@ pub(in crate::decide) fn update(overlay: &mut Overlay, request: &UpdateMirrorReq
         return reply;
     };
     let mut budget = Budget {
-        room: Room::of(overlay.image()),
+        limits: ClusterLimits::of(overlay.image()),
         partitions: PARTITIONS_PER_REQUEST_MAX,
     };
     for topic in &request.new_topics {
@@ -89,7 +89,7 @@ fn create(overlay: &mut Overlay, link: &Link, asked: &NewMirrorTopic, budget: &m
         configs: source.configs.clone(),
         ..CreatableTopic::default()
     };
-    let id = topics::create(overlay, &topic, &mut budget.room)?;
+    let id = topics::create(overlay, &topic, &mut budget.limits)?;
     budget.partitions -= source.partitions;
     let phase = if link.closing { Phase::Promoting } else { Phase::Copying };
     overlay.write(Record::MirrorTopic(MirrorTopic {
@@ -153,7 +153,7 @@ fn follow(
             count: source.partitions,
             assignments: Vec::new(),
         };
-        topics::add_partitions(overlay, &growth, &mut budget.partitions, &mut budget.room, false)?;
+        topics::add_partitions(overlay, &growth, &mut budget.partitions, &mut budget.limits, false)?;
     }
     // An upgrade of the source can give its topics ids.
     let source_topic_id = topic.source_topic_id.or(source_id(source));

@@ -6,7 +6,7 @@ use crate::consumer::group::protocol::{Subscribed, write_assignment, write_subsc
 
 const HEARTBEAT: Duration = Duration::from_secs(3);
 
-pub(super) fn joined(code: ErrorCode, generation: i32, leader: &str) -> Answer {
+pub(super) fn joined(code: ErrorCode, generation: i32, leader: &str) -> Response {
     let subscribed = Subscribed {
         topics: [Arc::from("t")].into(),
         generation: -1,
@@ -18,7 +18,7 @@ pub(super) fn joined(code: ErrorCode, generation: i32, leader: &str) -> Answer {
         metadata: write_subscription(Assignor::Range, &subscribed).unwrap(),
     };
     let leads = leader == "m";
-    Answer::Joined(JoinAnswer {
+    Response::Joined(JoinResponse {
         code,
         generation,
         protocol_type: Some("consumer".to_owned()),
@@ -30,9 +30,9 @@ pub(super) fn joined(code: ErrorCode, generation: i32, leader: &str) -> Answer {
     })
 }
 
-pub(super) fn synced(code: ErrorCode, given: &[(&str, i32)]) -> Answer {
+pub(super) fn synced(code: ErrorCode, given: &[(&str, i32)]) -> Response {
     let assignment = write_assignment(&keys(given)).unwrap();
-    Answer::Synced { code, assignment }
+    Response::Synced { code, assignment }
 }
 
 /// A member of generation 1 that is not the leader, owns t-0 and has started to read it.
@@ -45,7 +45,7 @@ pub(super) fn stable(config: CoreConfig) -> Bench {
     let parts = vec![(TopicPartition::new("t", 0), ErrorCode::None, None)];
     bench.answer(
         "committed",
-        Answer::Offsets {
+        Response::Offsets {
             code: ErrorCode::None,
             parts,
         },
@@ -54,9 +54,9 @@ pub(super) fn stable(config: CoreConfig) -> Bench {
     bench
 }
 
-fn by(name: &str, answer: Answer) -> Answer {
+fn by(name: &str, answer: Response) -> Response {
     match answer {
-        Answer::Joined(answer) => Answer::Joined(JoinAnswer {
+        Response::Joined(answer) => Response::Joined(JoinResponse {
             protocol_name: name.to_owned(),
             ..answer
         }),
@@ -94,13 +94,13 @@ fn a_leader_joins_shares_out_and_begins() {
         ErrorCode::None,
         Some(CommittedOffset::new(Offset(7))),
     );
-    let answer = Answer::Offsets {
+    let answer = Response::Offsets {
         code: ErrorCode::None,
         parts: vec![found],
     };
     assert_eq!(bench.answer("committed", answer), ["begin t-0:7"]);
     assert_eq!(bench.later(HEARTBEAT), ["heartbeat m@1"]);
-    bench.answer("heartbeat", Answer::Heartbeat(ErrorCode::None));
+    bench.answer("heartbeat", Response::Heartbeat(ErrorCode::None));
     // The leader watches the topics: a new partition causes a rebalance.
     assert_eq!(bench.step(Event::Cluster(picture(&[("t", 3)]))), nothing);
     bench.takes_turn("revoke t-0", &["join m@-1 [range cooperative-sticky] t"]);
@@ -110,7 +110,7 @@ fn a_leader_joins_shares_out_and_begins() {
 fn a_rebalance_takes_everything_from_an_eager_member() {
     let mut bench = stable(config(GroupProtocol::Classic));
     bench.later(HEARTBEAT);
-    bench.answer("heartbeat", Answer::Heartbeat(ErrorCode::RebalanceInProgress));
+    bench.answer("heartbeat", Response::Heartbeat(ErrorCode::RebalanceInProgress));
     assert_eq!(bench.turn().0, "revoke t-0");
     bench.answer("join", joined(ErrorCode::None, 2, "n"));
     bench.answer("sync", synced(ErrorCode::None, &[("t", 0), ("t", 1)]));
@@ -125,7 +125,7 @@ fn a_rebalance_takes_only_what_moves_from_a_cooperative_member() {
     bench.answer("sync", synced(ErrorCode::None, &[("t", 0), ("t", 1)]));
     bench.turn();
     bench.later(HEARTBEAT);
-    let again = bench.answer("heartbeat", Answer::Heartbeat(ErrorCode::RebalanceInProgress));
+    let again = bench.answer("heartbeat", Response::Heartbeat(ErrorCode::RebalanceInProgress));
     assert_eq!(
         again,
         ["join m@-1 [cooperative-sticky] t owns t-0 t-1"],
@@ -154,7 +154,7 @@ fn heartbeats_refused_by_an_earlier_generation_do_not_count() {
         bench.later(HEARTBEAT);
         // In the meantime the coordinator has moved, and the member has joined generation 2 there.
         bench.core.classic.generation = 2;
-        bench.answer("heartbeat", Answer::Heartbeat(code));
+        bench.answer("heartbeat", Response::Heartbeat(code));
         assert_eq!(
             (bench.core.turn(), bench.core.failure().is_some()),
             (None, false),
@@ -168,7 +168,7 @@ fn a_member_that_the_coordinator_forgot_loses_everything_and_joins_anew() {
     for (code, id) in [(ErrorCode::IllegalGeneration, "m"), (ErrorCode::UnknownMemberId, "")] {
         let mut bench = stable(config(GroupProtocol::Classic));
         bench.later(HEARTBEAT);
-        bench.answer("heartbeat", Answer::Heartbeat(code));
+        bench.answer("heartbeat", Response::Heartbeat(code));
         assert!(bench.core.identity().is_err(), "nothing is committed for what is lost");
         let join = format!("join {id}@-1 [range cooperative-sticky] t");
         assert_eq!(bench.turn(), ("lose t-0".to_owned(), vec![join]));
@@ -247,7 +247,7 @@ fn refusals_that_waiting_does_not_mend() {
 fn a_fenced_static_member_loses_everything_and_stays_out() {
     let mut bench = stable(named(GroupProtocol::Classic));
     assert_eq!(bench.later(HEARTBEAT), ["heartbeat m@1/i"]);
-    bench.answer("heartbeat", Answer::Heartbeat(ErrorCode::FencedInstanceId));
+    bench.answer("heartbeat", Response::Heartbeat(ErrorCode::FencedInstanceId));
     let nothing: Vec<String> = vec![];
     assert_eq!(bench.turn(), ("lose t-0".to_owned(), nothing));
     assert!(
@@ -277,7 +277,7 @@ fn leaving() {
         reason: "done".to_owned(),
     };
     assert_eq!(bench.step(leave(9)), ["leave m@1"]);
-    assert_eq!(bench.answer("leave", Answer::Left(ErrorCode::None)), ["9 left"]);
+    assert_eq!(bench.answer("leave", Response::Left(ErrorCode::None)), ["9 left"]);
     assert_eq!(
         stable(named(GroupProtocol::Classic)).step(leave(9)),
         ["9 left"],

@@ -9,12 +9,12 @@ fn commit(waiter: u64, at: i64) -> Event {
     }
 }
 
-fn stored(code: ErrorCode) -> Answer {
-    Answer::Committed(vec![(TopicPartition::new("t", 0), code)])
+fn stored(code: ErrorCode) -> Response {
+    Response::Committed(vec![(TopicPartition::new("t", 0), code)])
 }
 
-fn beat(epoch: i32, assigned: &[i32]) -> Answer {
-    Answer::ConsumerHeartbeat(ConsumerHeartbeatAnswer {
+fn beat(epoch: i32, assigned: &[i32]) -> Response {
+    Response::ConsumerHeartbeat(ConsumerHeartbeatResponse {
         code: ErrorCode::None,
         message: String::new(),
         epoch,
@@ -31,7 +31,7 @@ fn member() -> Bench {
     bench.turn();
     bench.answer("beat", beat(2, &[0]));
     let parts = vec![(TopicPartition::new("t", 0), ErrorCode::None, None)];
-    let answer = Answer::Offsets {
+    let answer = Response::Offsets {
         code: ErrorCode::None,
         parts,
     };
@@ -157,7 +157,7 @@ fn an_offset_whose_transaction_is_open_is_waited_for() {
         let offset = offset.map(|offset| CommittedOffset::new(Offset(offset)));
         (TopicPartition::new("t", number), code, offset)
     };
-    let answer = |code, parts| Answer::Offsets { code, parts };
+    let answer = |code, parts| Response::Offsets { code, parts };
     let open = vec![
         part(0, ErrorCode::UnstableOffsetCommit, None),
         part(1, ErrorCode::None, Some(3)),
@@ -174,9 +174,9 @@ fn an_offset_whose_transaction_is_open_is_waited_for() {
     );
 }
 
-fn parts(list: &[(&str, i32, ErrorCode)]) -> Answer {
+fn parts(list: &[(&str, i32, ErrorCode)]) -> Response {
     let part = |&(topic, number, code): &(&str, i32, ErrorCode)| (TopicPartition::new(topic, number), code);
-    Answer::Committed(list.iter().map(part).collect())
+    Response::Committed(list.iter().map(part).collect())
 }
 
 fn of_two_topics(waiter: u64) -> Event {
@@ -247,14 +247,14 @@ fn a_partition_that_is_refused_does_not_keep_the_others_from_being_stored() {
 }
 
 /// Answers commits this way until the back-off reaches a second. Returns the number of attempts.
-fn until_it_takes_its_time(bench: &mut Bench, answer: impl Fn() -> Answer) -> usize {
+fn until_it_takes_its_time(bench: &mut Bench, answer: impl Fn() -> Response) -> usize {
     for times in 1..100 {
         bench.answer("commit", answer());
         let before = bench.now;
         while bench.open.is_empty() {
             bench.now = bench.wake.expect("it tries again");
             bench.step(Event::Tick);
-            if bench.open.iter().any(|order| order.call == Call::FindCoordinator) {
+            if bench.open.iter().any(|request| request.call == Call::FindCoordinator) {
                 bench.coordinator(1);
             }
         }
@@ -295,7 +295,7 @@ fn questions_that_keep_failing_are_spaced_out() {
     bench.coordinator(1);
     for _ in 0..40 {
         let code = ErrorCode::CoordinatorLoadInProgress;
-        bench.answer("committed", Answer::Offsets { code, parts: vec![] });
+        bench.answer("committed", Response::Offsets { code, parts: vec![] });
         if bench.later(Duration::from_millis(500)) == nothing {
             return;
         }

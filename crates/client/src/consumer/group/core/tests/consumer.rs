@@ -5,8 +5,8 @@ use crate::consumer::error::GroupError;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
-fn beat(code: ErrorCode, epoch: i32, assigned: Option<&[i32]>) -> Answer {
-    Answer::ConsumerHeartbeat(ConsumerHeartbeatAnswer {
+fn beat(code: ErrorCode, epoch: i32, assigned: Option<&[i32]>) -> Response {
+    Response::ConsumerHeartbeat(ConsumerHeartbeatResponse {
         code,
         message: String::new(),
         epoch,
@@ -29,7 +29,7 @@ fn settled() -> Bench {
     bench.answer("beat", beat(ErrorCode::None, 2, None));
     let none = |number| (TopicPartition::new("t", number), ErrorCode::None, None);
     let (code, parts) = (ErrorCode::None, vec![none(0), none(1)]);
-    bench.answer("committed", Answer::Offsets { code, parts });
+    bench.answer("committed", Response::Offsets { code, parts });
     bench
 }
 
@@ -131,7 +131,7 @@ fn a_changed_subscription_is_said_at_once() {
 #[test]
 fn topics_that_are_not_known_are_asked_for_by_id() {
     let mut bench = member();
-    let assigned = Answer::ConsumerHeartbeat(ConsumerHeartbeatAnswer {
+    let assigned = Response::ConsumerHeartbeat(ConsumerHeartbeatResponse {
         code: ErrorCode::None,
         message: String::new(),
         epoch: 2,
@@ -153,7 +153,7 @@ fn a_topic_that_was_created_anew_is_given_up_first() {
     let other = TopicId(Uuid::from_u128(99));
     bench.core.reconciler.names.insert(other, Arc::from("t"));
     bench.later(INTERVAL);
-    let assigned = Answer::ConsumerHeartbeat(ConsumerHeartbeatAnswer {
+    let assigned = Response::ConsumerHeartbeat(ConsumerHeartbeatResponse {
         code: ErrorCode::None,
         message: String::new(),
         epoch: 3,

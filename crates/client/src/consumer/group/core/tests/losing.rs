@@ -37,8 +37,8 @@ fn leave() -> Event {
     }
 }
 
-fn beat(epoch: i32) -> Answer {
-    Answer::ConsumerHeartbeat(ConsumerHeartbeatAnswer {
+fn beat(epoch: i32) -> Response {
+    Response::ConsumerHeartbeat(ConsumerHeartbeatResponse {
         code: ErrorCode::None,
         message: String::new(),
         epoch,
@@ -51,7 +51,7 @@ fn beat(epoch: i32) -> Answer {
 fn forget(bench: &mut Bench) -> Vec<u64> {
     std::mem::take(&mut bench.open)
         .into_iter()
-        .map(|order| order.id)
+        .map(|request| request.id)
         .collect()
 }
 
@@ -79,13 +79,13 @@ fn everything_under_way_is_asked_of_the_next_coordinator() {
         lines.sort();
         assert_eq!(lines, expected);
         for id in late {
-            let answer = Answer::Heartbeat(ErrorCode::NotCoordinator);
+            let answer = Response::Heartbeat(ErrorCode::NotCoordinator);
             let outcome = Ok(answer);
             assert_eq!(bench.step(Event::Answered { id, outcome }), [] as [&str; 0]);
             let outcome = lost();
             assert_eq!(bench.step(Event::Answered { id, outcome }), [] as [&str; 0]);
         }
-        let answer = Answer::Committed(vec![(TopicPartition::new("t", 0), ErrorCode::None)]);
+        let answer = Response::Committed(vec![(TopicPartition::new("t", 0), ErrorCode::None)]);
         assert_eq!(
             bench.answer("commit", answer),
             ["1 stored"],
@@ -139,7 +139,7 @@ fn a_goodbye_is_said_to_the_next_coordinator() {
     forget(&mut bench);
     bench.step(without(1));
     assert_eq!(next_coordinator(&mut bench), ["leave m@1"]);
-    assert_eq!(bench.answer("leave", Answer::Left(ErrorCode::None)), ["9 left"]);
+    assert_eq!(bench.answer("leave", Response::Left(ErrorCode::None)), ["9 left"]);
     let mut bench = stable(config(GroupProtocol::Classic));
     bench.step(leave());
     assert_eq!(
@@ -157,7 +157,7 @@ fn a_member_that_leaves_while_there_is_no_coordinator_leaves_at_the_next_one() {
         bench.step(event(1));
         assert_eq!(bench.step(leave()), [] as [&str; 0]);
         assert_eq!(next_coordinator(&mut bench), ["leave m@1"]);
-        assert_eq!(bench.answer("leave", Answer::Left(ErrorCode::None)), ["9 left"]);
+        assert_eq!(bench.answer("leave", Response::Left(ErrorCode::None)), ["9 left"]);
     }
     let mut bench = Bench::subscribed(config(GroupProtocol::Consumer));
     bench.coordinator(1);
@@ -174,16 +174,16 @@ fn a_member_that_leaves_while_there_is_no_coordinator_leaves_at_the_next_one() {
 fn a_goodbye_that_did_not_reach_the_coordinator_is_repeated() {
     let refusals = [
         lost(),
-        Ok(Answer::Left(ErrorCode::NotCoordinator)),
-        Ok(Answer::Left(ErrorCode::CoordinatorNotAvailable)),
-        Ok(Answer::Left(ErrorCode::CoordinatorLoadInProgress)),
+        Ok(Response::Left(ErrorCode::NotCoordinator)),
+        Ok(Response::Left(ErrorCode::CoordinatorNotAvailable)),
+        Ok(Response::Left(ErrorCode::CoordinatorLoadInProgress)),
     ];
     for refusal in refusals {
         let mut bench = stable(config(GroupProtocol::Classic));
         assert_eq!(bench.step(leave()), ["leave m@1"]);
         assert_eq!(bench.outcome("leave", refusal), [] as [&str; 0]);
         assert_eq!(next_coordinator(&mut bench), ["leave m@1"]);
-        let unknown = Answer::Left(ErrorCode::UnknownMemberId);
+        let unknown = Response::Left(ErrorCode::UnknownMemberId);
         assert_eq!(
             bench.answer("leave", unknown),
             ["9 left"],
@@ -196,12 +196,12 @@ fn a_goodbye_that_did_not_reach_the_coordinator_is_repeated() {
 fn a_member_that_fails_leaves_its_group() {
     let mut bench = stable(config(GroupProtocol::Classic));
     bench.later(Duration::from_secs(3));
-    let refused = Answer::Heartbeat(ErrorCode::GroupAuthorizationFailed);
+    let refused = Response::Heartbeat(ErrorCode::GroupAuthorizationFailed);
     assert_eq!(bench.answer("heartbeat", refused), ["leave m@1"]);
     assert!(matches!(bench.core.failure(), Some(GroupError::Refused { .. })));
     assert_eq!(bench.turn().0, "lose t-0");
     assert_eq!(bench.step(leave()), [] as [&str; 0], "closing waits for that goodbye");
-    assert_eq!(bench.answer("leave", Answer::Left(ErrorCode::None)), ["9 left"]);
+    assert_eq!(bench.answer("leave", Response::Left(ErrorCode::None)), ["9 left"]);
 
     let mut bench = Bench::subscribed(config(GroupProtocol::Consumer));
     bench.coordinator(1);
@@ -219,22 +219,25 @@ fn a_member_that_fails_leaves_its_group() {
 fn a_member_that_cannot_take_part_gives_its_place_back() {
     let mut bench = Bench::subscribed(config(GroupProtocol::Classic));
     bench.coordinator(1);
-    let Answer::Joined(answer) = joined(ErrorCode::None, 1, "n") else {
+    let Response::Joined(answer) = joined(ErrorCode::None, 1, "n") else {
         unreachable!()
     };
-    let unknown = JoinAnswer {
+    let unknown = JoinResponse {
         protocol_name: "sticky".to_owned(),
         ..answer
     };
-    assert_eq!(bench.answer("join", Answer::Joined(unknown)), ["leave m@-1"]);
+    assert_eq!(bench.answer("join", Response::Joined(unknown)), ["leave m@-1"]);
     let mut bench = Bench::subscribed(config(GroupProtocol::Classic));
     bench.coordinator(1);
     bench.answer("join", joined(ErrorCode::None, 1, "n"));
-    let Answer::Synced { code, .. } = synced(ErrorCode::None, &[]) else {
+    let Response::Synced { code, .. } = synced(ErrorCode::None, &[]) else {
         unreachable!()
     };
     let assignment = bytes::Bytes::from_static(b"\0\0\0\0\0\x09");
-    assert_eq!(bench.answer("sync", Answer::Synced { code, assignment }), ["leave m@1"]);
+    assert_eq!(
+        bench.answer("sync", Response::Synced { code, assignment }),
+        ["leave m@1"]
+    );
 }
 
 /// Other members have its partitions by then. It cannot commit anything, and the program must learn that.

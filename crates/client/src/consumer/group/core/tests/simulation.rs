@@ -125,7 +125,7 @@ impl World {
         let without = Arc::new(without);
         for index in 0..MEMBERS {
             let bench = &mut self.programs[index].bench;
-            bench.open.retain(|order| order.node != Some(silent));
+            bench.open.retain(|request| request.node != Some(silent));
             bench.step(Event::Cluster(Arc::clone(&without)));
             self.take_effects(index);
         }
@@ -279,42 +279,42 @@ impl World {
             return;
         }
         let index = waiting[self.random.random_range(0..waiting.len())];
-        let order = self.programs[index].bench.open.remove(0);
+        let request = self.programs[index].bench.open.remove(0);
         if self.chance(loss) {
-            return self.tell(index, order.id, lost());
+            return self.tell(index, request.id, lost());
         }
         let answer_lost = self.chance(loss);
-        let answer = match &order.call {
-            Call::FindCoordinator => Some(Answer::Coordinator {
+        let answer = match &request.call {
+            Call::FindCoordinator => Some(Response::Coordinator {
                 code: ErrorCode::None,
                 node: NodeId(self.node),
                 message: String::new(),
             }),
             Call::Topics(_) => Some(facts(&[("t", PARTITIONS)])),
-            call if order.node != Some(NodeId(self.node)) => Some(elsewhere(call)),
+            call if request.node != Some(NodeId(self.node)) => Some(elsewhere(call)),
             Call::Commit { identity, offsets } => {
                 let code = self.group.may_commit(identity);
                 if code == ErrorCode::None {
                     let stored = offsets.iter().map(|(key, committed)| (key.clone(), committed.offset.0));
                     self.committed.extend(stored);
                 }
-                Some(Answer::Committed(
+                Some(Response::Committed(
                     offsets.keys().map(|key| (key.clone(), code)).collect(),
                 ))
             }
             Call::Committed { partitions, .. } => {
                 let offset = |key: &TopicPartition| self.committed.get(key).map(|at| CommittedOffset::new(Offset(*at)));
                 let parts = partitions.iter().map(|key| (key.clone(), ErrorCode::None, offset(key)));
-                Some(Answer::Offsets {
+                Some(Response::Offsets {
                     code: ErrorCode::None,
                     parts: parts.collect(),
                 })
             }
-            call => self.group.take(index, order.id, call),
+            call => self.group.take(index, request.id, call),
         };
         if let Some(answer) = answer {
             let outcome = if answer_lost { lost() } else { Ok(answer) };
-            self.tell(index, order.id, outcome);
+            self.tell(index, request.id, outcome);
         }
         self.flush();
     }
@@ -326,7 +326,7 @@ impl World {
         }
     }
 
-    fn tell(&mut self, index: usize, id: u64, outcome: Result<Answer, Arc<RequestError>>) {
+    fn tell(&mut self, index: usize, id: u64, outcome: Result<Response, Arc<RequestError>>) {
         self.programs[index].bench.step(Event::Answered { id, outcome });
         self.take_effects(index);
     }
@@ -389,19 +389,19 @@ impl World {
     }
 }
 
-fn elsewhere(call: &Call) -> Answer {
+fn elsewhere(call: &Call) -> Response {
     let code = ErrorCode::NotCoordinator;
     match call {
-        Call::Join(_) => Answer::Joined(coordinator::refused_join(code)),
-        Call::Sync(_) => Answer::Synced {
+        Call::Join(_) => Response::Joined(coordinator::refused_join(code)),
+        Call::Sync(_) => Response::Synced {
             code,
             assignment: bytes::Bytes::new(),
         },
-        Call::Heartbeat(_) => Answer::Heartbeat(code),
-        Call::ConsumerHeartbeat(_) => Answer::ConsumerHeartbeat(coordinator::refused_beat(code)),
-        Call::Commit { offsets, .. } => Answer::Committed(offsets.keys().map(|key| (key.clone(), code)).collect()),
-        Call::Committed { .. } => Answer::Offsets { code, parts: vec![] },
-        Call::Leave { .. } | Call::FindCoordinator | Call::Topics(_) => Answer::Left(code),
+        Call::Heartbeat(_) => Response::Heartbeat(code),
+        Call::ConsumerHeartbeat(_) => Response::ConsumerHeartbeat(coordinator::refused_beat(code)),
+        Call::Commit { offsets, .. } => Response::Committed(offsets.keys().map(|key| (key.clone(), code)).collect()),
+        Call::Committed { .. } => Response::Offsets { code, parts: vec![] },
+        Call::Leave { .. } | Call::FindCoordinator | Call::Topics(_) => Response::Left(code),
     }
 }
 

@@ -40,11 +40,11 @@ pub struct Group {
     phase: Phase,
     leader: String,
     ids: u32,
-    ready: Vec<(usize, u64, Answer)>,
+    ready: Vec<(usize, u64, Response)>,
 }
 
-pub fn refused_join(code: ErrorCode) -> JoinAnswer {
-    JoinAnswer {
+pub fn refused_join(code: ErrorCode) -> JoinResponse {
+    JoinResponse {
         code,
         generation: -1,
         protocol_type: None,
@@ -56,8 +56,8 @@ pub fn refused_join(code: ErrorCode) -> JoinAnswer {
     }
 }
 
-pub fn refused_beat(code: ErrorCode) -> ConsumerHeartbeatAnswer {
-    ConsumerHeartbeatAnswer {
+pub fn refused_beat(code: ErrorCode) -> ConsumerHeartbeatResponse {
+    ConsumerHeartbeatResponse {
         code,
         message: String::new(),
         epoch: 0,
@@ -85,7 +85,7 @@ impl Group {
     }
 
     /// Takes the responses to requests that had to wait.
-    pub fn ready(&mut self) -> Vec<(usize, u64, Answer)> {
+    pub fn ready(&mut self) -> Vec<(usize, u64, Response)> {
         std::mem::take(&mut self.ready)
     }
 
@@ -131,27 +131,27 @@ impl Group {
     }
 
     /// Handles a request. Returns the response, unless the request has to wait.
-    pub fn take(&mut self, index: usize, id: u64, call: &Call) -> Option<Answer> {
+    pub fn take(&mut self, index: usize, id: u64, call: &Call) -> Option<Response> {
         match call {
             Call::Join(call) => self.join((index, id), call),
             Call::Sync(call) => self.sync((index, id), call),
-            Call::Heartbeat(identity) => Some(Answer::Heartbeat(self.heartbeat(identity))),
+            Call::Heartbeat(identity) => Some(Response::Heartbeat(self.heartbeat(identity))),
             Call::Leave { identity, .. } => {
                 let waiting = self.remove(&identity.member_id);
                 assert!(waiting.len() <= 2);
-                Some(Answer::Left(ErrorCode::None))
+                Some(Response::Left(ErrorCode::None))
             }
-            Call::ConsumerHeartbeat(call) => Some(Answer::ConsumerHeartbeat(self.beat(call))),
+            Call::ConsumerHeartbeat(call) => Some(Response::ConsumerHeartbeat(self.beat(call))),
             _ => None,
         }
     }
 
-    fn join(&mut self, waiting: Waiting, call: &JoinCall) -> Option<Answer> {
+    fn join(&mut self, waiting: Waiting, call: &JoinCall) -> Option<Response> {
         let member_id = call.identity.member_id.clone();
         if member_id.is_empty() {
             self.ids += 1;
             let member_id = format!("id{}", self.ids);
-            return Some(Answer::Joined(JoinAnswer {
+            return Some(Response::Joined(JoinResponse {
                 member_id,
                 ..refused_join(ErrorCode::MemberIdRequired)
             }));
@@ -159,7 +159,7 @@ impl Group {
         let fresh = !self.seats.contains_key(&member_id);
         // A removed member gets an error, but not one that has just received its id.
         if fresh && member_id != format!("id{}", self.ids) {
-            return Some(Answer::Joined(refused_join(ErrorCode::UnknownMemberId)));
+            return Some(Response::Joined(refused_join(ErrorCode::UnknownMemberId)));
         }
         if self.phase != Phase::Joining || fresh {
             self.seats.entry(member_id.clone()).or_default();
@@ -179,7 +179,7 @@ impl Group {
         for seat in self.seats.values_mut() {
             seat.joined = seat.join.is_some();
             if let Some((index, id)) = seat.sync.take() {
-                let answer = Answer::Synced {
+                let answer = Response::Synced {
                     code: ErrorCode::RebalanceInProgress,
                     assignment: Bytes::new(),
                 };
@@ -208,7 +208,7 @@ impl Group {
             let Some((index, request)) = seat.join.take() else {
                 continue;
             };
-            let answer = JoinAnswer {
+            let answer = JoinResponse {
                 code: ErrorCode::None,
                 generation: self.generation,
                 protocol_type: Some("consumer".to_owned()),
@@ -218,13 +218,13 @@ impl Group {
                 member_id: id.clone(),
                 members: if *id == self.leader { members.clone() } else { vec![] },
             };
-            self.ready.push((index, request, Answer::Joined(answer)));
+            self.ready.push((index, request, Response::Joined(answer)));
         }
     }
 
-    fn sync(&mut self, waiting: Waiting, call: &SyncCall) -> Option<Answer> {
+    fn sync(&mut self, waiting: Waiting, call: &SyncCall) -> Option<Response> {
         let refused = |code| {
-            Some(Answer::Synced {
+            Some(Response::Synced {
                 code,
                 assignment: Bytes::new(),
             })
@@ -238,7 +238,7 @@ impl Group {
         match self.phase {
             Phase::Joining => return refused(ErrorCode::RebalanceInProgress),
             Phase::Stable => {
-                return Some(Answer::Synced {
+                return Some(Response::Synced {
                     code: ErrorCode::None,
                     assignment: seat.assignment.clone(),
                 });
@@ -251,7 +251,7 @@ impl Group {
             for (id, seat) in &mut self.seats {
                 seat.assignment = given.get(id).map(|&bytes| bytes.clone()).unwrap_or_default();
                 if let Some((index, request)) = seat.sync.take() {
-                    let answer = Answer::Synced {
+                    let answer = Response::Synced {
                         code: ErrorCode::None,
                         assignment: seat.assignment.clone(),
                     };
@@ -281,7 +281,7 @@ impl Group {
         }
     }
 
-    fn beat(&mut self, call: &ConsumerHeartbeatCall) -> ConsumerHeartbeatAnswer {
+    fn beat(&mut self, call: &ConsumerHeartbeatCall) -> ConsumerHeartbeatResponse {
         let id = call.identity.member_id.clone();
         let epoch = call.identity.generation;
         match epoch {
@@ -292,7 +292,7 @@ impl Group {
             }
             -1 => {
                 self.remove(&id);
-                return ConsumerHeartbeatAnswer {
+                return ConsumerHeartbeatResponse {
                     epoch: -1,
                     ..refused_beat(ErrorCode::None)
                 };
@@ -323,7 +323,7 @@ impl Group {
         self.reconcile(&id)
     }
 
-    fn reconcile(&mut self, id: &str) -> ConsumerHeartbeatAnswer {
+    fn reconcile(&mut self, id: &str) -> ConsumerHeartbeatResponse {
         let others = self.seats.iter().filter(|(other, _)| *other != id);
         let held: BTreeSet<i32> = others
             .flat_map(|(_, seat)| seat.told.iter().chain(&seat.owned).chain(&seat.to_revoke))
@@ -348,7 +348,7 @@ impl Group {
             // A member that has just joined needs an epoch nevertheless.
             seat.epoch = seat.epoch.max(1);
         }
-        ConsumerHeartbeatAnswer {
+        ConsumerHeartbeatResponse {
             epoch: seat.epoch,
             interval: Duration::from_secs(1),
             assignment: Some([(topic_id("t"), seat.told.clone())].into()),

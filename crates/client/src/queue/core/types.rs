@@ -23,9 +23,9 @@ pub type Outcome = Result<(), AcknowledgeError>;
 #[derive(Debug)]
 pub enum Event {
     Cluster(Arc<Cluster>),
-    Coordinator(Result<NodeId, Failed>),
-    Heartbeat(Result<Membership, Failed>),
-    Answered(NodeId, Result<Answer, Failed>),
+    Coordinator(Result<NodeId, Failure>),
+    Heartbeat(Result<Membership, Failure>),
+    Answered(NodeId, Result<Response, Failure>),
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub enum Effect {
         node: NodeId,
         epoch: i32,
     },
-    Send(NodeId, Order),
+    Send(NodeId, Request),
     /// Closes the session's connection. No event may follow for a request that was in flight.
     Disconnect(NodeId),
     Settle {
@@ -47,7 +47,7 @@ pub enum Effect {
 
 /// Why a request, or one partition of a fetch, failed.
 #[derive(Debug)]
-pub enum Failed {
+pub enum Failure {
     Request(Arc<RequestError>),
     Code(ErrorCode, Option<String>),
 }
@@ -62,7 +62,7 @@ pub struct Membership {
 
 /// A request of a share session: ShareFetch, or ShareAcknowledge if `fetch` is `None`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Order {
+pub struct Request {
     pub epoch: i32,
     /// In offset order, without overlaps.
     pub acknowledgements: BTreeMap<Key, Vec<Range>>,
@@ -96,11 +96,11 @@ pub struct Range {
 }
 
 #[derive(Debug, Default)]
-pub struct Answer {
+pub struct Response {
     pub lock_duration: Duration,
     /// The acknowledgement error code of each partition in the response.
     pub acknowledged: BTreeMap<Key, ErrorCode>,
-    pub fetched: Vec<(Key, Result<Acquired, Failed>)>,
+    pub fetched: Vec<(Key, Result<Acquired, Failure>)>,
 }
 
 /// The offsets that a fetch acquired in one partition.

@@ -42,7 +42,7 @@ pub(in crate::consumer) enum Event {
     Cluster(Arc<Cluster>),
     Answered {
         id: u64,
-        outcome: Result<Answer, Arc<RequestError>>,
+        outcome: Result<Response, Arc<RequestError>>,
     },
     Subscribe(Subscription),
     /// The program leaves the group and has stopped reading its partitions.
@@ -70,7 +70,7 @@ pub(in crate::consumer) enum Event {
 /// An action for the caller of the core to carry out.
 #[derive(Clone, Debug)]
 pub(in crate::consumer) enum Effect {
-    Send(Order),
+    Send(Request),
     /// Start reading partitions that waited for their committed offsets.
     Begin(Vec<(TopicPartition, Begin)>),
     /// Return the offsets up to which the program has processed its records, as `AutoCommit`.
@@ -88,7 +88,7 @@ pub(in crate::consumer) enum Effect {
 
 /// A request; its response comes back with the same id.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::consumer) struct Order {
+pub(in crate::consumer) struct Request {
     pub id: u64,
     /// `None`: any broker.
     pub node: Option<NodeId>,
@@ -169,21 +169,21 @@ pub(in crate::consumer) struct Told {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::consumer) enum Answer {
+pub(in crate::consumer) enum Response {
     Coordinator {
         code: ErrorCode,
         node: NodeId,
         message: String,
     },
     Topics(Vec<TopicFacts>),
-    Joined(JoinAnswer),
+    Joined(JoinResponse),
     Synced {
         code: ErrorCode,
         assignment: Bytes,
     },
     Heartbeat(ErrorCode),
     Left(ErrorCode),
-    ConsumerHeartbeat(ConsumerHeartbeatAnswer),
+    ConsumerHeartbeat(ConsumerHeartbeatResponse),
     Committed(Vec<(TopicPartition, ErrorCode)>),
     Offsets {
         code: ErrorCode,
@@ -201,7 +201,7 @@ pub(in crate::consumer) struct TopicFacts {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::consumer) struct JoinAnswer {
+pub(in crate::consumer) struct JoinResponse {
     pub code: ErrorCode,
     pub generation: i32,
     pub protocol_type: Option<String>,
@@ -220,7 +220,7 @@ pub(in crate::consumer) struct JoinedMember {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::consumer) struct ConsumerHeartbeatAnswer {
+pub(in crate::consumer) struct ConsumerHeartbeatResponse {
     pub code: ErrorCode,
     pub message: String,
     pub epoch: i32,

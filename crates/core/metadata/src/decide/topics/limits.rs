@@ -6,24 +6,24 @@ use crate::config::{ClusterConfig, SCHEMAS_TOPIC, is_internal_topic};
 use crate::decide::overlay::Refusal;
 use crate::image::Image;
 
-/// The running totals of one request.
-pub(in crate::decide) struct Room {
+/// The limits, and the cluster's totals including the topics and partitions that the current request has reserved.
+pub(in crate::decide) struct ClusterLimits {
     config: ClusterConfig,
     topics: usize,
     partitions: usize,
 }
 
-impl Room {
-    pub fn of(image: &Image) -> Room {
+impl ClusterLimits {
+    pub fn of(image: &Image) -> ClusterLimits {
         let counted = image.topics().values().filter(|topic| !is_exempt(&topic.name));
-        Room {
+        ClusterLimits {
             config: image.cluster_config(),
             topics: counted.clone().count(),
             partitions: counted.map(|topic| topic.partitions.len()).sum(),
         }
     }
 
-    pub fn take_topic(&mut self, name: &str, partitions: usize) -> Result<(), Refusal> {
+    pub fn reserve_topic(&mut self, name: &str, partitions: usize) -> Result<(), Refusal> {
         if is_exempt(name) {
             return Ok(());
         }
@@ -34,17 +34,17 @@ impl Room {
             );
             return Err(Refusal::new(ErrorCode::PolicyViolation, text));
         }
-        self.take_partitions(partitions)?;
+        self.reserve_partitions(partitions)?;
         self.topics += 1;
         Ok(())
     }
 
-    pub fn take_growth(&mut self, name: &str, existing: usize, added: usize) -> Result<(), Refusal> {
+    pub fn reserve_added_partitions(&mut self, name: &str, existing: usize, added: usize) -> Result<(), Refusal> {
         // An exempt topic is not in the total, so it could otherwise grow without end.
-        self.take_partitions(if is_exempt(name) { existing + added } else { added })
+        self.reserve_partitions(if is_exempt(name) { existing + added } else { added })
     }
 
-    fn take_partitions(&mut self, added: usize) -> Result<(), Refusal> {
+    fn reserve_partitions(&mut self, added: usize) -> Result<(), Refusal> {
         let total = self.partitions + added;
         if total > self.config.max_partitions {
             let text = format!(
