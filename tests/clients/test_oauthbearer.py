@@ -73,7 +73,7 @@ def test_the_token_of_another_program_is_refused(node: Node, issuer: Issuer, top
     before = node.refused_logins()
     with pytest.raises(Exception):
         write_and_read(node, issuer.token(audience="another program"), f"mine-{topic_name}")
-    assert node.refused_logins() > before and "another audience" in node.told()
+    assert node.refused_logins() > before and "unexpected audience" in node.told()
 
 
 def test_klamm_reads_its_token_from_a_file(node: Node, issuer: Issuer) -> None:

@@ -1,4 +1,4 @@
-// The console where not everybody may do everything: with logins and access rules, and one that only reads. The browser asks
+// The console where not everybody may do everything: with logins and ACLs, and one that only reads. The browser asks
 // the nodes themselves, as it does in a real cluster.
 
 import assert from "node:assert/strict";

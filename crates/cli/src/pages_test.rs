@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use klamm_http::metrics;
-use klamm_metadata::config::{BROKER_SETTINGS, CLUSTER_SETTINGS, GROUP_SETTINGS, TOPIC_SETTINGS};
+use klamm_metadata::config::{BROKER_SETTINGS, Bounds, CLUSTER_SETTINGS, GROUP_SETTINGS, Kind, Rule, TOPIC_SETTINGS};
 use klamm_node::config::SETTINGS;
 
 /// Compares a page with the text that `update` makes of it. If `KLAMM_WRITE_DOCS` is set, writes the page instead.
@@ -32,11 +32,18 @@ fn has_table(page: &str, head: &str, rows: String) {
 
 #[test]
 fn the_page_lists_every_metric() {
-    let head = "| metric | type | unit | labels | description |\n| --- | --- | --- | --- | --- |\n";
+    let head = "| metric and labels | type | description |\n| --- | --- | --- |\n";
     let rows = metrics::catalogue().into_iter().map(|definition| {
         let (name, kind) = (metrics::written_name(definition), metrics::kind_name(definition.kind));
-        let (unit, labels, help) = (definition.unit, definition.labels.join(", "), definition.help);
-        format!("| `{name}` | {kind} | {unit} | {labels} | {help} |\n")
+        let labels = match definition.labels {
+            [] => String::new(),
+            labels => format!("{{{}}}", labels.join(",")),
+        };
+        let unit = match name.contains(definition.unit) {
+            true => String::new(),
+            false => format!(" ({})", definition.unit),
+        };
+        format!("| `{name}{labels}` | {kind}{unit} | {} |\n", definition.help)
     });
     has_table("docs/reference/metrics.md", head, rows.collect());
 }
@@ -48,6 +55,15 @@ fn shown(default: &str) -> String {
     match default {
         "" => String::new(),
         _ => format!("`{default}`"),
+    }
+}
+
+/// Ranges are written as in the table of the nodes' settings.
+fn accepted(bounds: Bounds, kind: Kind) -> String {
+    match bounds {
+        Bounds::Range(min, i64::MAX) if min > i64::MIN => format!("{min} or more"),
+        Bounds::ValueOrRange(value, min, i64::MAX) => format!("{value}, or {min} or more"),
+        _ => bounds.accepted(kind).replace("a number from ", ""),
     }
 }
 
@@ -66,19 +82,9 @@ fn the_page_lists_every_setting() {
 }
 
 fn settings_of_nodes() {
-    let head = "| setting of a node | default | accepted | what it does |\n| --- | --- | --- | --- |\n";
+    let head = "| node setting | default | accepted | description |\n| --- | --- | --- | --- |\n";
     let rows = SETTINGS.iter().map(|setting| {
-        let unit = if setting.unit.is_empty() {
-            String::new()
-        } else {
-            format!(" {}", setting.unit)
-        };
-        let default = (setting.default)();
-        let default = if default.is_empty() {
-            default
-        } else {
-            format!("`{default}`{unit}")
-        };
+        let default = shown(&(setting.default)());
         let (key, accepted, text) = (setting.key, cell(setting.bounds), cell(setting.text));
         format!("| `{key}` | {default} | {accepted} | {text} |\n")
     });
@@ -86,7 +92,7 @@ fn settings_of_nodes() {
 }
 
 fn settings_of_brokers() {
-    let head = "| setting of a broker | accepted | what it does |\n| --- | --- | --- |\n";
+    let head = "| broker setting | accepted | description |\n| --- | --- | --- |\n";
     let rows = BROKER_SETTINGS.iter().map(|setting| {
         let text = setting.node_name.map_or(setting.doc.to_owned(), |name| {
             let key = name.replace('.', "_");
@@ -96,42 +102,47 @@ fn settings_of_brokers() {
         format!(
             "| `{}` | {} | {text} |\n",
             setting.name,
-            setting.bounds.accepted(setting.kind)
+            accepted(setting.bounds, setting.kind)
         )
     });
     has_table(PAGE, head, rows.collect());
 }
 
 fn settings_of_topics() {
-    let head = "| setting of a topic | its default for the cluster | default | accepted | what it does |\n| --- | --- | --- | --- | --- |\n";
+    let head =
+        "| topic setting | cluster-wide name | default | accepted | description |\n| --- | --- | --- | --- | --- |\n";
     let rows = TOPIC_SETTINGS.iter().map(|setting| {
         let cluster = shown(setting.cluster_name.unwrap_or_default());
         let (name, default) = (setting.name, shown(setting.default));
-        let accepted = setting.bounds.accepted(setting.kind);
+        let accepted = match setting.rule {
+            Rule::Open => accepted(setting.bounds, setting.kind),
+            Rule::DefaultOnly(_) => format!("only {}", setting.default),
+        };
         format!("| `{name}` | {cluster} | {default} | {accepted} | {} |\n", setting.doc)
     });
     has_table(PAGE, head, rows.collect());
 }
 
 fn settings_of_the_cluster() {
-    let head = "| setting of the cluster | default | accepted | what it does |\n| --- | --- | --- | --- |\n";
+    let head = "| cluster setting | default | accepted | description |\n| --- | --- | --- | --- |\n";
     let rows = CLUSTER_SETTINGS.iter().map(|setting| {
         let (name, default) = (setting.name, setting.default);
-        let accepted = setting.bounds.accepted(setting.kind);
+        let accepted = accepted(setting.bounds, setting.kind);
         format!("| `{name}` | `{default}` | {accepted} | {} |\n", setting.doc)
     });
     has_table(PAGE, head, rows.collect());
 }
 
 fn settings_of_groups() {
-    let head = "| setting of a group | node or cluster setting for all others | default | accepted | what it does |\n| --- | --- | --- | --- | --- |\n";
+    let head =
+        "| group setting | falls back to | default | accepted | description |\n| --- | --- | --- | --- | --- |\n";
     let rows = GROUP_SETTINGS.iter().map(|setting| {
         let (name, fallback, default) = (
             setting.name,
             shown(setting.fallback.unwrap_or("")),
             shown(setting.default),
         );
-        let accepted = setting.bounds.accepted(setting.kind);
+        let accepted = accepted(setting.bounds, setting.kind);
         format!("| `{name}` | {fallback} | {default} | {accepted} | {} |\n", setting.doc)
     });
     has_table(PAGE, head, rows.collect());

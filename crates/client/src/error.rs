@@ -31,7 +31,7 @@ pub enum ConnectError {
     },
     #[error("dialling {address} took longer than {waited:?}")]
     TimedOut { address: HostPort, waited: Duration },
-    #[error("introducing this client to {address}")]
+    #[error("negotiating API versions with {address}")]
     Handshake {
         address: HostPort,
         #[source]
@@ -93,13 +93,13 @@ pub enum SecurityError {
     /// One side does not accept the other's certificate, or they have no version or algorithm of TLS in common.
     #[error("setting up TLS")]
     Tls(#[source] std::io::Error),
-    #[error("no certificate can be for {host:?}, which is neither a host name nor an IP address")]
+    #[error("cannot verify a certificate for {host:?}, which is neither a host name nor an IP address")]
     BadName { host: String },
     #[error("the port expects a login, so security.protocol must be SASL_SSL or SASL_PLAINTEXT")]
     LoginExpected,
-    #[error("the port takes no logins, so security.protocol must be SSL or PLAINTEXT")]
+    #[error("the port does not accept logins, so security.protocol must be SSL or PLAINTEXT")]
     NoLogins,
-    #[error("the broker takes no logins with {asked}, only with {}", .offered.join(", "))]
+    #[error("the broker does not support the mechanism {asked}, only {}", .offered.join(", "))]
     Mechanism { asked: String, offered: Vec<String> },
     /// The user or the password is wrong. The message comes from the broker.
     #[error("the broker refused the login of {user}: {message}")]
@@ -165,7 +165,7 @@ pub enum RequestError {
         cause: EncodeError,
     },
     /// The response can't be decoded.
-    #[error("reading the answer to the {api} request")]
+    #[error("reading the response to the {api} request")]
     Decode {
         api: ApiKey,
         #[source]

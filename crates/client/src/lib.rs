@@ -11,7 +11,7 @@
 //!   group shares them, by either of Kafka's group protocols, and commits its offsets.
 //! * [`QueueConsumer`]: takes records from a share group, and acknowledges each record separately.
 //! * [`RetryingConsumer`]: calls a function for each record, retries, and writes dead letters.
-//! * [`admin::Admin`]: topics, settings, offsets, groups, transactions, users, access rules, the cluster and its
+//! * [`admin::Admin`]: topics, settings, offsets, groups, transactions, users, ACLs, the cluster and its
 //!   quorum.
 //! * [`Security`]: TLS and logins.
 //! * `schemas`, with the feature of this name: typed records in Avro, JSON Schema or Protobuf, and schema registries.

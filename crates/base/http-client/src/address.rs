@@ -27,7 +27,7 @@ pub enum Scheme {
 pub enum BadAddress {
     #[error("{0} is not an address of the form HOST:PORT")]
     Form(String),
-    #[error("{0} begins neither with http:// nor with https://")]
+    #[error("{0} does not begin with http:// or https://")]
     Scheme(String),
 }
 

@@ -20,15 +20,15 @@ pub enum Error {
     Connect(String, #[source] io::Error),
     #[error("setting up TLS with {0}")]
     Tls(String, #[source] io::Error),
-    #[error("asking {0}")]
+    #[error("sending a request to {0}")]
     Request(String, #[source] BoxError),
     #[error("following the redirect ({1}) from {0}")]
     Redirect(String, StatusCode, #[source] RedirectError),
-    #[error("reading the answer of {0}")]
+    #[error("reading the response from {0}")]
     Body(String, #[source] hyper::Error),
-    #[error("the answer of {0} has more than {1} bytes")]
+    #[error("the response from {0} exceeds {1} bytes")]
     TooLong(String, usize),
-    #[error("{0} stopped in its answer: nothing came for {1:?}")]
+    #[error("the response from {0} stalled for {1:?}")]
     Stalled(String, Duration),
 }
 

@@ -60,7 +60,7 @@ impl Client {
         let node: Address = address.parse()?;
         ensure!(node.path.is_empty(), BadAddress::Form(without_credentials(address)));
         if node.scheme == Some(Scheme::Https) && self.tls.is_none() {
-            bail!("{address} needs TLS, and no CA is known to check its certificate");
+            bail!("{address} needs TLS, but no CA is configured to verify its certificate");
         }
         let request = Request::new(Method::GET, node.url(path)?);
         let response = timeout(TIMEOUT, self.send_to_node(&node, request, Some(CONNECT_TIMEOUT))).await;
@@ -68,7 +68,8 @@ impl Client {
         let status = response.status();
         if status == StatusCode::UNAUTHORIZED && response.login_withheld {
             bail!(
-                "{address} asks for a login, but has no TLS: http://{address} as its address sends the password all the same"
+                "{address} requires a login but does not use TLS; to send the password anyway, give the address as \
+                 http://{address}"
             );
         }
         Ok((status.as_u16(), response.read(ANSWER_BYTES_MAX, TIMEOUT).await?))

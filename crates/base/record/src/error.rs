@@ -17,10 +17,10 @@ pub enum BatchError {
     #[error("the batch length {batch_length} is invalid")]
     BadLength { batch_length: i32 },
     /// More bytes follow, but only one batch was expected.
-    #[error("{count} bytes follow the batch")]
+    #[error("the batch is followed by extra data of length {count}")]
     TrailingBytes { count: usize },
     /// Only format 2 is supported. Formats 0 and 1 are obsolete, and there is no higher one.
-    #[error("the batch has magic {magic}, only 2 is supported")]
+    #[error("the batch has magic {magic}, but only 2 is supported")]
     UnsupportedMagic { magic: i8 },
     /// The bytes have changed since the batch was written.
     #[error("the batch has checksum {stored:#010x}, but {computed:#010x} was computed")]
@@ -32,7 +32,7 @@ pub enum BatchError {
         last_offset_delta: i32,
     },
     /// The number of records does not match the range of offsets.
-    #[error("{records_count} records do not match last offset delta {last_offset_delta}")]
+    #[error("the record count {records_count} does not match last offset delta {last_offset_delta}")]
     BadCount { records_count: i32, last_offset_delta: i32 },
     /// Producer id, epoch and sequence do not match.
     #[error("producer id {producer_id}, epoch {producer_epoch} and base sequence {base_sequence} do not match")]
@@ -70,7 +70,7 @@ pub enum BatchError {
     #[error("record {index} has offset delta {found}")]
     BadOffsetDelta { index: i32, found: i32 },
     /// More bytes follow after the number of records in the header. For compressed batches `count` may be too low.
-    #[error("at least {count} bytes follow the last record")]
+    #[error("the last record is followed by extra data of length {count} or more")]
     RecordsLeftOver { count: usize },
     /// The records could not be decompressed.
     #[error("decompressing the records failed")]
@@ -143,7 +143,7 @@ pub struct CodecFailure(pub String);
 /// Why a batch could not be built.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BuildError {
-    #[error("a batch holds at least one record")]
+    #[error("a batch must contain at least one record")]
     Empty,
     #[error("the batch would be larger than 2 GiB")]
     TooLarge,

@@ -43,7 +43,7 @@ pub enum MappingError {
 pub struct UnmappedSubject(String);
 
 impl PrincipalMapping {
-    /// The principal of a certificate. Its alias is the subject in RFC 4514 form, which stored access rules may use.
+    /// The principal of a certificate. Its alias is the subject in RFC 4514 form, which stored ACLs may use.
     /// A certificate that can't be parsed has an empty subject, so its owner is not the anonymous user.
     ///
     /// # Errors

@@ -31,7 +31,7 @@ impl Principal {
         &self.name
     }
 
-    /// Adds a second name. Access rules and `super_users` apply under both names.
+    /// Adds a second name. ACLs and `super_users` apply under both names.
     pub fn with_alias(self, alias: &str) -> Principal {
         let alias = (alias != self.name()).then(|| alias.into());
         Principal { alias, ..self }

@@ -51,7 +51,7 @@ impl fmt::Display for SecurityProtocol {
 
 /// The name is not that of a security protocol.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a security protocol: PLAINTEXT, SSL, SASL_PLAINTEXT and SASL_SSL are")]
+#[error("{0:?} is not a security protocol; expected PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")]
 pub struct UnknownProtocol(pub String);
 
 impl FromStr for SecurityProtocol {

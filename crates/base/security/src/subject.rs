@@ -1,4 +1,4 @@
-//! Formats a certificate's subject like Java's `X500Principal.getName()`, which is how Kafka's access rules spell it.
+//! Formats a certificate's subject like Java's `X500Principal.getName()`, which is how Kafka's ACLs spell it.
 
 use x509_cert::attr::AttributeTypeAndValue;
 use x509_cert::der::{Any, Encode, Tag, Tagged};

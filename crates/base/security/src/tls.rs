@@ -69,7 +69,7 @@ pub enum TlsError {
     Store(PathBuf, #[source] StoreError),
     #[error("{0} is not a PEM file, a PKCS#12 store or a JKS store")]
     NotPem(PathBuf),
-    #[error("{0} has more than {FILE_BYTES_MAX} bytes, so it is no file of certificates")]
+    #[error("{0} has more than {FILE_BYTES_MAX} bytes, which is too large for a certificate file")]
     TooLong(PathBuf),
     #[error("{0} has a part that is not valid PEM")]
     Pem(PathBuf, #[source] rustls::pki_types::pem::Error),
@@ -83,15 +83,15 @@ pub enum TlsError {
     Authority(PathBuf, #[source] rustls::Error),
     #[error("the private key and the certificate in {0} can't be used")]
     Unusable(PathBuf, #[source] rustls::Error),
-    #[error("clients' certificates can't be checked with the CAs in {0}")]
+    #[error("client certificates can't be verified with the CAs in {0}")]
     Verifier(PathBuf, #[source] VerifierBuilderError),
     #[error("clients are asked for certificates, but no truststore says which CAs may sign them")]
     NoTruststore,
     #[error("the system has no CA certificates; name a truststore")]
     NoSystemAuthorities,
-    #[error("the TLS library refuses its own defaults")]
+    #[error("the TLS library rejected its default settings")]
     Library(#[source] rustls::Error),
-    #[error("the certificate in {path} is not that of this node: its subject alternative names need the URI {uri}")]
+    #[error("the certificate in {path} does not identify this node: its subject alternative names need the URI {uri}")]
     NotOfNode { path: PathBuf, uri: String },
     #[error("the certificate in {0} has expired")]
     Expired(PathBuf),

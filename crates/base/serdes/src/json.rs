@@ -57,7 +57,7 @@ pub fn parse(text: &str, dialect: Dialect) -> Result<Value, JsonError> {
     parser.skip_space()?;
     match parser.next() {
         None => Ok(value),
-        Some(_) => Err(parser.error("there is more text after the end")),
+        Some(_) => Err(parser.error("unexpected text after the value")),
     }
 }
 
@@ -254,7 +254,7 @@ impl Parser<'_> {
         let mut plain = true;
         loop {
             match bytes.get(end) {
-                None => return Err(self.error("a string begins here and doesn't end")),
+                None => return Err(self.error("unterminated string")),
                 Some(b'"') => break,
                 Some(b'\\') => {
                     plain = false;
@@ -270,8 +270,7 @@ impl Parser<'_> {
         let string = if plain {
             text[1..text.len() - 1].to_owned()
         } else {
-            serde_json::from_str(text)
-                .map_err(|_| self.error("there is a wrong character in the string that begins"))?
+            serde_json::from_str(text).map_err(|_| self.error("invalid character in the string that begins"))?
         };
         self.at = end + 1;
         Ok(string)
@@ -285,7 +284,7 @@ impl Parser<'_> {
             .count();
         let digits = &rest[..length];
         if serde_json::from_str::<IgnoredAny>(digits).is_err() {
-            return Err(self.error("there is a wrong number"));
+            return Err(self.error("invalid number"));
         }
         self.at += length;
         let fraction = self.dialect == Dialect::Avro && digits.contains(['.', 'e', 'E']);
@@ -318,7 +317,7 @@ impl Parser<'_> {
                 Dialect::Avro if trimmed.starts_with("//") => trimmed.find('\n').unwrap_or(trimmed.len()),
                 Dialect::Avro if trimmed.starts_with("/*") => match trimmed.find("*/") {
                     Some(end) => end + 2,
-                    None => return Err(self.error("a comment begins here and doesn't end")),
+                    None => return Err(self.error("unterminated comment")),
                 },
                 _ => return Ok(()),
             };
@@ -385,13 +384,13 @@ mod tests {
             ("{\n  \"é\": x}", "a value is expected in line 2, column 8"),
             ("{a: 1}", "a name in quotes is expected in line 1, column 2"),
             ("[1 2]", "a comma or ] is expected in line 1, column 4"),
-            ("\"abc\\", "a string begins here and doesn't end in line 1, column 1"),
+            ("\"abc\\", "unterminated string in line 1, column 1"),
             (
                 "\"a\nb\"",
-                "there is a wrong character in the string that begins in line 1, column 1",
+                "invalid character in the string that begins in line 1, column 1",
             ),
-            ("01", "there is a wrong number in line 1, column 1"),
-            ("1 1", "there is more text after the end in line 1, column 3"),
+            ("01", "invalid number in line 1, column 1"),
+            ("1 1", "unexpected text after the value in line 1, column 3"),
         ] {
             assert_eq!(
                 parse(text, Dialect::Json).unwrap_err().to_string(),

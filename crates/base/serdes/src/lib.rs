@@ -57,7 +57,7 @@ impl FromStr for SchemaType {
             "JSON" => Ok(SchemaType::Json),
             "PROTOBUF" => Ok(SchemaType::Protobuf),
             _ => Err(SchemaError::new(format!(
-                "unknown schema type {name:?}: there are AVRO, JSON and PROTOBUF"
+                "unknown schema type {name:?}: expected AVRO, JSON or PROTOBUF"
             ))),
         }
     }

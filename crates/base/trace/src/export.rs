@@ -128,7 +128,7 @@ impl Exporter {
                 Err(refusal) => refusal,
             };
             if self.may_complain() {
-                tracing::warn!(%refusal, "the collector does not accept spans; they are dropped if retries fail");
+                tracing::warn!(%refusal, "the collector is not accepting spans; they will be dropped if retries fail");
             }
             let pause = self.pauses.after_failure(refusal.retry(), rand::random());
             let again = refusal.retry() != Retry::Never && self.patience.allows(calls, begun.elapsed() + pause);

@@ -119,7 +119,7 @@ pub struct Uuid(pub [u8; 16]);
 
 /// The text is not a valid UUID in base64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a uuid is 22 characters of URL-safe base64")]
+#[error("a uuid must be 22 characters of URL-safe base64")]
 pub struct UuidError;
 
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";

@@ -6,6 +6,7 @@ mod epochs;
 mod error_code;
 mod ids;
 pub mod planted;
+mod plural;
 mod time;
 mod topic_name;
 
@@ -15,6 +16,7 @@ pub use ids::{
     BrokerEpoch, ClusterId, DirectoryId, HighWatermark, Incarnation, LeaderEpoch, LogEndOffset, LogStartOffset, NodeId,
     Offset, PartitionEpoch, PartitionId, ProducerEpoch, ProducerId, Sequence, TopicId, TopicPartition, Uuid, UuidError,
 };
+pub use plural::counted;
 pub use time::{Moment, Timestamp};
 pub use topic_name::{TopicNameError, names_collide, validate_topic_name};
 

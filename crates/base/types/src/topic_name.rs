@@ -9,7 +9,7 @@ pub enum TopicNameError {
     TooLong,
     #[error("the topic name must not be \".\" or \"..\"")]
     Dots,
-    #[error("the topic name may hold only ASCII letters, digits, '.', '_' and '-'")]
+    #[error("the topic name may contain only ASCII letters, digits, '.', '_' and '-'")]
     BadCharacter,
 }
 

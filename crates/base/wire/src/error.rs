@@ -3,7 +3,7 @@
 /// The bytes are not a valid message. The connection that sent them is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    #[error("the message ends early: {needed} bytes are needed, {left} are left")]
+    #[error("the message is truncated (bytes needed: {needed}, remaining: {left})")]
     Truncated { needed: usize, left: usize },
     #[error("a length of {0} is negative or too large")]
     BadLength(i64),

@@ -1,4 +1,4 @@
-//! Access rules (ACLs): who may do what.
+//! ACLs: who may do what.
 
 use std::fmt;
 
@@ -102,7 +102,7 @@ words! {
 /// The resource name of the cluster itself.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 
-/// An access rule. Start with [`AccessRule::allow`] and change what you need.
+/// An ACL. Start with [`AccessRule::allow`] and change what you need.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AccessRule {
     pub resource_type: ResourceType,
@@ -137,7 +137,7 @@ impl AccessRule {
     }
 }
 
-/// Chooses access rules. A field that is `None` fits all; the default chooses every rule.
+/// Selects ACLs. A field that is `None` matches any value; the default selects every ACL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessRuleFilter {
     pub resource_type: Option<ResourceType>,
@@ -164,7 +164,7 @@ impl Default for AccessRuleFilter {
 }
 
 impl Admin {
-    /// The access rules that a filter chooses, by resource.
+    /// The ACLs that a filter matches, by resource.
     ///
     /// ```no_run
     /// # async fn example(client: klamm_client::Client) -> Result<(), klamm_client::admin::AdminError> {
@@ -184,7 +184,7 @@ impl Admin {
     /// ```
     ///
     /// # Errors
-    /// The cluster can't be reached, refuses it (`CLUSTER_AUTHORIZATION_FAILED`), or has no access rules
+    /// The cluster can't be reached, refuses it (`CLUSTER_AUTHORIZATION_FAILED`), or has no ACLs
     /// (`SECURITY_DISABLED`).
     pub async fn describe_access_rules(&self, filter: &AccessRuleFilter) -> Result<Vec<AccessRule>, AdminError> {
         let request = DescribeAclsRequest {
@@ -198,7 +198,7 @@ impl Admin {
         };
         let reply = self.call_any(Kind::Read, &request).await?;
         let response = decode::<DescribeAclsRequest<'_>>(&reply)?;
-        accept("describing access rules", response.error_code, response.error_message)?;
+        accept("describing ACLs", response.error_code, response.error_message)?;
         let rules = response.resources.iter().flat_map(|resource| {
             resource.acls.iter().map(|rule| AccessRule {
                 resource_type: ResourceType::from_code(resource.resource_type),
@@ -215,7 +215,7 @@ impl Admin {
         Ok(rules)
     }
 
-    /// Creates access rules. Those that exist already are left as they are.
+    /// Creates ACLs. Existing ACLs are left unchanged.
     ///
     /// ```no_run
     /// # async fn example(client: klamm_client::Client) -> Result<(), klamm_client::admin::AdminError> {
@@ -250,10 +250,10 @@ impl Admin {
         let reply = self.call_any(Kind::Change, &request).await?;
         let response = decode::<CreateAclsRequest<'_>>(&reply)?;
         let mut results = response.results.iter();
-        results.try_for_each(|result| accept("creating access rules", result.error_code, result.error_message))
+        results.try_for_each(|result| accept("creating ACLs", result.error_code, result.error_message))
     }
 
-    /// Deletes the access rules that any of the filters chooses, and returns them.
+    /// Deletes the ACLs that any of the filters matches, and returns them.
     ///
     /// ```no_run
     /// # async fn example(client: klamm_client::Client) -> Result<(), klamm_client::admin::AdminError> {
@@ -286,7 +286,7 @@ impl Admin {
         };
         let reply = self.call_any(Kind::Change, &request).await?;
         let response = decode::<DeleteAclsRequest<'_>>(&reply)?;
-        let what = "deleting access rules";
+        let what = "deleting ACLs";
         let mut deleted = Vec::new();
         for result in &response.filter_results {
             accept(what, result.error_code, result.error_message)?;

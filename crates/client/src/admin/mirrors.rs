@@ -47,7 +47,7 @@ enum Action {
 }
 
 impl NewMirror {
-    /// A mirror of all topics, without a login, access rules or a rate limit.
+    /// A mirror of all topics, without a login, ACLs or a rate limit.
     pub fn new(name: impl Into<String>, bootstrap_servers: impl Into<String>) -> NewMirror {
         NewMirror {
             name: name.into(),

@@ -1,4 +1,4 @@
-//! Administration: topics, settings, offsets, groups, transactions, users, access rules, the cluster and its controller
+//! Administration: topics, settings, offsets, groups, transactions, users, ACLs, the cluster and its controller
 //! quorum.
 //!
 //! Requests go to any broker, unless only a partition's leader or a group's coordinator can answer them. Reads are
@@ -274,7 +274,7 @@ pub enum AdminError {
         cause: RequestError,
     },
     /// The response can't be decoded.
-    #[error("reading the answer to the {api} request")]
+    #[error("reading the response to the {api} request")]
     Decode {
         api: ApiKey,
         #[source]

@@ -75,7 +75,9 @@ impl Admin {
                 Some(ErrorCode::PolicyViolation) => {
                     Some("the topic is compacted, and its cleanup.policy does not include delete")
                 }
-                Some(ErrorCode::UnsupportedVersion) => Some("the cluster's metadata level has no DeleteRecords"),
+                Some(ErrorCode::UnsupportedVersion) => {
+                    Some("the cluster's metadata level does not support DeleteRecords")
+                }
                 _ => None,
             };
             accept(&format!("deleting records of {name}"), deleted.error_code, reason)?;

@@ -166,7 +166,7 @@ impl Admin {
         self.alter_user(&what, &request).await
     }
 
-    /// Deletes a user. Connections that are open stay open, and the user's access rules stay, too.
+    /// Deletes a user. Connections that are open stay open, and the user's ACLs stay, too.
     ///
     /// ```no_run
     /// # async fn example(client: klamm_client::Client) -> Result<(), klamm_client::admin::AdminError> {

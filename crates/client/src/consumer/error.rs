@@ -24,7 +24,7 @@ use crate::error::{MetadataError, RequestError};
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ConsumeError {
     /// The position is not in the log. Seek to continue, or set [`OffsetReset`](crate::OffsetReset).
-    #[error("reading {partition}: the log does not hold offset {position}{}", starts(.log_start))]
+    #[error("reading {partition}: the log does not contain offset {position}{}", starts(.log_start))]
     OffsetOutOfRange {
         partition: TopicPartition,
         position: Offset,
@@ -33,7 +33,8 @@ pub enum ConsumeError {
     /// The log was truncated below the position: records that were already read are gone, and other records may have
     /// taken their offsets. This happens only if out-of-sync replicas may become leaders, or if disks lost data. Seek
     /// to continue.
-    #[error("reading {partition}: the log was cut at {} below position {position}, read under leader epoch {read_under}", text(.divergence))]
+    #[error("reading {partition}: the log was truncated at {} below position {position}, read under leader epoch \
+         {read_under}", text(.divergence))]
     Truncated {
         partition: TopicPartition,
         position: Offset,
@@ -104,7 +105,7 @@ pub enum Obstacle {
     Refused(#[source] ErrorCode),
     #[error("the request to the broker failed")]
     Request(#[source] Arc<RequestError>),
-    #[error("the broker sent no complete batch from the position on")]
+    #[error("the broker sent no complete batch at or after the position")]
     NoWholeBatch,
 }
 

@@ -49,7 +49,7 @@ pub enum ProcessError {
     #[error("reading the records to process")]
     Consume(#[from] ConsumeError),
     /// The last offsets were not committed.
-    #[error("committing what was processed")]
+    #[error("committing the processed offsets")]
     Commit(#[from] CommitError),
 }
 

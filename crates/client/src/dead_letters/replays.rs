@@ -95,7 +95,7 @@ impl Replays {
         match refused.into_iter().next() {
             None => Ok(whole),
             Some((partition, code)) => Err(AdminError::Refused {
-                what: format!("noting what was replayed of {partition}"),
+                what: format!("recording the replay progress of {partition}"),
                 code,
                 message: code.sentence().to_owned(),
             }),

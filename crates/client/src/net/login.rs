@@ -199,7 +199,7 @@ impl Session {
             Ok(lifetime) => *self.renew_at.lock() = renew_at(lifetime),
             Err(error) => {
                 let error: &(dyn std::error::Error + 'static) = &error;
-                tracing::warn!(address = %connection.address(), error, "the session ends: logging in again failed");
+                tracing::warn!(address = %connection.address(), error, "reauthentication failed; the session will expire");
                 connection.close();
             }
         }

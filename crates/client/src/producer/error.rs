@@ -13,13 +13,13 @@ use crate::error::{MetadataError, RequestError};
 pub enum SendError {
     #[error("looking up the topic of a record")]
     Topic(#[source] MetadataError),
-    #[error("topic \"{topic}\" has {count} partitions and no partition {partition}")]
+    #[error("topic \"{topic}\" has no partition {partition}; its partition count is {count}")]
     UnknownPartition {
         topic: Arc<str>,
         partition: PartitionId,
         count: usize,
     },
-    #[error("a record of {size} bytes is larger than the {size_max} bytes allowed")]
+    #[error("a record of {size} bytes exceeds the limit of {size_max} bytes")]
     TooLarge { size: usize, size_max: usize },
     #[error("the record cannot be written into a batch")]
     Build(#[source] BuildError),

@@ -128,7 +128,7 @@ impl Ticket {
 
 /// Resolves to the position of a written record, or to the reason why it was not written. Dropping it does not stop the
 /// delivery.
-#[must_use = "a record may fail after it was taken; only this tells"]
+#[must_use = "a record can fail after it was queued; await this future to find out"]
 pub struct DeliveryFuture {
     pub(super) outcome: Shared<oneshot::Receiver<Outcome>>,
     pub(super) topic: Arc<str>,

@@ -9,13 +9,13 @@ use klamm_serdes::{PayloadError, SchemaError};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RegistryError {
-    #[error("{address:?} is no address of a schema registry: it is http://HOST:PORT or https://HOST:PORT")]
+    #[error("{address:?} is not a schema registry address: expected http://HOST:PORT or https://HOST:PORT")]
     BadAddress { address: String },
     #[error("{variable} is not a proxy URL of the form http[s]://[USER:PASSWORD@]HOST:PORT")]
     BadProxy { variable: String },
     #[error("preparing TLS")]
     Tls(#[from] TlsError),
-    #[error("asking the schema registry at {address}")]
+    #[error("querying the schema registry at {address}")]
     Unreachable {
         address: String,
         #[source]
@@ -29,7 +29,7 @@ pub enum RegistryError {
         code: Option<i64>,
         message: String,
     },
-    #[error("reading the answer of the schema registry")]
+    #[error("reading the schema registry's response")]
     BadAnswer(#[source] serde_json::Error),
     #[error("reading schema {schema}")]
     BadSchema {
@@ -37,7 +37,7 @@ pub enum RegistryError {
         #[source]
         cause: SchemaError,
     },
-    #[error("schema {schema} refers to too many others")]
+    #[error("schema {schema} has too many references")]
     TooManyReferences { schema: String },
 }
 
@@ -78,7 +78,7 @@ pub enum EncodeError {
     /// The type has no form in JSON: for example, a map whose keys are no texts.
     #[error("describing the value")]
     Value(#[source] serde_json::Error),
-    #[error("the value does not fit schema {id}")]
+    #[error("the value does not match schema {id}")]
     Payload {
         id: u32,
         #[source]
@@ -90,13 +90,13 @@ pub enum EncodeError {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DecodeError {
-    #[error("the record names no schema: a schema's id does not stand before the payload, nor in a header")]
+    #[error("the record has no schema id, either before the payload or in a header")]
     NoSchema,
     #[error("looking up the schema")]
     Registry(#[from] RegistryError),
-    #[error("the payload does not fit the schema that the record names")]
+    #[error("the payload does not match the record's schema")]
     Payload(#[from] PayloadError),
     /// The schema is another one than the program expects.
-    #[error("the value does not fit the type that it is read into")]
+    #[error("the value does not match the target type")]
     Value(#[source] serde_json::Error),
 }

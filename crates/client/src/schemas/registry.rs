@@ -309,7 +309,7 @@ impl SchemaRegistry {
         let answer: Compatible = self.ask(&Method::POST, &path, &schema.to_json()).await?;
         Ok(match answer.is_compatible {
             true => Vec::new(),
-            false if answer.messages.is_empty() => vec!["the registry gives no reason".to_owned()],
+            false if answer.messages.is_empty() => vec!["the registry gave no reason".to_owned()],
             false => answer.messages,
         })
     }

@@ -99,7 +99,7 @@ async fn values_go_out_and_come_back_with_a_schema() {
     };
     // What the type lacks has no default in the schema.
     let failure = orders.encode(&order).unwrap_err();
-    assert_eq!(failure.to_string(), "the value does not fit schema 7");
+    assert_eq!(failure.to_string(), "the value does not match schema 7");
     let value = orders
         .encode_json(r#"{"customer": "Ada", "apples": 7, "size": "LARGE"}"#)
         .unwrap();

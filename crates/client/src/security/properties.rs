@@ -35,9 +35,9 @@ pub enum PropertiesError {
         setting: &'static str,
         instead: &'static str,
     },
-    #[error("ssl.key.location and ssl.certificate.location belong together, but only the key is set")]
+    #[error("ssl.key.location is set, but ssl.certificate.location is missing")]
     SeparateKey,
-    #[error("ssl.endpoint.identification.algorithm is {value:?}, but only https, or nothing, is supported")]
+    #[error("ssl.endpoint.identification.algorithm is {value:?}, but must be https or empty")]
     NameCheck { value: String },
 }
 
@@ -346,7 +346,10 @@ mod tests {
                 "security.protocol=SSL\nssl.keystore.key=secret",
                 "name it in ssl.keystore.location",
             ),
-            ("security.protocol=SSL\nssl.key.location=secret", "ssl.key.location and"),
+            (
+                "security.protocol=SSL\nssl.key.location=secret",
+                "ssl.key.location is set",
+            ),
             (
                 "security.protocol=SSL\nssl.endpoint.identification.algorithm=LDAPS",
                 "LDAPS",

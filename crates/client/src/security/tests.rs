@@ -53,7 +53,7 @@ fn security(broker: &Fake, protocol: SecurityProtocol) -> Security {
 async fn the_setting_that_does_not_fit_is_named() {
     use SecurityProtocol::{Plaintext, SaslPlaintext, SaslSsl, Ssl};
     let (tls, no_tls) = ("the port expects TLS", "the port does not speak TLS");
-    let (login, no_login) = ("the port expects a login", "the port takes no logins");
+    let (login, no_login) = ("the port expects a login", "the port does not accept logins");
     for (of_broker, of_clients) in [
         (
             Plaintext,

@@ -152,7 +152,7 @@ async fn read(path: &Path, refused: Option<&Secret>, until: Instant) -> Result<S
 fn checked(token: Secret) -> Result<Secret, NoToken> {
     match is_token(token.reveal()) {
         true => Ok(token),
-        false => Err(NoToken::of("what came is empty, or has characters that no token has")),
+        false => Err(NoToken::of("the token is empty or contains invalid characters")),
     }
 }
 
@@ -160,7 +160,7 @@ impl NoToken {
     /// The broker has refused a token that has been replaced meanwhile.
     pub(crate) fn outdated() -> NoToken {
         NoToken {
-            cause: "the broker has refused the last one, and there is another one now".into(),
+            cause: "the broker refused the previous token, and a new token is available".into(),
             may_pass: true,
         }
     }
@@ -235,7 +235,7 @@ impl Endpoint {
         // Otherwise logins would fail for a provider that hangs, although there is a good token.
         let asked = match is_good {
             true => {
-                let late = |_| Err(NoToken::of("the identity provider takes too long"));
+                let late = |_| Err(NoToken::of("the identity provider timed out"));
                 timeout(REPLACING_MAX, self.ask()).await.unwrap_or_else(late)
             }
             false => self.ask().await,
@@ -250,7 +250,7 @@ impl Endpoint {
             Err(error) => match held.as_mut().filter(|_| is_good) {
                 Some(held) => {
                     let cause: &(dyn Error + 'static) = &error;
-                    tracing::warn!(cause, "no new token; the former one is still good");
+                    tracing::warn!(cause, "refreshing the token failed; the current token is still valid");
                     held.renew_at = Instant::now() + REPLACING_MAX;
                     Ok(held.token.clone())
                 }
@@ -274,7 +274,7 @@ impl Endpoint {
 
     async fn ask(&self) -> Result<Granted, NoToken> {
         let answer = fetch(&self.location, self.truststore.as_deref(), Some(&self.credentials)).await?;
-        Granted::read(&answer).ok_or_else(|| NoToken::of("the identity provider's answer has no access_token"))
+        Granted::read(&answer).ok_or_else(|| NoToken::of("the identity provider's response has no access_token"))
     }
 }
 

@@ -34,7 +34,7 @@ pub enum Call {
     Heartbeat(Heartbeat),
     Leave(Leave),
     ConsumerHeartbeat(Box<ConsumerHeartbeat>),
-    /// The same, of a client for which access rules decide which topics it may see.
+    /// The same, of a client for which ACLs decide which topics it may see.
     ConsumerHeartbeatOf(Reader, Box<ConsumerHeartbeat>),
     CommitOffsets(Box<CommitOffsets>),
     CommitInTransaction(Box<CommitInTransaction>),
@@ -166,7 +166,7 @@ pub struct ConsumerHeartbeat {
     pub owned: Option<PartitionsByTopic>,
 }
 
-/// A client for which access rules decide which topics it may see. A pattern finds only those.
+/// A client for which ACLs decide which topics it may see. A pattern finds only those.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reader {
     /// `User:alice`

@@ -117,10 +117,10 @@ impl Removal {
         match self {
             Removal::SessionExpired => "no heartbeat within its session timeout",
             Removal::RebalanceTimedOut => "it did not join the rebalance in time",
-            Removal::SyncTimedOut => "it did not ask for its assignment in time",
-            Removal::RevocationTimedOut => "it did not give up its partitions in time",
+            Removal::SyncTimedOut => "it did not request its assignment in time",
+            Removal::RevocationTimedOut => "it did not revoke its partitions in time",
             Removal::Replaced => "another process took its instance id",
-            Removal::Administered => "by an operator",
+            Removal::Administered => "an operator requested it",
             Removal::GroupFull => "the group was already full when it rejoined",
         }
     }

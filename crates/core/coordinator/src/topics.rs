@@ -1,6 +1,6 @@
 //! The topics of the cluster as far as groups need them: names, ids, partitions, racks.
 //!
-//! The broker builds a new one from each metadata image in which a topic or an access rule changed.
+//! The broker builds a new one from each metadata image in which a topic or an ACL changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

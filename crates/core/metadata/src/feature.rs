@@ -18,7 +18,7 @@ pub const HISTORY_LEVEL: u32 = 2;
 /// From this level on every node takes part in transactions, and copies logs that begin inside a batch.
 pub const TRANSACTIONS_LEVEL: u32 = 3;
 
-/// From this level on the cluster can have users with passwords, and access rules.
+/// From this level on the cluster can have users with passwords, and ACLs.
 pub const SECURITY_LEVEL: u32 = 4;
 
 /// From this level on, nodes contribute defaults, initial items and the text of the cluster id from their settings.
@@ -65,11 +65,11 @@ pub const LEVELS: &[Level] = &[
     },
     Level {
         number: SECURITY_LEVEL,
-        adds: "users with passwords, and access rules",
+        adds: "users with passwords, and ACLs",
     },
     Level {
         number: SETUP_LEVEL,
-        adds: "cluster defaults and initial topics, users and access rules from the nodes' settings",
+        adds: "cluster defaults and initial topics, users and ACLs from the nodes' settings",
     },
     Level {
         number: OPERATIONS_LEVEL,
@@ -158,18 +158,18 @@ impl Image {
         self.metadata_level() >= TRANSACTIONS_LEVEL
     }
 
-    /// Whether every node of the cluster knows users and access rules.
+    /// Whether every node of the cluster knows users and ACLs.
     pub fn has_security(&self) -> bool {
         self.metadata_level() >= SECURITY_LEVEL
     }
 
-    /// Why users and access rules can't be changed yet, and what to do.
+    /// Why users and ACLs can't be changed yet, and what to do.
     pub fn lacks_security(&self) -> Option<String> {
         let now = self.metadata_level();
         (now < SECURITY_LEVEL).then(|| {
             format!(
-                "users and access rules need metadata level {SECURITY_LEVEL}, and the cluster is at level {now}; once \
-                 every node runs a version that knows it, run `klamm cluster upgrade`"
+                "users and ACLs need metadata level {SECURITY_LEVEL}, and the cluster is at level {now}; once every \
+                 node runs a version that supports it, run `klamm cluster upgrade`"
             )
         })
     }
@@ -179,9 +179,9 @@ impl Image {
         let now = self.metadata_level();
         (now < SETUP_LEVEL).then(|| {
             format!(
-                "cluster_defaults, initial topics, users and access rules, and free text as the cluster id need \
-                 metadata level {SETUP_LEVEL}, and the cluster is at level {now}; once every node runs a version that \
-                 knows it, run `klamm cluster upgrade`"
+                "cluster_defaults, initial topics, users and ACLs, and free text as the cluster id need metadata \
+                 level {SETUP_LEVEL}, and the cluster is at level {now}; once every node runs a version that supports \
+                 it, run `klamm cluster upgrade`"
             )
         })
     }
@@ -215,8 +215,8 @@ impl Image {
         let now = self.metadata_level();
         (now < level).then(|| {
             format!(
-                "{subject} need metadata level {level}, and the cluster is at level {now}; once every node \
-                 runs a version that knows it, run `klamm cluster upgrade`"
+                "{subject} need metadata level {level}, and the cluster is at level {now}; once every node runs a \
+                 version that supports it, run `klamm cluster upgrade`"
             )
         })
     }

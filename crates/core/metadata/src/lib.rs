@@ -8,7 +8,7 @@
 //! * [`history`]: the last changes of partitions and brokers, with their causes;
 //! * [`config`]: the settings of topics and of the cluster;
 //! * [`feature`]: versions of records and features;
-//! * [`access`]: users and access rules;
+//! * [`access`]: users and ACLs;
 //! * [`quota`]: client quotas;
 //! * [`mirror`]: links to other clusters, and their topics;
 //! * [`decide`]: turns a request and the image into records and a reply;

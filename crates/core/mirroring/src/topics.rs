@@ -53,7 +53,7 @@ fn is_selected(image: &Image, link: &Link, topic: &Listed) -> Result<bool, Strin
     }
     if name == SCHEMAS_TOPIC && !link.pattern.matches(name) {
         return Err(format!(
-            "the topic pattern leaves out the schemas; add |{SCHEMAS_TOPIC} to copy them"
+            "the topic pattern excludes the schemas; add |{SCHEMAS_TOPIC} to copy them"
         ));
     }
     if !link.wants(name) {

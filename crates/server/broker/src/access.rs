@@ -1,4 +1,4 @@
-//! The authorization settings that all front ends of a node share. The access rules themselves are in the metadata.
+//! The authorization settings that all front ends of a node share. The ACLs themselves are in the metadata.
 
 use klamm_security::Principal;
 
@@ -6,13 +6,13 @@ use klamm_security::Principal;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccessSettings {
     pub mode: AccessMode,
-    /// Who may do everything, whatever the access rules say.
+    /// Who may do everything, whatever the ACLs say.
     pub super_users: Vec<Principal>,
-    /// Whether everybody may use what no access rule is about.
+    /// Whether a resource without any ACL is open to everyone.
     pub everyone_if_no_rule: bool,
 }
 
-/// Whether access rules count.
+/// Whether ACLs are enforced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AccessMode {
     /// Everybody may do everything, and there are no rules.

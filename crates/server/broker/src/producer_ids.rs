@@ -92,7 +92,7 @@ impl Task {
                     self.next = reply.first_producer_id;
                     self.end = reply.first_producer_id.saturating_add(i64::from(reply.count));
                 }
-                other => tracing::info!(?other, "the controller gave no producer ids"),
+                other => tracing::info!(?other, "the controller returned no producer ids"),
             },
             Err(error) => tracing::info!(%error, "getting producer ids failed"),
         }

@@ -1,4 +1,4 @@
-//! Users with passwords, and access rules (ACLs).
+//! Users with passwords, and ACLs.
 
 use axum::extract::Path;
 use axum::routing::{delete, get};
@@ -63,7 +63,7 @@ async fn delete_user(Extension(client): Extension<Client>, Path(user): Path<Stri
     Ok(Json(json!({})))
 }
 
-/// An access rule in Kafka's words.
+/// An ACL in Kafka's words.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Rule {

@@ -67,7 +67,7 @@ pub enum Changes {
 pub struct Session {
     /// The name under which somebody logged in.
     pub user: Option<String>,
-    /// Whether the cluster has logins or access rules.
+    /// Whether the cluster has logins or ACLs.
     pub security: bool,
     /// Whether this port also serves the schema registry, which the pages about schemas ask.
     pub has_registry: bool,

@@ -83,7 +83,7 @@ impl Refusal {
     }
 }
 
-/// For `map_err`: names the operation that an access rule must allow, if the cluster did not permit it.
+/// For `map_err`: names the operation that an ACL must allow, if the cluster did not permit it.
 pub fn needs<E: Into<Refusal>>(operation: &'static str) -> impl FnOnce(E) -> Refusal {
     move |error| {
         let refusal = error.into();

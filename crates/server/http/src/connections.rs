@@ -59,8 +59,9 @@ const HANDSHAKES_PER_ADDRESS_MAX: usize = 16;
 const HANDSHAKE_MAX: Duration = Duration::from_secs(2);
 /// The first byte of a TLS connection.
 const TLS_HANDSHAKE: u8 = 22;
-const USE_HTTPS: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n\
-    this port uses TLS: ask for it with https://\n";
+const USE_HTTPS: &[u8] =
+    b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\nthis port uses TLS: connect \
+     with https://\n";
 
 /// Who is connected.
 #[derive(Clone, Debug)]
@@ -136,7 +137,7 @@ impl Port {
     async fn connected(self: Arc<Port>, stream: TcpStream, address: SocketAddr, stay: Stay) {
         // Otherwise a client that reads nothing would keep its connection, and the answer, for ever.
         if let Err(error) = SockRef::from(&stream).set_tcp_user_timeout(Some(IDLE_MAX)) {
-            tracing::debug!(peer = %address, %error, "the system does not limit how long a client may read nothing");
+            tracing::debug!(peer = %address, %error, "cannot set a timeout for stalled clients on this system");
         }
         let mut peer = Peer {
             address,
@@ -157,14 +158,14 @@ impl Port {
             }
             Err(error) => match UnsupportedCertificate::of_handshake(&error) {
                 Some(reason) => self.log_certificate(address, &reason),
-                None => tracing::debug!(peer = %address, %error, "a client did not set up TLS at the HTTP port"),
+                None => tracing::debug!(peer = %address, %error, "a TLS handshake failed on the HTTP port"),
             },
         }
     }
 
     fn log_certificate(&self, peer: SocketAddr, reason: &dyn std::error::Error) {
         if let Some(missed) = self.log.may_log() {
-            tracing::info!(%peer, %reason, missed, "refused a client certificate at the HTTP port");
+            tracing::info!(%peer, %reason, missed, "refused a client certificate on the HTTP port");
         }
     }
 

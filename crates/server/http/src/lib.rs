@@ -39,7 +39,7 @@ pub use names::is_of_other_site;
 pub use routes::protect;
 pub use security::Security;
 
-const STARTING: &str = "the node is starting: it opens its data directory and checks its logs\n";
+const STARTING: &str = "the node is starting: it is opening its data directory and checking its logs\n";
 
 /// The shared state of all requests.
 #[derive(Clone, Default)]
@@ -156,7 +156,7 @@ async fn programs(Started(node): Started) -> Response {
         Some(programs) => Json(programs).into_response(),
         None => (
             StatusCode::SERVICE_UNAVAILABLE,
-            "no controller names the members of the quorum\n",
+            "no controller has reported the quorum's members\n",
         )
             .into_response(),
     }

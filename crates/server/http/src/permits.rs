@@ -1,4 +1,4 @@
-//! What somebody may do with the subjects of the schema registry: what the access rules say about the topics whose
+//! What somebody may do with the subjects of the schema registry: what the ACLs say about the topics whose
 //! records the schemas are for.
 
 use std::sync::LazyLock;

@@ -16,35 +16,37 @@ const BASIC: &str = r#"Basic realm="klamm", charset="UTF-8""#;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {
-    #[error("pages of the site {0:?} can't read this port")]
+    #[error("cross-origin requests from {0:?} are not allowed")]
     OtherSite(String),
-    #[error("{0:?} is no name of this node. Use its IP address, or add the name to http_names")]
+    #[error("{0:?} is not a known name of this node. Use its IP address, or add the name to http_names")]
     OtherName(String),
-    #[error("this node doesn't know the users of the cluster yet")]
+    #[error("this node has not loaded the cluster's users yet")]
     UsersNotKnown,
     #[error(
-        "clients of this cluster must show who they are, so records and schemas are open here only with http_login = true"
+        "this cluster requires authentication, so this port serves records and schemas only with http_login = true"
     )]
     NeedsLogins,
     #[error("schemas can't be changed from a browser: the setting http_console is read-only")]
     ReadOnly,
-    #[error("this node knows no broker yet")]
+    #[error("this node does not know of any broker yet")]
     NoBroker,
     #[error("the request is longer than {bytes_max} bytes")]
     TooLarge { bytes_max: usize },
-    #[error("the rest of the request didn't come in time")]
+    #[error("timed out waiting for the rest of the request")]
     Slow,
     #[error("too many requests or connections from this address")]
     TooMany,
     #[error("too many large responses are waiting to be read; try again")]
     Busy,
-    #[error("an error in this node; its log has the details")]
+    #[error("internal error; see the node's log for details")]
     Failed,
-    #[error("this needs the name and the password of a user of the cluster")]
+    #[error("a user name and password are required")]
     NoLogin,
-    #[error("the name or the password is wrong")]
+    #[error("the user name or password is wrong")]
     WrongLogin,
-    #[error("{principal} may not do this. It needs the operation {operation} on {resource}, see klamm acl create")]
+    #[error(
+        "{principal} is not authorized: this requires the {operation} permission on {resource}; see klamm acl create"
+    )]
     NotPermitted {
         principal: Principal,
         operation: String,

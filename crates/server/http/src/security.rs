@@ -10,7 +10,7 @@
 //!   metrics, if they are open                   ─► answered
 //!   the users aren't known yet                  ─► 503
 //!   neither a login nor a certificate, or wrong ─► 401
-//!   the access rules don't permit it            ─► 403
+//!   the ACLs don't permit it            ─► 403
 //! ```
 //!
 //! Routes about a topic or a group check that permission themselves, with [`Served::check`].
@@ -113,7 +113,7 @@ impl Security {
             && let Some(missed) = self.log.may_log()
         {
             let peer = peer.address;
-            tracing::info!(%peer, path, reason = %refusal, missed, "refused a request at the HTTP port");
+            tracing::info!(%peer, path, reason = %refusal, missed, "refused a request on the HTTP port");
         }
     }
 }
@@ -288,7 +288,7 @@ impl Served {
     /// Checks that the caller may do this.
     ///
     /// # Errors
-    /// The access rules don't permit it. The refusal is counted and logged.
+    /// The ACLs don't permit it. The refusal is counted and logged.
     pub(crate) fn check(&self, caller: &Caller, operation: Operation, resource: Resource<'_>) -> Result<(), Refusal> {
         match &caller.0 {
             Some(person) => self.check_person(person, operation, resource),

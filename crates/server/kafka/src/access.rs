@@ -1,4 +1,4 @@
-//! What a client may do, by Kafka's access rules.
+//! What a client may do, by Kafka's ACLs.
 //!
 //! ```text
 //!   access is off, or a super user ─► everything
@@ -127,12 +127,12 @@ impl Client {
     }
 }
 
-/// Checks that the client may see users and access rules.
+/// Checks that the client may see users and ACLs.
 pub(crate) fn may_describe_cluster(client: &Client) -> Result<(), ErrorCode> {
     client.access().check(Operation::Describe, Resource::Cluster)
 }
 
-/// Checks that the client may change users and access rules.
+/// Checks that the client may change users and ACLs.
 pub(crate) fn may_alter_cluster(client: &Client) -> Result<(), ErrorCode> {
     client.access().check(Operation::Alter, Resource::Cluster)
 }
@@ -284,8 +284,8 @@ impl Limited<'_> {
         let is_refused = self.is_enforced();
         if let Some(refusal) = logged {
             let text = match is_refused {
-                true => "refused by the access rules",
-                false => "the access rules would refuse this",
+                true => "denied by the ACLs",
+                false => "the ACLs would deny this request",
             };
             tracing::info!(
                 principal = refusal.principal,

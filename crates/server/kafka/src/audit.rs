@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Both messages are read again for it, so no API has to think of the log. What fails changes nothing and is not here;
-//! what the access rules refuse is logged by [`crate::access`]. Records that are produced, and what the members of a
+//! what the ACLs refuse is logged by [`crate::access`]. Records that are produced, and what the members of a
 //! group do, are no administration.
 
 mod changes;
@@ -65,7 +65,7 @@ pub(crate) fn log(client: &Client, request: &Request, answer: &Answer) {
         Ok(changes) if changes.is_empty() => return,
         Ok(changes) => changes,
         Err(error) => {
-            tracing::warn!(target: TARGET, "what a {} request changed can't be read: {error}", request.key);
+            tracing::warn!(target: TARGET, "cannot determine what a {} request changed: {error}", request.key);
             return;
         }
     };

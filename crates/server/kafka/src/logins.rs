@@ -65,7 +65,7 @@ impl Logins {
         self.metrics.refused_logins.add(1);
         let wait = self.failed.lock().count(address, now);
         if let Some(missed) = self.log.may_log() {
-            tracing::info!(%peer, user, missed, "login with a password refused");
+            tracing::info!(%peer, user, missed, "password login refused");
         }
         tokio::time::sleep(wait).await;
         false

@@ -61,9 +61,9 @@ pub(crate) enum Step {
 /// Why a connection may not send a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NotAdmitted {
-    #[error("a {0} request came before the login")]
+    #[error("a {0} request arrived before authentication")]
     NotLoggedIn(ApiKey),
-    #[error("the session is over, and the client has not logged in again")]
+    #[error("the session has expired, and the client has not reauthenticated")]
     Expired,
 }
 
@@ -109,7 +109,7 @@ impl Session {
             .map_or_else(Principal::anonymous, |user| user.principal.clone())
     }
 
-    /// Whether the client is a node, to which no access rules apply.
+    /// Whether the client is a node, to which no ACLs apply.
     pub fn is_node(&self) -> bool {
         self.is_node
     }

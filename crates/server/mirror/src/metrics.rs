@@ -8,13 +8,13 @@ use crate::progress::Progress;
 
 klamm_broker::definitions! {
     "klamm_mirror_";
-    /// Offsets that the source had at the latest fetch and that are not committed here. Paused and failed partitions do not count.
+    /// Offsets at the source, as of the latest fetch, that are not committed here. Paused and failed partitions do not count.
     LAG = "lag_records": Gauge, "records", ["mirror", "topic"];
     /// Bytes of batches that this broker has copied from the source.
     COPIED = "copied_bytes": Counter, "bytes", ["mirror", "topic"];
-    /// Partitions led by this broker whose copy has failed for good.
+    /// Partitions led by this broker whose copy has failed permanently.
     FAILED = "failed_partitions": Gauge, "partitions", ["mirror", "topic"];
-    /// Partitions led by this broker that wait for the source, for disk space or for in-sync replicas.
+    /// Partitions led by this broker that are waiting for the source, for disk space or for in-sync replicas.
     STALLED = "stalled_partitions": Gauge, "partitions", ["mirror", "topic"];
     /// The Unix time up to which all partitions led by this broker have the source's records. Absent during the first copy.
     CAUGHT_UP = "caught_up_timestamp": Gauge, "seconds", ["mirror", "topic"];

@@ -51,7 +51,7 @@ pub fn describe(error: &(dyn Error + 'static)) -> String {
         let summary = match connect.and_then(|error| error.security()) {
             Some(SecurityError::Files(_)) => "a keystore or truststore can't be read; check its path and password",
             Some(SecurityError::LoginRefused { .. }) => "the source refused the login",
-            Some(SecurityError::Login { .. }) => "the source's side of the login is invalid",
+            Some(SecurityError::Login { .. }) => "the source sent an invalid login response",
             _ => continue,
         };
         parts.push(summary.to_owned());

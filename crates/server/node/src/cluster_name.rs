@@ -16,7 +16,7 @@ pub struct ClusterName(String);
 
 /// The text cannot be a cluster id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a cluster id has 1 to {CLUSTER_NAME_BYTES_MAX} bytes and no control characters")]
+#[error("a cluster id must have 1 to {CLUSTER_NAME_BYTES_MAX} bytes and no control characters")]
 pub struct BadClusterName;
 
 impl ClusterName {

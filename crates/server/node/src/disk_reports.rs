@@ -131,7 +131,7 @@ impl DiskReports {
 
     async fn submit(&self, request: Request) {
         if let Err(error) = self.controllers.submit(request, TIMEOUT).await {
-            tracing::debug!(%error, "a disk report did not reach the controller, and will be repeated");
+            tracing::debug!(%error, "a disk report did not reach the controller; retrying");
         }
     }
 }

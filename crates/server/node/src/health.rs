@@ -95,7 +95,7 @@ pub(super) enum Replicas {
 /// Why a restart may help the node; `None` if the node is alive.
 pub(super) fn not_alive(life: &Life) -> Option<String> {
     if let Some(failure) = &life.failure {
-        return Some(format!("the node cannot go on: {failure}"));
+        return Some(format!("the node has failed: {failure}"));
     }
     let stuck = "the threads that serve clients have stopped running tasks";
     (!life.data_threads_turn).then(|| stuck.to_owned())
@@ -107,7 +107,7 @@ pub(super) fn not_ready(seen: &Seen) -> Option<String> {
         return Some(reason);
     }
     let reason = match seen.clients {
-        Clients::NoMore => "the node is being stopped",
+        Clients::NoMore => "the node is stopping",
         Clients::NotYet
             if seen
                 .broker
@@ -118,7 +118,7 @@ pub(super) fn not_ready(seen: &Seen) -> Option<String> {
         }
         Clients::NotYet => match seen.broker.as_ref().map(|broker| &broker.setup) {
             Some(Progress::Waiting(reason)) => reason.as_str(),
-            _ => "the node is starting: it waits for the cluster's metadata before it serves clients",
+            _ => "the node is starting: it is waiting for the cluster's metadata",
         },
         Clients::Served => match &seen.broker {
             Some(broker) => return broker_not_ready(seen, broker),
@@ -132,15 +132,15 @@ fn broker_not_ready(seen: &Seen, broker: &SeenBroker) -> Option<String> {
     let reason = match broker.membership {
         Membership::Unregistered => "no controller has registered this broker since it was started",
         Membership::Removed => REMOVED_REASON,
-        Membership::Unknown => "the metadata here is from before this broker was started",
+        Membership::Unknown => "this broker's metadata predates its start",
         Membership::Fenced => "this broker is fenced: the controllers did not hear from it in time",
         Membership::Live if broker.setup != Progress::Done => match &broker.setup {
             Progress::Waiting(reason) => reason.as_str(),
-            _ => "the node is applying its cluster_defaults and initial topics, users and access rules",
+            _ => "the node is applying its cluster_defaults and initial topics, users and ACLs",
         },
         Membership::Live => {
             return metadata_behind(seen).or_else(|| match &broker.partitions {
-                SeenPartitions::Silent => Some("the partitions do not answer: a disk may have stalled".to_owned()),
+                SeenPartitions::Silent => Some("the partitions are not responding: a disk may have stalled".to_owned()),
                 SeenPartitions::Idle(partition) => Some(format!("partition {partition} neither leads nor follows")),
                 SeenPartitions::Good => None,
             });
@@ -152,7 +152,7 @@ fn broker_not_ready(seen: &Seen, broker: &SeenBroker) -> Option<String> {
 fn metadata_behind(seen: &Seen) -> Option<String> {
     let (applied, committed) = (seen.applied_index, seen.committed_index);
     if applied == 0 {
-        return Some("no controller has told this node the metadata yet".to_owned());
+        return Some("this node has not received metadata from a controller yet".to_owned());
     }
     let behind = applied + BEHIND_MAX < committed;
     behind.then(|| format!("the metadata is at entry {applied} of {committed}"))
@@ -175,7 +175,8 @@ pub(super) fn not_in_sync(seen: &Seen) -> Option<String> {
     let broker = seen.broker.as_ref()?;
     if !broker.in_session {
         return Some(
-            "this broker has no session with an active controller, which alone knows what is in sync".to_owned(),
+            "this broker has no session with the active controller, so it cannot tell which replicas are in sync"
+                .to_owned(),
         );
     }
     match &broker.replicas {

@@ -100,7 +100,7 @@ impl Follow {
                 .as_ref()
                 .map(|partitions| Workload::of(&image).run(|| partitions.apply(image.clone(), source)));
             if self.waiting.send(Waiting { image, taken_up }).await.is_err() {
-                return "the node stops".to_owned();
+                return "the node is stopping".to_owned();
             }
         }
         "the metadata stream can no longer be followed".to_owned()

@@ -91,7 +91,7 @@ pub enum StopError {
     Directory(#[from] DirectoryError),
     #[error("closing the logs: {0}")]
     Logs(String),
-    #[error("the broker had lost its membership")]
+    #[error("the broker was no longer registered")]
     NoMembership,
 }
 

@@ -50,7 +50,7 @@ pub struct Standing {
 pub enum MembershipError {
     #[error("registering this broker: {code}: {message}")]
     Refused { code: ErrorCode, message: String },
-    #[error("the controllers refuse this node: {0}")]
+    #[error("the controllers refused this node: {0}")]
     Stranger(String),
     #[error(transparent)]
     Directory(#[from] crate::lifecycle::directory::DirectoryError),
@@ -140,7 +140,7 @@ impl Membership {
                         ErrorCode::None => return self.registered(BrokerEpoch(reply.broker_epoch), &reply.cluster_id),
                         // The session of the previous process has not ended yet, or the quorum is changing its leader.
                         code if code == ErrorCode::DuplicateBrokerRegistration || code.is_retriable() => {
-                            tracing::info!(%code, message = reply.error_message, "registering again in a moment");
+                            tracing::info!(%code, message = reply.error_message, "retrying the registration shortly");
                         }
                         code => {
                             return Err(MembershipError::Refused {
@@ -150,7 +150,7 @@ impl Membership {
                         }
                     }
                 }
-                Ok(other) => tracing::warn!(?other, "a registration was answered with something else"),
+                Ok(other) => tracing::warn!(?other, "unexpected response to the registration"),
                 Err(error) if error.code == ErrorCode::RequestTimedOut => {
                     tracing::info!(%error, "no controller has registered this broker yet");
                 }

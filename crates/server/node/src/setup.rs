@@ -1,5 +1,5 @@
 //! Hands this node's cluster-wide settings to the controller once per start: the text of the cluster id,
-//! `cluster_defaults`, and the initial users, access rules and topics. A broker is not ready until they have taken effect.
+//! `cluster_defaults`, and the initial users, ACLs and topics. A broker is not ready until they have taken effect.
 //!
 //! The controller decides which items are new. This task only leaves out those that its own image already has.
 
@@ -17,7 +17,7 @@ use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
 use klamm_metadata_records::requests::{CreatableTopic, SetUpRequest, TopicSetting};
 use klamm_security::sasl::scram::{Credential, HashFunction, ITERATIONS, SALT_BYTES};
-use klamm_types::{ErrorCode, Incarnation, NodeId};
+use klamm_types::{ErrorCode, Incarnation, NodeId, counted};
 use tokio::sync::watch;
 use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::{sleep, timeout};
@@ -45,7 +45,7 @@ pub(crate) enum Progress {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SetupError {
-    #[error("the controller refuses this node's cluster_defaults or initial topics, users or access rules: {0}")]
+    #[error("the controller refused this node's cluster_defaults or initial topics, users or ACLs: {0}")]
     Refused(String),
     #[error("hashing the passwords of initial_users: {0}")]
     Thread(#[from] JoinError),
@@ -161,8 +161,9 @@ impl Setup {
         let suffices = |image: &Image| live(image) > 0 && image.brokers().len() >= needed;
         if !suffices(&self.published.image()) {
             let reason = format!(
-                "the topic {} in initial_topics needs {needed} broker(s); start more brokers, or give it fewer replicas",
-                widest.name
+                "the topic {} in initial_topics needs {}; start more brokers, or give it fewer replicas",
+                widest.name,
+                counted(needed, "broker")
             );
             tracing::warn!("{reason}");
             if *self.progress.borrow() != Progress::Done {

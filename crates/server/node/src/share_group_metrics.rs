@@ -17,15 +17,15 @@ klamm_broker::definitions! {
     EXPIRED = "expired_records": Counter, "records", ["group", "topic"];
     /// Records that reached the delivery limit.
     EXHAUSTED = "exhausted_records": Counter, "records", ["group", "topic"];
-    /// Records that were archived after they were written to the dead-letter topic.
+    /// Records archived after being written to the dead-letter topic.
     DEAD_LETTERED = "dead_lettered_records": Counter, "records", ["group", "topic"];
     /// Rejected or exhausted records that were archived without a dead letter.
     DISCARDED = "discarded_records": Counter, "records", ["group", "topic"];
     /// Records that are locked by a member.
     IN_FLIGHT = "in_flight_records": Gauge, "records", ["group", "topic"];
-    /// Records that are being redelivered, or wait for a redelivery.
+    /// Records that are being redelivered or are awaiting redelivery.
     RETRYING = "retrying_records": Gauge, "records", ["group", "topic"];
-    /// Records that wait to be written to the dead-letter topic.
+    /// Records waiting to be written to the dead-letter topic.
     ARCHIVING = "archiving_records": Gauge, "records", ["group", "topic"];
     /// Unfinished records in the share-partitions that this broker has loaded.
     LAG = "lag_records": Gauge, "records", ["group", "topic"];

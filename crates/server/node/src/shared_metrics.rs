@@ -31,9 +31,9 @@ pub type MetricsText = Box<dyn Fn() -> BoxFuture<'static, Option<String>> + Send
 pub enum NoMetrics {
     #[error("there is no broker {0}")]
     Unknown(NodeId),
-    #[error("node {0} doesn't answer")]
+    #[error("node {0} is not responding")]
     Silent(NodeId),
-    #[error("the program of node {0} is too old to send its metrics to other nodes")]
+    #[error("node {0} runs a version that is too old to send its metrics to other nodes")]
     Old(NodeId),
 }
 

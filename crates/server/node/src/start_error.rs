@@ -36,10 +36,10 @@ pub enum StartError {
     Space(#[source] std::io::Error),
     #[error("starting the controller")]
     Controller(#[from] ControllerStartError),
-    #[error("reading the data directory: the thread that did it ended")]
+    #[error("reading the data directory: the worker thread exited")]
     Thread(#[source] tokio::task::JoinError),
     #[error("the address of a controller: {0}")]
     Address(String),
-    #[error("starting to trace")]
+    #[error("setting up tracing")]
     Trace(#[from] klamm_trace::StartError),
 }

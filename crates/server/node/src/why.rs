@@ -112,7 +112,7 @@ pub enum Unanswered {
     #[error("this node has no metadata yet")]
     NotReady,
     /// Only the node that coordinates a group reads its history.
-    #[error("node {node} can't tell what happened in group {group}: {}", code.sentence())]
+    #[error("node {node} cannot read the history of group {group}: {}", code.sentence())]
     Group { node: i32, group: String, code: ErrorCode },
 }
 

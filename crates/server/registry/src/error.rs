@@ -6,7 +6,7 @@
 pub enum RegistryError {
     #[error("{reason}")]
     BadRequest { reason: String },
-    #[error("you may not {what}")]
+    #[error("not authorized to {what}")]
     Forbidden { what: String },
     #[error("Subject '{subject}' not found.")]
     SubjectNotFound { subject: String },

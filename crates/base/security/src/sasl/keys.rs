@@ -56,7 +56,7 @@ impl Algorithm {
 pub enum KeySetError {
     #[error("this is not a JSON Web Key Set")]
     Malformed,
-    #[error("the JSON Web Key Set has no key that checks signatures of a supported algorithm")]
+    #[error("the JSON Web Key Set has no signing key with a supported algorithm")]
     NoKey,
 }
 

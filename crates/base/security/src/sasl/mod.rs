@@ -50,7 +50,7 @@ impl fmt::Display for Mechanism {
 
 /// The name is not that of a mechanism that Klamm speaks.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a SASL mechanism that is supported: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER are")]
+#[error("{0:?} is not a supported SASL mechanism; expected PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER")]
 pub struct UnknownMechanism(pub String);
 
 impl FromStr for Mechanism {
@@ -71,12 +71,12 @@ pub enum SaslError {
     OtherUser,
     #[error("channel binding and extensions are not supported")]
     Extension,
-    #[error("the user or the password is wrong")]
+    #[error("the user name or password is wrong")]
     Refused,
     #[error(transparent)]
     Token(#[from] token::TokenError),
-    #[error("the server does not know the password: it may not be the one it claims to be")]
+    #[error("the server does not know the password: it may be an impostor")]
     FalseServer,
-    #[error("the server asks for {0} iterations of the password's hash, which is outside of 4096 to 1000000")]
+    #[error("the server requested an iteration count of {0}, which is not between 4096 and 1000000")]
     Iterations(u32),
 }

@@ -72,10 +72,10 @@ pub enum FetchError {
     File(PathBuf, #[source] io::Error),
     #[error("preparing TLS")]
     Tls(#[from] TlsError),
-    #[error("asking {0}")]
+    #[error("sending a request to {0}")]
     Connection(String, #[source] io::Error),
     /// A proxy variable is malformed, or a redirect can't be followed.
-    #[error("asking {0}")]
+    #[error("sending a request to {0}")]
     Route(String, #[source] http::Error),
     #[error("{host} answered {status}{reason}")]
     Refused {
@@ -157,7 +157,7 @@ async fn ask(
         http::Client::with_tls(config.map_err(|error| failed(io::Error::other(error)))??)
     };
     let unanswered = |error| match error {
-        http::Error::TooLong(..) => FetchError::TooLong(format!("the answer of {host}")),
+        http::Error::TooLong(..) => FetchError::TooLong(format!("the response from {host}")),
         http::Error::BadProxy(_) | http::Error::Redirect(..) => FetchError::Route(host.to_owned(), error),
         _ => failed(error.into()),
     };
@@ -274,7 +274,7 @@ mod tests {
             ),
             (
                 &*format!("200 OK\r\n\r\n{long}"),
-                "the answer of localhost has more than 1048576 bytes",
+                "the response from localhost exceeds 1048576 bytes",
             ),
         ] {
             let serve = async {

@@ -61,15 +61,15 @@ pub enum TokenError {
     Malformed,
     #[error("the token is not signed with one of RS256 to 512, PS256 to 512, ES256 and ES384")]
     Algorithm,
-    #[error("the issuer has published no such key as the token is signed with")]
+    #[error("the token is signed with a key that the issuer has not published")]
     UnknownKey,
-    #[error("the token's signature is wrong")]
+    #[error("the token's signature is invalid")]
     Signature,
-    #[error("the token comes from another issuer (iss) than the expected one")]
+    #[error("the token has an unexpected issuer (iss)")]
     Issuer,
-    #[error("the token is meant for another audience (aud) than the expected ones")]
+    #[error("the token has an unexpected audience (aud)")]
     Audience,
-    #[error("the token does not say when it expires (exp)")]
+    #[error("the token has no expiry time (exp)")]
     Endless,
     #[error("the token has expired")]
     Expired,
@@ -177,14 +177,14 @@ impl<'de> Visitor<'de> for EachOnce {
     type Value = Members;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object that has each member once")
+        f.write_str("an object without duplicate members")
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Members, A::Error> {
         let mut members = BTreeMap::new();
         while let Some((name, value)) = map.next_entry()? {
             if members.insert(name, value).is_some() {
-                return Err(A::Error::custom("a member stands there twice"));
+                return Err(A::Error::custom("duplicate member"));
             }
         }
         Ok(Members(members))

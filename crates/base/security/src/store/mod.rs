@@ -40,7 +40,7 @@ pub enum StoreError {
     WrongPassword,
     #[error("the private key's password is wrong; set the key password if it differs from the keystore's")]
     WrongKeyPassword,
-    #[error("the file is damaged or cut short")]
+    #[error("the file is damaged or truncated")]
     Malformed,
     #[error("{0} is not supported; export the file as PKCS#12 with the defaults of keytool or openssl")]
     Unsupported(String),

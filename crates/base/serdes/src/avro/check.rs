@@ -130,7 +130,7 @@ fn check_name(name: &str) -> Result<(), SchemaError> {
     }
     let name = quoted(name);
     Err(SchemaError::new(format!(
-        "{name} is no name: one has letters, digits and _, and doesn't begin with a digit"
+        "{name} is not a valid name: use letters, digits and _, and don't begin with a digit"
     )))
 }
 
@@ -144,7 +144,7 @@ fn check_defaults(types: &Types) -> Result<(), SchemaError> {
             {
                 let wanted = types[field.type_id].kind.word();
                 return Err(SchemaError::new(format!(
-                    "the default of the field {} in the record {} is {}, which doesn't fit its type {wanted}",
+                    "the default of the field {} in the record {} is {}, which doesn't match its type {wanted}",
                     quoted(name),
                     quoted(&record.named.name.simple),
                     default.kind(),

@@ -49,12 +49,9 @@ pub fn parse(text: &str, references: &[Reference]) -> Result<Types, SchemaError>
     };
     let mut referred = HashSet::new();
     for reference in references {
-        let root = parser.document(&reference.text).map_err(|error| {
-            SchemaError::new(format!(
-                "the schema {}, to which this one refers: {error}",
-                quoted(&reference.name)
-            ))
-        })?;
+        let root = parser
+            .document(&reference.text)
+            .map_err(|error| SchemaError::new(format!("the referenced schema {}: {error}", quoted(&reference.name))))?;
         referred.extend(parser.list[root.0].kind.named().map(|named| named.name.full()));
     }
     let first_own = parser.list.len();
@@ -97,7 +94,7 @@ impl Parser {
                 Ok(self.add(Kind::Union(Union { branches, plain: false }), Object::new()))
             }
             other => Err(SchemaError::new(format!(
-                "a type is a name, an object or an array, not {}",
+                "a type must be a name, an object or an array, not {}",
                 other.kind()
             ))),
         }
@@ -163,9 +160,7 @@ impl Parser {
     fn define(&mut self, named: &Named) -> Result<TypeId, SchemaError> {
         let full = named.name.full();
         if PRIMITIVES.iter().any(|(word, _)| *word == full) {
-            return Err(SchemaError::new(format!(
-                "{full} is the name of a simple type, so no other can have it"
-            )));
+            return Err(SchemaError::new(format!("{full} is reserved for a primitive type")));
         }
         let id = self.add(Kind::Later(full.clone()), Object::new());
         match self.names.get(&full) {
@@ -201,7 +196,7 @@ impl Parser {
             if fields.contains_key(&name) {
                 let record = quoted(&named.name.simple);
                 return Err(SchemaError::new(format!(
-                    "the record {record} has two fields {}",
+                    "the record {record} has two fields named {}",
                     quoted(&name)
                 )));
             }
@@ -214,7 +209,10 @@ impl Parser {
 
     fn field(&mut self, json: &Value, namespace: Option<&str>) -> Result<(String, Field), SchemaError> {
         let Value::Object(object) = json else {
-            return Err(SchemaError::new(format!("a field is an object, not {}", json.kind())));
+            return Err(SchemaError::new(format!(
+                "a field must be an object, not {}",
+                json.kind()
+            )));
         };
         let name = text(object, "name").ok_or_else(|| lacks("field", "name", object))?;
         let json = object.get("type").ok_or_else(|| lacks("field", "type", object))?;
@@ -223,7 +221,7 @@ impl Parser {
             None | Some("ascending") => None,
             Some("descending") => Some("descending"),
             Some("ignore") => Some("ignore"),
-            Some(other) => return Err(SchemaError::new(format!("there is no order {}", quoted(other)))),
+            Some(other) => return Err(SchemaError::new(format!("unknown sort order {}", quoted(other)))),
         };
         let mut default = object.get("default").cloned();
         if let (Kind::Float | Kind::Double, Some(Value::String(number))) = (&self.list[type_id.0].kind, &default)
@@ -265,7 +263,7 @@ impl Parser {
         if let Some(default) = default.as_ref().filter(|default| !symbols.contains(*default)) {
             let name = quoted(&named.name.simple);
             return Err(SchemaError::new(format!(
-                "the default {} is no symbol of the enum {name}",
+                "the default {} is not a symbol of the enum {name}",
                 quoted(default)
             )));
         }

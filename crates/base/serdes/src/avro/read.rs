@@ -29,7 +29,7 @@ pub fn read(types: &Types, payload: &[u8]) -> Result<String, PayloadError> {
     if !reader.payload.is_empty() {
         let left = reader.payload.len();
         return Err(PayloadError::new(format!(
-            "{left} bytes are left over: another schema was used for writing"
+            "the payload is longer than its value (extra bytes: {left}), so it was written with another schema"
         )));
     }
     Ok(reader.out)
@@ -266,5 +266,7 @@ impl<'a> Reader<'a> {
 }
 
 fn too_short(length: usize, left: usize) -> Trouble {
-    Trouble::new(format!("{length} bytes should follow, but only {left} are left"))
+    Trouble::new(format!(
+        "the payload is truncated (bytes needed: {length}, remaining: {left})"
+    ))
 }

@@ -123,8 +123,8 @@ fn wrong_schemas_are_refused_with_a_reason() {
         "Order" | no type "Order" is defined
         {} | lacks the attribute "type"
         {"type":"record","name":"Order"} | lacks a valid "fields"
-        {"type":"record","name":"int","fields":[]} | name of a simple type
-        {"type":"record","name":"a-b","fields":[]} | "a-b" is no name
+        {"type":"record","name":"int","fields":[]} | reserved for a primitive type
+        {"type":"record","name":"a-b","fields":[]} | "a-b" is not a valid name
         {"type":"enum","name":"E","symbols":["A","A"]} | the symbol A twice
         {"type":"enum","name":"E","symbols":["A"],"default":"B"} | the default "B"
         {"type":"fixed","name":"F","size":-1} | lacks a valid "size"
@@ -357,21 +357,17 @@ fn wrong_payloads_are_refused_with_a_reason() {
     );
     let endless = record(r#"{"name":"a","type":"Order"}"#);
     let cases: &[(&str, &[u8], &str)] = &[
-        (r#""int""#, &[], "1 bytes should follow"),
+        (r#""int""#, &[], "bytes needed: 1, remaining: 0"),
         (r#""int""#, &[0x80; 11], "more than 10 bytes"),
         (r#""int""#, &[0xff, 0xff, 0xff, 0xff, 0xff, 1], "too large for an int"),
-        (r#""int""#, &[0, 0], "1 bytes are left over"),
+        (r#""int""#, &[0, 0], "extra bytes: 1"),
         (r#""string""#, &[1], "the length -1 is impossible"),
         (
             r#""string""#,
             &[0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1],
-            "only 0 are left",
+            "remaining: 0",
         ),
-        (
-            r#"{"type":"fixed","name":"F","size":2147483647}"#,
-            &[0],
-            "only 1 are left",
-        ),
+        (r#"{"type":"fixed","name":"F","size":2147483647}"#, &[0], "remaining: 1"),
         (r#"["null"]"#, &[2], "no branch number 1"),
         (
             r#"{"type":"enum","name":"E","symbols":["A"]}"#,
@@ -398,12 +394,16 @@ fn wrong_payloads_are_refused_with_a_reason() {
         (&order, "{}", "a: the field is missing and has no default"),
         (&order, r#"{"a":null,"b":1}"#, r#"no field "b""#),
         (&order, r#"{"a":[1,"2"]}"#, "a[1]: int is expected, not a string"),
-        (r#""int""#, "1.5", "no whole number"),
+        (r#""int""#, "1.5", "not a 64-bit integer"),
         (r#""int""#, "2147483648", "too large for an int"),
-        (r#""long""#, "9223372036854775808", "no whole number"),
-        (r#""bytes""#, r#""€""#, "bytes are written as characters"),
+        (r#""long""#, "9223372036854775808", "not a 64-bit integer"),
+        (r#""bytes""#, r#""€""#, "bytes must be written as characters"),
         (decimal, "1.234", "more than 2 digits after the point"),
-        (r#"["int","boolean"]"#, r#""x""#, "no branch of the union fits a string"),
+        (
+            r#"["int","boolean"]"#,
+            r#""x""#,
+            "no branch of the union matches a string",
+        ),
     ] {
         let error = schema(text).from_json(json).expect_err(json).to_string();
         assert!(error.contains(reason), "{text} {json}: {error}");

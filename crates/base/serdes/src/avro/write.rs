@@ -158,7 +158,7 @@ impl Writer<'_> {
         // With one branch besides null, what is wrong lies there.
         match (troubles.pop(), troubles.is_empty()) {
             (Some(trouble), true) => Err(trouble),
-            _ => Err(Trouble::new(format!("no branch of the union fits {}", json.kind()))),
+            _ => Err(Trouble::new(format!("no branch of the union matches {}", json.kind()))),
         }
     }
 
@@ -197,11 +197,11 @@ fn integer(found: &Type, json: &Value) -> Result<i64, Trouble> {
     match json {
         Value::Number(digits) => digits
             .parse()
-            .map_err(|_| Trouble::new(format!("{} is no whole number of 64 bits", quoted(digits)))),
+            .map_err(|_| Trouble::new(format!("{} is not a 64-bit integer", quoted(digits)))),
         Value::String(text) if found.logical.is_some() => found
             .logical
             .and_then(|logical| logical.read_time(text))
-            .ok_or_else(|| Trouble::new(format!("{} is no date or time of this type", quoted(text)))),
+            .ok_or_else(|| Trouble::new(format!("{} is not a valid date or time of this type", quoted(text)))),
         _ => Err(expected(&found.kind, json)),
     }
 }
@@ -213,7 +213,7 @@ fn fraction(json: &Value) -> Result<f64, Trouble> {
             "NaN" => Ok(f64::NAN),
             "Infinity" => Ok(f64::INFINITY),
             "-Infinity" => Ok(f64::NEG_INFINITY),
-            _ => Err(Trouble::new(format!("{} is no number", quoted(text)))),
+            _ => Err(Trouble::new(format!("{} is not a number", quoted(text)))),
         },
         _ => Err(Trouble::new(format!("a number is expected, not {}", json.kind()))),
     }
@@ -227,7 +227,7 @@ fn binary(logical: Option<Logical>, json: &Value) -> Result<Vec<u8>, Trouble> {
         (_, Value::String(text)) => {
             let bytes = text.chars().map(|letter| u8::try_from(u32::from(letter)));
             let bytes = bytes.collect::<Result<_, _>>();
-            bytes.map_err(|_| Trouble::new("bytes are written as characters from \\u0000 to \\u00ff"))
+            bytes.map_err(|_| Trouble::new("bytes must be written as characters from \\u0000 to \\u00ff"))
         }
         _ => Err(Trouble::new(format!(
             "bytes are expected as a string, not {}",
@@ -238,7 +238,7 @@ fn binary(logical: Option<Logical>, json: &Value) -> Result<Vec<u8>, Trouble> {
 
 fn fixed_bytes(fixed: &Fixed, logical: Option<Logical>, json: &Value) -> Result<Vec<u8>, Trouble> {
     if let (Some(Logical::Uuid), Value::String(text)) = (logical, json) {
-        return read_uuid(text).ok_or_else(|| Trouble::new(format!("{} is no UUID", quoted(text))));
+        return read_uuid(text).ok_or_else(|| Trouble::new(format!("{} is not a UUID", quoted(text))));
     }
     let mut bytes = binary(logical, json)?;
     if matches!(logical, Some(Logical::Decimal { .. })) && fixed.size < PAYLOAD_BYTES_MAX {
@@ -253,7 +253,7 @@ fn fixed_bytes(fixed: &Fixed, logical: Option<Logical>, json: &Value) -> Result<
     }
     if bytes.len() != fixed.size {
         return Err(Trouble::new(format!(
-            "{} bytes are expected, not {}",
+            "a length of {} is expected, not {}",
             fixed.size,
             bytes.len()
         )));

@@ -103,7 +103,7 @@ impl<'a> Addresses<'a> {
             } else {
                 "; other schemas must be registered as references"
             };
-            SchemaError::new(format!("the $ref {} leads nowhere{hint}", quoted(reference)))
+            SchemaError::new(format!("the $ref {} cannot be resolved{hint}", quoted(reference)))
         })
     }
 

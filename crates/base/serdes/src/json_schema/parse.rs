@@ -139,7 +139,7 @@ impl<'a> Parser<'a> {
             };
             scoped = self.addresses.find(reference, scoped)?;
         }
-        Err(SchemaError::new("a $ref leads only to others, in a circle"))
+        Err(SchemaError::new("a $ref is circular"))
     }
 
     /// The `$ref` of a schema that says nothing else, or whose other words don't count.
@@ -183,7 +183,7 @@ impl<'a> Parser<'a> {
             other => {
                 let kind = other.kind();
                 return Err(SchemaError::new(format!(
-                    "a schema is an object or a boolean, not {kind}"
+                    "a schema must be an object or a boolean, not {kind}"
                 )));
             }
         };

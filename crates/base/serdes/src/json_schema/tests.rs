@@ -78,7 +78,7 @@ fn what_an_object_may_gain_depends_on_its_openness() {
         (&closed, required(&with(&closed, b)), "required, and has no default"),
         (&closed, without(&closed), "the property is no longer allowed"),
         (&closed, open.clone(), ""),
-        (&open, closed.clone(), "less is allowed than before"),
+        (&open, closed.clone(), "the schema is more restrictive than before"),
         (&strings, with(&strings, b), ""),
         (
             &strings,
@@ -100,7 +100,7 @@ fn what_an_object_may_gain_depends_on_its_openness() {
         (
             &with(&open, b),
             required(&with(&open, b)),
-            "the property is required now and has no default",
+            "the property is now required and has no default",
         ),
         (&required(&with(&open, b)), with(&open, b), ""),
         (
@@ -155,9 +155,9 @@ fn combinations_may_be_widened() {
         {"oneOf":[{"type":"number"},{"type":"string"}]} | {"anyOf":[{"type":"string"},{"type":"number"}]} |
         {"anyOf":[{"type":"number"},{"type":"string"}]} | {"oneOf":[{"type":"string"},{"type":"number"}]} | anyOf became oneOf
         {"allOf":[{"type":"number"},{"minimum":1}]} | {"allOf":[{"type":"number"}]} |
-        {"allOf":[{"type":"number"}]} | {"allOf":[{"type":"number"},{"minimum":1}]} | more schemas to fit
+        {"allOf":[{"type":"number"}]} | {"allOf":[{"type":"number"},{"minimum":1}]} | must match more schemas
         {"not":{"type":"number"}} | {"not":{"type":"integer"}} |
-        {"not":{"type":"integer"}} | {"not":{"type":"number"}} | what is excluded
+        {"not":{"type":"integer"}} | {"not":{"type":"number"}} | excludes more values
         {"type":"string","connect.type":"bytes"} | {"type":"number","connect.type":"bytes"} |
     "#;
     check_table(table);
@@ -196,12 +196,12 @@ fn references_lead_to_the_same_schema_from_everywhere() {
     );
     for (text, reason) in [
         (text, "must be registered as references"),
-        (r##"{"$ref":"#/definitions/a"}"##, "leads nowhere"),
-        (r##"{"$ref":"#"}"##, "in a circle"),
+        (r##"{"$ref":"#/definitions/a"}"##, "cannot be resolved"),
+        (r##"{"$ref":"#"}"##, "is circular"),
         (r#"{"type":"text"}"#, r#"there is no type "text""#),
         (
             r#"{"properties":{"a":"string"}}"#,
-            "a schema is an object or a boolean, not a string",
+            "a schema must be an object or a boolean, not a string",
         ),
         (r#"{"required":true}"#, r#""required" must be an array, not a boolean"#),
         (r#"{"minimum":"1"}"#, r#""minimum" must be a number, not a string"#),

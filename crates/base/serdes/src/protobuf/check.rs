@@ -57,7 +57,10 @@ fn check_file(file: &FileDescriptorProto, reserved: &'static [&'static str]) -> 
     check.count(file.dependency.len())?;
     for message in &file.message_type {
         if is_map_entry(message) {
-            return Err(SchemaError::new(format!("{} is an entry of no map", message.name())));
+            return Err(SchemaError::new(format!(
+                "{} is a map entry that no map uses",
+                message.name()
+            )));
         }
         check.message(package, message, 1)?;
     }
@@ -113,7 +116,7 @@ impl Check {
         let name = self.define(scope, message.name())?;
         if depth > DEPTH_MAX {
             return Err(SchemaError::new(format!(
-                "{name} lies in more than {DEPTH_MAX} messages"
+                "{name} is nested in more than {DEPTH_MAX} messages"
             )));
         }
         if self.reserved.contains(&name.as_str()) {
@@ -158,7 +161,7 @@ impl Check {
             || !is_known(field.r#type, |number| Type::try_from(number).is_ok())
             || !is_known(field.label, |number| Label::try_from(number).is_ok())
         {
-            return Err(SchemaError::new(format!("{name} has no type that Protobuf knows")));
+            return Err(SchemaError::new(format!("{name} has an unknown type")));
         }
         if field.r#type() == Type::Bytes && !field.default_value.as_deref().is_none_or(is_escaped) {
             return Err(SchemaError::new(format!("the default of {name} is not escaped")));

@@ -20,12 +20,12 @@ pub fn from_json(file: &FileDescriptor, json: &str) -> Result<Vec<u8>, PayloadEr
     let has_unknown = has_unknown_fields(&json);
     let message = DynamicMessage::deserialize(descriptor.clone(), json).map_err(|error| {
         let help = if has_unknown {
-            ". Take the unknown fields out to write the others"
+            ". Remove the unknown fields to write the rest"
         } else {
             ""
         };
         PayloadError::new(format!(
-            "the JSON doesn't fit {}: {error}{help}",
+            "the JSON doesn't match {}: {error}{help}",
             descriptor.full_name()
         ))
     })?;

@@ -127,9 +127,7 @@ impl Walk<'_> {
     ) -> Result<(), SchemaError> {
         for option in std::mem::take(options) {
             if option.aggregate_value.as_deref().is_some_and(is_too_deep) {
-                return Err(SchemaError::new(format!(
-                    "an option of {scope} has too many messages in each other"
-                )));
+                return Err(SchemaError::new(format!("an option of {scope} is nested too deeply")));
             }
             if self.is_known(scope, kind, &option.name) {
                 options.push(option);

@@ -78,7 +78,7 @@ impl Source {
     }
 }
 
-const EDITIONS: &str = "editions of Protobuf are not supported: write syntax = \"proto2\" or \"proto3\"";
+const EDITIONS: &str = "Protobuf editions are not supported: write syntax = \"proto2\" or \"proto3\"";
 
 fn has_edition(text: &str) -> bool {
     let mut lines = text.lines().map(str::trim_start);
@@ -129,7 +129,7 @@ mod tests {
             ("syntax = \"proto3\";\nmessage A { int32 = 1; }", "line 2, column 19: "),
             (
                 "// Newest.\nedition = \"2023\";\nmessage A {}",
-                "editions of Protobuf are not supported",
+                "Protobuf editions are not supported",
             ),
             ("syntax = \"proto4\";", "unknown syntax 'proto4'"),
             (

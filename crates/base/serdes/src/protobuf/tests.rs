@@ -332,7 +332,7 @@ fn payloads_are_read_as_other_writers_write_them() {
         assert_eq!(schema.to_json(&[b"\0", bytes].concat()).unwrap(), expected);
     }
     let error = schema.from_json(cases[5].1).unwrap_err().to_string();
-    assert!(error.contains("Take the unknown fields out"), "{error}");
+    assert!(error.contains("Remove the unknown fields"), "{error}");
 }
 
 #[test]

@@ -62,7 +62,7 @@ fn ungrouped<'a>(rest: &mut &'a [u8], wire_type: WireType) -> Result<Value<'a>, 
             Value::Bytes(value)
         }
         WireType::StartGroup | WireType::EndGroup => {
-            return Err(PayloadError::new("a group of fields ends that never began"));
+            return Err(PayloadError::new("a group ends without having started"));
         }
     })
 }
@@ -81,7 +81,7 @@ fn group<'a>(rest: &mut &'a [u8], number: u32) -> Result<&'a [u8], PayloadError>
                     return Ok(&all[..length]);
                 }
             }
-            WireType::StartGroup => return Err(PayloadError::new("groups of fields lie too deep in each other")),
+            WireType::StartGroup => return Err(PayloadError::new("groups are nested too deeply")),
             other => {
                 ungrouped(rest, other)?;
             }
@@ -96,7 +96,7 @@ fn array<const LENGTH: usize>(rest: &mut &[u8]) -> Result<[u8; LENGTH], PayloadE
 }
 
 fn too_short() -> PayloadError {
-    PayloadError::new("the payload ends within a field")
+    PayloadError::new("the payload ends in the middle of a field")
 }
 
 fn broken(error: prost::DecodeError) -> PayloadError {

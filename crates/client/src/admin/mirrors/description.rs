@@ -103,7 +103,7 @@ pub struct MirrorPreview {
     pub topics: Vec<MirrorPreviewTopic>,
     /// The groups whose committed offsets would be copied.
     pub groups: Vec<String>,
-    /// How many access rules would be copied.
+    /// How many ACLs would be copied.
     pub acls: u64,
     pub not_copied: Vec<NotCopied>,
 }

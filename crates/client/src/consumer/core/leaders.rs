@@ -133,7 +133,7 @@ impl Core {
             OffsetReset::Earliest => Start::Earliest,
             OffsetReset::Latest => Start::Latest,
         };
-        tracing::warn!(partition = %key, offset = %position.offset, ?start, "the log does not hold the position");
+        tracing::warn!(partition = %key, offset = %position.offset, ?start, "the position is out of range");
         if let Some(partition) = self.partitions.get_mut(key) {
             partition.phase = Phase::Lookup { start, asked: None };
         }

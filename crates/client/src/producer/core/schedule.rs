@@ -164,7 +164,7 @@ impl<T: Clone> Core<T> {
         };
         let refusal = ProduceError::Refused {
             code,
-            message: Some("an idempotent producer needs the right to write to a topic".to_owned()),
+            message: Some("an idempotent producer needs permission to write to a topic".to_owned()),
             effect: error::Effect::None,
         };
         for queue in self.queues.iter_mut().filter(|queue| queue.identity.is_none()) {

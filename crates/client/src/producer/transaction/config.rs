@@ -50,7 +50,7 @@ impl TransactionalProducerConfig {
             return bad("transaction_timeout must be at least 1 ms");
         }
         if self.producer.guarantee != Guarantee::Idempotent {
-            return bad("transactions need the guarantee Idempotent");
+            return bad("transactions require Guarantee::Idempotent");
         }
         self.producer.validate().map_err(TransactionError::Config)
     }
@@ -75,7 +75,7 @@ mod tests {
         );
         let mut weak = good.clone();
         weak.producer.guarantee = Guarantee::AtLeastOnce;
-        assert_eq!(reason(weak), "transactions need the guarantee Idempotent");
+        assert_eq!(reason(weak), "transactions require Guarantee::Idempotent");
         let mut hasty = good;
         hasty.producer.acks = Acks::Leader;
         let refused = hasty.validate();

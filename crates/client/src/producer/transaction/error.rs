@@ -42,7 +42,9 @@ pub enum TransactionError {
     Config(#[source] ProducerConfigError),
     /// A newer producer with the same transactional id has taken over. Clusters whose feature `transaction.version` is
     /// below 2 also answer this if they have aborted the transaction because `transaction_timeout` was over.
-    #[error("the producer was fenced: another one with its transactional id has started, or its transaction timed out")]
+    #[error(
+        "the producer was fenced: another producer with its transactional id has started, or its transaction timed out"
+    )]
     Fenced,
     /// A record was not delivered.
     #[error("a record of the transaction was not delivered")]
@@ -52,7 +54,10 @@ pub enum TransactionError {
     BadConsumer { reason: &'static str },
     /// Partitions were revoked after the consumer had returned records of them, so other members of the group process
     /// these records again. `partition` is the first of them.
-    #[error("{partition} was revoked after records of it had been returned, so another consumer processes them again")]
+    #[error(
+        "{partition} was revoked after some of its records had been returned, so another consumer will process them \
+         again"
+    )]
     Revoked { partition: TopicPartition },
     /// The cluster refused a part of the transaction, or has aborted it because `transaction_timeout` was over. The next
     /// one may succeed.
@@ -74,7 +79,7 @@ pub enum TransactionError {
     Cancelled,
     /// A part of the transaction is missing: the coordinator could not be reached, or was not ready, for the client's
     /// `api_timeout`.
-    #[error("{doing}: no success within {waited:?}")]
+    #[error("{doing}: timed out after {waited:?}")]
     Incomplete {
         doing: &'static str,
         waited: Duration,
@@ -89,7 +94,7 @@ pub enum TransactionError {
         cause: Arc<TransactionError>,
     },
     /// The coordinator could not be reached, or was not ready, for the client's `api_timeout`.
-    #[error("{doing}: no success within {waited:?}")]
+    #[error("{doing}: timed out after {waited:?}")]
     Unavailable {
         doing: &'static str,
         waited: Duration,

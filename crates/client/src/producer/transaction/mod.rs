@@ -201,7 +201,7 @@ impl TransactionalProducer {
 /// If it is dropped instead, the next [`begin`](TransactionalProducer::begin), `finish` or `close` of its producer aborts
 /// it. Until then, or until `transaction_timeout`, consumers with
 /// [`IsolationLevel::ReadCommitted`](crate::IsolationLevel) wait at its first record.
-#[must_use = "a transaction that is dropped is aborted"]
+#[must_use = "dropping a transaction aborts it"]
 pub struct Transaction<'a> {
     producer: &'a mut TransactionalProducer,
 }

@@ -238,7 +238,7 @@ impl Session {
         for (key, fetched) in response.fetched {
             match fetched {
                 Ok(acquired) => self.admit(key, acquired, &request, expires, out),
-                Err(failure) if self.wanted.contains(&key) => failure = Some(failure),
+                Err(error) if self.wanted.contains(&key) => failure = Some(error),
                 Err(_) => {}
             }
         }

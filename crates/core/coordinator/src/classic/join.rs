@@ -156,7 +156,7 @@ fn known_member(draft: &mut Draft<'_>, id: CallId, call: &Join) {
         return;
     }
     let what = match group.state {
-        State::Stable if leads && same => "the leader joins again:",
+        State::Stable if leads && same => "the leader rejoined:",
         _ => "changed:",
     };
     let cause = cause(what, &call.member, call.reason.as_deref());

@@ -1,4 +1,4 @@
-//! What patterns find while there are access rules.
+//! What patterns find while there are ACLs.
 
 use std::sync::Arc;
 

@@ -48,7 +48,7 @@ pub struct Group {
     pub(super) targets: BTreeMap<String, Arc<PartitionsByTopic>>,
     /// Patterns and the topics that match them.
     pub(super) patterns: BTreeMap<String, Arc<ConsumerRegex>>,
-    /// While there are access rules: who the members with patterns are, as far as this coordinator has heard them.
+    /// While there are ACLs: who the members with patterns are, as far as this coordinator has heard them.
     /// `None` for one that may see all topics. The log does not contain it.
     pub(super) readers: Arc<BTreeMap<String, Option<Reader>>>,
     pub(super) index: Index,
@@ -194,7 +194,7 @@ impl Group {
         self.epoch <= self.target_epoch && self.index.settled == self.members.len()
     }
 
-    /// Whether access rules decide what this member's pattern finds, and it is not known yet to be this reader.
+    /// Whether ACLs decide what this member's pattern finds, and it is not known yet to be this reader.
     pub(super) fn is_stranger(&self, id: &str, reader: Option<&Reader>, topics: &Topics) -> bool {
         topics.has_access_rules()
             && self.members.get(id).is_some_and(|member| member.pattern().is_some())

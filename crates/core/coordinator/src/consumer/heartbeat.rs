@@ -43,7 +43,7 @@ const PATIENCE: u32 = 4;
 /// What each member adds to the longest heartbeat interval of its group.
 const SHARE: Duration = Duration::from_millis(5);
 
-/// See the module. `reader` is given if access rules decide which topics the member may see.
+/// See the module. `reader` is given if ACLs decide which topics the member may see.
 pub fn heartbeat(draft: &mut Draft<'_>, id: CallId, call: &ConsumerHeartbeat, reader: Option<&Reader>) {
     let answer = validate(call).and_then(|()| match call.member_epoch {
         LEFT | LEFT_FOR_A_WHILE => leave::leave(draft, call),
@@ -98,7 +98,7 @@ fn validate(call: &ConsumerHeartbeat) -> Result<(), Refusal> {
         0 if call.subscribed_names.is_none() && call.subscribed_regex.is_none() => {
             return invalid("a joining member must state its subscription");
         }
-        LEFT_FOR_A_WHILE if call.instance.is_none() => return invalid("only static members can leave for a while"),
+        LEFT_FOR_A_WHILE if call.instance.is_none() => return invalid("only static members can leave temporarily"),
         epoch if epoch < LEFT_FOR_A_WHILE => return invalid("the member epoch is out of range"),
         _ => {}
     }
@@ -128,7 +128,7 @@ fn beat(
     {
         return Err(Refusal::new(
             ErrorCode::GroupMaxSizeReached,
-            format!("the group is full: it may have {limit} members"),
+            format!("the group has reached its maximum size of {limit}"),
         ));
     }
     let id = if call.member.is_empty() {

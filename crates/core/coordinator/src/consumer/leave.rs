@@ -47,7 +47,7 @@ pub(super) fn leave(draft: &mut Draft<'_>, call: &ConsumerHeartbeat) -> Result<C
     };
     draft.history(Happened::MemberLeft {
         member: id.to_owned(),
-        reason: (call.member_epoch == LEFT_FOR_A_WHILE).then(|| "for a while".to_owned()),
+        reason: (call.member_epoch == LEFT_FOR_A_WHILE).then(|| "temporarily, as a static member".to_owned()),
     });
     if call.member_epoch == LEFT_FOR_A_WHILE && call.instance.is_some() {
         for_a_while(draft, id);

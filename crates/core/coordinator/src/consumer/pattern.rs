@@ -3,7 +3,7 @@
 //! Matching takes time linear in the length of the name, whatever the pattern. The length of a pattern and its compiled
 //! size are limited. Topic names are ASCII, and so are classes like `\w`, as in RE2.
 //!
-//! While there are access rules, a pattern finds only topics that every user with this pattern may see. Rules for
+//! While there are ACLs, a pattern finds only topics that every user with this pattern may see. Rules for
 //! single hosts are applied to one host of each user.
 
 use std::collections::BTreeSet;
@@ -137,7 +137,7 @@ pub(super) fn orphaned_patterns(draft: &mut Draft<'_>, leaving: &BTreeSet<&str>)
     unused.cloned().collect()
 }
 
-/// Takes note of who a member is, if access rules decide what its pattern finds. Returns whether the patterns must be
+/// Takes note of who a member is, if ACLs decide what its pattern finds. Returns whether the patterns must be
 /// resolved again: because of a new user, or because the coordinator has changed since they were.
 pub(super) fn hear(draft: &mut Draft<'_>, id: &str, reader: Option<&Reader>) -> bool {
     let topics = draft.topics;

@@ -25,7 +25,7 @@ pub struct Step<'a> {
     pub after: Member,
     pub owned: Option<&'a PartitionsByTopic>,
     pub hearing: Hearing,
-    /// Given if access rules decide which topics the member may see.
+    /// Given if ACLs decide which topics the member may see.
     pub reader: Option<&'a Reader>,
 }
 
@@ -68,7 +68,7 @@ pub fn advance(draft: &mut Draft<'_>, step: Step<'_>) -> Result<Outcome, Refusal
     if let Some(tombstone) = tombstone {
         draft.record(tombstone);
     }
-    // With access rules, what a pattern finds depends on everybody who uses it.
+    // With ACLs, what a pattern finds depends on everybody who uses it.
     let has_new_reader = hear(draft, step.id, step.reader) || (pattern_changed && draft.topics.has_access_rules());
     if pattern_changed && let Some(text) = step.after.pattern() {
         add_pattern(draft, text)?;

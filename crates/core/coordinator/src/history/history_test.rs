@@ -210,19 +210,18 @@ fn people_read_a_line_per_entry() {
         .into_iter()
         .map(|what| entry("g", START_MS, what))
         .collect();
-    let expected = "\
-2026-11-27 18:18:03.123Z  member m-1 joined (client orders at /127.0.0.1)
+    let expected = "2026-11-27 18:18:03.123Z  member m-1 joined (client orders at /127.0.0.1)
 2026-11-27 18:18:03.123Z  member m-1 left: the consumer is being closed
 2026-11-27 18:18:03.123Z  member m-1 left
 2026-11-27 18:18:03.123Z  member m-1 was removed: no heartbeat within its session timeout
 2026-11-27 18:18:03.123Z  member m-1 was removed: it did not join the rebalance in time
-2026-11-27 18:18:03.123Z  member m-1 was removed: it did not ask for its assignment in time
-2026-11-27 18:18:03.123Z  member m-1 was removed: it did not give up its partitions in time
+2026-11-27 18:18:03.123Z  member m-1 was removed: it did not request its assignment in time
+2026-11-27 18:18:03.123Z  member m-1 was removed: it did not revoke its partitions in time
 2026-11-27 18:18:03.123Z  member m-1 was removed: another process took its instance id
-2026-11-27 18:18:03.123Z  member m-1 was removed: by an operator
-2026-11-27 18:18:03.123Z  rebalance began: m-2 joined
+2026-11-27 18:18:03.123Z  member m-1 was removed: an operator requested it
+2026-11-27 18:18:03.123Z  rebalance started: m-2 joined
 2026-11-27 18:18:03.123Z  rebalance ended after 3021 ms: generation 7 with 2 members
-2026-11-27 18:18:03.123Z  nobody has read orders [0, 4] since 2026-11-27 18:17:03.123Z
+2026-11-27 18:18:03.123Z  no member has been assigned orders [0, 4] since 2026-11-27 18:17:03.123Z
 ";
     assert_eq!(render(&entries), expected);
 }

@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+use klamm_types::counted;
+
 use super::{Entry, Happened};
 
 /// One line per entry, in the given order. Control characters, which may come from clients, are escaped.
@@ -34,16 +36,22 @@ pub fn sentence(happened: &Happened) -> String {
             _ => format!("member {member} left"),
         },
         Happened::MemberRemoved { member, cause } => format!("member {member} was removed: {}", cause.sentence()),
-        Happened::RebalanceStarted { cause } => format!("rebalance began: {cause}"),
+        Happened::RebalanceStarted { cause } => format!("rebalance started: {cause}"),
         Happened::RebalanceEnded {
             generation,
             members,
             took_ms,
-        } => format!("rebalance ended after {took_ms} ms: generation {generation} with {members} members"),
+        } => {
+            let members = counted(members, "member");
+            format!("rebalance ended after {took_ms} ms: generation {generation} with {members}")
+        }
         Happened::Unowned {
             topic,
             partitions,
             since,
-        } => format!("nobody has read {topic} {partitions:?} since {}", since.utc()),
+        } => format!(
+            "no member has been assigned {topic} {partitions:?} since {}",
+            since.utc()
+        ),
     }
 }

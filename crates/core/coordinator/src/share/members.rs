@@ -80,7 +80,7 @@ fn admit<'a>(draft: &mut Draft<'a>, shard: &Shard, call: &Heartbeat) -> Result<O
     create_if_missing(draft, shard)?;
     let limit = draft.settings.share_members_max;
     if current(draft).members.len() >= limit {
-        let message = format!("the group is full: group.share.max.size allows {limit} members");
+        let message = format!("the group has reached its maximum size of {limit} (group.share.max.size)");
         return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message));
     }
     draft.history(Happened::MemberJoined {

@@ -77,7 +77,7 @@ fn check_room(shard: &Shard, name: &str, group: &Group, added: usize) -> Result<
         format!("the share groups in one partition of __consumer_offsets may read at most {PARTITIONS_MAX} partitions")
     } else if (group.partition_count() + added) * name.len() > GROUP_ID_BYTES_MAX {
         format!(
-            "a share group with so long an id may read at most {} partitions",
+            "a share group with an id this long may read at most {} partitions",
             GROUP_ID_BYTES_MAX / name.len()
         )
     } else {

@@ -1,4 +1,4 @@
-//! Who may do what: the credentials of users and the access rules, which Kafka calls ACLs, as the image holds them.
+//! Who may do what: the credentials of users and the ACLs, as the image holds them.
 //!
 //! Super users are not known here, nor whether the rules count at all: that is in the settings of the brokers.
 

@@ -1,4 +1,4 @@
-//! One access rule, and whether a filter finds it.
+//! One ACL, and whether a filter finds it.
 
 use klamm_metadata_records::metadata as schema;
 use klamm_metadata_records::requests::AccessRuleFilter;

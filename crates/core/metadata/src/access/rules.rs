@@ -1,4 +1,4 @@
-//! All access rules, sorted so that a decision takes a few lookups, however many rules there are.
+//! All ACLs, sorted so that a decision takes a few lookups, however many rules there are.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -34,7 +34,7 @@ pub enum Verdict {
     NoRule,
 }
 
-/// The access rules of a cluster.
+/// The ACLs of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccessRules {
     count: usize,

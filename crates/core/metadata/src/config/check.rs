@@ -22,7 +22,7 @@ pub enum SettingError {
     },
     #[error("{name} has no value")]
     Null { name: String },
-    #[error("{name} is {expected}, not \"{value}\"")]
+    #[error("{name} must be {expected}, not \"{value}\"")]
     BadValue {
         name: String,
         value: String,

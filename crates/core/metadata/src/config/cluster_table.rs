@@ -31,7 +31,7 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         Kind::Boolean,
         "true",
         Bounds::Any,
-        "Whether a topic is created automatically when a client first asks for it.",
+        "Whether a topic is created when a client first requests it.",
     ),
     cluster(
         "auto.leader.rebalance.enable",
@@ -96,7 +96,7 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         Kind::Boolean,
         "false",
         Bounds::Any,
-        "Whether a share group's dead-letter topic is created automatically when it is first needed.",
+        "Whether a share group's dead-letter topic is created when it is first needed.",
     ),
     cluster(
         "errors.deadletterqueue.topic.name.prefix",
@@ -117,63 +117,63 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         Kind::Int,
         "5",
         DELIVERY_COUNTS,
-        "The default for the group setting share.delivery.count.limit.",
+        "The default for a group's share.delivery.count.limit.",
     ),
     cluster(
         "group.share.max.delivery.count.limit",
         Kind::Int,
         "25",
         DELIVERY_COUNTS,
-        "The maximum for the group setting share.delivery.count.limit.",
+        "The maximum for a group's share.delivery.count.limit.",
     ),
     cluster(
         "group.share.max.partition.max.record.locks",
         Kind::Int,
         "10000",
         RECORD_LOCKS,
-        "The maximum for the group setting share.partition.max.record.locks.",
+        "The maximum for a group's share.partition.max.record.locks.",
     ),
     cluster(
         "group.share.max.record.lock.duration.ms",
         Kind::Int,
         "3600000",
         LOCK_DURATIONS,
-        "The maximum for the group setting share.record.lock.duration.ms.",
+        "The maximum for a group's share.record.lock.duration.ms.",
     ),
     cluster(
         "group.share.min.delivery.count.limit",
         Kind::Int,
         "2",
         DELIVERY_COUNTS,
-        "The minimum for the group setting share.delivery.count.limit.",
+        "The minimum for a group's share.delivery.count.limit.",
     ),
     cluster(
         "group.share.min.partition.max.record.locks",
         Kind::Int,
         "100",
         RECORD_LOCKS,
-        "The minimum for the group setting share.partition.max.record.locks.",
+        "The minimum for a group's share.partition.max.record.locks.",
     ),
     cluster(
         "group.share.min.record.lock.duration.ms",
         Kind::Int,
         "100",
         LOCK_DURATIONS,
-        "The minimum for the group setting share.record.lock.duration.ms.",
+        "The minimum for a group's share.record.lock.duration.ms.",
     ),
     cluster(
         "group.share.partition.max.record.locks",
         Kind::Int,
         "2000",
         RECORD_LOCKS,
-        "The default for the group setting share.partition.max.record.locks.",
+        "The default for a group's share.partition.max.record.locks.",
     ),
     cluster(
         "group.share.record.lock.duration.ms",
         Kind::Int,
         "30000",
         LOCK_DURATIONS,
-        "The default for the group setting share.record.lock.duration.ms.",
+        "The default for a group's share.record.lock.duration.ms.",
     ),
     cluster(
         "klamm.max.groups",
@@ -188,8 +188,8 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         Kind::Int,
         "200000",
         Bounds::Range(1, INT),
-        "The maximum number of partitions in the cluster, not counting replicas, internal topics and _schemas. \
-         Existing partitions keep working.",
+        "The maximum number of partitions, not counting replicas, internal topics and _schemas. Existing partitions \
+         keep working.",
     ),
     cluster(
         "klamm.max.topics",
@@ -211,8 +211,8 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         Kind::Int,
         "0",
         Bounds::Range(0, INT),
-        "The highest schema id so far. The schema registry maintains this value so that it never reuses an id, \
-         even after _schemas is deleted. The value can be raised or deleted, but not lowered.",
+        "The highest schema id so far. The registry maintains this value so that it never reuses an id, even after \
+         _schemas is deleted. The value can be raised or deleted, but not lowered.",
     ),
     cluster(
         "klamm.schemas.max.bytes",

@@ -42,7 +42,7 @@ pub const GROUP_SETTINGS: &[GroupSetting] = &[
         bounds: Bounds::Range(1, INT),
         fallback: Some("group.consumer.session.timeout.ms"),
         default: "45000",
-        doc: "How long a member may go without a heartbeat before it is removed.",
+        doc: "How long the group keeps a member that sends no heartbeats.",
     },
     GroupSetting {
         name: "errors.deadletterqueue.copy.record.enable",
@@ -90,7 +90,7 @@ pub const GROUP_SETTINGS: &[GroupSetting] = &[
         bounds: Bounds::Range(1, INT),
         fallback: Some("group.share.heartbeat.interval.ms"),
         default: "5000",
-        doc: "The longest heartbeat interval for the members of a share group.",
+        doc: "The longest heartbeat interval in a share group.",
     },
     GroupSetting {
         name: "share.isolation.level",
@@ -130,7 +130,7 @@ pub const GROUP_SETTINGS: &[GroupSetting] = &[
         bounds: Bounds::Range(1, INT),
         fallback: Some("group.share.session.timeout.ms"),
         default: "45000",
-        doc: "How long a member of a share group may go without a heartbeat before it is removed.",
+        doc: "How long a share group keeps a member that sends no heartbeats.",
     },
 ];
 

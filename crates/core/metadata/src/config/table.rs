@@ -70,7 +70,7 @@ impl Bounds {
             (_, Bounds::TopicName) => "empty or a topic name that does not start with two underscores".into(),
             (_, Bounds::Replicas) => "* or a list of PARTITION:BROKER".into(),
             (Kind::Int | Kind::Long | Kind::Double, Bounds::Any) => "a number".into(),
-            (Kind::String | Kind::List, Bounds::Any) => "a text".into(),
+            (Kind::String | Kind::List, Bounds::Any) => "text".into(),
         }
     }
 }
@@ -156,8 +156,8 @@ pub const TOPIC_SETTINGS: &[TopicSetting] = &[
     )
     .cluster("log.cleanup.policy")
     .doc(
-        "How old records are removed: delete drops whole segments by age and size, and compact keeps the newest \
-         record of each key. The two can be combined. An empty list keeps everything.",
+        "With delete, whole segments are removed by age and size. With compact, the newest record of each key is \
+         kept. The two can be combined. An empty list keeps everything.",
     ),
     setting(
         "compression.gzip.level",
@@ -295,7 +295,7 @@ pub const TOPIC_SETTINGS: &[TopicSetting] = &[
     ),
     setting("remote.storage.enable", Kind::Boolean, "false", Bounds::Any)
         .rule(Rule::DefaultOnly(NO_TIERS))
-        .doc("Whether the topic uses tiered storage."),
+        .doc("Whether the topic uses tiered storage, which Klamm does not support."),
     // Any negative number means "no limit", as in Kafka.
     setting("retention.bytes", Kind::Long, "-1", Bounds::Range(i64::MIN, i64::MAX))
         .cluster("log.retention.bytes")
@@ -305,7 +305,7 @@ pub const TOPIC_SETTINGS: &[TopicSetting] = &[
         .doc("How long segments are kept before they are deleted. -1 means no limit."),
     setting("segment.bytes", Kind::Int, "1073741824", Bounds::Range(1_048_576, INT))
         .cluster("log.segment.bytes")
-        .doc("The segment size at which the log rolls to a new segment."),
+        .doc("The size at which the log rolls to a new segment."),
     setting("segment.index.bytes", Kind::Int, "10485760", Bounds::Range(4, INT))
         .cluster("log.index.size.max.bytes")
         .doc("The index size at which the log rolls to a new segment."),

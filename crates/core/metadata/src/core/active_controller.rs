@@ -316,7 +316,7 @@ impl ActiveController {
         };
         let moved = decide::balance_leaders(overlay, balance);
         if moved > 0 {
-            tracing::info!(moved, "preferred leaders are put back in the lead");
+            tracing::info!(moved, "moving leadership back to the preferred replicas");
         }
     }
 

@@ -201,10 +201,9 @@ impl Sessions {
                 "the broker belongs to another cluster",
             )),
             None => Some((ErrorCode::BrokerIdNotRegistered, "the broker is not registered")),
-            Some(state) if state.epoch != hello.broker_epoch || state.incarnation != hello.incarnation => Some((
-                ErrorCode::StaleBrokerEpoch,
-                "another registration of this broker is current",
-            )),
+            Some(state) if state.epoch != hello.broker_epoch || state.incarnation != hello.incarnation => {
+                Some((ErrorCode::StaleBrokerEpoch, "this broker has a newer registration"))
+            }
             Some(_) => None,
         };
         let standing = self.brokers.get_mut(&hello.broker);
@@ -258,7 +257,7 @@ impl Sessions {
             Closed::Goodbye => {
                 standing.suspected = true;
                 standing.verdict = None;
-                standing.condemn(Cause::Goodbye, "the broker said goodbye".into());
+                standing.condemn(Cause::Goodbye, "it closed its logs".into());
             }
             Closed::EndOfFile => {
                 standing.suspected = true;
@@ -328,7 +327,7 @@ impl Sessions {
             }
             ProbeAnswer::NoAnswer if probing.void => self.probe(step, broker, probing.unanswered),
             ProbeAnswer::NoAnswer if probing.unanswered == Unanswered::MeansDead => {
-                let evidence = format!("its session ended and nobody answers at {address}");
+                let evidence = format!("its session ended and {address} does not respond");
                 standing.condemn(Cause::NoAnswer, evidence);
             }
             ProbeAnswer::NoAnswer => {}
@@ -340,7 +339,10 @@ impl Sessions {
         for (&id, standing) in &mut self.brokers {
             let silent = step.now.moment.since(standing.silent_since);
             if silent > time_out && step.image.is_alive(id) {
-                standing.condemn(Cause::SessionTimeout, format!("silent for {} ms", silent.as_millis()));
+                standing.condemn(
+                    Cause::SessionTimeout,
+                    format!("no heartbeat for {} ms", silent.as_millis()),
+                );
             }
         }
     }

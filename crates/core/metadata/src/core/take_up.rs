@@ -1,4 +1,4 @@
-//! Delays replies about topics, settings, users and access rules until every live broker has applied the change. Clients
+//! Delays replies about topics, settings, users and ACLs until every live broker has applied the change. Clients
 //! may then ask any broker: they expect that a topic created through one can be used through the others, that a deleted
 //! topic is gone everywhere, that a topic created again under the same name is the new one, and that a new user can log
 //! in.

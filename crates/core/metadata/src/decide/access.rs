@@ -1,4 +1,4 @@
-//! Users and access rules: AlterUserScramCredentials, CreateAcls and DeleteAcls. The codes are Kafka's, and so are most
+//! Users and ACLs: AlterUserScramCredentials, CreateAcls and DeleteAcls. The codes are Kafka's, and so are most
 //! texts, because scripts search for them.
 //!
 //! The number of credentials and rules is limited, because every node holds them in memory, and so is what one request
@@ -103,7 +103,7 @@ pub(super) fn check_credential(image: &Image, asked: &UserScramCredential) -> Ch
     // One request may go beyond the limit, but not the next.
     if image.users().len() >= CREDENTIALS_MAX && image.scram_credential(&asked.name, mechanism).is_none() {
         return Err(too_much(format!(
-            "there are {CREDENTIALS_MAX} passwords, which is the most"
+            "the cluster has reached its limit of {CREDENTIALS_MAX} passwords"
         )));
     }
     Ok(Some(Record::UserScramCredential(asked.clone())))
@@ -133,7 +133,7 @@ fn too_much(text: impl Into<String>) -> Refusal {
 pub(super) fn write(overlay: &mut Overlay, record: Record) -> Result<(), Refusal> {
     if overlay.bytes() >= ENTRY_BYTES_MAX {
         return Err(too_much(
-            "the request changes too much at once: send the rest in another one",
+            "the request has too many changes: send the rest in another request",
         ));
     }
     overlay.write(record);
@@ -162,7 +162,7 @@ pub(super) fn create_rule(overlay: &mut Overlay, asked: &schema::AccessRule) -> 
     }
     if rules.len() >= RULES_MAX {
         return Err(too_much(format!(
-            "there are {RULES_MAX} access rules, which is the most"
+            "the cluster has reached its limit of {RULES_MAX} ACLs"
         )));
     }
     write(overlay, Record::AccessRule(asked.clone()))
@@ -222,7 +222,7 @@ fn delete_matching(overlay: &mut Overlay, filter: &AccessRuleFilter) -> Result<V
     let rules: Vec<schema::AccessRule> = found.map(AccessRule::to_message).collect();
     let bytes: usize = rules.iter().map(Message::encoded_len).sum();
     if overlay.bytes() + bytes > ENTRY_BYTES_MAX {
-        let text = "the filter finds too many rules to delete them at once: use several that find fewer";
+        let text = "the filter matches too many ACLs to delete at once: use narrower filters";
         return Err(too_much(text));
     }
     for rule in &rules {

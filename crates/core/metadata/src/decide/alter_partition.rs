@@ -72,7 +72,7 @@ fn alter(overlay: &mut Overlay, leader: NodeId, key: TopicPartition, asked: &Alt
     if steps_aside && !new_isr.iter().any(|&member| overlay.image().may_lead(member)) {
         return Err(Refusal::new(
             ErrorCode::EligibleLeadersNotAvailable,
-            "no other member of the new ISR may lead",
+            "no other member of the new ISR can become leader",
         ));
     }
     let mut draft = Draft::new(state);
@@ -100,7 +100,7 @@ fn alter(overlay: &mut Overlay, leader: NodeId, key: TopicPartition, asked: &Alt
     match overlay.image().partition(key.topic, key.partition) {
         Some(state) if state.leader != Some(leader) => Err(Refusal::new(
             ErrorCode::NewLeaderElected,
-            "the ISR was changed, and another broker leads now",
+            "the ISR has changed, and another broker is now the leader",
         )),
         _ => Ok(()),
     }
@@ -161,7 +161,7 @@ fn check_members(
             return ineligible(format!("broker {broker} is fenced"));
         };
         if registered.in_controlled_shutdown && !state.isr.contains(&broker) {
-            return ineligible(format!("broker {broker} is about to stop"));
+            return ineligible(format!("broker {broker} is shutting down"));
         }
         let epoch = BrokerEpoch(member.broker_epoch);
         if registered.epoch != epoch && !(broker == leader && epoch == BrokerEpoch::NONE) {

@@ -114,7 +114,7 @@ pub(super) fn controlled_shutdown(
 }
 
 fn relieve(overlay: &mut Overlay, broker: NodeId) {
-    let why = Why::new(Cause::ControlledShutdown, "the broker is about to stop").about(broker);
+    let why = Why::new(Cause::ControlledShutdown, "controlled shutdown").about(broker);
     let stopping = overlay.image().broker(broker).map(|state| state.in_controlled_shutdown);
     if stopping == Some(false) {
         change_broker(overlay, broker, why, |change| change.in_controlled_shutdown = true);
@@ -201,7 +201,7 @@ pub(crate) fn unregister(overlay: &mut Overlay, id: NodeId) -> Result<(), Refusa
     }
     let broker = broker.ok_or_else(|| Refusal::new(ErrorCode::BrokerIdNotRegistered, ""))?;
     if !broker.fenced {
-        let text = format!("broker {id} is alive; stop it before it is unregistered");
+        let text = format!("broker {id} is alive; stop it before you unregister it");
         return Err(Refusal::new(ErrorCode::InvalidRequest, text));
     }
     let broker_epoch = broker.epoch.0;

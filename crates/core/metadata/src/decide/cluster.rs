@@ -92,13 +92,13 @@ fn check_nodes(overlay: &Overlay, controllers: &[ControllerFeatures], name: &str
     if let Some(silent) = controllers.iter().find(|controller| controller.silent) {
         let node = silent.node;
         return refuse(format!(
-            "controller {node} does not answer, so it may not know level {level} of {name}; start it, or remove it \
-             from the quorum with `klamm quorum remove {node}`"
+            "controller {node} is not responding, so it is unknown whether it supports level {level} of {name}; start \
+             it, or remove it from the quorum with `klamm quorum remove {node}`"
         ));
     }
     let too_old = |what: &str, node: i32| {
         refuse(format!(
-            "{what} {node} does not know level {level} of {name}; upgrade its program first"
+            "{what} {node} does not support level {level} of {name}; upgrade it first"
         ))
     };
     for controller in controllers {
@@ -188,7 +188,8 @@ fn allocate(overlay: &mut Overlay, request: &AllocateProducerIdsRequest) -> Resu
     overlay.check_broker_epoch(NodeId(request.broker), BrokerEpoch(request.broker_epoch))?;
     let first = overlay.image().next_producer_id().0;
     let next = first.checked_add(i64::from(PRODUCER_ID_BLOCK));
-    let next = next.ok_or_else(|| Refusal::new(ErrorCode::UnknownServerError, "all producer ids are given out"))?;
+    let next =
+        next.ok_or_else(|| Refusal::new(ErrorCode::UnknownServerError, "all producer ids have been allocated"))?;
     overlay.write(Record::ProducerIds(ProducerIds {
         broker: request.broker,
         broker_epoch: request.broker_epoch,

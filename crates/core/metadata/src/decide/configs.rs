@@ -10,7 +10,7 @@ use klamm_metadata_records::requests::{
     AlterConfigsResource, AlterConfigsResourceResult, AlterOperation, AlterableConfig, IncrementalAlterConfigsReply,
     IncrementalAlterConfigsRequest, TopicSetting,
 };
-use klamm_types::{ErrorCode, NodeId, TopicId, validate_topic_name};
+use klamm_types::{ErrorCode, NodeId, TopicId, counted, validate_topic_name};
 
 use super::overlay::{Overlay, Refusal, Why, error_fields, repeated};
 use super::topics::check_unprotected;
@@ -139,7 +139,7 @@ fn find_resource(asked: &AlterConfigsResource) -> Result<Resource, Refusal> {
         GROUP => Ok(Resource::Group(Arc::from(name))),
         other => Err(Refusal::new(
             ErrorCode::InvalidRequest,
-            format!("resources of type {other} have no settings here"),
+            format!("settings are not supported for resource type {other}"),
         )),
     }
 }
@@ -164,7 +164,7 @@ fn new_value(image: &Image, resource: &Resource, config: &AlterableConfig) -> Re
         Refusal::new(ErrorCode::InvalidRequest, text)
     })?;
     let operation = AlterOperation::try_from(config.operation).map_err(|_| {
-        let text = format!("there is no operation {}", config.operation);
+        let text = format!("unknown operation {}", config.operation);
         Refusal::new(ErrorCode::UnknownServerError, text)
     })?;
     let value = match operation {
@@ -308,7 +308,8 @@ fn check_room_for_group(image: &Image, resource: &Resource) -> Result<(), Refusa
     if image.configs().len() < max || image.configs().len() - others.count() < max {
         return Ok(());
     }
-    let text = format!("the cluster setting klamm.max.groups allows settings for {max} group(s)");
+    let groups = counted(max, "group");
+    let text = format!("the cluster setting klamm.max.groups allows settings for {groups}");
     Err(Refusal::new(ErrorCode::PolicyViolation, text))
 }
 

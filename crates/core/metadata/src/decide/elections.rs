@@ -43,7 +43,7 @@ pub(crate) fn elect_preferred(overlay: &mut Overlay, key: TopicPartition) -> Res
     if state.leader == preferred {
         return Err(Refusal::new(
             ErrorCode::ElectionNotNeeded,
-            "the preferred replica leads",
+            "the preferred replica is already the leader",
         ));
     }
     let Some(preferred) = preferred.filter(|&broker| can_take_over(overlay.image(), state, broker)) else {
@@ -53,7 +53,7 @@ pub(crate) fn elect_preferred(overlay: &mut Overlay, key: TopicPartition) -> Res
         };
         return Err(Refusal::new(ErrorCode::PreferredLeaderNotAvailable, text));
     };
-    let why = Why::new(Cause::PreferredElection, "asked for");
+    let why = Why::new(Cause::PreferredElection, "on request");
     // A group history follows the leader of its offsets, so the offsets must change first.
     if let Some(offsets) = overlay
         .image()
@@ -129,7 +129,10 @@ fn operator_elect_one(overlay: &mut Overlay, asked: &OperatorElection) -> Result
     let key = read_partition(&asked.topic_id, asked.partition)?;
     let state = find(overlay.image(), key)?;
     if state.leader.is_some() {
-        return Err(Refusal::new(ErrorCode::ElectionNotNeeded, "the partition has a leader"));
+        return Err(Refusal::new(
+            ErrorCode::ElectionNotNeeded,
+            "the partition already has a leader",
+        ));
     }
     let alive = |broker: NodeId| overlay.image().may_lead(broker);
     let chosen = if asked.leader >= 0 {
@@ -146,7 +149,7 @@ fn operator_elect_one(overlay: &mut Overlay, asked: &OperatorElection) -> Result
         furthest_log(state, alive).or_else(in_order)
     };
     let chosen = chosen.ok_or_else(|| {
-        let text = "no replica that may be chosen is alive";
+        let text = "no eligible replica is alive";
         Refusal::new(ErrorCode::EligibleLeadersNotAvailable, text)
     })?;
     let why = Why::new(Cause::OperatorElection, "an operator chose the leader").about(chosen);

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_types::{DirectoryId, ErrorCode, LeaderEpoch, NodeId, PartitionEpoch};
+use klamm_types::{DirectoryId, ErrorCode, LeaderEpoch, NodeId, PartitionEpoch, counted};
 
 use super::overlay::{Overlay, Refusal};
 use crate::image::{Image, PartitionState};
@@ -51,7 +51,8 @@ pub(super) fn place(
     let cordoned = overlay.image().brokers().len() - available;
     if cordoned > 0 && available < factor {
         return refuse(format!(
-            "Only {available} broker(s) accept new replicas, because {cordoned} broker(s) are cordoned."
+            "Only {} can accept new replicas, with {cordoned} cordoned.",
+            counted(available, "broker")
         ));
     }
     if !candidates.iter().any(|candidate| candidate.may_lead) {

@@ -55,8 +55,8 @@ pub fn recover_quorum(overlay: &mut Overlay, raise_by: u16, basis: Basis) {
 
 fn evidence(basis: Basis) -> &'static str {
     match basis {
-        Basis::Members => "a new quorum was built from a snapshot",
-        Basis::Logs => "a new quorum was built from a backup",
+        Basis::Members => "the quorum was rebuilt from a snapshot",
+        Basis::Logs => "the quorum was rebuilt from a backup",
     }
 }
 

@@ -71,7 +71,10 @@ fn register(overlay: &mut Overlay, request: &RegisterBrokerRequest, claim: Claim
         if claim == Claim::Held {
             return Err(Refusal::new(
                 ErrorCode::DuplicateBrokerRegistration,
-                format!("broker {} is registered by a process that may be alive", report.broker),
+                format!(
+                    "broker {} is registered by another process that may still be running",
+                    report.broker
+                ),
             ));
         }
         last_unfenced_epoch = previous.last_unfenced_epoch;
@@ -117,7 +120,7 @@ fn check_cluster(overlay: &Overlay, request: &RegisterBrokerRequest) -> Result<(
     match overlay.image().cluster_id() {
         Some(ours) if ours != asked => Err(Refusal::new(
             ErrorCode::InconsistentClusterId,
-            format!("the broker belongs to cluster {asked}, this is cluster {ours}"),
+            format!("the broker belongs to cluster {asked}, but this is cluster {ours}"),
         )),
         _ => Ok(()),
     }
@@ -129,7 +132,7 @@ fn check_features(overlay: &Overlay, request: &RegisterBrokerRequest) -> Result<
         None => Ok(()),
         Some((name, level)) => Err(Refusal::new(
             ErrorCode::UnsupportedVersion,
-            format!("the cluster runs at level {level} of {name}, which the broker does not know"),
+            format!("the cluster runs at level {level} of {name}, which the broker does not support"),
         )),
     }
 }
@@ -248,10 +251,10 @@ impl Report {
 
     fn last_run_text(&self) -> &'static str {
         match self.last_run {
-            LastRun::Clean => "the last run ended clean",
-            LastRun::DiedSameBoot => "the last run died; the machine ran on",
-            LastRun::DiedOtherBoot => "the last run died with its machine",
-            LastRun::Unknown => "how the last run ended is not known",
+            LastRun::Clean => "after a clean shutdown or a first start",
+            LastRun::DiedSameBoot => "after a process crash",
+            LastRun::DiedOtherBoot => "after a machine crash",
+            LastRun::Unknown => "after a shutdown of unknown kind",
         }
     }
 
@@ -339,11 +342,11 @@ fn settle_partition(
     if !directory_counts && !is_planted(Bug::TrustEmptyDirectory) {
         draft.disqualified.insert(broker, None);
         why.cause = Cause::Directory;
-        why.evidence = "the replica's directory is new, gone or older than the broker's last epoch";
+        why.evidence = "the replica's directory is new, missing or older than the broker's last epoch";
     } else if report.damaged.contains(&key) {
         draft.disqualified.insert(broker, None);
         why.cause = Cause::Damage;
-        why.evidence = "the replica was found damaged at start";
+        why.evidence = "the replica was found damaged at startup";
     } else if let Some(evidence) = lost_with_the_machine(report, log, durability) {
         draft.disqualified.insert(broker, claim);
         why.cause = Cause::UncleanStop;

@@ -86,7 +86,7 @@ fn mark(overlay: &mut Overlay, item: InitialItem<'_>) -> Result<bool, Refusal> {
         return Ok(false);
     }
     if overlay.image().initial_items() >= ITEMS_MAX {
-        let text = format!("the cluster has reached its limit of {ITEMS_MAX} initial topics, users and access rules");
+        let text = format!("the cluster has reached its limit of {ITEMS_MAX} initial topics, users and ACLs");
         return Err(Refusal::new(ErrorCode::PolicyViolation, text));
     }
     write(

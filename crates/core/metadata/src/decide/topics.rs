@@ -143,7 +143,7 @@ fn check_name(image: &Image, name: &str) -> Result<(), Refusal> {
         && let Some(other) = image.topic_ids().keys().find(|other| names_collide(other, name))
     {
         let text = format!(
-            "Topic '{name}' collides with existing topic: {other} (metrics take '.' and '_' for one character)"
+            "Topic '{name}' collides with existing topic: {other} (metric names do not distinguish '.' from '_')"
         );
         return Err(Refusal::new(ErrorCode::InvalidTopicException, text));
     }
@@ -439,7 +439,7 @@ pub(super) fn delete_topics(overlay: &mut Overlay, request: &DeleteTopicsRequest
 
 pub(super) fn check_deletable(image: &Image, topic: &str) -> Result<(), Refusal> {
     if !image.cluster_config().delete_topic_enable {
-        let text = "Topic deletion is disabled. The setting delete.topic.enable of the cluster allows it.";
+        let text = "Topic deletion is disabled. Set the cluster setting delete.topic.enable=true to allow it.";
         return Err(Refusal::new(ErrorCode::TopicDeletionDisabled, text));
     }
     check_unprotected(image, topic, "Records can't be decoded without their schemas")

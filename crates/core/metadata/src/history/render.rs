@@ -18,7 +18,7 @@ pub fn partition(entry: &PartitionEntry) -> String {
         let name = |leader: Option<NodeId>| leader.map_or_else(|| "none".to_owned(), |id| id.to_string());
         what.push(format!("leader {} → {}", name(before.leader), name(after.leader)));
     } else if let (Some(leader), true) = (after.leader, before.leader_epoch != after.leader_epoch) {
-        what.push(format!("leader {leader} again"));
+        what.push(format!("leader {leader} re-elected"));
     }
     if before.leader_epoch != after.leader_epoch {
         what.push(format!("epoch {}", after.leader_epoch));
@@ -52,12 +52,12 @@ fn because(entry: &PartitionEntry) -> String {
             let left: BTreeSet<NodeId> = before.difference(&after).copied().collect();
             match (joined.is_empty(), left.is_empty()) {
                 (false, true) => format!("{} caught up with leader {leader}", brokers(&joined)),
-                (true, false) => format!("{} did not keep up with leader {leader}", brokers(&left)),
+                (true, false) => format!("{} fell behind leader {leader}", brokers(&left)),
                 (false, false) => {
                     let (joined, left) = (brokers(&joined), brokers(&left));
-                    format!("{joined} caught up with leader {leader}, {left} did not keep up")
+                    format!("{joined} caught up with leader {leader}, {left} fell behind")
                 }
-                (true, true) => format!("leader {leader} asked for it"),
+                (true, true) => format!("leader {leader} requested the change"),
             }
         }
         (cause, Some(broker)) => sentence(cause, &format!("broker {broker}"), &format!("broker {broker}'s")),
@@ -66,7 +66,7 @@ fn because(entry: &PartitionEntry) -> String {
     with_evidence(cause, &entry.reason)
 }
 
-/// `broker 2 fenced: its process ended (127.0.0.1:9191 refuses connections); noticed after 84 ms`
+/// `broker 2 fenced: its process ended (127.0.0.1:9191 refuses connections); detected after 84 ms`
 pub fn broker(id: NodeId, entry: &BrokerEntry) -> String {
     let reason = &entry.reason;
     let cause = || with_evidence(sentence(reason.cause, "it", "its"), reason);
@@ -78,22 +78,22 @@ pub fn broker(id: NodeId, entry: &BrokerEntry) -> String {
         BrokerStep::Fenced => {
             let noticed = reason.last_contact.map(|last| reason.at.0.saturating_sub(last.0));
             let noticed = noticed.filter(|&after| after > 0 && reason.cause != Cause::SessionTimeout);
-            let noticed = noticed.map_or_else(String::new, |after| format!("; noticed after {after} ms"));
+            let noticed = noticed.map_or_else(String::new, |after| format!("; detected after {after} ms"));
             format!("broker {id} fenced: {}{noticed}", cause())
         }
         BrokerStep::Unfenced => format!("broker {id} unfenced: {}", cause()),
         BrokerStep::DiskFreed => format!("broker {id} can lead again: {}", cause()),
-        BrokerStep::Stopping | BrokerStep::DiskFull => format!("broker {id} gives up its leaders: {}", cause()),
+        BrokerStep::Stopping | BrokerStep::DiskFull => format!("broker {id} is giving up its leaderships: {}", cause()),
         BrokerStep::DirectoryFailed => format!("broker {id} gets no new replicas in a failed directory: {}", cause()),
         BrokerStep::Unregistered => format!("broker {id} unregistered: {}", cause()),
         BrokerStep::Unknown => format!("broker {id} changed: {}", cause()),
     }
 }
 
-/// `controller 3 decides from here on, term 5: controller 1 ended 41 ms before (…)`
+/// `controller 3 became the active controller, term 5: controller 1 stopped 41 ms earlier (…)`
 pub fn controller(entry: &ControllerEntry) -> String {
     let what = format!(
-        "controller {} decides from here on, term {}",
+        "controller {} became the active controller, term {}",
         entry.controller, entry.term
     );
     let Some(predecessor) = entry.reason.broker else {
@@ -103,8 +103,11 @@ pub fn controller(entry: &ControllerEntry) -> String {
         .reason
         .last_contact
         .map(|last| entry.reason.at.0.saturating_sub(last.0));
-    let before = before.map_or_else(String::new, |before| format!(" {before} ms before"));
-    with_evidence(format!("{what}: controller {predecessor} ended{before}"), &entry.reason)
+    let before = before.map_or_else(String::new, |before| format!(" {before} ms earlier"));
+    with_evidence(
+        format!("{what}: controller {predecessor} stopped{before}"),
+        &entry.reason,
+    )
 }
 
 fn with_evidence(text: String, reason: &Reason) -> String {
@@ -116,30 +119,30 @@ fn with_evidence(text: String, reason: &Reason) -> String {
 
 fn sentence(cause: Cause, it: &str, its: &str) -> String {
     match cause {
-        Cause::Unknown => "for a reason that this version does not know".to_owned(),
+        Cause::Unknown => "the cause is unknown to this version".to_owned(),
         Cause::Created => "it was created".to_owned(),
         Cause::Registration => format!("{it} registered again"),
-        Cause::SessionTimeout => format!("{it} was silent for a whole session time-out"),
+        Cause::SessionTimeout => format!("{its} session timed out"),
         Cause::ProcessEnded => format!("{its} process ended"),
         Cause::ProcessReplaced => format!("{its} process was replaced by another"),
-        Cause::NoAnswer => format!("{its} session ended and nobody answered"),
-        Cause::Goodbye => format!("{it} said goodbye"),
-        Cause::ControlledShutdown => format!("{it} is to stop"),
-        Cause::CaughtUp => format!("{it} has come up"),
-        Cause::AliveAgain => format!("{it} proved to be alive"),
-        Cause::IsrChange => "the leader asked for it".to_owned(),
+        Cause::NoAnswer => format!("{its} session ended and it did not respond"),
+        Cause::Goodbye => format!("{it} shut down"),
+        Cause::ControlledShutdown => format!("{it} is shutting down"),
+        Cause::CaughtUp => format!("{it} finished starting"),
+        Cause::AliveAgain => format!("{it} responded again"),
+        Cause::IsrChange => "the leader requested the change".to_owned(),
         Cause::LeaderSteppedAside => format!("{it} asked to be replaced as leader"),
-        Cause::PreferredElection => "the preferred replica leads again".to_owned(),
+        Cause::PreferredElection => "leadership returned to the preferred replica".to_owned(),
         Cause::UncleanElection => "the topic allows unclean elections".to_owned(),
         Cause::LastKnownElection => "all last known members were back, and this replica has the longest log".to_owned(),
         Cause::OperatorElection => "an operator chose the leader".to_owned(),
         Cause::Damage => format!("{its} replica is damaged"),
-        Cause::Directory => format!("{its} directory cannot be relied on"),
+        Cause::Directory => format!("{its} data directory is unreliable"),
         Cause::UncleanStop => format!("{it} may have lost records that were not flushed"),
         Cause::MinIsrLowered => "min.insync.replicas was lowered".to_owned(),
         Cause::EpochFloor => "a log holds a higher leader epoch than the metadata".to_owned(),
-        Cause::Unregistered => format!("{it} was taken out of the cluster"),
-        Cause::QuorumRecovered => "a new quorum was built".to_owned(),
+        Cause::Unregistered => format!("{it} was removed from the cluster"),
+        Cause::QuorumRecovered => "the quorum was rebuilt".to_owned(),
         Cause::MoveStarted => "the move started".to_owned(),
         Cause::MoveFinished => "the move finished".to_owned(),
         Cause::MoveCancelled => "the move was cancelled".to_owned(),

@@ -64,14 +64,14 @@ fn a_partition_tells_who_lost_it_and_for_how_long() {
         [
             "leader 1 → 2, epoch 1, ISR 1,2,3 → 2,3: broker 1's process ended (host-1:9190 refuses connections); \
              84 ms without a leader",
-            "ISR 2,3 → 2: broker 3 did not keep up with leader 2",
+            "ISR 2,3 → 2: broker 3 fell behind leader 2",
             "leader 2 → none, epoch 2, ISR 2 → none, ELR none → 2: \
              broker 2's process ended (host-2:9190 refuses connections)",
             // Counted from when the broker last worked, 20 ms before the decision at 1.000.
             "leader none → 2, epoch 3, ISR none → 2, ELR 2 → none: \
-             broker 2 has come up (the leaderless partition has a candidate again); 5420 ms without a leader",
+             broker 2 finished starting (the leaderless partition has a candidate again); 5420 ms without a leader",
             "ISR 2 → 2,3: broker 3 caught up with leader 2",
-            "leader 2 → 3, epoch 4, ISR 2,3 → 3: broker 2 is to stop (the broker is about to stop)",
+            "leader 2 → 3, epoch 4, ISR 2,3 → 3: broker 2 is shutting down (controlled shutdown)",
         ],
     );
 }
@@ -102,16 +102,16 @@ fn brokers_and_controllers_tell_what_became_of_them() {
     assert_eq!(
         brokers_story(&world.image),
         [
-            "broker 1 registered, broker epoch 1 (the last run ended clean)",
-            "broker 1 unfenced: it has come up",
-            "broker 1 gives up its leaders: it is to stop (the broker is about to stop)",
+            "broker 1 registered, broker epoch 1 (after a clean shutdown or a first start)",
+            "broker 1 unfenced: it finished starting",
+            "broker 1 is giving up its leaderships: it is shutting down (controlled shutdown)",
             "broker 1 fenced: its process ended (host-1:9190 refuses connections)",
-            "broker 1 unregistered: it was taken out of the cluster (an operator unregistered the broker)",
-            "broker 2 registered, broker epoch 2 (the last run ended clean)",
-            "broker 2 unfenced: it has come up",
-            "broker 2 fenced: its process ended (host-2:9190 refuses connections); noticed after 1003 ms",
-            "broker 2 registered, broker epoch 3 (the last run died with its machine)",
-            "broker 2 unfenced: it has come up",
+            "broker 1 unregistered: it was removed from the cluster (an operator unregistered the broker)",
+            "broker 2 registered, broker epoch 2 (after a clean shutdown or a first start)",
+            "broker 2 unfenced: it finished starting",
+            "broker 2 fenced: its process ended (host-2:9190 refuses connections); detected after 1003 ms",
+            "broker 2 registered, broker epoch 3 (after a machine crash)",
+            "broker 2 unfenced: it finished starting",
         ],
     );
     let ended = crate::decide::Ended {
@@ -133,8 +133,8 @@ fn brokers_and_controllers_tell_what_became_of_them() {
     assert_eq!(
         controllers,
         [
-            "controller 1 decides from here on, term 1",
-            "controller 3 decides from here on, term 3: controller 1 ended 41 ms before (its process ended)",
+            "controller 1 became the active controller, term 1",
+            "controller 3 became the active controller, term 3: controller 1 stopped 41 ms earlier (its process ended)",
         ],
     );
 }
@@ -245,7 +245,7 @@ fn histories_begin_and_end_with_the_level() {
         Ok(world.image.clone())
     );
     world.run("unfence 1");
-    assert_eq!(brokers_story(&world.image), ["broker 1 unfenced: it has come up"]);
+    assert_eq!(brokers_story(&world.image), ["broker 1 unfenced: it finished starting"]);
 }
 
 #[test]

@@ -35,7 +35,7 @@ pub enum ApplyError {
     UnknownVersion { index: u64, version: u32 },
     #[error("applying entry {index}: this version of Klamm does not support the metadata level {level}")]
     UnknownLevel { index: u64, level: u32 },
-    #[error("applying entry {index} after entry {applied}: entries must follow each other")]
+    #[error("applying entry {index} after entry {applied}: entries must be consecutive")]
     OutOfOrder { index: u64, applied: u64 },
     #[error("applying entry {index}: {kind} {what}")]
     DoesNotFit {
@@ -149,7 +149,10 @@ impl Image {
 
     fn apply_quota(&mut self, quota: &schema::ClientQuota) -> Applied {
         if !self.has_operations() {
-            return Err(Misfit::Kind("ClientQuota", "is of a higher level than the cluster's"));
+            return Err(Misfit::Kind(
+                "ClientQuota",
+                "needs a higher metadata level than the cluster has",
+            ));
         }
         let applied = Arc::make_mut(&mut self.quotas).apply(quota);
         applied.ok_or(Misfit::Kind("ClientQuota", "is malformed"))
@@ -158,7 +161,10 @@ impl Image {
     fn plans_mut(&mut self) -> Result<&mut Plans, Misfit> {
         match self.has_operations() {
             true => Ok(Arc::make_mut(&mut self.plans)),
-            false => Err(Misfit::Kind("a plan", "is of a higher level than the cluster's")),
+            false => Err(Misfit::Kind(
+                "a plan",
+                "needs a higher metadata level than the cluster has",
+            )),
         }
     }
 
@@ -166,7 +172,7 @@ impl Image {
         match self.lacks_setup() {
             Some(_) => Err(Misfit::Kind(
                 "a node's setup",
-                "is of a higher level than the cluster's",
+                "needs a higher metadata level than the cluster has",
             )),
             None => Ok(Arc::make_mut(&mut self.setup)),
         }
@@ -328,7 +334,7 @@ impl Image {
     fn check_operations_level(&self, kind: &'static str) -> Applied {
         match self.has_operations() {
             true => Ok(()),
-            false => Err(Misfit::Kind(kind, "is of a higher level than the cluster's")),
+            false => Err(Misfit::Kind(kind, "needs a higher metadata level than the cluster has")),
         }
     }
 
@@ -377,12 +383,12 @@ impl Image {
         Ok(())
     }
 
-    /// Applies a change of the users or the access rules. Fails if the metadata level has none.
+    /// Applies a change of the users or the ACLs. Fails if the metadata level has none.
     fn apply_security(&mut self, record: &Record) -> Applied {
         if !self.has_security() {
             return Err(Misfit::Kind(
-                "a user or an access rule",
-                "is of a higher level than the cluster's",
+                "a user or an ACL",
+                "needs a higher metadata level than the cluster has",
             ));
         }
         let (kind, changed) = match record {
@@ -429,7 +435,10 @@ impl Image {
     fn apply_history(&mut self, record: &Record) -> Applied {
         let unreadable = |kind| move |Unreadable(what)| Misfit::Kind(kind, what);
         if !self.keeps_history() {
-            return Err(Misfit::Kind("a history", "is of a higher level than the cluster's"));
+            return Err(Misfit::Kind(
+                "a history",
+                "needs a higher metadata level than the cluster has",
+            ));
         }
         let history = Arc::make_mut(&mut self.history);
         match record {
@@ -470,5 +479,5 @@ fn cause_of(decision: Option<&schema::Decision>) -> Cause {
 }
 
 fn read_rule(message: &schema::AccessRule) -> Result<AccessRule<'_>, Misfit> {
-    AccessRule::from_message(message).map_err(|_| Misfit::Kind("an access rule", "has an unknown number"))
+    AccessRule::from_message(message).map_err(|_| Misfit::Kind("an ACL", "has an unknown code"))
 }

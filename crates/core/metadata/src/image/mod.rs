@@ -165,12 +165,12 @@ impl Image {
         self.next_producer_id
     }
 
-    /// The access rules; none below the metadata level that has them.
+    /// The ACLs; none below the metadata level that has them.
     pub fn access(&self) -> &AccessRules {
         &self.access
     }
 
-    /// The access rules, for those who keep them for longer than the image.
+    /// The ACLs, for those who keep them for longer than the image.
     pub fn shared_access(&self) -> &Arc<AccessRules> {
         &self.access
     }

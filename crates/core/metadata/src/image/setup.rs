@@ -1,5 +1,5 @@
 //! The part of the image that comes from the nodes' settings: the text of the cluster id, each node's defaults, and
-//! which initial topics, users and access rules have been created.
+//! which initial topics, users and ACLs have been created.
 
 use std::collections::{BTreeMap, BTreeSet};
 

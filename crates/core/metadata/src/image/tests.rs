@@ -292,7 +292,7 @@ fn users_and_rules_are_changed_as_the_records_say() {
     assert_eq!(refusal(&image, Record::AccessRule(rule.clone())), "AccessRule exists");
     let mut unknown = rule.clone();
     unknown.operation = 1;
-    let text = "an access rule has an unknown number";
+    let text = "an ACL has an unknown code";
     assert_eq!(refusal(&image, Record::AccessRule(unknown)), text);
     let user = schema::RemoveUserScramCredential {
         name: "alice".into(),
@@ -305,7 +305,7 @@ fn users_and_rules_are_changed_as_the_records_say() {
     assert!(image.access().is_empty() && image.users().len() == 0);
 
     let older = World::at_level(SECURITY_LEVEL - 1).image;
-    let text = "a user or an access rule is of a higher level than the cluster's";
+    let text = "a user or an ACL needs a higher metadata level than the cluster has";
     assert_eq!(refusal(&older, records[0].record.clone().unwrap()), text);
 }
 

@@ -54,14 +54,11 @@ impl Image {
             }
         }
         if self.access.len() != self.access.iter().count() {
-            return Err(violation("access rules".into(), "their number is known"));
+            return Err(violation("ACLs".into(), "their number is known"));
         }
         let has_some = self.users().len() > 0 || !self.access.is_empty();
         if has_some && !self.has_security() {
-            return Err(violation(
-                "users and access rules".into(),
-                "the metadata level has them",
-            ));
+            return Err(violation("users and ACLs".into(), "the metadata level has them"));
         }
         match self.history.violation() {
             Some(what) => Err(violation("history".into(), what)),

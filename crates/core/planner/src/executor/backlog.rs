@@ -6,7 +6,7 @@ use std::time::Duration;
 use klamm_metadata::Image;
 use klamm_metadata_records::metadata::{Plan, PlanMove};
 use klamm_metadata_records::{id_bytes, node_ids};
-use klamm_types::{Moment, NodeId, TopicPartition};
+use klamm_types::{Moment, NodeId, TopicPartition, counted};
 
 use super::View;
 use super::brokers::delay;
@@ -48,13 +48,13 @@ impl Backlog {
         if let Some(obstacle) = &obstacle {
             warnings.push(format!(
                 "{} cannot move yet: {obstacle}",
-                counted(layout.blocked.len() as u64, "partition")
+                counted(layout.blocked.len(), "partition")
             ));
         }
         if layout.racks_lost > 0 {
             warnings.push(format!(
                 "{} will span fewer racks than before",
-                counted(layout.racks_lost as u64, "partition")
+                counted(layout.racks_lost, "partition")
             ));
         }
         Backlog {
@@ -130,10 +130,6 @@ pub(super) fn added(planned: &PlanMove) -> impl Iterator<Item = NodeId> {
 pub(super) fn partition_name(image: &Image, key: TopicPartition) -> String {
     let topic = image.topic(key.topic).map_or("", |topic| &topic.name);
     format!("{topic}/{}", key.partition)
-}
-
-pub(super) fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Why the partition cannot move.

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use klamm_metadata::Image;
 use klamm_metadata_records::metadata::{Plan, PlanMove, PlanState};
 use klamm_metadata_records::node_ids;
-use klamm_types::{NodeId, TopicPartition};
+use klamm_types::{NodeId, TopicPartition, counted};
 
-use super::backlog::{Backlog, added, counted, obstacle, partition_name};
+use super::backlog::{Backlog, added, obstacle, partition_name};
 use super::goal::Goal;
 use super::survey::survey;
 use super::update::Update;

@@ -152,7 +152,7 @@ impl Seen {
         }
     }
 
-    /// Whether a topic, a broker's rack, a setting or an access rule has changed. A topic that did not change between
+    /// Whether a topic, a broker's rack, a setting or an ACL has changed. A topic that did not change between
     /// two images is the same allocation in both.
     pub fn has_news(&self, image: &Image) -> bool {
         let topics = image.topics();

@@ -180,7 +180,7 @@ impl Historian {
                 }
             };
             if let Err(error) = source.each_record(READ_BYTES_MAX, &mut take).await {
-                tracing::debug!(%partition, %error, "the history of groups cannot be read at the moment");
+                tracing::debug!(%partition, %error, "the group history is currently unavailable");
                 return None;
             }
             self.loaded.insert(partition, (source.leader_epoch, history));

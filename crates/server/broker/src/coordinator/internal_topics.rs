@@ -68,7 +68,8 @@ impl InternalTopics {
         let factor = wanted.min(available).max(1);
         if factor < wanted {
             tracing::info!(
-                "{name} is created with replication factor {factor} instead of {wanted}: {available} brokers are usable"
+                "creating {name} with replication factor {factor} instead of {wanted}: too few usable brokers \
+                 ({available})"
             );
         }
         self.create(CreatableTopic {
@@ -127,8 +128,8 @@ impl InternalTopics {
                         tracing::warn!(code, message, "creating {name} was refused");
                     }
                 }
-                Ok(_) => tracing::warn!("creating {name} was answered with something else"),
-                Err(error) => tracing::info!(%error, "creating {name} failed; the next request tries again"),
+                Ok(_) => tracing::warn!("unexpected response to the creation of {name}"),
+                Err(error) => tracing::info!(%error, "creating {name} failed; the next request will retry"),
             }
             under_way.store(false, Ordering::Release);
         });

@@ -48,7 +48,7 @@ impl Peer for PeerService {
         let request = request.into_inner();
         let inner = self.inner(request.node_id)?;
         let partitions: Option<Vec<TopicPartition>> = request.partitions.iter().map(partition_of).collect();
-        let partitions = partitions.ok_or_else(|| Status::invalid_argument("a topic id has 16 bytes"))?;
+        let partitions = partitions.ok_or_else(|| Status::invalid_argument("a topic id must have 16 bytes"))?;
         let marker = Marker {
             producer: producer_of(request.producer_id, request.producer_epoch)?,
             coordinator_epoch: request.coordinator_epoch,
@@ -72,7 +72,7 @@ impl Peer for PeerService {
         let request = request.into_inner();
         let inner = self.inner(request.node_id)?;
         let partition = request.partition.as_ref().and_then(partition_of);
-        let partition = partition.ok_or_else(|| Status::invalid_argument("a topic id has 16 bytes"))?;
+        let partition = partition.ok_or_else(|| Status::invalid_argument("a topic id must have 16 bytes"))?;
         let outcome = dead_letters::append(inner, partition, request.batch).await;
         let error = outcome.err().unwrap_or(ErrorCode::None.into());
         Ok(Response::new(proto::WriteDeadLettersReply {
@@ -126,7 +126,7 @@ impl Peer for PeerService {
         let request = request.into_inner();
         let inner = self.inner(request.node_id)?;
         let partitions: Option<Vec<TopicPartition>> = request.partitions.iter().map(partition_of).collect();
-        let partitions = partitions.ok_or_else(|| Status::invalid_argument("a topic id has 16 bytes"))?;
+        let partitions = partitions.ok_or_else(|| Status::invalid_argument("a topic id must have 16 bytes"))?;
         let results = share_activity::collect_here(inner, &request.group, &partitions).await;
         Ok(Response::new(proto::DescribeShareActivityReply {
             partitions: results.into_iter().map(activity_message).collect(),
@@ -142,7 +142,7 @@ fn partition_of(partition: &proto::Partition) -> Option<TopicPartition> {
 }
 
 fn producer_of(id: i64, epoch: i32) -> Result<Producer, Status> {
-    let epoch = i16::try_from(epoch).map_err(|_| Status::invalid_argument("a producer epoch has 16 bits"))?;
+    let epoch = i16::try_from(epoch).map_err(|_| Status::invalid_argument("a producer epoch must fit in 16 bits"))?;
     Ok(Producer {
         id: ProducerId(id),
         epoch: ProducerEpoch(epoch),

@@ -59,7 +59,7 @@ enum End {
     Build(#[from] BuildError),
     #[error("the state of the shard is broken: {0}")]
     Invalid(String),
-    #[error("the node stops")]
+    #[error("the node is stopping")]
     Stopping,
 }
 
@@ -80,13 +80,15 @@ impl<K: Kind> Task<K> {
         };
         self.inner.metrics.drops.add(1);
         match end {
-            None => tracing::debug!(topic, %partition, %leader_epoch, "a coordinator ends with its leadership"),
+            None => {
+                tracing::debug!(topic, %partition, %leader_epoch, "unloading a coordinator: this broker no longer leads its partition")
+            }
             Some(End::Stopping) => {}
             Some(end @ (End::Invalid(_) | End::Unwritable(_) | End::Build(_))) => {
-                tracing::error!(topic, %partition, %leader_epoch, %end, "a coordinator is dropped and loads again");
+                tracing::error!(topic, %partition, %leader_epoch, %end, "reloading a coordinator");
             }
             Some(end) => {
-                tracing::info!(topic, %partition, %leader_epoch, %end, "a coordinator is dropped and loads again")
+                tracing::info!(topic, %partition, %leader_epoch, %end, "reloading a coordinator")
             }
         }
         // The open calls have been dropped. Refuse those in the queue and all later ones.
@@ -141,7 +143,7 @@ impl<K: Kind> Task<K> {
                 // The leadership may be moving to another broker. Then the lease ends.
                 Err(error) => {
                     let partition = self.source.partition.partition;
-                    tracing::info!(topic = K::TOPIC, %partition, %error, "a coordinator does not load yet");
+                    tracing::info!(topic = K::TOPIC, %partition, %error, "a coordinator cannot be loaded yet");
                 }
             }
             tokio::time::sleep(LOAD_RETRY).await;
@@ -234,7 +236,7 @@ impl<K: Kind> Served<'_, K> {
             self.inner.metrics.calls.add(1);
             match self.core.call(self.source.at(), id, call) {
                 Ok(changes) => self.kind.observe(&changes),
-                Err(error) => tracing::info!(%error, "a call leads to a record that cannot be written"),
+                Err(error) => tracing::info!(%error, "a request produced a record that cannot be written"),
             }
             next = match self.core.round_is_full() {
                 true => None,

@@ -139,7 +139,7 @@ impl Transactions {
                 topic,
                 partition,
                 error = code.name(),
-                "a transaction does not end: its marker cannot be written, so readers of committed records wait"
+                "a transaction is stuck: its marker cannot be written, which blocks read_committed consumers"
             );
         }
     }

@@ -62,19 +62,19 @@ pub(super) struct Servers {
 /// Why a connection has no server.
 #[derive(Debug, thiserror::Error)]
 enum Refusal {
-    #[error("it ended before its first bytes")]
+    #[error("the peer closed it without sending anything")]
     Read(#[from] io::Error),
-    #[error("it sent nothing in time")]
+    #[error("the peer sent nothing before the timeout")]
     Silent,
     #[error("too many connections are setting up TLS")]
     TooMany,
-    #[error("TLS was not set up in time")]
+    #[error("the TLS handshake timed out")]
     Slow,
-    #[error("TLS was not set up")]
+    #[error("the TLS handshake failed")]
     Tls(#[source] io::Error),
-    #[error("this is for nodes only, and it has not shown the certificate of one")]
+    #[error("only nodes may connect, and the peer presented no node certificate")]
     Stranger,
-    #[error("too many connections have not shown the certificate of a node")]
+    #[error("too many connections without a node certificate")]
     TooManyStrangers,
 }
 
@@ -120,7 +120,7 @@ impl Acceptor {
             Lane::Control => return self.serve(stream, peer, Target::Control).await,
             Lane::Data => {
                 if let Err(error) = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX) {
-                    tracing::debug!(%peer, %error, "the system does not limit the unsent bytes of a connection");
+                    tracing::debug!(%peer, %error, "cannot limit a connection's unsent bytes on this system");
                 }
                 let Some((runtime, incoming)) = self.data.next() else {
                     return;

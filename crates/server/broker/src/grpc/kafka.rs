@@ -53,7 +53,7 @@ pub fn node_of(host: &str) -> Option<NodeId> {
 pub enum Requester {
     /// The node itself, which may do everything.
     Node,
-    /// Somebody at an address, who may do what the access rules say.
+    /// Somebody at an address, who may do what the ACLs say.
     User { principal: Principal, address: IpAddr },
 }
 
@@ -107,11 +107,11 @@ pub struct FrontEnd(Arc<Mutex<Option<Arc<dyn KafkaServer>>>>);
 /// Why a node serves nobody with Kafka's protocol. The other side gets the text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NotServed {
-    #[error("this node is no broker")]
+    #[error("this node is not a broker")]
     NoBroker,
     #[error("this node doesn't serve clients yet")]
     NotYet,
-    #[error("it has not said on whose behalf it asks")]
+    #[error("the caller did not name the client that it acts for")]
     NoRequester,
 }
 
@@ -123,8 +123,8 @@ pub enum LinkError {
     #[error("node {node} refused the connection: {reason}")]
     Refused { node: NodeId, reason: String },
     #[error(
-        "node {0} ended the connection: its program is older than that of this node, or this node doesn't connect with the \
-         TLS that it requires (grpc_tls)"
+        "node {0} closed the connection: either it runs an older version, or it requires TLS and this node does not \
+         use it (grpc_tls)"
     )]
     Ended(NodeId),
     #[error("node {0} didn't answer in time")]
@@ -219,7 +219,7 @@ pub async fn dial_kafka(
 async fn read_text(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<String> {
     let length = usize::from(stream.read_u16().await?);
     if length > TEXT_BYTES_MAX {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "a text is too long"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "a string is too long"));
     }
     let mut bytes = vec![0; length];
     stream.read_exact(&mut bytes).await?;
@@ -230,7 +230,7 @@ async fn write_text(stream: &mut (impl AsyncWrite + Unpin), text: &str) -> io::R
     let length = u16::try_from(text.len())
         .ok()
         .filter(|&length| usize::from(length) <= TEXT_BYTES_MAX);
-    let length = length.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "a text is too long"))?;
+    let length = length.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "a string is too long"))?;
     stream
         .write_all(&[&length.to_be_bytes(), text.as_bytes()].concat())
         .await?;

@@ -245,6 +245,6 @@ async fn run_server<S>(
         .add_routes(routes)
         .serve_with_incoming_shutdown(ReceiverStream::new(incoming), stopped);
     if let Err(error) = server.await {
-        tracing::error!(%error, "the gRPC server ended");
+        tracing::error!(%error, "the gRPC server stopped");
     }
 }

@@ -24,7 +24,7 @@ use crate::connection_limit::{ConnectionLimit, ConnectionPermit};
 
 /// What those are told who ask for more than they may.
 pub(super) const REFUSAL: &str =
-    "only nodes are served here: connect with TLS (grpc_tls) and a certificate that names the node";
+    "this port serves only nodes: connect with TLS (grpc_tls) and a certificate that names the node";
 /// Whoever looks whether this node is alive asks once, and leaves within a fraction of a second.
 const REQUESTS_MAX: u32 = 4;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);

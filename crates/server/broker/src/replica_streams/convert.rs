@@ -21,13 +21,13 @@ use klamm_types::{
 /// A message that no correct peer sends.
 #[derive(Debug, thiserror::Error)]
 pub enum MessageError {
-    #[error("reading a topic id of {length} bytes instead of 16")]
+    #[error("a topic id has length {length} instead of 16")]
     TopicId { length: usize },
-    #[error("reading a message without its content")]
+    #[error("a message has no content")]
     Empty,
-    #[error("reading the unknown error code {code}")]
+    #[error("unknown error code {code}")]
     ErrorCode { code: i32 },
-    #[error("joining a part of batches of partition {partition} that does not continue those before it")]
+    #[error("reassembling batches of partition {partition}: a fragment does not follow the previous one")]
     Part { partition: TopicPartition },
     #[error("reading a leader's producer state")]
     Producers(#[source] SnapshotError),

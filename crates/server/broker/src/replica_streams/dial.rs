@@ -47,13 +47,13 @@ pub enum LinkError {
     Open(#[source] Box<Status>),
     #[error("reading a replica stream")]
     Stream(#[source] Box<Status>),
-    #[error("reading a replica stream that was silent for {} ms", SILENCE_MAX.as_millis())]
+    #[error("the replica stream was silent for {} ms", SILENCE_MAX.as_millis())]
     Silent,
-    #[error("reading a replica stream that the leader has ended")]
+    #[error("the leader closed the replica stream")]
     Ended,
-    #[error("reading a message of a leader")]
+    #[error("reading a message from the leader")]
     Message(#[from] MessageError),
-    #[error("reaching node {found} instead of {meant}")]
+    #[error("reached node {found} instead of node {meant}")]
     WrongNode { meant: i32, found: i32 },
 }
 

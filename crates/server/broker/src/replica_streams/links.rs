@@ -273,7 +273,7 @@ fn log(target: &Target, error: &LinkError, is_first: bool) {
             tracing::debug!("no connection to node {leader}: {cause}");
         }
         LinkError::Open(_) | LinkError::Message(_) | LinkError::WrongNode { .. } => {
-            tracing::info!("connection to node {leader} given up: {cause}");
+            tracing::info!("dropped the connection to node {leader}: {cause}");
         }
     }
 }

@@ -85,7 +85,7 @@ impl<H: StreamHost> ReplicaService<H> {
         let first = traffic.unless_silent(SILENCE_MAX, incoming.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("the stream was not opened in time"))??;
         let Some(follower_message::Message::Open(open)) = first.and_then(|first| first.message) else {
-            return Err(Status::invalid_argument("the first message of a stream opens it"));
+            return Err(Status::invalid_argument("a stream must begin with an open message"));
         };
         let (opening, lane) = self.admit(&open, caller)?;
         let joined = self.host.followers().join(NodeId(open.leader_id), opening);
@@ -187,7 +187,7 @@ async fn listen<H: StreamHost>(
             Err(error) => break chain(&error),
         }
         if pair.has_ended() {
-            break "it connected again".to_owned();
+            break "it reconnected".to_owned();
         }
     };
     if broken {

@@ -25,15 +25,15 @@ impl User {
         match (self, level) {
             (User::Broker, Level::Ample) => "records are accepted",
             (User::Broker, Level::Low) => "records are accepted, but moves to this broker pause; free some space soon",
-            (User::Broker, Level::Full) => "producers are refused until space is free; retention and deletes go on",
+            (User::Broker, Level::Full) => "producers are refused until space is free; retention and deletes continue",
             (User::Broker, Level::ReadOnly) => {
-                "nothing is appended until space is free; reads, retention and deletes go on"
+                "nothing is appended until space is free; reads, retention and deletes continue"
             }
             (User::Controller, Level::Ample) => "metadata changes are accepted",
             (User::Controller, Level::Low) => "metadata changes are accepted; free some space soon",
             (User::Controller, Level::Full) => "metadata changes are accepted; free some space now",
             (User::Controller, Level::ReadOnly) => {
-                "metadata changes are accepted while any space is left; then this controller stops: free some space now"
+                "this controller will stop when the disk is completely full; free some space now"
             }
         }
     }

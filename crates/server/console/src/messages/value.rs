@@ -226,7 +226,7 @@ impl Number {
             Number::Float => payload.try_into().map(|bytes| f32::from_be_bytes(bytes).to_string()),
             Number::Double => payload.try_into().map(|bytes| f64::from_be_bytes(bytes).to_string()),
         };
-        rendered.map_err(|_| format!("{} bytes is the wrong length for this number type", payload.len()))
+        rendered.map_err(|_| format!("a length of {} is wrong for this number type", payload.len()))
     }
 
     fn read(self, text: &str) -> Result<Vec<u8>, String> {

@@ -265,7 +265,7 @@ async fn cluster_and_users(api: &Api) {
     assert_eq!(users, json!({"users": [alice]}));
     assert_eq!(api.delete("/api/users/alice").await, 200);
     assert_eq!(api.delete("/api/users/alice").await, 404);
-    // This cluster has no access rules.
+    // This cluster has no ACLs.
     let (status, refused) = api.ask("GET", "/api/rules", None).await;
     assert_eq!((status, &refused["error"]), (409, &json!("SECURITY_DISABLED")));
 

@@ -6,7 +6,7 @@ export interface Session {
   version: string;
   /** Whether this console may change anything. */
   changes: boolean;
-  /** Whether the cluster has logins or access rules. */
+  /** Whether the cluster has logins or ACLs. */
   security: boolean;
   /** Whether the schema registry is served, too. */
   schemas: boolean;
@@ -155,7 +155,7 @@ export interface User {
   mechanisms: string[];
 }
 
-/** An access rule (ACL), in Kafka's words. */
+/** An ACL, in Kafka's words. */
 export interface Rule {
   principal: string;
   host: string;

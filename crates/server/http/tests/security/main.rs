@@ -232,7 +232,7 @@ async fn topics_in_page(address: &str, caller: &str) -> String {
     panic!("no page has brought the topics");
 }
 
-/// From now on the access rules count for clients inside the node, as with `authorization=on`.
+/// From now on the ACLs count for clients inside the node, as with `authorization=on`.
 async fn obey_rules(cluster: &Cluster) -> Server {
     let listener = ListenerSettings {
         name: "HOST".to_owned(),

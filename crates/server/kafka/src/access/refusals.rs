@@ -1,4 +1,4 @@
-//! Counts what the access rules refuse, and keeps it from filling the log.
+//! Counts what the ACLs refuse, and keeps it from filling the log.
 
 use std::collections::BTreeMap;
 use std::time::Instant;

@@ -1,6 +1,6 @@
-//! DescribeAcls (29), CreateAcls (30) and DeleteAcls (31): access rules, which the controller changes.
+//! DescribeAcls (29), CreateAcls (30) and DeleteAcls (31): ACLs, which the controller changes.
 //!
-//! As long as the broker's settings turn access rules off, each is answered as Apache Kafka does without an authorizer.
+//! As long as the broker's settings turn ACLs off, each is answered as Apache Kafka does without an authorizer.
 //! Tools such as MirrorMaker then go on without them.
 
 use klamm_broker::access::AccessMode;

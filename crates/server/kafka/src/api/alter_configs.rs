@@ -270,7 +270,7 @@ fn answer_here(
         }
         (CLIENT_METRICS, _) if set.next().is_some() => Some(Err(refusal(
             ErrorCode::InvalidRequest,
-            "brokers do not collect metrics of clients",
+            "brokers do not collect client metrics",
         ))),
         (CLIENT_METRICS, _) => Some(Ok(())),
         _ => None,
@@ -314,7 +314,7 @@ fn needs_restart(node: &[NodeSetting], name: &str) -> Option<RequestError> {
     let dotted = name.replace('_', ".");
     let known = node.iter().find(|setting| setting.name == dotted)?;
     let text = format!(
-        "{} is read when a node starts: set it in the node's own settings",
+        "{} is read only at startup: set it in the node's own settings",
         known.name
     );
     Some(refusal(ErrorCode::InvalidRequest, text))

@@ -151,7 +151,7 @@ fn settings_of(client: &Client, image: &Image, resource: &DescribeConfigsResourc
         (BROKER | BROKER_LOGGER, _) if name.parse() != Ok(client.local_node().node_id().0) => {
             let own = client.local_node().node_id();
             Err(invalid(format!(
-                "the settings of broker {name:?} are not here: this is broker {own}"
+                "broker {own} cannot describe the settings of broker {name:?}"
             )))
         }
         (BROKER, _) => Ok(Settings {
@@ -169,7 +169,7 @@ fn settings_of(client: &Client, image: &Image, resource: &DescribeConfigsResourc
         (GROUP | CLIENT_METRICS, "") => Err(invalid("the name is empty".to_owned())),
         // Client metrics subscriptions are never accepted, so there are none.
         (CLIENT_METRICS, _) => Ok(Settings::default()),
-        (kind, _) => Err(invalid(format!("resources of type {kind} have no settings here"))),
+        (kind, _) => Err(invalid(format!("settings are not supported for resource type {kind}"))),
     }
 }
 

@@ -99,7 +99,7 @@ fn kind(number: i8) -> Result<Election, RequestError> {
         1 => Ok(Election::Unclean),
         _ => Err(RequestError {
             code: ErrorCode::InvalidRequest,
-            message: format!("there is no election of type {number}"),
+            message: format!("unknown election type {number}"),
         }),
     }
 }

@@ -234,8 +234,8 @@ fn check_fixed(feature: &KafkaFeature, finalized: i16, asked: i16) -> Result<(),
     }
     let KafkaFeature { name, min, max, .. } = feature;
     Err(refused(format!(
-        "{name} stays at level {finalized} and can't be set to {asked}. Brokers know its levels {min} to {max}; which \
-         one holds depends on {}",
+        "{name} stays at level {finalized} and can't be set to {asked}. Brokers support levels {min} to {max}, and \
+         the level in effect depends on {}",
         feature::METADATA_LEVEL
     )))
 }

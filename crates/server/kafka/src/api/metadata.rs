@@ -340,7 +340,7 @@ pub(crate) fn describe_cluster(client: &Client, request: &Request) -> Answer {
     let refusal = match asked.endpoint_type {
         ENDPOINT_BROKERS => None,
         ENDPOINT_CONTROLLERS => Some((ErrorCode::MismatchedEndpointType, "this is a broker's endpoint")),
-        _ => Some((ErrorCode::UnsupportedEndpointType, "there is no such type of endpoint")),
+        _ => Some((ErrorCode::UnsupportedEndpointType, "unknown endpoint type")),
     };
     if let Some((code, text)) = refusal {
         return request.answer(&DescribeClusterResponse {

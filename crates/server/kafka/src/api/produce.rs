@@ -143,7 +143,7 @@ fn refused_as_a_whole(produce: &ProduceRequest<'_>, access: &Access<'_>) -> Opti
     let mut producer = None;
     for header in headers.filter(|header| header.attributes.is_transactional()) {
         if produce.transactional_id.is_none() {
-            let text = "a transactional batch in a request without transactional id";
+            let text = "a transactional batch in a request without a transactional id";
             return Some(refused(ErrorCode::TransactionalIdAuthorizationFailed, text));
         }
         if *producer.get_or_insert(header.producer_id) != header.producer_id {
@@ -268,7 +268,7 @@ fn checked(rules: &Rules, internal: bool, records: Option<&Bytes>) -> Result<(By
     if rules.transaction.is_some() && !rules.has_transactions {
         return Err(refused(
             ErrorCode::UnsupportedVersion,
-            "the cluster's metadata level has no transactions; see `klamm cluster upgrade`",
+            "the cluster's metadata level does not support transactions; see `klamm cluster upgrade`",
         ));
     }
     if rules.version < ZSTD_FROM && attributes.compression() == Ok(Compression::Zstd) {

@@ -188,7 +188,7 @@ async fn change_voters(
     if voter_id < 0 {
         return Err(RequestError {
             code: ErrorCode::InvalidRequest,
-            message: "a voter's id is 0 or more".to_owned(),
+            message: "a voter's id must not be negative".to_owned(),
         });
     }
     client.quorum().change_voters(change).await

@@ -116,7 +116,7 @@ async fn step(client: &Client, message: &[u8]) -> Result<Result<Said, Refused>, 
         }
         Step::None => {
             client.session.refuse();
-            let text = "SaslAuthenticate came without a SaslHandshake before it".to_owned();
+            let text = "SaslAuthenticate must follow a SaslHandshake".to_owned();
             return Ok(Err(Refused {
                 code: ErrorCode::IllegalSaslState,
                 text,

@@ -28,10 +28,10 @@ use super::controller;
 
 /// The requests contain no timeout; clients wait 30 s by default.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(25);
-/// The largest change of users or access rules. What goes to the controller is somewhat larger, and limited, too.
+/// The largest change of users or ACLs. What goes to the controller is somewhat larger, and limited, too.
 const CHANGE_BYTES_MAX: usize = 2 << 20;
 
-/// Checks that the cluster has users and access rules, and that a request to change them is not too large.
+/// Checks that the cluster has users and ACLs, and that a request to change them is not too large.
 pub(super) fn check_change(client: &Client, bytes: usize) -> Result<(), RequestError> {
     may_alter_cluster(client)?;
     if let Some(message) = client.image().lacks_security() {

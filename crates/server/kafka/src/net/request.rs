@@ -56,7 +56,7 @@ pub(crate) enum RequestError {
     NeedsMemory { entries: usize },
     #[error(transparent)]
     Memory(#[from] Exhausted),
-    #[error("writing the answer to a {key} request")]
+    #[error("writing the response to a {key} request")]
     Answer {
         key: ApiKey,
         #[source]
@@ -69,7 +69,7 @@ pub(crate) enum RequestError {
     LoginRefused,
     #[error("the users are not loaded yet")]
     UsersNotLoaded,
-    #[error("the keys that check the client's token could not be read")]
+    #[error("the token verification keys could not be loaded")]
     KeysNotRead,
     /// Without acknowledgements there is no response that could report the error.
     #[error("a produce request without acknowledgements failed")]

@@ -118,7 +118,7 @@ impl TokenKeys {
         match read {
             Ok(keys) => {
                 if former.as_deref() != Some(&keys) {
-                    tracing::info!(keys = keys.count(), "the keys that check tokens have been read");
+                    tracing::info!(keys = keys.count(), "loaded the token verification keys");
                     self.keys.store(Some(Arc::new(keys)));
                 }
                 true
@@ -127,10 +127,10 @@ impl TokenKeys {
                 let cause = std::error::Error::source(&error).map(ToString::to_string);
                 match former {
                     Some(_) => {
-                        tracing::warn!(%error, cause, "the keys that check tokens can't be read; the former ones stay in use");
+                        tracing::warn!(%error, cause, "cannot load the token verification keys; keeping the previous keys");
                     }
                     None => {
-                        tracing::error!(%error, cause, "the keys that check tokens can't be read; logins with OAUTHBEARER wait");
+                        tracing::error!(%error, cause, "cannot load the token verification keys; OAUTHBEARER logins will wait");
                     }
                 }
                 false

@@ -28,7 +28,7 @@ const FAREWELL_MAX: Duration = Duration::from_secs(1);
 pub(crate) enum HandshakeError {
     #[error("setting up TLS")]
     Tls(#[source] io::Error),
-    #[error("the client did not set up TLS within {HANDSHAKE_MAX:?}")]
+    #[error("the client did not complete the TLS handshake within {HANDSHAKE_MAX:?}")]
     TimedOut,
     #[error(transparent)]
     Unmapped(#[from] UnmappedSubject),

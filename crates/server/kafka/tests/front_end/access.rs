@@ -1,4 +1,4 @@
-//! Access rules: which permissions each API needs, and what clients without them learn.
+//! ACLs: which permissions each API needs, and what clients without them learn.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

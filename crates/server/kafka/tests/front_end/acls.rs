@@ -1,4 +1,4 @@
-//! DescribeAcls, CreateAcls and DeleteAcls: refused while access rules are off, and otherwise passed on to the
+//! DescribeAcls, CreateAcls and DeleteAcls: refused while ACLs are off, and otherwise passed on to the
 //! controller.
 
 use klamm_broker::access::AccessMode;
@@ -80,7 +80,7 @@ fn rule(topic: &str, operation: i32) -> AccessRule {
     }
 }
 
-/// A front end with access rules, whose clients may do everything.
+/// A front end with ACLs, whose clients may do everything.
 async fn secured(level: u32, replies: Vec<Result<reply::Reply, RequestError>>) -> Front {
     let mut world = World::three();
     world.level(level);

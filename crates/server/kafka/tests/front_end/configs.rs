@@ -376,9 +376,9 @@ async fn what_no_controller_needs_to_decide() {
     const DELETE: i8 = 1;
     let front = front(vec![]).await;
     for (kind, name, operation, setting, code, text) in [
-        (4, "", SET, "node.id", 42, "node.id is read when a node starts"),
-        (4, "", SET, "node_id", 42, "node.id is read when a node starts"),
-        (4, "1", SET, "node.id", 42, "node.id is read when a node starts"),
+        (4, "", SET, "node.id", 42, "node.id is read only at startup"),
+        (4, "", SET, "node_id", 42, "node.id is read only at startup"),
+        (4, "1", SET, "node.id", 42, "node.id is read only at startup"),
         (4, "2", SET, "no.such", 42, "cannot be set for a single broker"),
         (4, "2", SET, "cordoned.log.dirs", 42, "must be *"),
         (4, "1", SET, "log.retention.ms", 42, "is the same for all brokers"),
@@ -396,7 +396,7 @@ async fn what_no_controller_needs_to_decide() {
         (8, "1", SET, "kafka.server", 40, "unknown logger"),
         (8, "1", DELETE, "root", 0, ""),
         (8, "2", SET, "root", 42, "this is broker 1"),
-        (16, "m", SET, "interval.ms", 42, "do not collect metrics"),
+        (16, "m", SET, "interval.ms", 42, "do not collect client metrics"),
         (16, "m", DELETE, "interval.ms", 0, ""),
     ] {
         let config = AlterableConfig {

@@ -69,7 +69,7 @@ fn answered(
 
 #[tokio::test]
 async fn each_partition_is_answered_in_the_order_asked() {
-    let unknown = "this server knows no such topic or partition";
+    let unknown = "the topic or partition is unknown to this server";
     for version in 0..=2 {
         let front = front(vec![Ok(preferred(&[(1, 0, ""), (0, 84, "not needed")]))]).await;
         let asked = asked(0, &[("u", &[0]), ("t", &[1, 7, 0])]);
@@ -132,7 +132,7 @@ async fn what_fails_as_a_whole_fails_for_every_partition() {
     assert_eq!(answer.read::<ElectLeadersRequest<'_>>(), expected);
 
     let answer = front.call(&asked(2, &[("t", &[0])]), 1).await;
-    let no_type = "there is no election of type 2";
+    let no_type = "unknown election type 2";
     let expected = answered(42, vec![topic("t", &[(0, 42, Some(no_type))])]);
     assert_eq!(answer.read::<ElectLeadersRequest<'_>>(), expected);
 }

@@ -125,7 +125,7 @@ async fn what_needs_no_controller_is_answered_without_one() {
     assert_eq!(other.error_code, 95);
     let text = other.error_message.unwrap();
     assert!(
-        text.starts_with("metadata.version stays at level 30 and can't be set to 29. Brokers know its levels 7 to 30"),
+        text.starts_with("metadata.version stays at level 30 and can't be set to 29. Brokers support levels 7 to 30"),
         "{text}"
     );
     let mut unknown_type = asked(&[(METADATA_LEVEL, 2)]);

@@ -181,7 +181,7 @@ impl World {
         }));
     }
 
-    /// An access rule for clients that don't log in.
+    /// An ACL for clients that don't log in.
     pub fn rule(&mut self, permission: Permission, operation: Operation, resource: (ResourceType, &str)) -> AccessRule {
         let rule = AccessRule {
             resource_type: resource.0.code().into(),

@@ -11,7 +11,7 @@ use klamm_client::{Cluster, TopicPartition};
 use klamm_metadata::Image;
 use klamm_metadata::mirror::Link;
 use klamm_mirroring::omission::{Kind, Omission};
-use klamm_types::{ErrorCode, Offset};
+use klamm_types::{ErrorCode, Offset, counted};
 use klamm_wire::FetchRequest;
 use klamm_wire::fetch_request::{FetchPartition, FetchTopic};
 
@@ -154,7 +154,7 @@ async fn unreadable(source: &Peer, cluster: &Cluster) -> Vec<Omission> {
     let skipped = count - samples.len();
     let rest = (skipped > 0).then(|| {
         Kind::Records.omit(
-            format!("{skipped} partitions"),
+            counted(skipped, "partition"),
             "there was no time to check their record format",
         )
     });

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use klamm_client::admin::AdminError;
-use klamm_types::ErrorCode;
+use klamm_types::{ErrorCode, counted};
 
 use crate::source::SourceError;
 
@@ -11,9 +11,9 @@ use crate::source::SourceError;
 pub(super) enum Error {
     #[error(transparent)]
     Open(#[from] SourceError),
-    #[error("asking {side}")]
+    #[error("querying {side}")]
     Admin { side: Side, source: AdminError },
-    #[error("asking {side}")]
+    #[error("querying {side}")]
     Request {
         side: Side,
         source: klamm_client::RequestError,
@@ -32,7 +32,7 @@ pub(super) enum Error {
     OtherCluster { expected: String, found: String },
     #[error("the topic {0} has a different id or partition count at the source")]
     OtherTopic(String),
-    #[error("the controller refused to create or change {} topic(s), such as {example}", names.len())]
+    #[error("the controller refused to create or change {}, such as {example}", counted(names.len(), "topic"))]
     TopicsRefused { names: Vec<String>, example: String },
     #[error(transparent)]
     Unreadable(#[from] klamm_record::UnreadableBatch),

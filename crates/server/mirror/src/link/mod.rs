@@ -22,7 +22,7 @@ use klamm_client::{Client, Cluster};
 use klamm_metadata::Image;
 use klamm_metadata::mirror::Link;
 use klamm_mirroring::omission::{Kind, Omission};
-use klamm_types::{ErrorCode, NodeId};
+use klamm_types::{ErrorCode, NodeId, counted};
 use parking_lot::Mutex;
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -250,7 +250,7 @@ fn not_copied(mut omitted: Vec<Omission>) -> Vec<NotCopied> {
     omitted.dedup();
     if omitted.len() > OMISSIONS_LISTED_MAX {
         let rest = omitted.split_off(OMISSIONS_LISTED_MAX).len();
-        omitted.push(Kind::Cluster.omit(format!("{rest} more items"), "this list is truncated"));
+        omitted.push(Kind::Cluster.omit(counted(rest, "more item"), "this list is truncated"));
     }
     let item = |Omission { kind, name, reason }| NotCopied {
         kind: kind.as_str().to_owned(),

@@ -92,8 +92,8 @@ macro_rules! settings {
 settings! {
     /// This node's id. It must be unique in the cluster and must never change.
     node_id: i32 = 0, "", "0 or more", |&id| id >= 0;
-    /// The roles of this process: broker, controller or both.
-    roles: Vec<Role> = vec![Role::Broker, Role::Controller], "", "at least one of broker, controller",
+    /// The roles of this process.
+    roles: Vec<Role> = vec![Role::Broker, Role::Controller], "", "broker, controller or both",
         |roles| !roles.is_empty();
     /// The cluster's id, which clients see exactly as written. If empty, the nodes generate one at their first start.
     cluster_id: String = String::new(), "", "text of up to 1000 bytes without control characters",
@@ -102,8 +102,8 @@ settings! {
     data_dir: PathBuf = PathBuf::from("klamm-data"), "", "a path", |_| true;
     /// The initial voters of the controller quorum, as ID@HOST:PORT with their gRPC addresses.
     controllers: Vec<ControllerAddress> = Vec::new(), "", "at least one", |list| !list.is_empty();
-    /// Whether this node is meant to be the whole cluster. If true, it refuses a data directory whose metadata has other
-    /// nodes. A node that is started without any controllers sets this itself.
+    /// Whether this node is the whole cluster. If true, it refuses a data directory whose metadata lists other nodes.
+    /// A node started without any controllers sets this itself.
     standalone: bool = false, "", "true or false", |_| true;
     /// Cluster settings and topic defaults, applied at every start. Values set through the API take precedence. A default
     /// applies to the whole cluster while any node has it; if nodes disagree, the broker with the lowest id wins.
@@ -113,9 +113,9 @@ settings! {
     /// Users to create for PLAIN and SCRAM before this node is ready, each once in the cluster's lifetime. Existing users
     /// keep their passwords. A backslash escapes the next character.
     initial_users: Items<InitialUser> = Items(Vec::new()), "", "NAME=PASSWORD;…", |_| true;
-    /// Access rules to create before this node is ready, each once in the cluster's lifetime, such as
+    /// ACLs to create before this node is ready, each once in the cluster's lifetime, such as
     /// `allow User:alice read,write topic:orders; deny User:bob all group:billing-* from 10.0.0.7`.
-    initial_acls: Items<InitialAcl> = Items(Vec::new()), "", "rules separated by semicolons", |_| true;
+    initial_acls: Items<InitialAcl> = Items(Vec::new()), "", "ACLs separated by semicolons", |_| true;
     /// The addresses on which this node accepts Kafka clients, as NAME://HOST:PORT.
     listeners: Vec<NamedAddress> = vec![NamedAddress { name: "HOST".to_owned(), host: "0.0.0.0".to_owned(), port: 9092 }],
         "", "at least one, each name once", |list| distinct(list) && !list.is_empty();
@@ -130,9 +130,9 @@ settings! {
     ssl_keystore_location: Option<PathBuf> = None, "", "a path", |_| true;
     /// The password of ssl_keystore_location.
     ssl_keystore_password: Option<Secret> = None, "", "a password", |_| true;
-    /// A separate PEM file with the private key, if ssl_keystore_location holds only the certificates.
+    /// A PEM file with the private key, if ssl_keystore_location holds only the certificates.
     ssl_key_location: Option<PathBuf> = None, "", "a path", |_| true;
-    /// The password of the private key, if it differs from ssl_keystore_password.
+    /// The private key's password, if it differs from ssl_keystore_password.
     ssl_key_password: Option<Secret> = None, "", "a password", |_| true;
     /// A PEM, PKCS#12 or JKS file with the CAs that sign client certificates.
     ssl_truststore_location: Option<PathBuf> = None, "", "a path", |_| true;
@@ -144,7 +144,7 @@ settings! {
     /// DEFAULT keeps the subject. A certificate that matches no rule is refused.
     ssl_principal_mapping_rules: PrincipalMapping = PrincipalMapping::default(), "",
         "RULE:pattern/replacement/ and DEFAULT, separated by commas", |_| true;
-    /// The SASL mechanisms that clients may log in with. PLAIN sends the password itself, so use it only with TLS.
+    /// The SASL mechanisms that clients may use. PLAIN sends the password itself, so use it only with TLS.
     sasl_enabled_mechanisms: Vec<Mechanism> =
         vec![Mechanism::Scram(HashFunction::Sha256), Mechanism::Scram(HashFunction::Sha512)],
         "", "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER", |list| !list.is_empty();
@@ -170,13 +170,13 @@ settings! {
     sasl_oauthbearer_clock_skew_seconds: u64 = 30, "s", "0 to 600", |&seconds| seconds <= 600;
     /// How often SASL clients must reauthenticate. 0 means never.
     connections_max_reauth_ms: u64 = 0, "ms", "0, or 1000 or more", |&ms| ms == 0 || ms >= 1000;
-    /// Whether access rules (ACLs) are enforced. With report, violations are logged but allowed.
+    /// Whether ACLs are enforced. With report, violations are logged but allowed.
     authorization: AccessMode = AccessMode::Off, "", "off, report or on", |_| true;
-    /// The principals that bypass all access rules.
+    /// The principals that bypass all ACLs.
     super_users: Principals = Principals::default(), "", "principals", |_| true;
-    /// Whether a resource without any access rule is open to everyone.
+    /// Whether a resource without ACLs is open to everyone.
     allow_everyone_if_no_acl_found: bool = false, "", "true or false", |_| true;
-    /// The address to bind for gRPC connections from other nodes.
+    /// The bind address for gRPC connections from other nodes.
     grpc_bind: String = "0.0.0.0:9190".to_owned(), "", "HOST:PORT", |text| is_host_port(text);
     /// The gRPC address that other nodes connect to. Defaults to this node's entry in controllers, then to grpc_bind.
     grpc_advertised: String = String::new(), "", "empty or HOST:PORT", |text| text.is_empty() || is_host_port(text);
@@ -187,23 +187,23 @@ settings! {
     grpc_ssl_keystore_location: Option<PathBuf> = None, "", "a path", |_| true;
     /// The password of grpc_ssl_keystore_location.
     grpc_ssl_keystore_password: Option<Secret> = None, "", "a password", |_| true;
-    /// A separate PEM file with the private key, if grpc_ssl_keystore_location holds only the certificates.
+    /// A PEM file with the private key, if grpc_ssl_keystore_location holds only the certificates.
     grpc_ssl_key_location: Option<PathBuf> = None, "", "a path", |_| true;
-    /// The password of the private key, if it differs from grpc_ssl_keystore_password.
+    /// The private key's password, if it differs from grpc_ssl_keystore_password.
     grpc_ssl_key_password: Option<Secret> = None, "", "a password", |_| true;
     /// A PEM, PKCS#12 or JKS file with the CAs that sign node certificates.
     grpc_ssl_truststore_location: Option<PathBuf> = None, "", "a path", |_| true;
     /// The password of grpc_ssl_truststore_location.
     grpc_ssl_truststore_password: Option<Secret> = None, "", "a password", |_| true;
-    /// The address to bind for HTTP: the web console, schema registry, metrics and health checks.
+    /// The bind address for HTTP: the web console, schema registry, metrics and health checks.
     http_bind: String = "0.0.0.0:7080".to_owned(), "", "HOST:PORT", |text| is_host_port(text);
     /// A PEM, PKCS#12 or JKS file with a private key and certificate chain. Setting it enables TLS on the HTTP port.
     http_ssl_keystore_location: Option<PathBuf> = None, "", "a path", |_| true;
     /// The password of http_ssl_keystore_location.
     http_ssl_keystore_password: Option<Secret> = None, "", "a password", |_| true;
-    /// A separate PEM file with the private key, if http_ssl_keystore_location holds only the certificates.
+    /// A PEM file with the private key, if http_ssl_keystore_location holds only the certificates.
     http_ssl_key_location: Option<PathBuf> = None, "", "a path", |_| true;
-    /// The password of the private key, if it differs from http_ssl_keystore_password.
+    /// The private key's password, if it differs from http_ssl_keystore_password.
     http_ssl_key_password: Option<Secret> = None, "", "a password", |_| true;
     /// Whether HTTP requests need a user name and password, or a client certificate if ssl_client_auth allows one.
     /// Health checks never need a login.
@@ -223,19 +223,19 @@ settings! {
     /// If set, leaders redirect consumers to an in-sync follower whose rack matches the consumer's client.rack.
     replica_selector_class: Option<String> = None, "", "org.apache.kafka.common.replica.RackAwareReplicaSelector",
         |class| class.as_deref().is_none_or(|class| class == klamm_kafka_settings::RACK_AWARE_SELECTOR);
-    /// The node warns when free disk space falls below this value. Capped at a fifth of the disk.
+    /// Below this much free disk space, the node warns. Capped at a fifth of the disk.
     disk_low_bytes: u64 = 5 << 30, "bytes", "0 or more", |_| true;
-    /// The node rejects producers while free disk space is below this value. Capped at a tenth of the disk.
+    /// Below this much free disk space, the node rejects producers. Capped at a tenth of the disk.
     disk_full_bytes: u64 = 1 << 30, "bytes", "at most disk_low_bytes", |_| true;
-    /// The node stops all appends while free disk space is below this value. Capped at a twentieth of the disk.
+    /// Below this much free disk space, the node stops all appends. Capped at a twentieth of the disk.
     disk_read_only_bytes: u64 = 512 << 20, "bytes", "at most disk_full_bytes", |_| true;
     /// The size of a reserve file that is released when the disk fills up, so that writes in progress can finish.
     /// Capped at a fiftieth of the disk.
     disk_reserve_bytes: u64 = 32 << 20, "bytes", "0 or more", |_| true;
-    /// The number of threads for partitions and for client and replica connections. 0 means one per two cores, up to
+    /// Threads for partitions and for client and replica connections. 0 means one per two cores, up to
     /// four.
     partition_threads: usize = 0, "threads", "0 to 64", |&count| count <= 64;
-    /// The number of threads that flush logs to disk.
+    /// Threads that flush logs to disk.
     flush_threads: usize = 4, "threads", "1 to 64", |&count| (1..=64).contains(&count);
     /// The size of each data thread's journal, which makes small batches durable. Capped at 1/64 of the disk. With 0,
     /// each partition's file is synced instead.
@@ -248,7 +248,7 @@ settings! {
     /// The maximum rate at which compaction reads on this node, which also bounds its writes. New data is read twice. 0
     /// means no limit, which can stall producers for hundreds of milliseconds.
     compaction_bytes_per_second_max: u64 = 32 << 20, "bytes/s", "0, or 1048576 or more", |&rate| rate == 0 || rate >= 1 << 20;
-    /// The number of threads for cold reads, recovery and retention.
+    /// Threads for cold reads, recovery and retention.
     background_threads: usize = 2, "threads", "1 to 64", |&count| (1..=64).contains(&count);
     /// The maximum size of the produced batches queued for one worker. Further batches wait in their connections.
     partition_queue_bytes_max: usize = 64 << 20, "bytes", "1048576 or more", |&bytes| bytes >= 1 << 20;
@@ -278,15 +278,15 @@ settings! {
     retention_check_interval_ms: u64 = 300_000, "ms", "100 or more", |&ms| ms >= 100;
     /// How often the recovery point and the other checkpoints are written.
     checkpoint_interval_ms: u64 = 3_000, "ms", "50 or more", |&ms| ms >= 50;
-    /// The number of partitions that `__consumer_offsets` is created with.
+    /// The initial partition count of `__consumer_offsets`.
     offsets_topic_num_partitions: i32 = 50, "partitions", "1 to 10000", |&count| (1..=10_000).contains(&count);
-    /// The replication factor that `__consumer_offsets` is created with, capped at the number of brokers.
+    /// The initial replication factor of `__consumer_offsets`, capped at the number of brokers.
     offsets_topic_replication_factor: i32 = 3, "replicas", "1 to 32767", |&count| (1..=32_767).contains(&count);
     /// How long an offset commit or other group write may take before the client is told that its outcome is unknown.
     offsets_commit_timeout_ms: u64 = 5_000, "ms", "1 or more", |&ms| ms > 0;
-    /// The number of partitions that `__transaction_state` is created with.
+    /// The initial partition count of `__transaction_state`.
     transaction_state_log_num_partitions: i32 = 50, "partitions", "1 to 10000", |&count| (1..=10_000).contains(&count);
-    /// The replication factor that `__transaction_state` is created with, capped at the number of brokers.
+    /// The initial replication factor of `__transaction_state`, capped at the number of brokers.
     transaction_state_log_replication_factor: i32 = 3, "replicas", "1 to 32767", |&count| (1..=32_767).contains(&count);
     /// The longest transaction timeout that a producer may request. A transaction that times out is aborted.
     transaction_max_timeout_ms: u64 = 900_000, "ms", "1 to 2147483647", |&ms| (1..=2_147_483_647).contains(&ms);
@@ -299,35 +299,35 @@ settings! {
     offsets_retention_check_interval_ms: u64 = 600_000, "ms", "1 or more", |&ms| ms > 0;
     /// The maximum size of the metadata that a client may commit with an offset.
     offset_metadata_max_bytes: usize = 4096, "bytes", "0 or more", |_| true;
-    /// The shortest session timeout that a member of a classic group may request.
+    /// The shortest session timeout that a classic group's member may request.
     group_min_session_timeout_ms: u64 = 6_000, "ms", "1 or more", |&ms| ms > 0;
-    /// The longest session timeout that a member of a classic group may request.
+    /// The longest session timeout that a classic group's member may request.
     group_max_session_timeout_ms: u64 = 1_800_000, "ms", "1 or more", |&ms| ms > 0;
-    /// The maximum number of members in a classic group.
+    /// The maximum size of a classic group.
     group_max_size: usize = i32::MAX as usize, "members", "1 or more", |&count| count > 0;
-    /// How long a member of a KIP-848 group may go without a heartbeat before it is removed.
+    /// How long a KIP-848 group keeps a member that sends no heartbeats.
     group_consumer_session_timeout_ms: u64 = 45_000, "ms", "1 or more", |&ms| ms > 0;
-    /// The longest heartbeat interval for members of a KIP-848 group.
+    /// The longest heartbeat interval in a KIP-848 group.
     group_consumer_heartbeat_interval_ms: u64 = 5_000, "ms", "1 or more", |&ms| ms > 0;
     /// The heartbeat interval while a KIP-848 group is reconciling.
     group_consumer_reconcile_interval_ms: u64 = 100, "ms", "1 or more", |&ms| ms > 0;
     /// The longest heartbeat interval in a KIP-848 group with up to 200 members.
     group_consumer_resting_interval_ms: u64 = 1_000, "ms", "1 or more", |&ms| ms > 0;
-    /// The maximum number of members in a KIP-848 group.
+    /// The maximum size of a KIP-848 group.
     group_consumer_max_size: usize = i32::MAX as usize, "members", "1 or more", |&count| count > 0;
     /// The minimum time between two assignments of a KIP-848 group. With 0, every change is assigned immediately.
     group_consumer_assignment_interval_ms: u64 = 0, "ms", "0 to 15000", |&ms| ms <= 15_000;
-    /// How long a member of a share group may go without a heartbeat before it is removed.
+    /// How long a share group keeps a member that sends no heartbeats.
     group_share_session_timeout_ms: u64 = 45_000, "ms", "1 to 2147483647", |&ms| (1..=2_147_483_647).contains(&ms);
-    /// The longest heartbeat interval for members of a share group.
+    /// The longest heartbeat interval in a share group.
     group_share_heartbeat_interval_ms: u64 = 5_000, "ms", "1 to 2147483647", |&ms| (1..=2_147_483_647).contains(&ms);
-    /// The maximum number of members in a share group.
+    /// The maximum size of a share group.
     group_share_max_size: usize = 200, "members", "1 to 1000", |&count| (1..=1000).contains(&count);
     /// The maximum number of share sessions. A share consumer has one session on each broker that it fetches from.
     group_share_max_share_sessions: usize = 2_000, "sessions", "1 or more", |&count| count > 0;
     /// The number of recent joins, leaves, removals and rebalances kept in each group's history.
     group_history_entries: u32 = 200, "entries", "1 to 100000", |&count| (1..=100_000).contains(&count);
-    /// How long the entries of a group's history are kept.
+    /// How long group history entries are kept.
     group_history_retention_minutes: u64 = 43_200, "minutes", "1 to 2147483647", |&minutes| (1..=2_147_483_647).contains(&minutes);
     /// How long a partition with committed offsets may stay unassigned in a non-empty group before the node warns.
     group_unowned_warning_ms: u64 = 60_000, "ms", "1000 or more", |&ms| ms >= 1000;
@@ -338,7 +338,7 @@ settings! {
     otlp_sampling_ratio: Ratio = Ratio::WHOLE, "", "0 to 1", |_| true;
     /// The log level: error, warn, info, debug, trace, or a per-module filter.
     log_level: String = "info".to_owned(), "", "a filter", |_| true;
-    /// The log format: text or json.
+    /// The log format.
     log_format: String = "text".to_owned(), "", "text or json", |format| format == "text" || format == "json";
 }
 

@@ -1,4 +1,4 @@
-//! Parses the settings that a node contributes to its cluster: defaults, and initial topics, users and access rules.
+//! Parses the settings that a node contributes to its cluster: defaults, and initial topics, users and ACLs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -216,7 +216,7 @@ impl Value for InitialAcl {
         }
         // The subject of a certificate may contain spaces.
         let [permission, principal @ .., operations, resource] = rule else {
-            return Err("expected a rule such as: allow User:alice read,write topic:orders".to_owned());
+            return Err("expected an ACL such as: allow User:alice read,write topic:orders".to_owned());
         };
         let principal = principal.join(" ");
         principal.parse::<Principal>().map_err(|error| error.to_string())?;

@@ -39,7 +39,7 @@ pub enum ConfigError {
         #[source]
         source: std::io::Error,
     },
-    #[error("the settings file {path} is not TOML: {reason}")]
+    #[error("the settings file {path} is not valid TOML: {reason}")]
     NotToml { path: PathBuf, reason: String },
     #[error("{given} names the setting {key:?}, which does not exist{}", suggest::did_you_mean(*.nearest))]
     UnknownKey {
@@ -48,8 +48,7 @@ pub enum ConfigError {
         given: Source,
     },
     #[error(
-        "{given} sets {key:?}, which belongs to the cluster and lives in its metadata: \
-         set it with `klamm config alter --cluster {name}=VALUE`"
+        "{given} sets {key:?}, which is a cluster setting: set it with `klamm config alter --cluster {name}=VALUE`"
     )]
     ClusterSetting {
         key: String,
@@ -63,7 +62,7 @@ pub enum ConfigError {
         reason: String,
         given: Source,
     },
-    #[error("the settings do not fit together: {reason}")]
+    #[error("the settings conflict: {reason}")]
     Inconsistent { reason: String },
     #[error(transparent)]
     Kafka(#[from] klamm_kafka_settings::Error),
@@ -258,13 +257,13 @@ pub(super) fn check_together(config: &NodeConfig) -> Result<(), ConfigError> {
     ];
     if !marks.is_sorted_by(|more, less| more >= less) {
         return inconsistent(
-            "disk_low_bytes, disk_full_bytes and disk_read_only_bytes must not grow in this order".into(),
+            "disk_low_bytes must be at least disk_full_bytes, which must be at least disk_read_only_bytes".into(),
         );
     }
     for advertised in &config.advertised_listeners {
         if !config.listeners.iter().any(|listener| listener.name == advertised.name) {
             return inconsistent(format!(
-                "advertised_listeners names {}, which is no listener",
+                "advertised_listeners names {}, which is not in listeners",
                 advertised.name
             ));
         }
@@ -367,11 +366,12 @@ mod tests {
         assert!(text(load_flags(&[("no_such_thing", "1")])).ends_with("does not exist"));
         assert!(text(load_flags(&[("node_id", "-1")])).contains("expected 0 or more"));
         assert!(text(load_flags(&[("roles", "janitor")])).contains("expected broker or controller"));
-        assert!(text(load_flags(&[("advertised_listeners", "X://a:1")])).contains("which is no listener"));
+        assert!(text(load_flags(&[("advertised_listeners", "X://a:1")])).contains("which is not in listeners"));
         let protocols = "listener_security_protocol_map";
-        assert!(text(load_flags(&[(protocols, "X:SSL")])).contains("names X, which is no listener"));
+        assert!(text(load_flags(&[(protocols, "X:SSL")])).contains("names X, which is not in listeners"));
         assert!(
-            text(load_flags(&[(protocols, "HOST:TLS")])).contains("PLAINTEXT, SSL, SASL_PLAINTEXT and SASL_SSL are")
+            text(load_flags(&[(protocols, "HOST:TLS")]))
+                .contains("expected PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")
         );
         assert!(
             text(load_flags(&[(protocols, "HOST:SSL")]))

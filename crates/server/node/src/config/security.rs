@@ -101,7 +101,7 @@ pub(super) fn check_security(config: &NodeConfig) -> Result<(), String> {
         if !config.listeners.iter().any(|listener| listener.name == entry.listener) {
             let name = &entry.listener;
             return Err(format!(
-                "listener_security_protocol_map names {name}, which is no listener"
+                "listener_security_protocol_map names {name}, which is not in listeners"
             ));
         }
     }

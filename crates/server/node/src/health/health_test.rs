@@ -95,10 +95,10 @@ fn only_a_process_that_does_not_work_is_not_alive() {
             "is starting",
         ),
         (
-            "it is being stopped",
+            "it is stopping",
             seen(|seen| seen.clients = Clients::NoMore),
             ALIVE,
-            "is being stopped",
+            "is stopping",
         ),
     ]);
 }
@@ -120,7 +120,7 @@ fn a_lost_quorum_takes_readiness_only_from_a_broker_that_is_no_member() {
             "it was registered a moment ago",
             broker(|broker| broker.membership = Membership::Unknown),
             ALIVE,
-            "from before this broker was started",
+            "metadata predates its start",
         ),
         (
             "it is fenced",
@@ -141,7 +141,7 @@ fn a_lost_quorum_takes_readiness_only_from_a_broker_that_is_no_member() {
             "the quorum is lost while it serves",
             broker(no_session),
             AVAILABLE,
-            "no session with an active controller",
+            "no session with the active controller",
         ),
         (
             "the quorum is lost while it catches up after a restart",
@@ -197,7 +197,7 @@ fn old_metadata_and_idle_partitions_take_readiness() {
                 seen.committed_index = 0;
             }),
             ALIVE,
-            "no controller has told",
+            "has not received metadata",
         ),
     ]);
 }

@@ -44,27 +44,27 @@ pub enum DirectoryError {
     },
     #[error("the data directory {path} is in use by another process")]
     InUse { path: PathBuf },
-    #[error("the data directory {path} belongs to node {found}, and this is node {expected}")]
+    #[error("the data directory {path} belongs to node {found}, but this is node {expected}")]
     OtherNode {
         path: PathBuf,
         found: NodeId,
         expected: NodeId,
     },
-    #[error("the data directory {path} belongs to cluster {found}, and this node to {expected}")]
+    #[error("the data directory {path} belongs to cluster {found}, but this node belongs to {expected}")]
     OtherCluster {
         path: PathBuf,
         found: ClusterName,
         expected: ClusterName,
     },
     #[error(
-        "the data directory {path} holds partitions but no readable identity.json; \
-         restore the file, or move the directory away to come back as a new replica"
+        "the data directory {path} holds partitions but no readable identity.json; restore the file, or move the \
+         directory away to start with empty replicas"
     )]
     NoIdentity { path: PathBuf },
     #[error(
-        "the data directory {path} holds Apache Kafka's data (found {file}), which Klamm cannot take over; nothing was \
-         changed. Give Klamm an empty directory or a new volume. To keep the records, run Kafka beside Klamm and copy \
-         the topics, for example with MirrorMaker 2"
+        "the data directory {path} holds Apache Kafka's data (found {file}), which Klamm cannot take over; nothing \
+         was changed. Give Klamm an empty directory or a new volume. To keep the records, run Kafka alongside Klamm \
+         and copy the topics, for example with MirrorMaker 2"
     )]
     OfKafka { path: PathBuf, file: PathBuf },
 }
@@ -150,7 +150,7 @@ impl DataDirectory {
             cluster: None,
             cluster_name: None,
             stored_epoch: BrokerEpoch::NONE,
-            last_run: last_run(path, boot_id).map_err(failed("reading how the last run ended"))?,
+            last_run: last_run(path, boot_id).map_err(failed("checking for a clean shutdown"))?,
             _lock: lock,
         };
         match stored {
@@ -231,7 +231,7 @@ impl DataDirectory {
             // Otherwise the new boot id would make a second death before the registration look harmless.
             self.write_identity()?;
         }
-        self.io("noting the start of a run", || {
+        self.io("recording the start", || {
             write_durably(&self.path, BOOT_ID, boot_id.as_bytes())?;
             remove_if_there(&self.path.join(CLEAN_STOP))?;
             File::open(&self.path)?.sync_all()
@@ -240,7 +240,9 @@ impl DataDirectory {
 
     /// Records that everything is closed and flushed. This is the last write of a run.
     pub fn mark_clean(&self) -> Result<(), DirectoryError> {
-        self.io("noting a clean stop", || write_durably(&self.path, CLEAN_STOP, b""))
+        self.io("recording a clean shutdown", || {
+            write_durably(&self.path, CLEAN_STOP, b"")
+        })
     }
 
     fn write_identity(&self) -> Result<(), DirectoryError> {

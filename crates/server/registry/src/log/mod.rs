@@ -154,7 +154,7 @@ impl Log {
                     return outcome;
                 }
                 Err(error) if !error.is_retriable() || begun.elapsed() > PATIENCE / 2 => return Err(error),
-                Err(error) => tracing::debug!(%error, "writing schemas failed; it is tried again"),
+                Err(error) => tracing::debug!(%error, "writing schemas failed; retrying"),
             }
             sleep(pause.mul_f64(rand::random())).await;
             pause = (pause * 2).min(PAUSE_MAX);

@@ -166,7 +166,7 @@ fn apply(known: &Mutex<Known>, records: Vec<ConsumerRecord>) {
             }
             Ok(None) => {}
             Err(error) => {
-                tracing::warn!(%error, "the record at offset {} of {TOPIC} is ignored", record.offset);
+                tracing::warn!(%error, "ignoring the record at offset {} of {TOPIC}", record.offset);
                 if let Some(remains) = value.and_then(|value| Record::remains(key, value)) {
                     state.apply(remains);
                 }

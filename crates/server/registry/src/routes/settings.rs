@@ -105,7 +105,7 @@ pub async fn set_mode(call: Call, Json(body): Json<ModeBody>) -> Answer {
     // Imported schemas choose their ids, and the highest one would leave none for all other subjects.
     if mode.is_import() && !call.permits.may_configure() {
         return Err(RegistryError::Forbidden {
-            what: "set the mode IMPORT, which needs the right to change settings of the schema registry".to_owned(),
+            what: "set the mode IMPORT, which requires permission to change settings of the schema registry".to_owned(),
         });
     }
     let force = call.flag("force");

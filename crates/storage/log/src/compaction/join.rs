@@ -65,7 +65,7 @@ pub(crate) fn finish(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
     let range = numbers.and_then(|(base, end)| Some((Offset(base.parse().ok()?), Offset(end.parse().ok()?))));
     let Some((base, until)) = range else {
         // It was written whole, so somebody has changed it. Overlapping segments are then reported as damage.
-        tracing::warn!(path = %path.display(), "a note about joined segments cannot be read");
+        tracing::warn!(path = %path.display(), "the record of merged segments cannot be read");
         return Ok(());
     };
     let entries = disk.list(dir).map_err(DiskError::at("listing", dir))?;

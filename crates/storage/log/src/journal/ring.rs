@@ -64,7 +64,7 @@ impl JournalRing {
         let pushed = unsafe { self.ring.submission().push(&entry) };
         if pushed.is_err() || !matches!(self.ring.submit(), Ok(1)) {
             // Its entry is never submitted: that would need another write.
-            self.give_up("io_uring refuses to write");
+            self.give_up("io_uring rejected a write");
             return Err(write);
         }
         self.writing = Some(write);
@@ -87,7 +87,7 @@ impl JournalRing {
 
     fn give_up(&mut self, reason: impl std::fmt::Display) {
         self.is_broken = true;
-        tracing::warn!(%reason, "from now on a thread writes the journal, not io_uring");
+        tracing::warn!(%reason, "switching from io_uring to a thread for journal writes");
     }
 }
 

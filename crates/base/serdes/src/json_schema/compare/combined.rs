@@ -54,7 +54,7 @@ impl Judgement<'_> {
         }
         let mut differences = Vec::new();
         if new.len() > old.len() && new_criterion == Criterion::All {
-            differences.push(Difference::here("/allOf", "there are more schemas to fit than before"));
+            differences.push(Difference::here("/allOf", "values must match more schemas than before"));
         }
         if new.len() < old.len() && old_criterion != Criterion::All {
             let place = format!("/{}", old_criterion.word());
@@ -86,7 +86,7 @@ impl Judgement<'_> {
                     let word = old_criterion.word();
                     Difference::here(
                         "",
-                        format!("the schemas of {word} don't each have a new one that is as wide"),
+                        format!("not every older schema of {word} has a new counterpart that is as permissive"),
                     )
                 }
             });

@@ -93,7 +93,7 @@ impl Judgement<'_> {
             (Shape::Not(old), Shape::Not(new)) => {
                 let pair = (self.inner_new(*new), self.inner_old(*old));
                 let differs = !self.pairs.compatible(pair);
-                let text = "what is excluded by \"not\" has grown";
+                let text = "\"not\" excludes more values than before";
                 if differs {
                     vec![Difference::here("/not", text)]
                 } else {

@@ -33,7 +33,7 @@ impl Judgement<'_> {
         self.compare_properties(old, new, &mut differences);
         for (name, names) in &new.dependent_names {
             if !old.dependent_names.get(name).is_some_and(|old| names.is_subset(old)) {
-                let text = "other properties are needed beside this one, which older data may lack";
+                let text = "this property now requires others that older data may lack";
                 differences.push(Difference::here(place("dependencies", name), text));
             }
         }
@@ -83,7 +83,7 @@ impl Judgement<'_> {
                 if is_required && !old.required.contains(name) {
                     differences.push(Difference::here(
                         place,
-                        "the property is required now and has no default",
+                        "the property is now required and has no default",
                     ));
                 }
                 continue;
@@ -131,7 +131,10 @@ impl Judgement<'_> {
                 self.compare_inner(places[0], old, new, differences);
             }
             (Additional::Allowed, Additional::Matching(_)) | (_, Additional::Refused) => {
-                differences.push(Difference::here(places[0], "less is allowed than before"));
+                differences.push(Difference::here(
+                    places[0],
+                    "the schema is more restrictive than before",
+                ));
             }
         }
         self.compare_optional(places[1], old.unevaluated, new.unevaluated, differences);

@@ -67,9 +67,7 @@ impl Writer {
 
     fn deeper<T>(&mut self, write: impl FnOnce(&mut Self) -> Result<T, PayloadError>) -> Result<T, PayloadError> {
         if self.depth == DEPTH_MAX {
-            return Err(PayloadError::new(
-                "the messages of the payload lie too deep in each other",
-            ));
+            return Err(PayloadError::new("the payload's messages are nested too deeply"));
         }
         self.depth += 1;
         let written = write(self);
@@ -315,7 +313,7 @@ fn is_packable(kind: &Kind) -> bool {
 }
 
 fn unpack<'a>(kind: &Kind, rest: &mut &'a [u8]) -> Result<Value<'a>, PayloadError> {
-    let too_short = || PayloadError::new("a list of numbers ends within one");
+    let too_short = || PayloadError::new("a packed list ends in the middle of a number");
     match kind {
         Kind::Double | Kind::Fixed64 | Kind::Sfixed64 => {
             let (value, after) = rest.split_first_chunk().ok_or_else(too_short)?;

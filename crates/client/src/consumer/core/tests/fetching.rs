@@ -178,7 +178,7 @@ fn an_offset_out_of_range_is_reported_after_what_was_fetched() {
     assert_eq!((bench.poll(), bench.failure()), (vec![], String::new()));
     assert_eq!(bench.take_all(), offsets(0, 0..5));
     for _ in 0..2 {
-        assert_eq!(bench.failure(), "reading t-0: the log does not hold offset 5");
+        assert_eq!(bench.failure(), "reading t-0: the log does not contain offset 5");
     }
     bench.core.seek(&tp(0), Start::Latest);
     assert_eq!(bench.failure(), "");

@@ -128,7 +128,7 @@ fn a_log_that_was_cut_is_reported() {
         bench.handle(epoch_end(id, epoch, end));
         assert_eq!(bench.poll(), []);
         let expected =
-            format!("reading t-0: the log was cut at offset {at} below position 5, read under leader epoch 5");
+            format!("reading t-0: the log was truncated at offset {at} below position 5, read under leader epoch 5");
         assert_eq!((bench.failure(), bench.position()), (expected, Some(5)));
     }
 }

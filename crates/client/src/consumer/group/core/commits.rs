@@ -361,7 +361,7 @@ impl Core {
             // Refused offsets were logged already.
             (None, Ok(()) | Err(CommitError::Refused { .. })) => {}
             (None, Err(failure)) => {
-                tracing::info!(error = %failure, "auto commit failed; the next one includes its offsets")
+                tracing::info!(error = %failure, "auto commit failed; the next commit will include its offsets")
             }
         }
     }

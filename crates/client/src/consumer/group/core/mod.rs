@@ -285,7 +285,7 @@ impl Core {
         if due > now {
             return self.wake_at(due);
         }
-        tracing::warn!("the program has not polled for max_poll_interval: leaving the group until it does");
+        tracing::warn!("the program has not polled for max_poll_interval: leaving the group until the next poll");
         self.idle = true;
         // None of these has started, because turns are carried out only inside `poll`.
         self.turns.clear();

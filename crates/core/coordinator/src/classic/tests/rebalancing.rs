@@ -16,7 +16,7 @@ fn a_leader_that_joins_again_rebalances() {
     let (mut bench, a, b) = two_stable();
     let (of_a, decision) = call_join(&mut bench, join("a", &a));
     assert_eq!(decision.replies, []);
-    let cause = format!("the leader joins again: {a}");
+    let cause = format!("the leader rejoined: {a}");
     assert_eq!(happened(&decision), [Happened::RebalanceStarted { cause }]);
     assert_eq!(code(&mut bench, heartbeat(&b, 1)), ErrorCode::RebalanceInProgress);
     assert_eq!(code(&mut bench, sync(&b, 1, &[])), ErrorCode::RebalanceInProgress);

@@ -25,10 +25,10 @@ fn a_fence_says_how_late_it_came() {
     ] {
         shell.run(command);
     }
-    let fence = "broker 1 fenced: its process ended (host-1:9190 refuses connections); noticed after 60 ms";
+    let fence = "broker 1 fenced: its process ended (host-1:9190 refuses connections); detected after 60 ms";
     assert_eq!(last_fence(&shell, NodeId(1)), fence);
     shell.run("wait 2100 beating=3");
-    let fence = "broker 2 fenced: it was silent for a whole session time-out (silent for 2010 ms)";
+    let fence = "broker 2 fenced: its session timed out (no heartbeat for 2010 ms)";
     assert_eq!(last_fence(&shell, NodeId(2)), fence);
 }
 
@@ -50,7 +50,7 @@ fn a_new_controller_knows_since_when_the_old_ones_broker_is_dead() {
     let last = shell.controller.image().controller_history().back().unwrap();
     assert_eq!(
         render::controller(last),
-        "controller 100 decides from here on, term 2: controller 100 ended 90 ms before (it is gone)"
+        "controller 100 became the active controller, term 2: controller 100 stopped 90 ms earlier (it is gone)"
     );
     // The end of a controller is ignored unless it was the last one.
     shell.run("depose");

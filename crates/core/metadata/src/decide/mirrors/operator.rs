@@ -7,7 +7,7 @@ use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{MirrorExclusion, MirrorLink, MirrorTopic, RemoveMirrorLink, RemoveTopic};
 use klamm_metadata_records::requests::alter_mirror_request::Change;
 use klamm_metadata_records::requests::{AlterMirrorReply, AlterMirrorRequest, MirrorSettings};
-use klamm_types::{ErrorCode, validate_topic_name};
+use klamm_types::{ErrorCode, counted, validate_topic_name};
 
 use super::{close_finished, edit_link, fence_copying, find_link, invalid, next_phase, pause, topics_of};
 use crate::decide::overlay::{Overlay, Refusal, error_fields};
@@ -32,7 +32,7 @@ fn change(overlay: &mut Overlay, request: &AlterMirrorRequest) -> Result<(), Ref
     }
     if validate_topic_name(&request.name).is_err() {
         return Err(invalid(
-            "A mirror's name consists of 1 to 249 ASCII letters, digits, '.', '_' and '-'.",
+            "A mirror's name must consist of 1 to 249 ASCII letters, digits, '.', '_' and '-'.",
         ));
     }
     let link = find_link(overlay.image(), &request.name);
@@ -203,9 +203,9 @@ fn delete(overlay: &mut Overlay, name: &str) -> Result<(), Refusal> {
     topics.retain(|topic| topic.phase != Phase::Promoted);
     if let Some(first) = topics.iter().map(|topic| &topic.name).min() {
         return Err(not_allowed(format!(
-            "The mirror '{name}' still has {} read-only topic(s), such as '{first}'. Delete them, or keep them with \
+            "The mirror '{name}' still has {}, such as '{first}'. Delete its topics, or keep them with \
              `klamm mirror promote {name}` or `klamm mirror failover {name}`.",
-            topics.len()
+            counted(topics.len(), "read-only topic")
         )));
     }
     overlay.write(Record::RemoveMirrorLink(RemoveMirrorLink { name: name.to_owned() }));
@@ -229,7 +229,7 @@ fn select(image: &Image, link: &Link, selection: &str) -> Result<Vec<Arc<Mirrore
 fn check_open(link: &Link) -> Result<(), Refusal> {
     if link.closed {
         return Err(not_allowed(format!(
-            "The mirror '{}' was promoted and takes no new topics. Create another mirror.",
+            "The mirror '{}' was promoted and accepts no new topics. Create another mirror.",
             link.name
         )));
     }

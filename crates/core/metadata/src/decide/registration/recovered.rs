@@ -32,8 +32,8 @@ pub(super) fn settle_by_log(report: &Report, key: TopicPartition, state: &Partit
         .directory_of(broker)
         .is_some_and(|id| report.directories.contains_key(&id));
     let (claim, evidence) = match log {
-        _ if report.damaged.contains(&key) => (None, "the replica was found damaged at start"),
-        Some(log) => (Some(log.end), "only the end of the replica's log counts"),
+        _ if report.damaged.contains(&key) => (None, "the replica was found damaged at startup"),
+        Some(log) => (Some(log.end), "the replica is ranked by its log end offset alone"),
         None if has_directory => (Some(LogEnd::DELETED), "the replica's log was moved or deleted"),
         None => (Some(LogEnd::NEW_DISK), "the replica's directory is new"),
     };

@@ -1,4 +1,4 @@
-//! Users and access rules: Kafka's errors, repeated requests, and what the limits leave out.
+//! Users and ACLs: Kafka's errors, repeated requests, and what the limits leave out.
 
 use klamm_metadata_records::Bytes;
 use klamm_metadata_records::metadata::{AccessRule, RemoveUserScramCredential, UserScramCredential};

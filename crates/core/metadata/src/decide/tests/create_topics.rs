@@ -84,8 +84,8 @@ fn names_and_counts() -> Vec<Case> {
         (
             "collides",
             topic("taken_name"),
-            "INVALID_TOPIC_EXCEPTION Topic 'taken_name' collides with existing topic: taken.name (metrics take '.' and \
-             '_' for one character)",
+            "INVALID_TOPIC_EXCEPTION Topic 'taken_name' collides with existing topic: taken.name (metric names do not \
+             distinguish '.' from '_')",
         ),
         (
             "empty name",

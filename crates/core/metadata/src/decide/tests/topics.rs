@@ -119,7 +119,8 @@ fn a_deletion_that_is_asked_again_has_succeeded() {
     let results = delete(&mut world, vec![by_name("b")], false);
     assert_eq!(
         results[0].1,
-        "TOPIC_DELETION_DISABLED Topic deletion is disabled. The setting delete.topic.enable of the cluster allows it."
+        "TOPIC_DELETION_DISABLED Topic deletion is disabled. Set the cluster setting delete.topic.enable=true to \
+         allow it."
     );
 }
 
@@ -291,7 +292,7 @@ fn a_level_is_raised_once_every_controller_and_broker_knows_it() {
     };
     for (other, text) in [
         (silent, "controller 7 does not answer"),
-        (controller(9, 1), "controller 9 does not know level 2"),
+        (controller(9, 1), "controller 9 does not support level 2"),
     ] {
         let (code, told) = update(&mut world, told_by(&[controller(1, 2), other]));
         assert_eq!(code, "FEATURE_UPDATE_FAILED");
@@ -308,7 +309,7 @@ fn a_level_is_raised_once_every_controller_and_broker_knows_it() {
     world.request(Request::RegisterBroker(old));
     let (code, told) = update(&mut world, raise.clone());
     assert_eq!(code, "FEATURE_UPDATE_FAILED");
-    assert!(told.contains("broker 3 does not know level 2"), "{told}");
+    assert!(told.contains("broker 3 does not support level 2"), "{told}");
 
     let new = world.registration(3, &Arguments::parse("register"));
     world.request(Request::RegisterBroker(new));

@@ -1,6 +1,6 @@
 //! The cluster's limits on topics and partitions. They refuse growth only.
 
-use klamm_types::ErrorCode;
+use klamm_types::{ErrorCode, counted};
 
 use crate::config::{ClusterConfig, SCHEMAS_TOPIC, is_internal_topic};
 use crate::decide::overlay::Refusal;
@@ -29,8 +29,9 @@ impl ClusterLimits {
         }
         if self.topics >= self.config.max_topics {
             let text = format!(
-                "The cluster has {} topic(s), and the cluster setting klamm.max.topics allows {}.",
-                self.topics, self.config.max_topics
+                "The cluster has {}, and the cluster setting klamm.max.topics allows {}.",
+                counted(self.topics, "topic"),
+                self.config.max_topics
             );
             return Err(Refusal::new(ErrorCode::PolicyViolation, text));
         }

@@ -15,7 +15,10 @@ impl Image {
     /// The other mirror records need a link, so only this record checks the level.
     pub(super) fn apply_mirror_link(&mut self, message: &schema::MirrorLink) -> Applied {
         if self.lacks_mirroring().is_some() {
-            return Err(Misfit::Kind("MirrorLink", "is of a higher level than the cluster's"));
+            return Err(Misfit::Kind(
+                "MirrorLink",
+                "needs a higher metadata level than the cluster has",
+            ));
         }
         let links = &mut Arc::make_mut(&mut self.mirrors).links;
         let link = Arc::make_mut(links.entry(message.name.clone()).or_default());

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_types::{BrokerEpoch, NodeId, TopicPartition};
+use klamm_types::{BrokerEpoch, NodeId, TopicPartition, counted};
 use parking_lot::Mutex;
 
 /// A change waits for so many looks at most, even if partitions are added all the time.
@@ -68,8 +68,7 @@ impl IsrChanges {
                 Change::Left => "is no longer in sync",
             };
             let count = partitions.len();
-            let noun = if count == 1 { "partition" } else { "partitions" };
-            format!("broker {broker} {happened}: {count} {noun}")
+            format!("broker {broker} {happened}: {}", counted(count, "partition"))
         };
         complete.map(line).collect()
     }

@@ -129,12 +129,12 @@ fn only_batch(mut records: Bytes) -> Result<Batch, PartitionError> {
         if length.as_ref().try_into().map_or(0, i32::from_be_bytes) < SHORTEST_LENGTH {
             return Err(refused(
                 ErrorCode::CorruptMessage,
-                "bytes that are no batch follow the batch",
+                "the batch is followed by invalid bytes",
             ));
         }
         return Err(refused(
             ErrorCode::InvalidRecord,
-            "a produce request takes only one batch per partition",
+            "a produce request may have only one batch per partition",
         ));
     }
     debug_assert!(batch.size() >= HEADER_SIZE);

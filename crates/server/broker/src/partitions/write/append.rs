@@ -21,7 +21,7 @@ pub(crate) fn append(
         tracing::error!(
             partition = &*hosted.name,
             error,
-            "the disk is full: nothing more is appended"
+            "the disk is full: appends have stopped"
         );
         if let Err(error) = space.ran_out() {
             tracing::error!(error = chain(&error), "releasing the reserved disk space failed");

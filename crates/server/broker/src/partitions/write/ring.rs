@@ -41,7 +41,7 @@ fn ring(ctx: &Context) -> io::Result<WorkerRing> {
 pub(crate) fn prepare(ctx: &mut Context) {
     match ring(ctx) {
         Ok(ring) => ctx.ring = Some(ring),
-        Err(error) => tracing::info!(%error, "io_uring cannot be used: a thread writes the journal"),
+        Err(error) => tracing::info!(%error, "io_uring is unavailable: writing the journal from a thread"),
     }
 }
 

@@ -50,7 +50,7 @@ pub(crate) fn change(ctx: &Context, hosted: &Hosted, change: Change) {
                 tracing::error!(
                     partition = &*name,
                     error = chain(&error),
-                    "changing the mark of unflushed records failed"
+                    "updating the marker for unflushed records failed"
                 );
                 Event::DiskFailed
             }

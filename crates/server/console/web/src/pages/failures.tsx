@@ -4,7 +4,7 @@ import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { reason, send } from "../api";
 import { NO_PAST, pauseAfter, remember, type Recent } from "../failures";
-import { count } from "../numbers";
+import { count, plural } from "../numbers";
 import { Course } from "../parts/course";
 import { Icon } from "../parts/icon";
 import { Badge, Heading, type Tone } from "../parts/small";
@@ -131,7 +131,7 @@ function Verdict({ load, nodes }: { load: Load; nodes: DevNode[] }): JSX.Element
             </span>
           </>
         ) : (
-          <span>{hasWritten ? `${count(acknowledged)} records were acknowledged` : "No records written yet"}</span>
+          <span>{hasWritten ? `${plural(acknowledged, "record was", "records were")} acknowledged` : "No records written yet"}</span>
         )}
       </p>
     </section>

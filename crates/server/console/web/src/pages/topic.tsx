@@ -1,4 +1,4 @@
-// One topic: its messages, partitions, settings, groups, why its leaders changed, statistics, and access rules.
+// One topic: its messages, partitions, settings, groups, why its leaders changed, statistics, and ACLs.
 
 import type { JSX } from "preact";
 import { useRef, useState } from "preact/hooks";

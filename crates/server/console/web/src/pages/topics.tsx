@@ -78,7 +78,7 @@ function List({ topics, onDone }: { topics: TopicRow[]; onDone: () => void }): J
         )}
         {ticked}
         <span class="total">
-          {sizes.missing > 0 ? `Loading ${count(sizes.missing)} sizes…` : plural(found.length, "topic")}
+          {sizes.missing > 0 ? `Loading ${plural(sizes.missing, "size")}…` : plural(found.length, "topic")}
         </span>
         <SaveCsv name="topics" rows={() => cellsOf(sorted)} />
       </div>
