@@ -168,7 +168,9 @@ impl<C: Send + Sync + 'static> Certificates<C> {
             Err(error) => {
                 if replaced {
                     let cause = std::error::Error::source(&error).map(ToString::to_string);
-                    tracing::error!(%error, cause, "the new certificate can't be used; keeping the previous certificate");
+                    tracing::error!(
+                        %error, cause, "the new certificate can't be used; keeping the previous certificate"
+                    );
                 }
                 Current {
                     config: Arc::clone(&before.config),

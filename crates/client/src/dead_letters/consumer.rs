@@ -262,7 +262,9 @@ where
                 }
                 Err(failure) => {
                     let error: &(dyn std::error::Error + 'static) = failure;
-                    tracing::error!(%partition, %offset, topic, error, "the dead letter was not written; the partition is blocked");
+                    tracing::error!(
+                        %partition, %offset, topic, error, "the dead letter was not written; the partition is blocked"
+                    );
                 }
             }
             Done::Buried(ticket, buried.is_ok())

@@ -199,7 +199,9 @@ impl Session {
             Ok(lifetime) => *self.renew_at.lock() = renew_at(lifetime),
             Err(error) => {
                 let error: &(dyn std::error::Error + 'static) = &error;
-                tracing::warn!(address = %connection.address(), error, "reauthentication failed; the session will expire");
+                tracing::warn!(
+                    address = %connection.address(), error, "reauthentication failed; the session will expire"
+                );
                 connection.close();
             }
         }

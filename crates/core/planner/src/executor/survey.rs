@@ -15,9 +15,9 @@ use crate::layout::{Broker, BrokerIndex, Cluster, Partition, Role};
 /// and forth.
 const HYSTERESIS_PERCENT: u64 = 5;
 
-/// Describes the cluster as it will be once the current moves have finished: each broker's role and free space, and each
-/// partition's target replicas. `reports` holds the brokers' disk usage and downtime. A partition that is already moving
-/// may be redirected only if `plan` started the move and one of its targets is no longer suitable.
+/// Describes the cluster as it will be once the current moves have finished: each broker's role and free space, and
+/// each partition's target replicas. `reports` holds the brokers' disk usage and downtime. A partition that is already
+/// moving may be redirected only if `plan` started the move and one of its targets is no longer suitable.
 pub(super) fn survey(view: &View<'_>, reports: &Brokers, plan: &Plan) -> Cluster {
     let (image, goal) = (view.image, Goal::of(plan));
     // Replica lists can name brokers that have been unregistered.

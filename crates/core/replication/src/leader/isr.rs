@@ -208,8 +208,8 @@ impl Leader {
         self.excused = self.view.isr.iter().filter(is_overloaded).map(next_check).collect();
     }
 
-    /// When a member that stays at `end_offset` falls, or fell, out of sync. If no other member is ahead of it, all disks
-    /// are stalled and removing one member would not help, so the leader waits much longer.
+    /// When a member that stays at `end_offset` falls, or fell, out of sync. If no other member is ahead of it, all
+    /// disks are stalled and removing one member would not help, so the leader waits much longer.
     fn behind_at(&self, node: NodeId, end_offset: Option<Offset>) -> Option<Moment> {
         let lag_time_max = self.view.settings.lag_time_max;
         match self.marks.late_at(end_offset, lag_time_max) {

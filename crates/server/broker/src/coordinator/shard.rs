@@ -81,7 +81,9 @@ impl<K: Kind> Task<K> {
         self.inner.metrics.drops.add(1);
         match end {
             None => {
-                tracing::debug!(topic, %partition, %leader_epoch, "unloading a coordinator: this broker no longer leads its partition")
+                tracing::debug!(
+                    topic, %partition, %leader_epoch, "unloading a coordinator: this broker no longer leads its partition"
+                )
             }
             Some(End::Stopping) => {}
             Some(end @ (End::Invalid(_) | End::Unwritable(_) | End::Build(_))) => {

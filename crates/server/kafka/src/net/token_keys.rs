@@ -127,10 +127,14 @@ impl TokenKeys {
                 let cause = std::error::Error::source(&error).map(ToString::to_string);
                 match former {
                     Some(_) => {
-                        tracing::warn!(%error, cause, "cannot load the token verification keys; keeping the previous keys");
+                        tracing::warn!(
+                            %error, cause, "cannot load the token verification keys; keeping the previous keys"
+                        );
                     }
                     None => {
-                        tracing::error!(%error, cause, "cannot load the token verification keys; OAUTHBEARER logins will wait");
+                        tracing::error!(
+                            %error, cause, "cannot load the token verification keys; OAUTHBEARER logins will wait"
+                        );
                     }
                 }
                 false
