@@ -29,7 +29,7 @@ struct Inner {
 
 /// The node met a cluster other than its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this node belongs to cluster {own}, it met cluster {other}")]
+#[error("this node belongs to cluster {own}, but its peer belongs to cluster {other}")]
 pub struct OtherCluster {
     pub own: ClusterId,
     pub other: ClusterId,

@@ -45,7 +45,7 @@ pub enum StartError {
     Store(#[from] StoreError),
     #[error("the quorum's store and this node belong to different clusters")]
     OtherCluster(#[from] OtherCluster),
-    #[error("opening the quorum's store: the thread that did it ended")]
+    #[error("opening the quorum's store: the worker thread exited")]
     Thread(#[source] std::io::Error),
 }
 
@@ -141,7 +141,7 @@ async fn start(config: ControllerConfig) -> Result<Controller, StartError> {
     if let Some(damage) = &opened.damage {
         tracing::error!(
             damage,
-            "the quorum's store was lost; this node joins again with a fresh one"
+            "the quorum's store was lost; this node will rejoin with an empty store"
         );
     }
     if let Some(cluster_id) = opened.identity.cluster_id {
@@ -165,7 +165,7 @@ async fn shutdown(node: &Node) {
     running.calls.close();
     let ended = tokio::time::timeout(SHUTDOWN_TIMEOUT, running.raft.shutdown()).await;
     if ended.is_err() {
-        tracing::warn!("Raft did not end in time");
+        tracing::warn!("Raft did not stop in time");
     }
 }
 
@@ -196,7 +196,7 @@ pub(crate) async fn hand_over(running: &Running) {
         }
     };
     if tokio::time::timeout(HANDOVER_TIMEOUT, moved).await.is_err() {
-        tracing::info!("no other controller took the lead in time");
+        tracing::info!("no other controller took over in time");
     }
 }
 

@@ -209,7 +209,7 @@ impl Node {
     }
 
     pub fn fail(&self, reason: String) {
-        tracing::error!(reason, "the controller stops");
+        tracing::error!(reason, "the controller is stopping");
         self.failure.send_replace(Some(reason));
         self.stopping.send_replace(true);
     }

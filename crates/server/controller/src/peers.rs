@@ -164,7 +164,7 @@ async fn while_moving<T>(
     match traffic.while_moving(silence_max, call).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(rpc_error(&status)),
-        Err(_) => Err(NetworkError::from_string(format!("nothing moved for {silence_max:?}")).into()),
+        Err(_) => Err(NetworkError::from_string(format!("no progress for {silence_max:?}")).into()),
     }
 }
 
@@ -280,7 +280,7 @@ impl RaftNetworkV2<Types> for Peer {
         let reply = within(option.soft_ttl(), client.transfer_leader(message)).await?;
         match reply.accepted {
             true => Ok(Ok(())),
-            false => Err(malformed("the member cannot take the lead now")),
+            false => Err(malformed("the member cannot become leader now")),
         }
     }
 }

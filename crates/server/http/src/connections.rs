@@ -59,9 +59,8 @@ const HANDSHAKES_PER_ADDRESS_MAX: usize = 16;
 const HANDSHAKE_MAX: Duration = Duration::from_secs(2);
 /// The first byte of a TLS connection.
 const TLS_HANDSHAKE: u8 = 22;
-const USE_HTTPS: &[u8] =
-    b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\nthis port uses TLS: connect \
-     with https://\n";
+const USE_HTTPS: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n\
+    this port uses TLS: connect with https://\n";
 
 /// Who is connected.
 #[derive(Clone, Debug)]

@@ -34,15 +34,15 @@ const MEMBERS_MAX: usize = 1_000;
 /// Why a node refuses to found a quorum.
 #[derive(Debug, thiserror::Error)]
 pub enum FoundError {
-    #[error("the founding message is malformed")]
+    #[error("the bootstrap message is malformed")]
     Malformed(#[from] Malformed),
-    #[error("this node is a member of a quorum already")]
+    #[error("this node is already a member of a quorum")]
     Member,
-    #[error("the founding message does not list this node's store")]
+    #[error("the bootstrap message does not list this node's store")]
     NotFor,
-    #[error("the quorum is founded for another cluster")]
+    #[error("the quorum is being formed for another cluster")]
     OtherCluster(#[from] OtherCluster),
-    #[error("storing this node's place in the founded quorum")]
+    #[error("storing this node's membership of the new quorum")]
     Store(#[source] std::io::Error),
     #[error("starting Raft: {0}")]
     Raft(String),
@@ -130,16 +130,16 @@ async fn attempt(node: &Arc<Node>, told: &mut Told) {
         if is_due(&mut told.outside) {
             tracing::error!(
                 ?lost,
-                "no controller has the metadata, and these have lost their stores; no quorum is founded, it would be \
-                 empty; `klamm quorum recover` rebuilds the last one"
+                "no controller has the metadata, and the listed controllers have lost their stores; refusing to form \
+                 an empty quorum; run `klamm quorum recover` to rebuild the previous one"
             );
         }
         return;
     }
     if lowest {
         match found(node, &replies).await {
-            Ok(()) => tracing::info!("founded the quorum"),
-            Err(error) => tracing::info!(error, "the quorum could not be founded yet"),
+            Ok(()) => tracing::info!("formed the quorum"),
+            Err(error) => tracing::info!(error, "the quorum could not be formed yet"),
         }
     }
 }
@@ -169,7 +169,7 @@ async fn ask_all(node: &Node, told: &mut BTreeMap<NodeId, Option<Instant>>) -> B
                 if matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated)
                     && is_due(told.entry(id).or_default()) =>
             {
-                tracing::warn!(node = %id, reason = status.message(), "a configured controller refuses this node");
+                tracing::warn!(node = %id, reason = status.message(), "a configured controller refused this node");
             }
             Ok(_) | Err(_) => {}
         }
@@ -210,7 +210,9 @@ fn plan(node: &Node, replies: &BTreeMap<NodeId, wire::HelloReply>) -> Result<wir
                 if let Some(theirs) = ClusterId::from_slice(&reply.cluster_id) {
                     let own = *cluster.get_or_insert(theirs);
                     if own != theirs {
-                        return Err(format!("node {id} belongs to cluster {theirs}, others to {own}"));
+                        return Err(format!(
+                            "node {id} belongs to cluster {theirs}, but other nodes belong to {own}"
+                        ));
                     }
                 }
                 Uuid::from_slice(&reply.store_id).ok_or(format!("node {id} sent no store id"))?
@@ -274,7 +276,7 @@ async fn join_one(node: &Arc<Node>, quorums: &[&wire::HelloReply], told: &mut Op
             }
             Err(JoinError::TooOld(reason)) => {
                 if is_due(told) {
-                    tracing::error!(reason, "the quorum does not take this node in");
+                    tracing::error!(reason, "the quorum refused to admit this node");
                 }
             }
             Err(JoinError::Failed(error)) => {

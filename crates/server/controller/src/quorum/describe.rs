@@ -49,7 +49,7 @@ pub struct QuorumDescription {
 /// Why the quorum cannot be described.
 #[derive(Debug, thiserror::Error)]
 pub enum DescribeError {
-    #[error("this node is in no quorum yet")]
+    #[error("this node has not joined a quorum yet")]
     NoQuorum,
     #[error("the leader's description is malformed")]
     Malformed(#[from] Malformed),

@@ -77,7 +77,7 @@ pub async fn run(node: Arc<Node>, running: Running, mut hints: mpsc::Receiver<Ra
         match verdict {
             Verdict::Dead(ended) => {
                 let evidence = &ended.evidence;
-                tracing::info!(leader, evidence, "the leader of the quorum is dead");
+                tracing::info!(leader, evidence, "the quorum's leader is down");
                 *node.seen_end() = Some(ended);
                 elect(&running, leader).await;
                 // A member that cannot vote, or is cut off from the voters, has not heard of another leader yet.
@@ -180,7 +180,7 @@ impl Watch<'_> {
                 format!("another process answers at {address}")
             }
             Probed::NoAnswer if suspicion == Suspicion::ConnectionEnd => {
-                format!("its connection ended and nobody answers at {address}")
+                format!("its connection closed and {address} does not respond")
             }
             Probed::Identified { .. } | Probed::NoAnswer => return Verdict::Alive,
         };
@@ -230,7 +230,7 @@ async fn elect(running: &Running, dead: RaftId) {
             turn = Instant::now() + CAMPAIGN_TIME + STAGGER * rank;
             continue;
         }
-        tracing::info!(dead, rank, "campaigning after the leader's death");
+        tracing::info!(dead, rank, "starting an election because the leader is down");
         if raft.trigger().elect(true).await.is_err() {
             return;
         }

@@ -133,7 +133,7 @@ async fn replace_lost_stores(running: &Running, metrics: &Metrics) {
         match timeout(REPLACE_TIMEOUT, voters::replace(running, lost, *fresh)).await {
             Ok(Ok(())) => tracing::info!(node = %member.node_id, lost, fresh, "replaced a voter that lost its store"),
             Ok(Err(error)) => tracing::info!(node = %member.node_id, %error, "cannot replace a lost voter yet"),
-            Err(_) => tracing::info!(node = %member.node_id, "replacing a lost voter takes long"),
+            Err(_) => tracing::info!(node = %member.node_id, "replacing a lost voter is taking a long time"),
         }
         return;
     }
@@ -148,7 +148,7 @@ async fn come_back(node: &Node, running: &Running, told: &mut Option<Instant>) {
             // Another program has to be installed; waiting does not help.
             Err(JoinError::TooOld(reason)) => {
                 if is_due(told) {
-                    tracing::error!(reason, "the quorum does not take this node back in");
+                    tracing::error!(reason, "the quorum refused to readmit this node");
                 }
             }
             Err(error) => tracing::debug!(node = %id, %error, "could not rejoin the quorum yet"),

@@ -69,7 +69,7 @@ pub async fn confirm(node: &Arc<Node>, raft_id: RaftId) -> Result<Standing, Reca
             tracing::warn!(
                 reason = %outdated,
                 raft_id,
-                "the quorum's store is an old copy of itself; it is set aside, and this node rejoins with a fresh one"
+                "the quorum's store is an outdated copy; moving it aside and rejoining with an empty store"
             );
             begin_anew(node).await?;
             return Ok(Standing::Outdated);
@@ -84,7 +84,7 @@ pub async fn confirm(node: &Arc<Node>, raft_id: RaftId) -> Result<Standing, Reca
             told = Instant::now();
             tracing::info!(
                 ?heard,
-                "too few of the other controllers answer whether this store is current"
+                "too few controllers have responded to confirm that this store is current"
             );
         }
         tokio::select! {
@@ -155,12 +155,10 @@ fn give_up(node: &Node, outdated: Outdated) {
         stored.outdated = true;
         stored.write(&node.config.folder)
     };
-    let marked = marked
-        .err()
-        .map(|error| format!(" (which could not be noted: {error})"));
+    let marked = marked.err().map(|error| format!(" (recording this failed: {error})"));
     let marked = marked.unwrap_or_default();
     node.fail(format!(
-        "the quorum's store is an old copy of itself, {outdated}; restart the node to join with a fresh one{marked}"
+        "the quorum's store is an outdated copy: {outdated}; restart the node to rejoin with an empty store{marked}"
     ));
 }
 

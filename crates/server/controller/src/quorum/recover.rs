@@ -18,7 +18,7 @@ use klamm_metadata::feature::RECORD_VERSION;
 use klamm_metadata::image::{ApplyError, Image};
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{BrokerEpochFloor, MetadataBatch, MetadataRecord, ProducerIds};
-use klamm_types::{ClusterId, NodeId, Timestamp, Uuid};
+use klamm_types::{ClusterId, NodeId, Timestamp, Uuid, counted};
 use openraft::vote::RaftLeaderId;
 
 use super::backup::{Backup, BackupError};
@@ -86,7 +86,7 @@ pub enum RecoverError {
         #[source]
         source: io::Error,
     },
-    #[error("{} is no backup of the metadata", path.display())]
+    #[error("{} is not a metadata backup", path.display())]
     BadBackup {
         path: PathBuf,
         #[source]
@@ -200,23 +200,25 @@ impl fmt::Display for Plan {
         match &self.source.log {
             LogSource::Entries(count) => writeln!(
                 f,
-                "log: {count} entries after it, up to entry {}",
+                "log: {count} {} after it, up to entry {}",
+                if *count == 1 { "entry" } else { "entries" },
                 self.source.last_index
             )?,
             LogSource::Apart => writeln!(f, "log: does not follow the snapshot and is not used")?,
-            LogSource::Unreadable(reason) => writeln!(f, "log: cannot be read, {reason}")?,
+            LogSource::Unreadable(reason) => writeln!(f, "log: cannot be read: {reason}")?,
             LogSource::Unasked => {}
         }
-        writeln!(f, "{} brokers, {} topics", image.brokers().len(), image.topics().len())?;
+        let (brokers, topics) = (image.brokers().len(), image.topics().len());
+        writeln!(f, "{}, {}", counted(brokers, "broker"), counted(topics, "topic"))?;
         writeln!(f, "one voter: node {}; its old store is moved aside", self.node_id)?;
         writeln!(
             f,
-            "leader epochs go up by {LEADER_EPOCH_MARGIN}; what was decided after entry {} is lost",
+            "leader epochs increase by {LEADER_EPOCH_MARGIN}; metadata changes after entry {} are lost",
             self.source.last_index
         )?;
         write!(
             f,
-            "clear the quorum's folders of all other controllers before they start, then add them as voters"
+            "delete the quorum directory of every other controller before they start, then add them as voters"
         )
     }
 }

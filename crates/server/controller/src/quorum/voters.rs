@@ -60,7 +60,7 @@ pub enum VotersError {
     NotLeader,
     #[error("node {0} has no store that follows the quorum")]
     NotFollowing(NodeId),
-    #[error("node {0} is a voter already")]
+    #[error("node {0} is already a voter")]
     Duplicate(NodeId),
     #[error("node {0} is not a voter with that store")]
     NotFound(NodeId),
@@ -68,11 +68,11 @@ pub enum VotersError {
     StillAlive(NodeId),
     #[error("node {0} is the last voter")]
     LastVoter(NodeId),
-    #[error("the quorum's members are being changed already")]
+    #[error("another change of the quorum's members is in progress")]
     InProgress,
     #[error("no Raft ids are left")]
     Exhausted,
-    #[error("the cluster runs at level {level} of {feature}, which node {node}'s program does not know; upgrade it")]
+    #[error("the cluster runs at level {level} of {feature}, which node {node} does not support; upgrade that node")]
     TooOld { node: NodeId, feature: String, level: u32 },
     #[error("changing the quorum's members")]
     Raft(#[source] Box<RaftError<Types, ClientWriteError<Types>>>),
@@ -148,7 +148,7 @@ pub async fn take_in(
             None => ChangeMembers::AddNodes(members),
         };
         running.raft.change_membership(change, true).await?;
-        tracing::info!(node = %member.node_id, raft_id, "took a store into the quorum as a learner");
+        tracing::info!(node = %member.node_id, raft_id, "added a learner to the quorum");
     }
     Ok(raft_id)
 }
@@ -367,7 +367,10 @@ impl Unfinished {
             Ok(Err(error)) => {
                 tracing::debug!(?step, %error, "could not finish an interrupted change of the members yet")
             }
-            Err(_) => tracing::debug!(?step, "finishing an interrupted change of the members takes long"),
+            Err(_) => tracing::debug!(
+                ?step,
+                "finishing an interrupted change of the members is taking a long time"
+            ),
         }
         false
     }

@@ -173,7 +173,7 @@ pub fn append_from_wire(request: wire::AppendEntriesRequest) -> Result<AppendEnt
         }
         let entry = entry_from_wire(entry)?;
         if due.is_some_and(|due| due != entry.log_id.index) {
-            return Err(Malformed("entries, which do not follow each other"));
+            return Err(Malformed("entries, which are not consecutive"));
         }
         due = Some(entry.log_id.index + 1);
         entries.push(entry);

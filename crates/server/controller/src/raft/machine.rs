@@ -52,7 +52,7 @@ impl StateMachine {
 
     fn apply_one(&mut self, entry: &Entry) -> io::Result<Outcome> {
         let (outcome, records) = self.state.apply(entry).map_err(|error| {
-            tracing::error!(%error, "a committed entry cannot be applied; this node stops");
+            tracing::error!(%error, "a committed entry cannot be applied; stopping this node");
             io::Error::other(error)
         })?;
         let (index, term) = (entry.log_id.index, leader_term(&entry.log_id.leader_id));

@@ -26,11 +26,11 @@ const SUBMIT_PAUSE: Duration = Duration::from_millis(10);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SubmitError {
     /// The request may have been carried out. Every request may be repeated.
-    #[error("no controller answered in time; the last said: {last}")]
+    #[error("no controller answered in time; last error: {last}")]
     Deadline { last: String },
     #[error("the controllers belong to another cluster")]
     OtherCluster(#[from] OtherCluster),
-    #[error("the controllers refuse this node: {0}")]
+    #[error("the controllers refused this node: {0}")]
     Refused(String),
 }
 
@@ -126,7 +126,7 @@ const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// No controller has answered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no controller answered in time; the last said: {last}")]
+#[error("no controller answered in time; last error: {last}")]
 pub struct Unanswered {
     pub last: String,
 }

@@ -92,7 +92,7 @@ impl Follow {
             for node in self.client.candidates() {
                 match self.follow(node).await {
                     Left::Over => return,
-                    Left::Source(reason) => tracing::debug!(%node, reason, "left a source of metadata"),
+                    Left::Source(reason) => tracing::debug!(%node, reason, "disconnected from a metadata source"),
                 }
                 if self.events.is_closed() {
                     return;
@@ -124,7 +124,7 @@ impl Follow {
             let update = match message {
                 Err(_) => return Left::Source("it is silent".into()),
                 Ok(Err(status)) => return Left::Source(status.to_string()),
-                Ok(Ok(None)) => return Left::Source("it ended the stream".into()),
+                Ok(Ok(None)) => return Left::Source("it closed the stream".into()),
                 Ok(Ok(Some(message))) => message.update,
             };
             let taken = match update {
@@ -165,7 +165,7 @@ impl Follow {
             parts.clear();
         }
         if part.parts > SNAPSHOT_PARTS_MAX || part.part as usize != parts.len() {
-            return Err(Left::Source("its snapshot has parts missing".into()));
+            return Err(Left::Source("its snapshot is incomplete".into()));
         }
         let last = part.part + 1 == part.parts;
         parts.push(part);
@@ -173,12 +173,12 @@ impl Follow {
             return Ok(());
         }
         let image = Image::from_snapshot(parts.iter()).map_err(|error| {
-            tracing::error!(%error, "cannot read the snapshot of the metadata; this node stops following it");
+            tracing::error!(%error, "cannot read the metadata snapshot; no longer following the metadata");
             Left::Over
         })?;
         parts.clear();
         if image.applied_index() <= self.applied {
-            return Err(Left::Source("its snapshot is older than what this node has".into()));
+            return Err(Left::Source("its snapshot is older than this node's metadata".into()));
         }
         self.applied = image.applied_index();
         self.hand_on(MetadataEvent::Snapshot(image)).await
@@ -192,7 +192,7 @@ impl Follow {
             )));
         }
         let batch = MetadataBatch::decode(delta.batch).map_err(|error| {
-            tracing::error!(%error, index = delta.index, "cannot read an entry; this node stops following metadata");
+            tracing::error!(%error, index = delta.index, "cannot read an entry; no longer following the metadata");
             Left::Over
         })?;
         self.applied = delta.index;
@@ -206,7 +206,7 @@ impl Follow {
 
     async fn heartbeat(&mut self, source: NodeId, heartbeat: Heartbeat) -> Result<(), Left> {
         if let Err(error) = self.client.identity().agree_bytes(&heartbeat.cluster_id) {
-            tracing::error!(%error, "this node does not follow the metadata of another cluster");
+            tracing::error!(%error, "refusing to follow the metadata of another cluster");
             return Err(Left::Over);
         }
         self.client

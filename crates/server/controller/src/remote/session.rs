@@ -30,12 +30,12 @@ const GOODBYE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Why no session could be opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {
-    #[error("no active controller opened a session in time; the last said: {last}")]
+    #[error("no active controller opened a session in time; last error: {last}")]
     Deadline { last: String },
     /// After STALE_BROKER_EPOCH or BROKER_ID_NOT_REGISTERED the broker has to register again.
-    #[error("the controller refuses the session: {code}, {message}")]
+    #[error("the controller refused the session: {code}, {message}")]
     Refused { code: ErrorCode, message: String },
-    #[error("the controllers refuse this node: {0}")]
+    #[error("the controllers refused this node: {0}")]
     Stranger(String),
 }
 
@@ -118,7 +118,7 @@ impl ControllerClient {
             .into_inner();
         let first = replies.message().await.map_err(status)?;
         let Some(first) = first else {
-            return Err(Failure::Next("it ended the stream".into()));
+            return Err(Failure::Next("it closed the stream".into()));
         };
         let reply = first.reply.unwrap_or_default();
         match ErrorCode::from_code(reply.error_code as i16).unwrap_or(ErrorCode::UnknownServerError) {
@@ -162,7 +162,7 @@ impl Session {
         let request = SessionRequest {
             request: Some(Request::Heartbeat(heartbeat)),
         };
-        let ended = |_| SessionEnd::Stream("nothing can be sent any more".into());
+        let ended = |_| SessionEnd::Stream("the stream is closed for sending".into());
         self.requests.send(request).await.map_err(ended)
     }
 
@@ -208,7 +208,7 @@ impl Session {
             }
         };
         if timeout(GOODBYE_TIMEOUT, said).await.is_err() {
-            tracing::info!(controller = %self.controller, "the controller did not confirm this broker's goodbye");
+            tracing::info!(controller = %self.controller, "the controller did not confirm this broker's shutdown");
         }
     }
 }

@@ -132,7 +132,8 @@ impl BrokerService {
             Ok(Ok(turn)) => return Ok(Ok(turn)),
             Ok(Err(error)) => (error.code(), error.to_string()),
             Err(_) => {
-                let text = "not all controllers answered in time, or the quorum's members are being changed; nothing was decided";
+                let text = "not all controllers answered in time, or the quorum's members are being changed; the request had \
+                     no effect";
                 (ErrorCode::RequestTimedOut, text.to_owned())
             }
         };
@@ -184,7 +185,7 @@ struct Waiting {
 fn not_in_time() -> ControllerReply {
     ControllerReply {
         error_code: i32::from(ErrorCode::RequestTimedOut.code()),
-        error_message: "not decided in time; it may still be carried out".into(),
+        error_message: "the request timed out, but may still take effect".into(),
         ..ControllerReply::default()
     }
 }

@@ -57,7 +57,7 @@ fn check_origin(node: &Node, caller: Option<NodeId>, claimed: i32, hops: u32) ->
                 // Not for ever: after a start this node does not know the members yet. A final refusal would end the
                 // process of the node that the call is from.
                 false => Err(Status::unavailable(format!(
-                    "node {sender} passes a call on, but is not known here as a member of the quorum"
+                    "node {sender} forwarded a request, but is not a known member of the quorum"
                 ))),
             }
         }
@@ -67,7 +67,7 @@ fn check_origin(node: &Node, caller: Option<NodeId>, claimed: i32, hops: u32) ->
 
 fn running(node: &Node) -> Result<Running, Status> {
     node.running()
-        .ok_or_else(|| Status::unavailable("this node is in no quorum yet"))
+        .ok_or_else(|| Status::unavailable("this node has not joined a quorum yet"))
 }
 
 /// The active controller as messages contain it: node id and address, or -1 and an empty address.
@@ -80,10 +80,10 @@ fn check_cluster(own: Option<ClusterId>, bytes: &[u8]) -> Result<(), Status> {
     if bytes.is_empty() {
         return Ok(());
     }
-    let other = Uuid::from_slice(bytes).ok_or_else(|| Status::invalid_argument("a cluster id has 16 bytes"))?;
+    let other = Uuid::from_slice(bytes).ok_or_else(|| Status::invalid_argument("a cluster id must have 16 bytes"))?;
     match own {
         Some(own) if own.0 != other => Err(Status::permission_denied(format!(
-            "this is cluster {own}, the caller belongs to cluster {other}"
+            "this is cluster {own}, but the caller belongs to cluster {other}"
         ))),
         _ => Ok(()),
     }

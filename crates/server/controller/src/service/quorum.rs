@@ -50,7 +50,7 @@ impl QuorumService {
         if envelope.to_raft_id != running.raft_id {
             let (meant, own) = (envelope.to_raft_id, running.raft_id);
             return Err(Status::failed_precondition(format!(
-                "the call is for member {meant}, this is member {own}"
+                "the call is for member {meant}, but this is member {own}"
             )));
         }
         // A member that has just joined may not know the others yet.
@@ -70,7 +70,7 @@ impl QuorumService {
     ) -> Result<(Raft, OwnedSemaphorePermit), Status> {
         let running = self.member(caller, envelope)?;
         let call = running.begin_call();
-        let call = call.ok_or_else(|| Status::unavailable("this controller is being stopped"))?;
+        let call = call.ok_or_else(|| Status::unavailable("this controller is stopping"))?;
         Ok((running.raft, call))
     }
 
@@ -83,14 +83,14 @@ impl QuorumService {
             part: Some(wire::snapshot_part::Part::Head(head)),
         }) = parts.message().await?
         else {
-            return Err(Status::invalid_argument("a snapshot begins with its head"));
+            return Err(Status::invalid_argument("a snapshot must begin with its header"));
         };
         self.member(caller, head.envelope.as_ref())?;
         let vote = vote_from_wire(head.vote).map_err(malformed)?;
         let mut bytes = Vec::new();
         while let Some(part) = parts.message().await? {
             let Some(wire::snapshot_part::Part::Data(data)) = part.part else {
-                return Err(Status::invalid_argument("a snapshot has one head"));
+                return Err(Status::invalid_argument("a snapshot must have only one header"));
             };
             if bytes.len() + data.len() > SNAPSHOT_BYTES_MAX {
                 return Err(Status::resource_exhausted(
@@ -246,7 +246,7 @@ const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub async fn hello(node: &Node, request: &wire::HelloRequest) -> Result<wire::HelloReply, Status> {
     let recalled = recall::remember(node, request).await;
-    let recalled = recalled.map_err(|error| Status::unavailable(format!("remembering the store's age: {error}")))?;
+    let recalled = recalled.map_err(|error| Status::unavailable(format!("recording the store's age: {error}")))?;
     let lost = node.has_lost_its_store();
     let stored = node.stored();
     Ok(wire::HelloReply {
@@ -285,7 +285,7 @@ pub async fn join(node: &Node, mut request: wire::JoinRequest) -> Result<wire::J
         };
     }
     let store_id = Uuid::from_slice(&request.store_id);
-    let store_id = store_id.ok_or_else(|| Status::invalid_argument("a store id has 16 bytes"))?;
+    let store_id = store_id.ok_or_else(|| Status::invalid_argument("a store id must have 16 bytes"))?;
     let member = crate::raft::Member {
         node_id: NodeId(request.node_id),
         store_id,
@@ -304,7 +304,7 @@ pub async fn join(node: &Node, mut request: wire::JoinRequest) -> Result<wire::J
     let raft_id = match tokio::time::timeout(CHANGE_TIMEOUT, work).await {
         Ok(Ok(raft_id)) => raft_id,
         Ok(Err(error @ VotersError::TooOld { .. })) => {
-            tracing::warn!(%error, "did not take a node into the quorum");
+            tracing::warn!(%error, "did not admit a node to the quorum");
             return Err(Status::unimplemented(error.to_string()));
         }
         Ok(Err(error)) => return Err(Status::failed_precondition(error.to_string())),
@@ -339,7 +339,7 @@ pub async fn change_voters(
         return Ok(match result {
             Ok(Ok(())) => wire::ChangeVotersReply::default(),
             Ok(Err(error)) => reply(error.code(), error.to_string()),
-            Err(_) => reply(ErrorCode::RequestTimedOut, "the voters were not changed in time".into()),
+            Err(_) => reply(ErrorCode::RequestTimedOut, "changing the voters timed out".into()),
         });
     }
     let Some(mut leader) = elsewhere(&running, request.hops)? else {
@@ -380,5 +380,5 @@ fn reply(code: ErrorCode, message: String) -> wire::ChangeVotersReply {
 pub async fn describe(node: &Node) -> Result<wire::DescribeReply, Status> {
     let running = running(node)?;
     let described = tokio::time::timeout(DESCRIBE_TIMEOUT, describe::own(node, &running)).await;
-    described.map_err(|_| Status::deadline_exceeded("the quorum was not described in time"))
+    described.map_err(|_| Status::deadline_exceeded("describing the quorum timed out"))
 }

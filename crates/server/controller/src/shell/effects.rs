@@ -75,7 +75,7 @@ impl Shell {
                 // The outcome is unknown: the decision may have been written as an entry of its own.
                 Ok(Err(_)) | Err(_) => ControllerReply {
                     error_code: i32::from(ErrorCode::RequestTimedOut.code()),
-                    error_message: "the quorum did not confirm that this node is the controller; ask again".into(),
+                    error_message: "the quorum did not confirm that this node is the controller; retry".into(),
                     ..ControllerReply::default()
                 },
             };

@@ -132,7 +132,7 @@ impl Shell {
         if let Some(leader) = self.leadership.acting
             && silent
         {
-            tracing::info!("no majority of the quorum answers; this node stops acting as the controller");
+            tracing::info!("a majority of the quorum is not responding; stepping down as the active controller");
             self.lose().await?;
             self.leadership.suspended = Some(Suspended { leader, proving: false });
             return Ok(());

@@ -27,13 +27,13 @@ pub type Row = ([u8; 13], Vec<u8>);
 /// Why stored bytes are refused.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    #[error("the stored form has version {0}, this program reads version 1")]
+    #[error("the stored data has version {0}, but this version of Klamm reads only version 1")]
     Version(u8),
-    #[error("the stored form is cut short")]
+    #[error("the stored data is truncated")]
     Short,
-    #[error("the stored form fails its checksum")]
+    #[error("the stored data fails its checksum")]
     Checksum,
-    #[error("the stored form holds no entry")]
+    #[error("the stored data contains no entry")]
     Content,
     #[error("a row's key is malformed")]
     Key,

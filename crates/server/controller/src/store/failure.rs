@@ -69,7 +69,7 @@ impl Failure {
 
     fn of_later_version(error: &dyn Error) -> Failure {
         Failure::Refused(Refusal {
-            doing: "reading what another version of this program has written".to_owned(),
+            doing: "reading data written by another version of Klamm".to_owned(),
             source: io::Error::new(ErrorKind::Unsupported, describe(error)),
         })
     }
@@ -128,19 +128,17 @@ pub fn remedy(error: &io::Error) -> &'static str {
     let is = |errno: Errno| error.raw_os_error() == Some(errno.raw_os_error());
     match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "free some space on its disk, then start the node again",
-        ErrorKind::PermissionDenied => {
-            "give the user that runs the node the right to read and write there, then start it again"
-        }
-        ErrorKind::ReadOnlyFilesystem => "mount its file system for writing, then start the node again",
+        ErrorKind::PermissionDenied => "give the node's user read and write access to it, then start the node again",
+        ErrorKind::ReadOnlyFilesystem => "mount its file system read-write, then start the node again",
         ErrorKind::OutOfMemory => "give the node more memory, then start it again",
-        ErrorKind::WouldBlock => "let the node have more threads (ulimit -u, pids.max), then start it again",
+        ErrorKind::WouldBlock => "raise the node's thread limit (ulimit -u, pids.max), then start it again",
         ErrorKind::Unsupported => "start the version of klamm that wrote it, or a later one",
         _ if is(Errno::MFILE) || is(Errno::NFILE) => {
-            "let the node open more files (ulimit -n, fs.file-max), then start it again"
+            "raise the node's limit on open files (ulimit -n, fs.file-max), then start it again"
         }
         _ => {
-            "look at the disk and its file system, then start the node again; if it stays like this, move the folder \
-             away: the node then joins the quorum again with a fresh store"
+            "check the disk and its file system, then start the node again; if the error persists, move the directory \
+             away, and the node will rejoin the quorum with an empty store"
         }
     }
 }
@@ -210,14 +208,14 @@ mod tests {
         for (errno, word) in [
             (Errno::NOSPC, "free some space"),
             (Errno::DQUOT, "free some space"),
-            (Errno::ACCESS, "right to read"),
-            (Errno::PERM, "right to read"),
-            (Errno::ROFS, "for writing"),
-            (Errno::MFILE, "more files"),
-            (Errno::NFILE, "more files"),
-            (Errno::AGAIN, "more threads"),
+            (Errno::ACCESS, "read and write access"),
+            (Errno::PERM, "read and write access"),
+            (Errno::ROFS, "read-write"),
+            (Errno::MFILE, "open files"),
+            (Errno::NFILE, "open files"),
+            (Errno::AGAIN, "thread limit"),
             (Errno::NOMEM, "more memory"),
-            (Errno::IO, "look at the disk"),
+            (Errno::IO, "check the disk"),
         ] {
             assert!(remedy(errno).contains(word), "{errno:?}: {}", remedy(errno));
         }

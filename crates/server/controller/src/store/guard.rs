@@ -72,7 +72,7 @@ fn wait<T>(path: &Path, opened: &mpsc::Receiver<Result<T, Failure>>) -> Result<T
             Ok(result) => return result,
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => {
-                let gone = io::Error::other("the thread that did it has ended");
+                let gone = io::Error::other("the worker thread exited");
                 return Err(Failure::of("opening the database", gone));
             }
         }
@@ -81,14 +81,14 @@ fn wait<T>(path: &Path, opened: &mpsc::Receiver<Result<T, Failure>>) -> Result<T
         if let Some(stuck) = progress.look(&threads()) {
             let source = match stuck {
                 Stuck::NoWorkers => ErrorKind::WouldBlock.into(),
-                Stuck::Deadlock | Stuck::Circle => io::Error::other(format!("it never ends: {stuck:?}")),
+                Stuck::Deadlock | Stuck::Circle => io::Error::other(format!("the operation is stuck: {stuck:?}")),
             };
             return Err(Failure::of("opening the database", source));
         }
         if told.elapsed() > COMPLAINT_INTERVAL {
             told = Instant::now();
             let seconds = begun.elapsed().as_secs();
-            tracing::warn!(path = %path.display(), seconds, "still opening the quorum's store; the node waits for it");
+            tracing::warn!(path = %path.display(), seconds, "still waiting for the quorum's store to open");
         }
     }
 }
@@ -125,7 +125,7 @@ fn prepare(path: &Path) -> Result<(), Failure> {
     if let Some(Some(file)) = held.first() {
         write_again(file).map_err(refused("rewriting the data in", path))?;
     }
-    held.push(writer::writable_mark(path).map_err(refused("writing the mark in", path))?);
+    held.push(writer::writable_mark(path).map_err(refused("writing the marker in", path))?);
     probe_room(path).map_err(refused("writing into", path))?;
     // If sled cannot start threads, it goes on without them and then waits for them forever.
     let spawned = thread::Builder::new().spawn(|| ());
@@ -217,7 +217,7 @@ fn scan(db: &Database, expected: Expected) -> Result<Recovered, Failure> {
         Expected::Existing(store_id) => stored == Some(store_id),
     };
     if !belongs {
-        return Err(Failure::Damaged("the database is not the one that belongs here".into()));
+        return Err(Failure::Damaged("the database belongs to another store".into()));
     }
     let recovered = rows::scan(db)?;
     if let Some(purged) = recovered.purged {

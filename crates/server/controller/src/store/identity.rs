@@ -194,12 +194,14 @@ impl Ages {
         let path = folder.join(AGES_FILE);
         let known = match std::fs::read(&path) {
             Ok(bytes) => decode(&bytes).unwrap_or_else(|error| {
-                tracing::warn!(%error, path = %path.display(), "the ages of stores cannot be read and are forgotten");
+                tracing::warn!(
+                    %error, path = %path.display(), "discarding the recorded store ages, which cannot be read"
+                );
                 BTreeMap::new()
             }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => BTreeMap::new(),
             Err(source) => {
-                let doing = "reading the ages of the others' stores from";
+                let doing = "reading the other controllers' store ages from";
                 return Err(StoreError::Io { doing, path, source });
             }
         };

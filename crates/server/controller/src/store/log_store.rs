@@ -102,7 +102,7 @@ impl LogStore {
         .await?;
         answer
             .await
-            .map_err(|_| io::Error::other("the quorum's store ended before it answered"))?
+            .map_err(|_| io::Error::other("the quorum's store closed before it responded"))?
     }
 
     /// Removes the entries in `range` in batches, from the end backward or from the start forward, so that a crash in

@@ -25,7 +25,7 @@ const KEPT_MAX: u32 = 8;
 /// Why a store cannot be opened or created.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    #[error("the store in {} cannot be opened, and stays as it is; {}", path.display(), remedy(&source.source))]
+    #[error("the store in {} cannot be opened and was left unchanged; {}", path.display(), remedy(&source.source))]
     Refused {
         path: PathBuf,
         #[source]
@@ -40,9 +40,9 @@ pub enum StoreError {
     },
     #[error("the store in {} is in use by another process", path.display())]
     InUse { path: PathBuf },
-    #[error("the store in {} belongs to node {found}, this node is {own}", path.display())]
+    #[error("the store in {} belongs to node {found}, but this is node {own}", path.display())]
     OtherNode { path: PathBuf, found: NodeId, own: NodeId },
-    #[error("the store in {} belongs to cluster {found}, this node to {own}", path.display())]
+    #[error("the store in {} belongs to cluster {found}, but this node belongs to {own}", path.display())]
     OtherCluster {
         path: PathBuf,
         found: ClusterId,
@@ -69,7 +69,7 @@ pub struct Opened {
 /// Opens the node's store in `folder`, or creates a fresh one. Blocking.
 pub fn open(folder: &Path, owner: &Owner) -> Result<Opened, StoreError> {
     let path = folder.join(DATABASE);
-    private_folder(folder).map_err(io_error("creating the folder of", &path))?;
+    private_folder(folder).map_err(io_error("creating the directory of", &path))?;
     let identity = match Identity::read(folder) {
         Ok(Some(identity)) => identity,
         Ok(None) => {
@@ -92,7 +92,7 @@ pub fn open(folder: &Path, owner: &Owner) -> Result<Opened, StoreError> {
     };
     let opened = guard::open(&path, Expected::Existing(identity.store_id)).and_then(|(disk, recovered)| {
         if identity.outdated {
-            return Err(Failure::Damaged("it is an old copy of itself".into()));
+            return Err(Failure::Damaged("it is an outdated copy".into()));
         }
         let in_snapshot = match in_snapshot {
             Err(Failure::Damaged(damage)) if recovered.purged.is_none() && recovered.last.is_some() => {
@@ -122,7 +122,7 @@ pub fn open(folder: &Path, owner: &Owner) -> Result<Opened, StoreError> {
             if opened.identity.cluster_id.is_none() {
                 opened.identity.cluster_id = identity.cluster_id;
                 let written = opened.identity.write(folder);
-                written.map_err(io_error("writing who owns", &path))?;
+                written.map_err(io_error("recording the owner of", &path))?;
             }
             Ok(opened)
         }
@@ -133,7 +133,9 @@ pub fn open(folder: &Path, owner: &Owner) -> Result<Opened, StoreError> {
 fn set_snapshot_aside(folder: &Path, damage: &str) -> Result<(), Failure> {
     let file = folder.join(snapshot::SNAPSHOT_FILE);
     let aside = file.with_extension("damaged");
-    tracing::warn!(aside = %aside.display(), damage, "the metadata snapshot is damaged; the log is complete and used instead");
+    tracing::warn!(
+        aside = %aside.display(), damage, "the metadata snapshot is damaged; using the complete log instead"
+    );
     fs::rename(&file, &aside).map_err(|error| Failure::of("setting the damaged snapshot aside", error))
 }
 
@@ -255,9 +257,11 @@ fn fresh(
     // full disk.
     let was_member = before.is_none_or(|before| before.replaces_lost || before.raft_id.is_some());
     identity.replaces_lost = damage.is_some() && was_member;
-    identity.write(folder).map_err(io_error("writing who owns", &path))?;
+    identity
+        .write(folder)
+        .map_err(io_error("recording the owner of", &path))?;
     write_fresh(folder, &identity, &Recovered::default())?;
-    sync_folder(folder).map_err(io_error("syncing the folder of", &path))?;
+    sync_folder(folder).map_err(io_error("syncing the directory of", &path))?;
     let opened = guard::open(&path, Expected::Existing(identity.store_id));
     let (disk, recovered) = opened.map_err(|failure| not_made(failure, &path))?;
     let log = LogStore::start(disk, recovered).map_err(io_error("starting the writer of", &path))?;

@@ -56,7 +56,7 @@ impl View {
             // A log that was never written to may start at any index; its first entry decides.
             if index != next && self.last.is_some() {
                 return Err(io::Error::other(format!(
-                    "appending entry {index} where entry {next} was due"
+                    "appending entry {index} where entry {next} was expected"
                 )));
             }
             if self.last.is_none() {

@@ -235,7 +235,7 @@ fn guarded(work: impl FnOnce() -> io::Result<()>) -> Result<(), String> {
     if let Err(error) = &result {
         tracing::error!(
             error,
-            "writing to the quorum's store failed; nothing more is written to it"
+            "writing to the quorum's store failed; it accepts no further writes"
         );
     }
     result
@@ -249,15 +249,15 @@ const MARK_FILE: &str = "acknowledged";
 /// Why a database does not fit the mark.
 #[derive(Debug, thiserror::Error)]
 pub enum MarkError {
-    #[error("reading the mark of what was acknowledged")]
+    #[error("reading the acknowledgement marker")]
     Io(#[from] io::Error),
-    #[error("the mark of what was acknowledged is damaged")]
+    #[error("the acknowledgement marker is damaged")]
     Damaged(#[source] codec::CodecError),
-    #[error("the mark of what was acknowledged is missing")]
+    #[error("the acknowledgement marker is missing")]
     Missing,
-    #[error("the mark of what was acknowledged belongs to another store")]
+    #[error("the acknowledgement marker belongs to another store")]
     OtherStore,
-    #[error("the store has {held} changes, but had acknowledged {acknowledged}")]
+    #[error("the store ends at change {held}, but had acknowledged change {acknowledged}")]
     Lost { held: u64, acknowledged: u64 },
 }
 

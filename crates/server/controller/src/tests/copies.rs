@@ -183,7 +183,7 @@ fn an_old_copy_ends_when_somebody_comes_who_knows() {
     cluster.start(knows, None);
     let failed = cluster.controller(id).failed();
     let reason = cluster.on(id, failed);
-    assert!(reason.contains("old copy"), "{reason}");
+    assert!(reason.contains("outdated copy"), "{reason}");
     cluster.kill(id);
     cluster.start(id, None);
     joins_again(&mut cluster, id, old, index);

@@ -52,7 +52,7 @@ fn a_level_is_raised_once_every_voter_answers_and_knows_it() {
     let leader = cluster.wait_for_leader();
     let (code, text) = raise(&cluster);
     assert_eq!(code, ErrorCode::FeatureUpdateFailed);
-    assert!(text.contains("controller 3 does not know level 2"), "{text}");
+    assert!(text.contains("controller 3 does not support level 2"), "{text}");
 
     cluster.kill(NodeId(3));
     let (code, text) = raise(&cluster);
@@ -101,7 +101,7 @@ fn a_store_joins_only_with_a_program_that_knows_the_level() {
     };
     let refused = join(Some(1)).unwrap_err();
     assert_eq!(refused.code(), tonic::Code::Unimplemented);
-    let text = "the cluster runs at level 2 of klamm.metadata.level, which node 9's program does not know; upgrade it";
+    let text = "the cluster runs at level 2 of klamm.metadata.level, which node 9 does not support; upgrade that node";
     assert_eq!(refused.message(), text);
     // Programs that don't tell their levels know the second one.
     join(None).unwrap();

@@ -166,8 +166,8 @@ async fn a_disk_that_refuses_costs_no_store() {
     let whole = filled(disk.at(), seed, OPERATIONS).await;
     for (trouble, told) in [
         (Trouble::full(), "free some space"),
-        (Trouble::fail_writes(), "look at the disk"),
-        (Trouble::fail_syncs(), "look at the disk"),
+        (Trouble::fail_writes(), "check the disk"),
+        (Trouble::fail_syncs(), "check the disk"),
     ] {
         disk.set(trouble);
         let refused = refusal(disk.at());
@@ -279,10 +279,7 @@ fn the_process_that_may_open_few_files() {
             Ok(opened) => return assert_eq!(opened.damage, None, "{files} files"),
             Err(error) => {
                 let refused = format!("{:#}", anyhow::Error::new(error));
-                assert!(
-                    refused.contains("let the node open more files"),
-                    "{files} files: {refused}"
-                );
+                assert!(refused.contains("limit on open files"), "{files} files: {refused}");
                 limit.current = limit.maximum;
                 setrlimit(Resource::Nofile, limit).unwrap();
                 assert!(contents(&folder) == before, "{files} files: they were changed");
@@ -299,7 +296,7 @@ fn the_process_without_rights() {
         return;
     };
     let refused = refusal(&folder);
-    assert!(refused.contains("the right to read and write"), "{refused}");
+    assert!(refused.contains("read and write access"), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
