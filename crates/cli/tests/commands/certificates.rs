@@ -90,7 +90,7 @@ async fn nodes_know_each_other_by_certificates() {
     let metrics_of_killed = || get(&other, &format!("/cluster/metrics/{killed}")).1;
     assert!(metrics_of_killed().contains("klamm_broker_fenced 0"));
     nodes.kill(&[killed]).await.unwrap();
-    assert_eq!(metrics_of_killed(), format!("node {killed} doesn't answer\n"));
+    assert_eq!(metrics_of_killed(), format!("node {killed} is not responding\n"));
     cli.produce("orders", &lines("meanwhile"));
     nodes.start(&[killed]).await.unwrap();
     cli.until_in_sync("orders", 3);

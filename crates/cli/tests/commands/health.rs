@@ -86,7 +86,7 @@ async fn alive_ready_and_in_sync_are_told_apart() {
     let refused = until(|| ask(&["--in-sync"]), |done| done.code != 0).await;
     assert_eq!(refused.code, 1, "{refused:?}");
     assert!(
-        refused.stderr.contains("not in sync: ") && refused.stderr.contains("no session with an active controller"),
+        refused.stderr.contains("not in sync: ") && refused.stderr.contains("no session with the active controller"),
         "{refused:?}"
     );
     assert_eq!(ask(&[]).good(), format!("{address} is ready\n"));
@@ -98,7 +98,7 @@ async fn alive_ready_and_in_sync_are_told_apart() {
     tokio::select! {
         biased;
         started = nodes.start(&[1]) => panic!("it serves alone: {started:?}"),
-        _ = until(|| ask(&[]), |done| done.stderr.contains("waits for the cluster's metadata")) => {}
+        _ = until(|| ask(&[]), |done| done.stderr.contains("waiting for the cluster's metadata")) => {}
     }
     assert_eq!(ask(&["--live"]).good(), format!("{address} is alive\n"));
     assert_eq!(ask(&["--available"]).code, 1);

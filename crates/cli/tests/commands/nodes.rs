@@ -62,7 +62,7 @@ async fn a_controller_alone_looks_after_its_disk() {
 
     disk.fill().unwrap();
     let told = || std::fs::read_to_string(nodes.log(1)).unwrap();
-    let is_warned = || told().contains("then this controller stops: free some space now");
+    let is_warned = || told().contains("this controller will stop when the disk is completely full");
     let warned = async {
         while !is_at("read-only") || data.join("reserve").exists() || !is_warned() {
             sleep(Duration::from_millis(10)).await;
@@ -76,7 +76,7 @@ async fn a_controller_alone_looks_after_its_disk() {
     nodes.start(&[1]).await.unwrap_err();
     let told = std::fs::read_to_string(nodes.log(1)).unwrap();
     assert!(
-        told.contains("cannot be opened, and stays as it is; free some space"),
+        told.contains("cannot be opened and was left unchanged; free some space"),
         "{told}"
     );
 

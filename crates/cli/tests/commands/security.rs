@@ -252,5 +252,5 @@ async fn a_user_sees_the_history_of_its_group_and_of_no_other() {
     let back_up = ["quorum", "backup", "--to", &backup, "--http", &secured.http];
     refused(&alice.run(&back_up), 4, "ALTER on the cluster");
     let guessed = secured.alice("guessed");
-    refused(&guessed.run(&back_up), 4, "the name or the password is wrong");
+    refused(&guessed.run(&back_up), 4, "the user name or password is wrong");
 }

@@ -86,7 +86,7 @@ async fn settings_are_shown_with_where_they_come_from() {
     );
     refused(
         text(&["config", "alter", "--broker", "1", "disk_low_bytes=1"]),
-        "disk.low.bytes is read when a node starts",
+        "disk.low.bytes is read only at startup",
     );
 }
 

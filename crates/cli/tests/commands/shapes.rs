@@ -234,7 +234,7 @@ async fn a_lost_quorum_is_built_anew_and_nothing_acknowledged_is_lost() {
         std::fs::remove_dir_all(nodes.data(lost).join("quorum")).unwrap();
     }
     let plan = cli.run(&[&recover[..], &["--dry-run"]].concat()).good();
-    assert!(plan.contains("3 brokers, 1 topics"), "{plan}");
+    assert!(plan.contains("3 brokers, 1 topic\n"), "{plan}");
     assert_eq!(cli.run(&recover).good(), plan);
 
     nodes.start(&[1, 2, 3]).await.unwrap();

@@ -147,5 +147,8 @@ fn questions_without_an_answer_have_their_exit_codes() {
         assert!(answer.contains(status) && answer.contains(error), "{path}: {answer}");
     }
     let controllers = why(folder, &["cluster", "why"]).good();
-    assert!(controllers.contains(" decides from here on, term "), "{controllers}");
+    assert!(
+        controllers.contains(" became the active controller, term "),
+        "{controllers}"
+    );
 }

@@ -218,7 +218,7 @@ impl fmt::Display for Plan {
         )?;
         write!(
             f,
-            "delete the quorum directory of every other controller before they start, then add them as voters"
+            "clear the quorum directories of all other controllers before they start, then add them as voters"
         )
     }
 }

@@ -132,8 +132,8 @@ impl BrokerService {
             Ok(Ok(turn)) => return Ok(Ok(turn)),
             Ok(Err(error)) => (error.code(), error.to_string()),
             Err(_) => {
-                let text = "not all controllers answered in time, or the quorum's members are being changed; the request had \
-                     no effect";
+                let text = "not all controllers answered in time, or the quorum's members are being changed; the \
+                            request had no effect";
                 (ErrorCode::RequestTimedOut, text.to_owned())
             }
         };
