@@ -75,7 +75,7 @@ impl LoggerLevels {
                 (Ok(AlterOperation::Delete), _) => levels.remove(logger),
                 (Ok(AlterOperation::Set), Some(level)) => levels.insert(logger, level),
                 (Ok(AlterOperation::Set), None) => {
-                    let text = "a log level is one of OFF, FATAL, ERROR, WARN, INFO, DEBUG, TRACE";
+                    let text = "a log level must be one of OFF, FATAL, ERROR, WARN, INFO, DEBUG, TRACE";
                     return Err(refusal(ErrorCode::InvalidConfig, text));
                 }
                 _ => {

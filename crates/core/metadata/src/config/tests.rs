@@ -50,23 +50,23 @@ fn values_are_checked_and_refusals_say_why() {
     assert_eq!(refusal("x", "1"), "there is no setting x");
     assert_eq!(
         refusal("retention.ms", "-2"),
-        "retention.ms is a number of at least -1, not \"-2\""
+        "retention.ms must be a number of at least -1, not \"-2\""
     );
     assert_eq!(
         refusal("segment.bytes", "1024"),
-        "segment.bytes is a number from 1048576 to 2147483647, not \"1024\""
+        "segment.bytes must be a number from 1048576 to 2147483647, not \"1024\""
     );
     assert_eq!(
         refusal("compression.gzip.level", "0"),
-        "compression.gzip.level is -1 or a number from 1 to 9, not \"0\""
+        "compression.gzip.level must be -1 or a number from 1 to 9, not \"0\""
     );
     assert_eq!(
         refusal("compression.type", "brotli"),
-        "compression.type is one of uncompressed, zstd, lz4, snappy, gzip, producer, not \"brotli\""
+        "compression.type must be one of uncompressed, zstd, lz4, snappy, gzip, producer, not \"brotli\""
     );
     assert_eq!(
         refusal("cleanup.policy", "x"),
-        "cleanup.policy is a list of compact, delete, not \"x\""
+        "cleanup.policy must be a list of compact, delete, not \"x\""
     );
     assert_eq!(
         refusal("remote.storage.enable", "true"),
@@ -74,12 +74,12 @@ fn values_are_checked_and_refusals_say_why() {
     );
     assert_eq!(
         refusal("max.message.bytes", "3000000000").split(',').next(),
-        Some("max.message.bytes is a number from 0 to 2147483647")
+        Some("max.message.bytes must be a number from 0 to 2147483647")
     );
     for list in ["none", "*,0:1", "0:", "0:1:2", "-1:2"] {
         assert_eq!(
             refusal("leader.replication.throttled.replicas", list),
-            format!("leader.replication.throttled.replicas is * or a list of PARTITION:BROKER, not \"{list}\"")
+            format!("leader.replication.throttled.replicas must be * or a list of PARTITION:BROKER, not \"{list}\"")
         );
     }
     let stored = |name: &str, value: &str| check_topic_setting(name, value).unwrap();

@@ -392,7 +392,7 @@ async fn what_no_controller_needs_to_decide() {
         ),
         (4, "1", SET, "background.thread", 40, "did you mean background.threads?"),
         (4, "1", DELETE, "leader.replication.throttled.rate", 0, ""),
-        (8, "1", SET, "root", 40, "a log level is one of"),
+        (8, "1", SET, "root", 40, "a log level must be one of"),
         (8, "1", SET, "kafka.server", 40, "unknown logger"),
         (8, "1", DELETE, "root", 0, ""),
         (8, "2", SET, "root", 42, "this is broker 1"),
