@@ -7,7 +7,7 @@ VARIABLE = re.compile(
     r"""
       [\w.-]+:\d{4,5}\b                                         # an address
     | (?<![\w-]) (?: [\w-]{22} | [0-9a-f-]{8,} ) (?![\w-])      # an id in base64 or hex
-    | \d+ (?:[.,]\d+)* (?:\ (?:ms|s|min|B|[KMG]iB)\b)?          # a number or a list, with a unit that scales
+    | \d+ (?:[.,]\d+)* (?:\ (?:ms|s|min|B|[KMGT]iB)\b)?          # a number or a list, with a unit that scales
     """,
     re.VERBOSE,
 )
