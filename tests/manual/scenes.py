@@ -119,6 +119,9 @@ class Mirroring(Scene):
     def run(self, command: str) -> str:
         if "--watch" in command:
             return self.terminal.interrupt_when(command, lambda output: "2 topics copying" in output)
+        if command.startswith("klamm mirror failover"):  # Its report needs progress that brokers record periodically.
+            status = "klamm mirror status standby --output json"
+            until("the recorded progress", lambda: re.search(r'"caught_up_at_ms": ?\d', self.terminal.run(status)))
         return super().run(command)
 
 
