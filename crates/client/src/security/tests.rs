@@ -110,7 +110,7 @@ async fn a_refused_login_says_what_the_broker_said() {
     let other = Mechanism::Scram(HashFunction::Sha512);
     let refused = told(&broker, Security::default().login(other, USER, Secret::new(PASSWORD))).await;
     assert!(
-        refused.ends_with("no logins with SCRAM-SHA-512, only with PLAIN, SCRAM-SHA-256, OAUTHBEARER"),
+        refused.ends_with("the mechanism SCRAM-SHA-512, only PLAIN, SCRAM-SHA-256, OAUTHBEARER"),
         "{refused}"
     );
 }

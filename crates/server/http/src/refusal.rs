@@ -44,9 +44,7 @@ pub(crate) enum Refusal {
     NoLogin,
     #[error("the user name or password is wrong")]
     WrongLogin,
-    #[error(
-        "{principal} is not authorized: this requires the {operation} permission on {resource}; see klamm acl create"
-    )]
+    #[error("{principal} is not authorized: this requires {operation} on {resource}; see klamm acl create")]
     NotPermitted {
         principal: Principal,
         operation: String,

@@ -274,7 +274,7 @@ mod tests {
             ),
             (
                 &*format!("200 OK\r\n\r\n{long}"),
-                "the response from localhost exceeds 1048576 bytes",
+                "the response from localhost has more than 1048576 bytes",
             ),
         ] {
             let serve = async {

@@ -227,7 +227,7 @@ pub async fn new(api: &Api) {
         ),
         (
             json!({"partition": 9}),
-            "Topic \"written\" has 2 partitions and no partition 9",
+            "Topic \"written\" has no partition 9; its partition count is 2",
         ),
     ];
     for (new, expected) in cases {

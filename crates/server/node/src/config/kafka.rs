@@ -258,7 +258,7 @@ mod tests {
         let forgotten = sources("KLAMM_NODE_ID=1 KAFKA_HOME=/opt KAFKA_PORT=tcp://a:1 CLUSTER_ID=x");
         assert!(error(&forgotten).contains("controllers is not set"));
         assert!(error(&sources("KAFKA_NODE_ID=1 KLAMM_NOD_ID=1")).contains("does not exist"));
-        assert!(error(&sources("KLAMM_LISTENER_SECURITY_PROTOCOL_MAP=X:SSL")).contains("no listener"));
+        assert!(error(&sources("KLAMM_LISTENER_SECURITY_PROTOCOL_MAP=X:SSL")).contains("not in listeners"));
     }
 
     #[test]

@@ -74,7 +74,7 @@ fn only_a_process_that_does_not_work_is_not_alive() {
             "its controller has failed",
             seen(|seen| seen.life.failure = Some("the store is damaged".to_owned())),
             DEAD,
-            "cannot go on: the store is damaged",
+            "has failed: the store is damaged",
         ),
         (
             "its threads hang",

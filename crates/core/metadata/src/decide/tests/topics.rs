@@ -291,7 +291,7 @@ fn a_level_is_raised_once_every_controller_and_broker_knows_it() {
         ..Default::default()
     };
     for (other, text) in [
-        (silent, "controller 7 does not answer"),
+        (silent, "controller 7 is not responding"),
         (controller(9, 1), "controller 9 does not support level 2"),
     ] {
         let (code, told) = update(&mut world, told_by(&[controller(1, 2), other]));
