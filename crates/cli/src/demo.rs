@@ -18,7 +18,7 @@ use klamm_client::{
     TopicPartition,
 };
 use klamm_text::Encodings;
-use klamm_types::PartitionId;
+use klamm_types::{PartitionId, counted};
 use klamm_verify::{History, Outcome, Read, Sent, Value, Verdict, check, longest_gap};
 use rustix::process::{Signal, kill_process};
 use serde_json::json;
@@ -60,7 +60,7 @@ pub fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
     if lines.len() < 100 {
         return Err(Failure::usage(format!(
             "the file has {}; the demo needs at least 100",
-            output::count(lines.len(), "line")
+            counted(lines.len(), "line")
         )));
     }
     let teller = Teller {

@@ -86,13 +86,6 @@ pub fn note(line: impl fmt::Display) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
-/// A number with its noun, which is given in the singular: `1 record`, `2 records`.
-pub fn count(number: impl fmt::Display, noun: &str) -> String {
-    let number = number.to_string();
-    let ending = if number == "1" { "" } else { "s" };
-    format!("{number} {noun}{ending}")
-}
-
 /// Whether a stream may have colour: it is a terminal, and `NO_COLOR` is unset or empty (<https://no-color.org>). The
 /// help texts of clap follow the same rule.
 pub fn takes_colour(stream: &impl IsTerminal) -> bool {
@@ -126,12 +119,6 @@ mod tests {
             [refuses_colour(None), refuses(""), refuses("1"), refuses("0")],
             [false, false, true, true]
         );
-    }
-
-    #[test]
-    fn only_one_is_singular() {
-        let counted = [0, 1, 2].map(|number| count(number, "record"));
-        assert_eq!(counted, ["0 records", "1 record", "2 records"]);
     }
 
     #[test]

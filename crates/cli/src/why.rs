@@ -15,7 +15,7 @@ use klamm_coordinator::history;
 use klamm_http_client as http;
 use klamm_node::why::{Answer, Entry, GroupAnswer, Happened};
 use klamm_security::tls::{ClientFiles, client_config};
-use klamm_types::Timestamp;
+use klamm_types::{Timestamp, counted};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -199,7 +199,7 @@ fn print(common: &Common, answer: &Answer, to_text: impl FnOnce(&[Entry]) -> Str
         }
         let older = match answer.left_out {
             0 => String::new(),
-            left_out => format!("({} not shown)\n", output::count(left_out, "older event")),
+            left_out => format!("({} not shown)\n", counted(left_out, "older event")),
         };
         format!("{older}{}", to_text(entries))
     })

@@ -6,6 +6,7 @@ use klamm_client::admin::{
     AccessRule, AccessRuleFilter, Admin, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType,
 };
 use klamm_security::Principal;
+use klamm_types::counted;
 use serde_json::{Value, json};
 
 use super::connect;
@@ -110,13 +111,13 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
         Command::Create(rights) => {
             let rules = rights.filters().and_then(new_rules).map_err(Failure::usage)?;
             connect(common).await?.admin().create_access_rules(&rules).await?;
-            output::note(format_args!("created {}", output::count(rules.len(), "ACL")));
+            output::note(format_args!("created {}", counted(rules.len(), "ACL")));
             print(common, &rules)?;
         }
         Command::Delete(rights) => {
             let filters = rights.filters().map_err(Failure::usage)?;
             let deleted = connect(common).await?.admin().delete_access_rules(&filters).await?;
-            output::note(format_args!("deleted {}", output::count(deleted.len(), "ACL")));
+            output::note(format_args!("deleted {}", counted(deleted.len(), "ACL")));
             print(common, &deleted)?;
         }
     }

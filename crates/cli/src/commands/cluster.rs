@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use futures_util::future::join_all;
 use klamm_client::NodeId;
 use klamm_client::admin::{Admin, ClusterBroker, PlanGoal};
+use klamm_types::counted;
 use serde_json::json;
 
 use super::moves::{self, Moves};
@@ -153,7 +154,7 @@ async fn describe(common: &Common) -> Result<(), Failure> {
         format!(
             "cluster {}, active controller {controller}, {}, {short} under-replicated{moving}\n{table}",
             cluster.cluster_id,
-            output::count(partitions, "partition")
+            counted(partitions, "partition")
         )
     })
 }

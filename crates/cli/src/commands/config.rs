@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use klamm_client::admin::{Admin, AdminError, AlterConfig, ConfigEntry, ConfigResource, ConfigSource};
 use klamm_metadata::config::CORDONED_LOG_DIRS;
-use klamm_types::NodeId;
+use klamm_types::{NodeId, counted};
 use serde_json::json;
 
 use super::{connect, key_value};
@@ -78,7 +78,7 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
             }
             let admin = connect(common).await?.admin();
             alter(&admin, &whose, &changes).await?;
-            output::note(format_args!("changed {}", output::count(changes.len(), "setting")));
+            output::note(format_args!("changed {}", counted(changes.len(), "setting")));
         }
         Command::Translate(settings) => output::print_out(&settings.load()?.to_toml())?,
         Command::Example => output::print_out(klamm_node::config::example_file().trim_end())?,

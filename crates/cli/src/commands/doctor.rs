@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use klamm_client::admin::{Admin, ClusterBroker, ConfigResource, LogDirDescription};
 use klamm_client::{Client, ClientConfig, MetadataError};
-use klamm_types::NodeId;
+use klamm_types::{NodeId, counted};
 use serde::Serialize;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
@@ -213,7 +213,7 @@ async fn check_controller(admin: &Admin) -> Finding {
         Ok(quorum) => match quorum.leader {
             Some(leader) => Finding::good(
                 "quorum",
-                format!("{}, led by node {leader}", output::count(quorum.voters.len(), "voter")),
+                format!("{}, led by node {leader}", counted(quorum.voters.len(), "voter")),
             ),
             None => {
                 let advice = "metadata changes need a majority of controllers; clients can still produce and consume";
@@ -248,7 +248,7 @@ async fn check_partitions(admin: &Admin) -> Finding {
     }
     let text = format!(
         "{}, {leaderless} without a leader, {short} under-replicated",
-        output::count(partitions, "partition")
+        counted(partitions, "partition")
     );
     match (leaderless, short) {
         (0, 0) => Finding::good("partitions", text),
@@ -388,7 +388,7 @@ async fn retention(admin: &Admin, topic: &str) -> String {
 
 fn size(bytes: u64) -> String {
     match bytes {
-        0..=1_048_575 => output::count(bytes, "byte"),
+        0..=1_048_575 => counted(bytes, "byte"),
         1_048_576..=1_073_741_823 => format!("{} MiB", bytes >> 20),
         _ => format!("{:.1} GiB", bytes as f64 / (1_u64 << 30) as f64),
     }

@@ -13,6 +13,7 @@ use futures_util::future::OptionFuture;
 use klamm_client::schemas::RegisteredSchema;
 use klamm_client::{Acks, Compression, Delivery, DeliveryFuture, Guarantee, Producer, ProducerConfig, ProducerRecord};
 use klamm_text::{Line, Lines};
+use klamm_types::counted;
 use serde_json::json;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc;
@@ -191,8 +192,8 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
     output::print(common.output, &value, |_| {
         format!(
             "{}, {}, {:.2} s: all acknowledged",
-            output::count(tally.records, "record"),
-            output::count(tally.bytes, "byte"),
+            counted(tally.records, "record"),
+            counted(tally.bytes, "byte"),
             tally.seconds
         )
     })?;
@@ -235,7 +236,7 @@ pub async fn send(
     producer.close().await;
     let tally = delivered?;
     if let Err(failure) = sent {
-        let message = anyhow::anyhow!("{failure} ({} written)", output::count(tally.records, "record"));
+        let message = anyhow::anyhow!("{failure} ({} written)", counted(tally.records, "record"));
         return Err(Failure::new(failure.code, message));
     }
     Ok(tally)
@@ -371,7 +372,7 @@ async fn report(mut waiting: mpsc::Receiver<Sent>, reporting: Reporting) -> anyh
     };
     while let Some(Sent { line, bytes, delivery }) = waiting.recv().await {
         let delivery = delivery.await.with_context(|| {
-            let written = output::count(tally.records, "record");
+            let written = counted(tally.records, "record");
             format!("delivering line {line} ({written} written before it; later lines may have been written too)")
         })?;
         tally.records += 1;
@@ -381,11 +382,11 @@ async fn report(mut waiting: mpsc::Receiver<Sent>, reporting: Reporting) -> anyh
         }
         if reporting.progress && told.elapsed() >= PROGRESS_INTERVAL {
             told = Instant::now();
-            eprint!("\r{} acknowledged", output::count(tally.records, "record"));
+            eprint!("\r{} acknowledged", counted(tally.records, "record"));
         }
     }
     if reporting.progress {
-        eprintln!("\r{} acknowledged", output::count(tally.records, "record"));
+        eprintln!("\r{} acknowledged", counted(tally.records, "record"));
     }
     tally.seconds = begin.elapsed().as_secs_f64();
     Ok(tally)

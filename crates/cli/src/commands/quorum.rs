@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use klamm_client::admin::{QuorumReplica, Voter};
 use klamm_controller::backup::{self, Backup};
 use klamm_node::lifecycle::directory::{DataDirectory, kernel_boot_id, stored_cluster};
-use klamm_types::{DirectoryId, NodeId};
+use klamm_types::{DirectoryId, NodeId, counted};
 use serde_json::json;
 
 use super::connect;
@@ -257,9 +257,9 @@ fn show(common: &Common, path: &Path, backup: &Backup, bytes: usize) -> Result<(
             path.display(),
             backup.cluster_id_text(),
             backup.taken_at.utc(),
-            output::count(brokers, "broker"),
-            output::count(topics, "topic"),
-            output::count(partitions, "partition")
+            counted(brokers, "broker"),
+            counted(topics, "topic"),
+            counted(partitions, "partition")
         )
     })
 }

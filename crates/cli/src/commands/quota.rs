@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use anyhow::anyhow;
 use klamm_client::admin::{Admin, QuotaDescription, QuotaEntity, QuotaName};
 use klamm_metadata::quota::Kind;
+use klamm_types::counted;
 use serde_json::{Map, Value, json};
 
 use super::connect;
@@ -80,10 +81,7 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
             let entity = entity.into();
             let changes: Vec<_> = quotas.iter().map(|&(kind, value)| (kind.key(), Some(value))).collect();
             admin.alter_quotas(&entity, &changes).await?;
-            output::note(format_args!(
-                "set {} for {entity}",
-                output::count(changes.len(), "quota")
-            ));
+            output::note(format_args!("set {} for {entity}", counted(changes.len(), "quota")));
         }
         Command::Delete { entity, quotas } => delete(&admin, &entity.into(), &quotas).await?,
     }

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use klamm_client::schemas::{NewSchema, SchemaRegistry, SchemaType, SchemaVersion};
 use klamm_text::Encodings;
+use klamm_types::counted;
 use serde_json::{Value, json};
 
 use super::registry::{RegistryArgs, refused};
@@ -182,7 +183,7 @@ async fn delete(common: &Common, args: &DeleteArgs) -> Result<(), Failure> {
     let value = json!({"subject": subject, "versions": versions, "permanent": args.permanent});
     output::print(common.output, &value, |_| match args.version {
         Some(version) => format!("{verb} version {version} of {subject}"),
-        None => format!("{verb} {subject} ({})", output::count(versions.len(), "version")),
+        None => format!("{verb} {subject} ({})", counted(versions.len(), "version")),
     })
 }
 

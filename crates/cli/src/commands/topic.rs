@@ -8,7 +8,7 @@ use klamm_client::admin::{
     Admin, AlterConfig, ConfigEntry, ConfigResource, ConfigSource, DeleteBefore, NewTopic, PartitionDescription,
     PlanGoal, TopicDescription,
 };
-use klamm_types::{ErrorCode, NodeId, Offset, PartitionId};
+use klamm_types::{ErrorCode, NodeId, Offset, PartitionId, counted};
 use serde_json::json;
 
 use super::mirror::Mirrors;
@@ -240,8 +240,8 @@ async fn create(common: &Common, admin: &Admin, topic: NewTopic, if_not_exists: 
         format!(
             "created {}: {}, {} each",
             created.name,
-            output::count(created.partitions, "partition"),
-            output::count(created.replication_factor, "replica")
+            counted(created.partitions, "partition"),
+            counted(created.replication_factor, "replica")
         )
     })
 }
@@ -426,15 +426,12 @@ async fn alter(
         admin.alter_configs(&topic, &changes).await?;
         output::note(format_args!(
             "changed {} of topic {name}",
-            output::count(changes.len(), "setting")
+            counted(changes.len(), "setting")
         ));
     }
     if let Some(count) = partitions {
         admin.create_partitions(name, count).await?;
-        output::note(format_args!(
-            "topic {name} now has {}",
-            output::count(count, "partition")
-        ));
+        output::note(format_args!("topic {name} now has {}", counted(count, "partition")));
     }
     Ok(())
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use klamm_transport::reserve_port;
+use klamm_types::counted;
 use serde::{Deserialize, Serialize};
 
 use crate::addresses::taken;
@@ -152,7 +153,7 @@ pub fn addresses(folder: &Folder, nodes: u16, port: u16) -> anyhow::Result<Clust
             cluster.nodes.len() == usize::from(nodes),
             "{} holds a cluster of {}, not {nodes}: choose another directory with --in, or remove this one",
             folder.path().display(),
-            crate::output::count(cluster.nodes.len(), "node")
+            counted(cluster.nodes.len(), "node")
         );
         let first = cluster.nodes.first().map(|node| port_of(&node.kafka)).transpose()?;
         let free = || cluster.nodes.iter().all(|node| node.ensure_free().is_ok());

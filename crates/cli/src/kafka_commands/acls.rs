@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use klamm_client::admin::{AccessRule, AccessRuleFilter, Admin, CLUSTER_NAME, Operation, PatternType, ResourceType};
 use klamm_security::Principal;
+use klamm_types::counted;
 
 use super::Outcome;
 use super::connection::Connection;
@@ -126,7 +127,7 @@ fn confirm(rules: &[AccessRule]) -> Result<bool, Failure> {
         ));
     }
     print(rules)?;
-    outln!("Remove {}? (y/n)", crate::output::count(rules.len(), "ACL"))?;
+    outln!("Remove {}? (y/n)", counted(rules.len(), "ACL"))?;
     let answer = klamm_text::first_line(&mut std::io::stdin()).context("reading the answer")?;
     Ok(answer.trim().eq_ignore_ascii_case("y"))
 }

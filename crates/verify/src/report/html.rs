@@ -1,5 +1,7 @@
 //! The report as an HTML page. It needs no scripts and loads nothing else.
 
+use klamm_types::counted;
+
 use super::Report;
 use super::plot::{self, seconds};
 use crate::anomaly::Kind;
@@ -39,20 +41,20 @@ fn head(report: &Report) -> String {
     let configs = run.configs.iter().map(|(key, value)| format!(", {key}={value}"));
     let members = match run.group_members {
         0 => String::new(),
-        count => format!(" · group members: {count}"),
+        count => format!(", {}", counted(count, "group member")),
     };
     format!(
         "<h1 class=\"{tone}\">{}</h1>\n<p>{sentence}.</p>\n<p class=\"soft\">{} · topic <code>{}</code> · {} · {:.1} s · \
-         partitions: {}, replication factor: {}{} · producers: {}, {} records/s, {} B each{members}</p>\n",
+         {}, replication factor {}{} · {}, {} records/s, {} B each{members}</p>\n",
         capital(report.verdict),
         escape(&run.bootstrap),
         escape(&run.topic),
         moment(run.started_ms),
         run.seconds,
-        run.partitions,
+        counted(run.partitions, "partition"),
         run.replication_factor,
         escape(&configs.collect::<String>()),
-        run.producers,
+        counted(run.producers, "producer"),
         count(u64::from(run.records_per_second)),
         count(run.record_bytes as u64),
     )
@@ -431,10 +433,10 @@ fn unavailable(report: &Report) -> Tile {
             name,
             figure: milliseconds(max),
             more: format!(
-                "at most; p50 {}, p99 {}; outages over {bound} ms: {}",
+                "at most; p50 {}, p99 {}; {} over {bound} ms",
                 milliseconds(p50),
                 milliseconds(p99),
-                count(away.spans as u64 + away.not_listed)
+                counted(count(away.spans as u64 + away.not_listed), "outage")
             ),
         },
         _ => Tile {

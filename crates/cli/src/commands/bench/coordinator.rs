@@ -15,6 +15,7 @@ use anyhow::{Context, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use klamm_client::admin::{Admin, NewTopic};
 use klamm_client::{ErrorCode, NodeId};
+use klamm_types::counted;
 use klamm_verify::bench::Latency;
 use klamm_verify::bench::offsets::{Group, Outage, Wrong};
 use serde::Serialize;
@@ -204,11 +205,11 @@ fn to_text(report: &Report) -> String {
     format!(
         "{}, {}, first committed in {:.1} s; killed node {}, the coordinator of {}\n\
          fetched again:   {}\ncommitted again: {}\nlost {}, stale {}, never committed {}",
-        output::count(report.groups, "group"),
-        output::count(report.offsets, "offset"),
+        counted(report.groups, "group"),
+        counted(report.offsets, "offset"),
         report.first_commits_seconds,
         report.killed,
-        output::count(report.concerned, "group"),
+        counted(report.concerned, "group"),
         report.fetched_ms,
         report.committed_ms,
         report.wrong.lost,

@@ -13,6 +13,7 @@ mod transactions;
 use std::process::ExitCode;
 
 use klamm_client::Compression;
+use klamm_types::counted;
 use klamm_verify::bench::Latency;
 use serde::Serialize;
 
@@ -128,7 +129,7 @@ fn to_text(report: &Report) -> String {
     let mut text = format!(
         "{}: {} in {:.2} s: {:.0} records/s, {:.1} MB/s, {} failed",
         report.what,
-        output::count(report.records, "record"),
+        counted(report.records, "record"),
         report.seconds,
         report.records_per_second,
         report.megabytes_per_second,

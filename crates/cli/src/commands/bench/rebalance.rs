@@ -17,6 +17,7 @@ use klamm_client::{
     Assigned, Assignor, Client, Consumer, ConsumerConfig, ErrorCode, GroupConfig, GroupProtocol, OffsetReset,
     RebalanceListener, Revoked,
 };
+use klamm_types::counted;
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::watch;
@@ -154,7 +155,7 @@ async fn prepare(common: &Common, args: &Args) -> Result<(), Failure> {
         return Err(Failure::usage(format!(
             "topic {} has {}, not {wanted}: choose another topic with --topic",
             args.topic,
-            output::count(found, "partition")
+            counted(found, "partition")
         )));
     }
     Ok(())

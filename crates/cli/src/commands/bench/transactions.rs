@@ -7,6 +7,7 @@ use anyhow::Context;
 use bytes::Bytes;
 use klamm_client::TransactionalProducerConfig;
 use klamm_client::admin::NewTopic;
+use klamm_types::counted;
 use klamm_verify::bench::Latency;
 use klamm_verify::bench::transactions::{Load, Samples};
 use serde::Serialize;
@@ -99,8 +100,8 @@ fn to_text(report: &Report) -> String {
     format!(
         "transactions: {} with {} each, across {}, in {:.2} s: {:.1} commits/s\ncommit: {}\ntransaction: {}",
         report.transactions,
-        output::count(report.records_per_transaction, "record"),
-        output::count(report.partitions, "partition"),
+        counted(report.records_per_transaction, "record"),
+        counted(report.partitions, "partition"),
         report.seconds,
         report.commits_per_second,
         report.commit_ms,

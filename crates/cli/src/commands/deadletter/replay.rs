@@ -9,6 +9,7 @@ use klamm_client::{
     Client, Compression, ConsumerRecord, DeadLetter, Delivery, Offset, PartitionId, Producer, ProducerConfig,
     ProducerRecord, Replays,
 };
+use klamm_types::counted;
 use serde_json::json;
 
 use super::super::{ensure_topic, not_found};
@@ -16,7 +17,7 @@ use super::mentions;
 use super::scan::{self, Scan};
 use crate::Common;
 use crate::failure::Failure;
-use crate::output::{self, Format};
+use crate::output::Format;
 
 /// A record was perhaps compressed when it became a dead letter.
 const RECORD_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -135,8 +136,8 @@ struct Tally {
 impl Tally {
     fn told(&self, dry_run: bool) -> String {
         let sent = match dry_run {
-            true => format!("would send {}", output::count(self.sent, "record")),
-            false => format!("sent {}", output::count(self.sent, "record")),
+            true => format!("would send {}", counted(self.sent, "record")),
+            false => format!("sent {}", counted(self.sent, "record")),
         };
         let mut told = vec![sent];
         if self.replayed_before > 0 {

@@ -8,6 +8,7 @@ use klamm_client::{
     Client, ConsumeError, Consumer, ConsumerConfig, ConsumerRecord, DeadLetter, IsolationLevel, Offset, OffsetReset,
     PartitionId, Start, TopicPartition,
 };
+use klamm_types::counted;
 
 use super::super::ensure_topic;
 use crate::failure::Failure;
@@ -47,7 +48,7 @@ impl Scan {
             Some(partition) => {
                 let found = client.topic(topic).await.with_context(doing)?;
                 if !found.partitions.iter().any(|one| one.id == partition) {
-                    let count = crate::output::count(found.partitions.len(), "partition");
+                    let count = counted(found.partitions.len(), "partition");
                     let text = format!("topic \"{topic}\" has no partition {partition}; it has {count}");
                     return Err(Failure::new(Failure::REFUSED, anyhow!(text)));
                 }

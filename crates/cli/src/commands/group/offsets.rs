@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::anyhow;
 use klamm_client::admin::{Admin, OffsetSpec};
 use klamm_client::{Client, CommittedOffset, TopicPartition};
-use klamm_types::{ErrorCode, Offset, Timestamp};
+use klamm_types::{ErrorCode, Offset, Timestamp, counted};
 use serde_json::{Value, json};
 
 use super::share::{self, is_share_group};
@@ -56,7 +56,7 @@ pub async fn delete(admin: &Admin, group: &str, topic: &str, partitions: &[i32])
     all_done("deleting offsets", &refused)?;
     output::note(format_args!(
         "deleted {} of group {group}",
-        output::count(chosen.len(), "offset")
+        counted(chosen.len(), "offset")
     ));
     Ok(())
 }

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_client::admin::{Mirror, MirrorPreview, MirrorState, MirrorTopic, NotCopied};
+use klamm_types::counted;
 
 use super::json::total_bytes;
 use crate::commands::plan::units::{duration, size};
-use crate::output::{Table, count};
+use crate::output::Table;
 
 pub fn summary(mirror: &Mirror) -> String {
     let mut line = format!(
@@ -95,10 +96,10 @@ pub fn preview(preview: &MirrorPreview) -> String {
     }
     let totals = format!(
         "the mirror would copy {} ({}), the offsets of {} and {}",
-        count(preview.topics.len(), "topic"),
+        counted(preview.topics.len(), "topic"),
         total_bytes(preview).map_or("size unknown".to_owned(), |bytes| size(bytes) + " before replication"),
-        count(preview.groups.len(), "group"),
-        count(preview.acls, "ACL"),
+        counted(preview.groups.len(), "group"),
+        counted(preview.acls, "ACL"),
     );
     let groups = titled("GROUP", preview.groups.iter().cloned());
     paragraphs([totals, table.to_string(), groups, not_copied(&preview.not_copied)])
@@ -120,7 +121,7 @@ fn states(mirror: &Mirror) -> String {
     }
     let parts = counts
         .iter()
-        .map(|(state, topics)| format!("{} {state}", count(topics, "topic")));
+        .map(|(state, topics)| format!("{} {state}", counted(topics, "topic")));
     parts.collect::<Vec<_>>().join(", ")
 }
 
@@ -138,7 +139,7 @@ fn problems(mirror: &Mirror) -> Vec<String> {
     }
     let lines = causes.iter().map(|(cause, topics)| match topics.len() - 1 {
         0 => format!("{}: {cause}", topics[0]),
-        others => format!("{} and {}: {cause}", topics[0], count(others, "other topic")),
+        others => format!("{} and {}: {cause}", topics[0], counted(others, "other topic")),
     });
     mirror.error.iter().cloned().chain(lines).collect()
 }

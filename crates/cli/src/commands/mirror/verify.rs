@@ -8,6 +8,7 @@ use futures_util::{StreamExt, stream};
 use klamm_client::admin::{ConfigResource, Mirror, MirrorState, MirrorTopic};
 use klamm_client::{Client, ClientConfig, Security, TopicPartition};
 use klamm_metadata::mirror::{TopicPattern, is_mirrorable};
+use klamm_types::counted;
 use klamm_verify::mirror::{Cleanup, Pair, Tally};
 use serde::Serialize;
 use serde_json::json;
@@ -20,7 +21,7 @@ use crate::Common;
 use crate::command_config::CommandConfig;
 use crate::commands::{client_config, open};
 use crate::failure::Failure;
-use crate::output::{self, Table, count};
+use crate::output::{self, Table};
 
 const CONCURRENT_PARTITIONS: usize = 4;
 
@@ -146,7 +147,7 @@ fn problem(topic: &MirrorTopic, source_partitions: Option<usize>) -> Option<Stri
         _ => (found != expected).then(|| {
             format!(
                 "the source has {}, but the mirror has {found}",
-                count(expected, "partition")
+                counted(expected, "partition")
             )
         }),
     }
@@ -164,7 +165,7 @@ async fn cleanup(source: &Client, topic: &str) -> anyhow::Result<Cleanup> {
 }
 
 async fn compare(pairs: Vec<Pair>) -> anyhow::Result<Vec<Compared>> {
-    let total = count(pairs.len(), "partition");
+    let total = counted(pairs.len(), "partition");
     let tasks = stream::iter(pairs).map(|pair| async move {
         let key = pair.partition.clone();
         let tally = tokio::spawn(pair.compare())
@@ -207,15 +208,15 @@ fn report(common: &Common, name: &str, partitions: &[Compared], problems: &[Prob
     });
     output::print(common.output, &value, |_| to_text(partitions, problems))?;
     if !equal {
-        let (differences, behind) = (count(differences, "difference"), count(behind, "offset"));
+        let (differences, behind) = (counted(differences, "difference"), counted(behind, "offset"));
         return Err(Failure::check(format!(
             "the mirror does not match its source: {differences}, {behind} not copied"
         )));
     }
     output::note(format_args!(
         "no difference in {} across {}",
-        count(records, "record"),
-        count(partitions.len(), "partition")
+        counted(records, "record"),
+        counted(partitions.len(), "partition")
     ));
     Ok(())
 }

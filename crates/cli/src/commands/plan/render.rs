@@ -1,11 +1,12 @@
 //! Formats a plan as text or JSON.
 
 use klamm_client::admin::{BrokerLoad, Plan, PlanBroker, PlanMove, PlanState};
+use klamm_types::counted;
 use serde_json::{Value, json};
 
 use super::units::{duration, size};
 use crate::commands::{node_ids, nodes};
-use crate::output::{Table, count};
+use crate::output::Table;
 
 /// The number of moves that the text lists.
 const MOVES_MAX: usize = 20;
@@ -116,7 +117,7 @@ pub fn summary(plan: &Plan) -> String {
                 .unwrap_or_default();
             format!(
                 "plan to {goal}: {}, {} to copy{time} {rate}",
-                count(plan.moves_total, "move"),
+                counted(plan.moves_total, "move"),
                 size(plan.bytes_total)
             )
         }

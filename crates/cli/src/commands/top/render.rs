@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use klamm_types::counted;
+
 use super::columns::{
     BROKERS, GROUPS, PARTITIONS, TOPICS, broker_style, count, group_style, partition_style, topic_style,
 };
@@ -75,10 +77,7 @@ pub fn report(model: &Model, rows: usize) -> String {
         lines.extend(rows_of(model, view, window));
         let left_out = rows_in(model, view).saturating_sub(window.rows);
         if left_out > 0 {
-            lines.push(Line::plain(format!(
-                "({} not shown)",
-                crate::output::count(left_out, "more row")
-            )));
+            lines.push(Line::plain(format!("({} not shown)", counted(left_out, "more row"))));
         }
     }
     if !model.troubles.is_empty() {

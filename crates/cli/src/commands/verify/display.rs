@@ -3,11 +3,12 @@
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
+use klamm_types::counted;
 use klamm_verify::{Cause, Report, Snapshot};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
-use super::watch::counted;
-use crate::output::{Format, count};
+use super::watch::count_changes;
+use crate::output::Format;
 
 const TERMINAL_INTERVAL: Duration = Duration::from_millis(500);
 const PLAIN_INTERVAL: Duration = Duration::from_secs(5);
@@ -125,7 +126,7 @@ pub fn to_text(report: &Report) -> String {
         "{}  topic {}, {}, replication factor {}, {:.1} s",
         run.bootstrap,
         run.topic,
-        count(run.partitions, "partition"),
+        counted(run.partitions, "partition"),
         run.replication_factor,
         run.seconds
     )];
@@ -165,7 +166,7 @@ pub fn to_text(report: &Report) -> String {
     }
     let spans = match (away.p50_ms, away.p99_ms, away.max_ms) {
         (Some(p50), Some(p99), Some(max)) => {
-            let times = count(away.spans as u64 + away.not_listed, "time");
+            let times = counted(away.spans as u64 + away.not_listed, "time");
             format!("{times}, p50 {p50:.0} ms, p99 {p99:.0} ms, max {max:.0} ms")
         }
         _ => "never".to_owned(),
@@ -174,11 +175,11 @@ pub fn to_text(report: &Report) -> String {
         "longest gap {:.0} ms; a partition was unavailable for more than {} ms: {spans}",
         away.longest_gap_ms, away.bound_ms
     ));
-    let (leaders, isr) = counted(&report.changes);
+    let (leaders, isr) = count_changes(&report.changes);
     lines.push(format!(
         "{}, {}",
-        count(leaders, "leader change"),
-        count(isr, "ISR-only change")
+        counted(leaders, "leader change"),
+        counted(isr, "ISR-only change")
     ));
     lines.extend(why(report));
     lines.extend(report.examples.iter().map(|anomaly| {

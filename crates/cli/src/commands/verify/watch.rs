@@ -10,6 +10,7 @@ use std::time::Duration;
 use klamm_client::admin::Admin;
 use klamm_node::why::{Answer, Entry};
 use klamm_text::Lines;
+use klamm_types::counted;
 use klamm_verify::{Cause, Change, Changes, Mark};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
@@ -122,7 +123,7 @@ impl Marks {
 }
 
 /// Counts changes after the first look: those of leaders, and those of only the in-sync replicas.
-pub fn counted(changes: &[Change]) -> (usize, usize) {
+pub fn count_changes(changes: &[Change]) -> (usize, usize) {
     let differ = |change: &&Change| {
         change
             .before
@@ -139,8 +140,7 @@ pub async fn causes_since(common: &Common, places: &Places, topic: &str, started
     match why::both(common, places, topic).await {
         Ok((of_topic, of_cluster)) => {
             let (causes, left_out) = told(&of_topic, &of_cluster, started_ms);
-            let untold =
-                (left_out > 0).then(|| format!("the report omits {}", crate::output::count(left_out, "older cause")));
+            let untold = (left_out > 0).then(|| format!("the report omits {}", counted(left_out, "older cause")));
             (causes, untold.into_iter().collect())
         }
         Err(failure) if places.are_given() => {
