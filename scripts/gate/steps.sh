@@ -39,8 +39,8 @@ run_scripts() { scripts/lint/run; }
 step gate 5 needs=venv reads=scripts/test,scripts/gate,tests/gate
 run_gate() { "$(tests/clients/environment lint)/bin/pytest" -q -p no:cacheprovider tests/gate; }
 
-step figures 1 needs=python reads=.
-run_figures() { scripts/write-figures --check; }
+step figures 2 needs=python reads=.
+run_figures() { python3 tests/figures/test_figures.py; }
 
 step alerts 2 needs=promtool reads=deploy/prometheus
 run_alerts() { promtool test rules deploy/prometheus/alerts_test.yml; }
