@@ -3,7 +3,7 @@
 
 use klamm_faults::{Member, Roles};
 
-use crate::support::{fleet, klamm};
+use crate::support::{fleet, klamm, klamm_in};
 
 #[tokio::test]
 async fn a_backup_is_whole_or_refused() {
@@ -14,10 +14,10 @@ async fn a_backup_is_whole_or_refused() {
     klamm(&["--bootstrap", &nodes.bootstrap(), "topic", "create", "orders"]).good();
 
     let live = path("live");
-    let take = ["--output", "json", "quorum", "backup", "--http", &http, "--to", &live];
-    let told = klamm(&take).json();
+    let take = ["--output", "json", "quorum", "backup", "--http", &http, "--to", "live"];
+    let told = klamm_in(folder.path(), &take).json();
     assert_eq!((&told["brokers"], &told["topics"]), (&1.into(), &1.into()), "{told}");
-    let again = klamm(&take);
+    let again = klamm_in(folder.path(), &take);
     assert_eq!(again.code, 2, "{again:?}");
     assert!(again.stderr.contains("already exists"), "{again:?}");
     let checked = klamm(&["--output", "json", "quorum", "backup", "--check", &live]);
