@@ -1,4 +1,4 @@
-# Three nodes as in compose.yaml, with TLS on all ports, logins and access rules.
+# Three nodes as in compose.yaml, with TLS on all ports, logins and ACLs.
 #   docker compose --file deploy/compose.secure.yaml --project-name klamm-secure up --detach --wait
 # The first container makes a private CA and all certificates, among them that of the administrator, who creates users:
 #   docker compose --file deploy/compose.secure.yaml --project-name klamm-secure run --rm cli user create alice

@@ -89,8 +89,8 @@ def follow_changes(scene: Scene) -> str:
     until("the partitions are added", lambda: len(klamm.leaders("orders")) == 8)
     until("the setting is copied", lambda: setting(scene, "orders", "max.message.bytes") == "2000000")
     until("the records are deleted", lambda: klamm.start_offsets("trimmed") == [177])
-    until("the access rules are copied", lambda: "User:mirror" in klamm.run("acl", "list"))
-    return "a new topic, new partitions, a setting, deleted records and access rules"
+    until("the ACLs are copied", lambda: "User:mirror" in klamm.run("acl", "list"))
+    return "a new topic, new partitions, a setting, deleted records and ACLs"
 
 
 def kill_brokers(scene: Scene) -> str:

@@ -254,7 +254,7 @@ async fn until_started(
 
 /// Waits until the node has the metadata as of its start; clients wait in the listeners' queues. Without a controller
 /// this times out, and clients then get the metadata that the node has. Not if it checks who they are: without users and
-/// access rules it would refuse them, and many clients take that for final.
+/// ACLs it would refuse them, and many clients take that for final.
 async fn metadata_is_known(node: &Node, is_secured: bool) {
     if is_secured {
         return node.knows_of_this_start().await;

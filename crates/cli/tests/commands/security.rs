@@ -1,4 +1,4 @@
-//! A cluster with certificates, users and access rules, set up as the commands advise.
+//! A cluster with certificates, users and ACLs, set up as the commands advise.
 
 use std::net::TcpListener;
 use std::path::Path;

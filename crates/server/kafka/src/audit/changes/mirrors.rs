@@ -26,7 +26,7 @@ pub(super) fn manage_mirror(exchange: &Exchange) -> Changes {
         given("from", asked.bootstrap_servers),
         given("config", asked.config_path),
         given("topics", asked.topics.unwrap_or_default()),
-        asked.copy_acls.then(|| "with access rules".to_owned()),
+        asked.copy_acls.then(|| "with ACLs".to_owned()),
         (asked.rate >= 0).then(|| format!("rate {}", asked.rate)),
     ];
     let answered = exchange.answered::<ManageMirrorRequest<'_>>()?;
