@@ -57,7 +57,7 @@ fn a_level_is_raised_once_every_voter_answers_and_knows_it() {
     cluster.kill(NodeId(3));
     let (code, text) = raise(&cluster);
     assert_eq!(code, ErrorCode::FeatureUpdateFailed);
-    assert!(text.contains("controller 3 does not answer"), "{text}");
+    assert!(text.contains("controller 3 is not responding"), "{text}");
     assert_eq!(
         cluster.controller(another(&cluster, leader)).image().metadata_level(),
         1
