@@ -31,7 +31,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("klamm-mirroring", "types record metadata-records metadata"),
     ("klamm-kafka-settings", "text metadata"),
     ("klamm-log", "types record"),
-    ("klamm-partition", "types record log replication hosting"),
+    ("klamm-partition", "types record log replication hosting sharing"),
     (
         "klamm-controller",
         "types metadata-records metadata planner proto trace transport",

@@ -47,7 +47,8 @@ fn is_path(word: &str) -> bool {
     let is_plain = |c: char| c.is_alphanumeric() || "._-/".contains(c);
     let begins_here =
         root().join(first).is_dir() || root().join("crates").join(first).is_dir() || rest.starts_with("src/");
-    !first.is_empty() && !rest.is_empty() && word.chars().all(is_plain) && begins_here
+    // Builds create the files under `target`.
+    !matches!(first, "" | "target") && !rest.is_empty() && word.chars().all(is_plain) && begins_here
 }
 
 #[test]
