@@ -14,11 +14,11 @@
 //! Not simulated: the quorum below the metadata, real sockets and real files. Other tests cover them.
 
 mod broker;
-mod chance;
 mod clients;
 mod metadata;
 mod mirror;
 mod plan;
+mod rng;
 mod shares;
 mod shrink;
 mod transactions;

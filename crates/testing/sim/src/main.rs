@@ -61,7 +61,7 @@ struct Arguments {
     /// With --seed or --plan: reduce the failing run to a smaller plan, and print it.
     #[arg(long)]
     shrink: bool,
-    /// Number of happenings at brokers before healing begins.
+    /// Number of events at brokers before healing begins.
     #[arg(long, default_value_t = Options::default().steps)]
     steps: u64,
     /// Whether klamm.durability changes in some seeds.

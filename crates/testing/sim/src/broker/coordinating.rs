@@ -21,7 +21,7 @@ use super::disks::read_batches;
 use super::hosted::{Asked, Here};
 use crate::plan::{MS, Time};
 use crate::transactions::{self, AtTransactions, batch_of, kind_of};
-use crate::world::{AtReplica, CallAsked, GroupCaller, Happening, MemberAnswer, World};
+use crate::world::{AtReplica, CallAsked, GroupCaller, MemberAnswer, SimEvent, World};
 
 const COMMIT_PATIENCE: Duration = Duration::from_secs(3600);
 const LOAD_RETRY: Time = 3 * MS;
@@ -196,7 +196,7 @@ impl World {
         if let Some(error) = refusal {
             return self.answer_member(here, asked.caller, Err(error));
         }
-        let soon = self.chance.delay(50, 5 * MS);
+        let soon = self.rng.delay(50, 5 * MS);
         if let Some(own) = here.own.shard.as_mut() {
             own.asks.push_back(asked);
             let run = own.run;
@@ -434,21 +434,21 @@ impl World {
         if self.is_lost_now() {
             return;
         }
-        let delay = self.chance.delay(200, 10 * MS);
+        let delay = self.rng.delay(200, 10 * MS);
         let answer = Box::new(MemberAnswer { result, is_current });
         let heard = match caller {
             GroupCaller::Share(caller) => return self.answer_share_caller(here.broker, caller, answer.result),
-            GroupCaller::Member { member, attempt } => Happening::MemberHears {
+            GroupCaller::Member { member, attempt } => SimEvent::MemberHears {
                 member,
                 attempt,
                 answer: Some(answer),
             },
-            GroupCaller::Producer { producer, attempt } => Happening::Transactions(AtTransactions::Hears {
+            GroupCaller::Producer { producer, attempt } => SimEvent::Transactions(AtTransactions::Hears {
                 producer,
                 attempt,
                 answer: transactions::Answer::Group(answer),
             }),
-            GroupCaller::Marker { attempt } => Happening::Transactions(AtTransactions::MarkerAnswered {
+            GroupCaller::Marker { attempt } => SimEvent::Transactions(AtTransactions::MarkerAnswered {
                 attempt,
                 answer: transactions::answer_to_marker(answer.result),
             }),

@@ -85,7 +85,7 @@ impl World {
             if let Some(marks) = Marks::of(&here.own.replica, &here.own.log) {
                 here.host.data.checkpoints.update(here.own.named.id, marks);
             }
-            if world.chance.per_mille(100) {
+            if world.rng.per_mille(100) {
                 world.feed(here, Event::FlushDue);
             }
             world.compact(here);
@@ -153,7 +153,7 @@ impl World {
     /// How long a disk operation takes.
     pub fn disk_delay(&mut self, index: usize, usual: Time, worst: Time) -> Time {
         let slow = self.slow_until[index].saturating_sub(self.now);
-        self.chance.delay(usual, worst) + slow
+        self.rng.delay(usual, worst) + slow
     }
 }
 

@@ -65,7 +65,7 @@ impl World {
             lane: wanted.lane,
         });
         // A worker first handles the other commands in its queue.
-        let at = self.now + self.chance.below(100);
+        let at = self.now + self.rng.below(100);
         self.tell_process(here.broker, at, AtProcess::StartFlushes);
     }
 

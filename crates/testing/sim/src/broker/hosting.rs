@@ -134,7 +134,7 @@ impl World {
     /// Gives the broker's newest image to its roster, and carries out the orders.
     pub(super) fn apply_image(&mut self, broker: usize, process: &mut Process) {
         let image = Arc::new(self.brokers[broker].image.clone());
-        let source = match self.chance.per_mille(100) {
+        let source = match self.rng.per_mille(100) {
             true => ImageSource::Snapshot,
             false => ImageSource::Records,
         };
@@ -224,7 +224,7 @@ impl World {
         } else {
             300
         };
-        let planned = self.chance.per_mille(failures).then(|| disk.take_faults());
+        let planned = self.rng.per_mille(failures).then(|| disk.take_faults());
         if planned.is_some() {
             disk.inject(Fault::next(Operation::Rename, &named.name, Effect::Io));
         }
@@ -240,7 +240,7 @@ impl World {
         self.counts.released_replicas += 1;
         self.say_of(broker, format_args!("releases partition {partition}: {disposal:?}"));
         if let Some(path) = retired {
-            let at = self.now + self.chance.between(0, 200 * MS);
+            let at = self.now + self.rng.between(0, 200 * MS);
             self.tell_process(broker, at, AtProcess::Remove(path));
         }
         if let Some(order) = process.host.roster.released(&named.name) {

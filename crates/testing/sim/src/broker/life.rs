@@ -14,7 +14,7 @@ use klamm_types::{BrokerEpoch, Incarnation, Moment};
 use super::hosted::{Host, LOOKS, Process};
 use super::{DiskState, Files, Hangs, flushes};
 use crate::plan::{MS, Time};
-use crate::world::{AtProcess, ConnectionId, Happening, Side, World};
+use crate::world::{AtProcess, ConnectionId, Side, SimEvent, World};
 
 /// How often a process writes its checkpoints.
 pub const CHECKPOINT_INTERVAL: Time = 25 * MS;
@@ -47,7 +47,7 @@ impl World {
                 self.register(index);
                 let at = self.now + CHECKPOINT_INTERVAL;
                 self.tell_process(index, at, AtProcess::Checkpoint);
-                let first = self.now + self.chance.between(MS, 10 * MS);
+                let first = self.now + self.rng.between(MS, 10 * MS);
                 self.tell_process(index, first, AtProcess::Beat);
                 self.tell_process(index, first, AtProcess::Look);
             }
@@ -73,7 +73,7 @@ impl World {
             broker_epoch: BrokerEpoch::NONE,
             following: BTreeMap::new(),
             serving: BTreeMap::new(),
-            clock_offset: self.chance.below(1_000_000_000),
+            clock_offset: self.rng.below(1_000_000_000),
             drift: self.brokers[index].drift,
             // The judge starts at time 0, so its first check comes late; it measures from there.
             judge: Judge::new(LOOKS, Moment::default(), 1),
@@ -100,10 +100,10 @@ impl World {
         let Some(registration) = self.brokers[index].registration() else {
             return;
         };
-        let delay = self.chance.delay(500, 20 * MS);
+        let delay = self.rng.delay(500, 20 * MS);
         self.after(
             delay,
-            Happening::Register {
+            SimEvent::Register {
                 broker: index,
                 life,
                 registration: Box::new(registration),
@@ -143,8 +143,8 @@ impl World {
                     broker.files.values_mut().for_each(Files::note_loss);
                 }
                 self.counts.lossy_crashes += u64::from(lost);
-                let chance = &mut self.chance;
-                disk.crash(&mut |bound| chance.below(bound));
+                let rng = &mut self.rng;
+                disk.crash(&mut |bound| rng.below(bound));
             }
             End::Killed if registered => broker.last_run = LastRun::DiedSameBoot,
             End::Killed => {}
@@ -166,7 +166,7 @@ impl World {
         broker.paused = true;
         let life = broker.life;
         self.say_of(index, format_args!("is stopped for {} ms", duration / MS));
-        self.after(duration, Happening::Resume { broker: index, life });
+        self.after(duration, SimEvent::Resume { broker: index, life });
     }
 
     pub fn resume(&mut self, index: usize) {
@@ -185,10 +185,10 @@ impl World {
     }
 
     /// Everything that has waited is handled before anything else happens.
-    fn take_up(&mut self, waiting: VecDeque<Happening>) {
-        for happening in waiting {
+    fn take_up(&mut self, waiting: VecDeque<SimEvent>) {
+        for event in waiting {
             if self.violation.is_none() {
-                self.handle(happening);
+                self.handle(event);
             }
         }
     }
@@ -209,7 +209,7 @@ impl World {
         });
         let life = broker.life;
         self.say_of(index, format_args!("waits for its disk for {} ms", duration / MS));
-        self.after(duration, Happening::WriteEnds { broker: index, life });
+        self.after(duration, SimEvent::WriteEnds { broker: index, life });
     }
 
     /// The write has ended: the worker handles what has happened meanwhile.
@@ -240,7 +240,7 @@ impl World {
     }
 
     pub fn break_connection(&mut self, id: ConnectionId) {
-        let Some(last) = self.network.break_now(id, self.now, &mut self.chance) else {
+        let Some(last) = self.network.break_now(id, self.now, &mut self.rng) else {
             return;
         };
         let Some(connection) = self.network.get(id) else {
@@ -248,9 +248,9 @@ impl World {
         };
         let ends = [(connection.follower, Side::Follower), (connection.leader, Side::Leader)];
         for (((broker, life), side), last) in ends.into_iter().zip(last) {
-            let at = last + self.chance.delay(2 * MS, 100 * MS);
+            let at = last + self.rng.delay(2 * MS, 100 * MS);
             let what = AtProcess::Ended { connection: id, side };
-            self.at(at, Happening::Process { broker, life, what });
+            self.at(at, SimEvent::Process { broker, life, what });
         }
     }
 }

@@ -35,7 +35,7 @@ pub use serving::Fetch;
 
 use crate::metadata::Registration;
 use crate::plan::Time;
-use crate::world::{AtProcess, Happening, Whose};
+use crate::world::{AtProcess, SimEvent, Whose};
 
 /// The state of a broker that doesn't depend on whether its process runs.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ pub struct Broker {
     pub drift: i64,
     /// Paused with SIGSTOP: all events for it wait in `backlog`.
     pub paused: bool,
-    pub backlog: VecDeque<Happening>,
+    pub backlog: VecDeque<SimEvent>,
     /// A write hangs, so everything that the worker has to do waits. The rest of the process goes on: it follows the
     /// metadata and sends heartbeats.
     pub hangs: Option<Hangs>,
@@ -79,7 +79,7 @@ pub struct Broker {
 #[derive(Debug)]
 pub struct Hangs {
     pub since: Time,
-    pub waiting: VecDeque<Happening>,
+    pub waiting: VecDeque<SimEvent>,
     /// The coordinator, which doesn't run on the worker, waits for the worker to append its records.
     pub shard_waits: bool,
     /// The write ended while the process was paused.

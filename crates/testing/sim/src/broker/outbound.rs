@@ -40,7 +40,7 @@ impl World {
 
     pub fn start_push(&mut self, here: &mut Here<'_>, push: Push) -> Option<Event> {
         // Usually reads from memory at once, sometimes from a disk that takes time.
-        if self.chance.per_mille(100) {
+        if self.rng.per_mille(100) {
             let at = self.now + self.disk_delay(here.broker, 300, 20 * MS);
             self.tell_replica(here.replica_id(), at, AtReplica::ReadDone(Box::new(push)));
             None

@@ -166,7 +166,7 @@ impl World {
         if !self.reaches(CONTROLLER, index) {
             return;
         }
-        for _ in 0..self.chance.between(1, 4) {
+        for _ in 0..self.rng.between(1, 4) {
             let image = &mut self.brokers[index].image;
             let next = image.applied_index() + 1;
             let Some((term, batch)) = self.controller.entry(next) else {

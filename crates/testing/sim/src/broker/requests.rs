@@ -6,7 +6,7 @@ use klamm_types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch};
 
 use super::hosted::{Here, LOOKS, Process};
 use crate::plan::{MS, Time};
-use crate::world::{AtProcess, AtReplica, Happening, World};
+use crate::world::{AtProcess, AtReplica, SimEvent, World};
 
 /// The attempt number of requests whose reply is ignored.
 pub const UNANSWERED: AlterAttempt = AlterAttempt(u64::MAX);
@@ -14,7 +14,7 @@ pub const UNANSWERED: AlterAttempt = AlterAttempt(u64::MAX);
 impl World {
     pub fn report_damage(&mut self, here: &Here<'_>) {
         let at = self.request_arrives(here);
-        let damage = Happening::Damage {
+        let damage = SimEvent::Damage {
             replica_id: here.replica_id(),
             life: self.brokers[here.broker].life,
             epoch: here.host.broker_epoch,
@@ -24,7 +24,7 @@ impl World {
 
     /// When a request that is sent now reaches the controller.
     fn request_arrives(&mut self, here: &Here<'_>) -> Time {
-        let delay = self.chance.delay(600, 60 * MS);
+        let delay = self.rng.delay(600, 60 * MS);
         self.held_up_until(here.broker, self.now + delay)
     }
 
@@ -35,12 +35,12 @@ impl World {
             attempt: asked.attempt,
             outcome: AlterOutcome::Unknown,
         };
-        let patience = self.now + self.chance.between(20 * MS, 60 * MS);
+        let patience = self.now + self.rng.between(20 * MS, 60 * MS);
         self.tell_replica(here.replica_id(), patience, unknown);
         // Some requests arrive long after the leader has given up waiting, and are decided anyway.
-        let late = self.chance.per_mille(150);
+        let late = self.rng.per_mille(150);
         let at = if late {
-            at.max(self.now + self.chance.between(MS, 300 * MS))
+            at.max(self.now + self.rng.between(MS, 300 * MS))
         } else {
             at
         };
@@ -97,14 +97,14 @@ impl World {
         };
         if let Some(isr) = view.isr_without(broker.node) {
             self.counts.stalls += 1;
-            let delay = self.chance.delay(600, 60 * MS);
+            let delay = self.rng.delay(600, 60 * MS);
             let at = self.held_up_until(here.broker, self.now + delay);
             self.send_alter(here, replacement((view.leader_epoch, view.partition_epoch), isr), at);
         }
     }
 
     fn send_alter(&mut self, here: &Here<'_>, asked: AlterPartition, at: Time) {
-        let alter = Happening::Alter {
+        let alter = SimEvent::Alter {
             replica_id: here.replica_id(),
             life: self.brokers[here.broker].life,
             epoch: here.host.broker_epoch,

@@ -10,7 +10,7 @@ use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 use super::disks::{ReadProblem, read_batches};
 use super::hosted::{Asked, Here};
 use crate::plan::MS;
-use crate::world::{Happening, ProduceAsked, World};
+use crate::world::{ProduceAsked, SimEvent, World};
 
 /// A reader's request.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +32,7 @@ impl World {
             acks,
         } = asked;
         let request = here.own.new_request(Asked::Produce { client, attempt });
-        let timeout = Duration::from_micros(self.chance.between(20 * MS, 80 * MS));
+        let timeout = Duration::from_micros(self.rng.between(20 * MS, 80 * MS));
         let produce = Produce {
             request,
             batch,
@@ -140,9 +140,9 @@ impl World {
     }
 
     fn fetched(&mut self, fetch: Fetch, next: Option<Offset>) {
-        let delay = self.chance.delay(200, 10 * MS);
+        let delay = self.rng.delay(200, 10 * MS);
         let (reader, attempt) = (fetch.reader, fetch.attempt);
-        self.after(delay, Happening::Fetched { reader, attempt, next });
+        self.after(delay, SimEvent::Fetched { reader, attempt, next });
     }
 
     pub fn latest(&mut self, here: &Here<'_>) {
@@ -163,8 +163,8 @@ impl World {
         if self.is_lost_now() {
             return;
         }
-        let delay = self.chance.delay(200, 10 * MS);
-        let answer = Happening::Produced {
+        let delay = self.rng.delay(200, 10 * MS);
+        let answer = SimEvent::Produced {
             client,
             attempt,
             result,

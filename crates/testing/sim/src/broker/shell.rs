@@ -69,7 +69,7 @@ impl World {
             } => return Some(self.append(here, append, (&batches, &aborted))),
             Effect::Flush(wanted) => self.request_flush(here, wanted),
             Effect::PaceCredit { subscription, bytes } => {
-                let at = self.now + self.chance.delay(900, 30 * MS);
+                let at = self.now + self.rng.delay(900, 30 * MS);
                 let paced = Event::CreditPaced { subscription, bytes };
                 self.tell_replica(here.replica_id(), at, AtReplica::Event(Box::new(paced)));
             }

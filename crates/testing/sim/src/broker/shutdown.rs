@@ -4,7 +4,7 @@
 use super::DiskState;
 use super::life::End;
 use crate::plan::{MS, Time};
-use crate::world::{AtProcess, Happening, World};
+use crate::world::{AtProcess, SimEvent, World};
 
 /// How long a stopping broker waits for the controller at most.
 const RELIEF_TIME_MAX: Time = 150 * MS;
@@ -21,17 +21,17 @@ impl World {
         }
         let (life, epoch) = (broker.life, process.host.broker_epoch);
         self.say_of(index, format_args!("is told to stop"));
-        let delay = self.chance.delay(600, 60 * MS);
+        let delay = self.rng.delay(600, 60 * MS);
         self.after(
             delay,
-            Happening::Relieve {
+            SimEvent::Relieve {
                 broker: index,
                 life,
                 epoch,
                 down,
             },
         );
-        let at = self.now + self.chance.between(20 * MS, RELIEF_TIME_MAX);
+        let at = self.now + self.rng.between(20 * MS, RELIEF_TIME_MAX);
         self.tell_process(index, at, AtProcess::Close { down });
     }
 

@@ -8,7 +8,7 @@ use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId};
 
 use super::hosted::{Here, Process, Served};
 use crate::plan::MS;
-use crate::world::{AtProcess, AtReplica, ConnectionId, Happening, Message, Side, World};
+use crate::world::{AtProcess, AtReplica, ConnectionId, Message, Side, SimEvent, World};
 
 impl World {
     /// A follower subscribes, on its existing connection or on a new one.
@@ -34,9 +34,9 @@ impl World {
                 subscription: subscribe.subscription,
             };
             let delay = if alive {
-                self.chance.between(20 * MS, 80 * MS)
+                self.rng.between(20 * MS, 80 * MS)
             } else {
-                self.chance.delay(300, 5 * MS)
+                self.rng.delay(300, 5 * MS)
             };
             self.tell_replica(here.replica_id(), self.now + delay, AtReplica::Event(Box::new(lost)));
             return;
@@ -49,7 +49,7 @@ impl World {
             ends,
             self.brokers[here.broker].node,
             here.host.broker_epoch,
-            &mut self.chance,
+            &mut self.rng,
         );
         here.host.following.insert(target, connection);
         self.send(
@@ -78,15 +78,15 @@ impl World {
         if !self.reaches(from, broker) || self.breaks_in_the_storm() {
             // Later messages on the connection don't arrive either, and eventually one side notices.
             if self.network.stall(connection, side) {
-                let patience = self.chance.between(20 * MS, 150 * MS);
-                self.after(patience, Happening::Break { connection });
+                let patience = self.rng.between(20 * MS, 150 * MS);
+                self.after(patience, SimEvent::Break { connection });
             }
             return;
         }
         let storm = self.now < self.storm_until;
         let Some(arrival) = self
             .network
-            .send((connection, side, lane), self.now, storm, &mut self.chance)
+            .send((connection, side, lane), self.now, storm, &mut self.rng)
         else {
             return;
         };
@@ -99,7 +99,7 @@ impl World {
                 message: Box::new(message.clone()),
                 has_arrived: false,
             };
-            self.at(again, Happening::Process { broker, life, what });
+            self.at(again, SimEvent::Process { broker, life, what });
         }
         let what = AtProcess::Message {
             connection,
@@ -109,7 +109,7 @@ impl World {
             message: Box::new(message),
             has_arrived: false,
         };
-        self.at(arrival.at, Happening::Process { broker, life, what });
+        self.at(arrival.at, SimEvent::Process { broker, life, what });
     }
 
     pub fn message(&mut self, here: &mut Here<'_>, (connection, side): (ConnectionId, Side), message: Message) {

@@ -31,10 +31,10 @@ impl World {
         host.throttles
             .set_space(if self.brokers[broker].is_full { 0 } else { u64::MAX });
         // Some grants are smaller than a batch.
-        let bytes_max = if self.chance.per_mille(200) { 1 } else { 6_000 };
+        let bytes_max = if self.rng.per_mille(200) { 1 } else { 6_000 };
         for (id, grant) in host.throttles.grant(now, bytes_max) {
             let partition = self.controller.number_of(id);
-            let at = self.now + self.chance.delay(100, 10 * MS);
+            let at = self.now + self.rng.delay(100, 10 * MS);
             let granted = AtReplica::Event(Box::new(Event::ThrottleGranted(grant)));
             self.tell_replica(ReplicaId { broker, partition }, at, granted);
         }

@@ -18,8 +18,8 @@ use klamm_types::ErrorCode;
 
 use super::consumer::{commit_topic, committed_by, fetch_topic};
 use super::member::{Act, Claim, Heard, Model, Surroundings};
-use crate::chance::Chance;
 use crate::plan::{MS, Time};
+use crate::rng::Rng;
 
 const BACKOFF: Time = 10 * MS;
 const PACE: Time = 30 * MS;
@@ -168,13 +168,13 @@ impl Classic {
         }))
     }
 
-    fn consume(&mut self, around: Surroundings, chance: &mut Chance) -> Act {
+    fn consume(&mut self, around: Surroundings, rng: &mut Rng) -> Act {
         let mut calls = vec![self.heartbeat()];
         if !self.positions.is_empty() && (!around.settled || self.positions != self.committed) {
             calls.push(self.commit());
         }
         self.wake = Some(around.now + PACE);
-        let whim = if around.settled { 100 } else { chance.below(100) };
+        let whim = if around.settled { 100 } else { rng.below(100) };
         // The leader may have seen a new topic, and any member may have changed its metadata.
         if whim < 1 {
             self.revision += 1;
@@ -246,7 +246,7 @@ impl Model for Classic {
         self.wake
     }
 
-    fn wake(&mut self, around: Surroundings, chance: &mut Chance) -> Act {
+    fn wake(&mut self, around: Surroundings, rng: &mut Rng) -> Act {
         self.wake = None;
         let call = match self.phase {
             Phase::Out => {
@@ -255,7 +255,7 @@ impl Model for Classic {
             }
             Phase::Syncing => self.sync(),
             Phase::Fetching => return self.ask_for_offsets(around.now),
-            Phase::Consuming => return self.consume(around, chance),
+            Phase::Consuming => return self.consume(around, rng),
             Phase::Joining => return Act::default(),
         };
         Act { calls: vec![call] }

@@ -12,9 +12,9 @@ use klamm_coordinator::{Call, Client, Reply};
 use klamm_types::{ErrorCode, TopicId};
 
 use super::member::{Act, Claim, Heard, Model, Surroundings};
-use crate::chance::Chance;
 use crate::metadata::TOPIC;
 use crate::plan::{MS, Time};
+use crate::rng::Rng;
 
 const BACKOFF: Time = 15 * MS;
 /// An upper limit for the heartbeat interval, so that records are read.
@@ -197,7 +197,7 @@ impl Model for Consumer {
         self.wake
     }
 
-    fn wake(&mut self, around: Surroundings, _chance: &mut Chance) -> Act {
+    fn wake(&mut self, around: Surroundings, _rng: &mut Rng) -> Act {
         self.wake = None;
         let mut act = Act::default();
         if !self.positions.is_empty() && (!around.settled || self.positions != self.committed) {

@@ -9,9 +9,9 @@ use klamm_types::{ErrorCode, Offset};
 
 use super::member::{Member, OpenCall, Surroundings, group_name};
 use crate::broker::ReplicaId;
-use crate::chance::Chance;
 use crate::plan::{Fault, MS, Setup, Time, What};
-use crate::world::{AtProcess, AtReplica, CallAsked, GroupCaller, Happening, MemberAnswer, World};
+use crate::rng::Rng;
+use crate::world::{AtProcess, AtReplica, CallAsked, GroupCaller, MemberAnswer, SimEvent, World};
 
 /// What the members of one group have done, as seen by an observer of all of them.
 #[derive(Debug, Default)]
@@ -26,9 +26,9 @@ pub struct GroupLedger {
 /// The number of members of each group.
 const MEMBERS: usize = 3;
 
-pub fn draw_members(setup: &Setup, chance: &mut Chance) -> Vec<Member> {
+pub fn draw_members(setup: &Setup, rng: &mut Rng) -> Vec<Member> {
     let count = setup.groups * MEMBERS;
-    let start = |_| 20 * MS + chance.below(100 * MS);
+    let start = |_| 20 * MS + rng.below(100 * MS);
     let starts: Vec<Time> = (0..count).map(start).collect();
     let member = |(index, start): (usize, Time)| {
         let group = index % setup.groups;
@@ -61,7 +61,7 @@ impl World {
         let at = at.max(known.paused_until);
         if known.wake_set.is_none_or(|set| at < set) {
             known.wake_set = Some(at);
-            self.at(at, Happening::MemberWakes { member });
+            self.at(at, SimEvent::MemberWakes { member });
         }
     }
 
@@ -74,7 +74,7 @@ impl World {
         if known.paused_until <= now && known.model.next_wake().is_some_and(|at| at <= now) {
             self.member_reads(member);
             let around = self.around();
-            let act = self.members[member].model.wake(around, &mut self.chance);
+            let act = self.members[member].model.wake(around, &mut self.rng);
             for call in act.calls {
                 self.call_coordinator(member, call);
             }
@@ -153,7 +153,7 @@ impl World {
         }
         self.attempts += 1;
         let attempt = self.attempts;
-        let delay = self.chance.delay(200, 12 * MS);
+        let delay = self.rng.delay(200, 12 * MS);
         let lost = self.is_lost_now();
         let offsets = self.controller.offsets_partition();
         let known = &mut self.members[member];
@@ -177,12 +177,12 @@ impl World {
             let caller = GroupCaller::Member { member, attempt };
             let asked = CallAsked { caller, call };
             let what = AtProcess::Replica(offsets, AtReplica::Called(Box::new(asked)));
-            self.at(at, Happening::Process { broker, life, what });
+            self.at(at, SimEvent::Process { broker, life, what });
         }
         let answer = None;
         self.after(
             patience,
-            Happening::MemberHears {
+            SimEvent::MemberHears {
                 member,
                 attempt,
                 answer,
@@ -197,7 +197,7 @@ impl World {
             let at = known.paused_until;
             return self.at(
                 at,
-                Happening::MemberHears {
+                SimEvent::MemberHears {
                     member,
                     attempt,
                     answer,

@@ -7,8 +7,8 @@ use klamm_coordinator::{Call, Reply};
 use klamm_types::{Offset, TopicId};
 
 use super::{classic::Classic, consumer::Consumer};
-use crate::chance::Chance;
 use crate::plan::Time;
+use crate::rng::Rng;
 
 /// What a member knows about its surroundings.
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +41,7 @@ pub trait Model: std::fmt::Debug {
     /// When it next wants to act without having received anything; `None` if it only waits for responses.
     fn next_wake(&self) -> Option<Time>;
 
-    fn wake(&mut self, around: Surroundings, chance: &mut Chance) -> Act;
+    fn wake(&mut self, around: Surroundings, rng: &mut Rng) -> Act;
 
     fn hear(&mut self, around: Surroundings, call: &Call, heard: Heard<'_>);
 

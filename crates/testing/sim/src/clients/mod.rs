@@ -18,9 +18,9 @@ use crate::broker::{Fetch, ReplicaId};
 pub use groups::{GroupLedger, draw_members};
 pub use member::Member;
 
-use crate::chance::Chance;
 use crate::plan::{MS, Setup, Time};
-use crate::world::{AtProcess, AtReplica, Happening, ProduceAsked, World};
+use crate::rng::Rng;
+use crate::world::{AtProcess, AtReplica, ProduceAsked, SimEvent, World};
 
 /// The brokers in the rack of a reader that uses the nearest replica.
 const NEARBY: &[NodeId] = &[NodeId(2), NodeId(4)];
@@ -70,9 +70,9 @@ pub struct Reader {
 }
 
 impl Producer {
-    pub fn draw(index: usize, setup: &Setup, chance: &mut Chance) -> Producer {
+    pub fn draw(index: usize, setup: &Setup, rng: &mut Rng) -> Producer {
         // The first producer always has the safest settings; the others vary.
-        let kind = if index == 0 { 0 } else { chance.below(5) };
+        let kind = if index == 0 { 0 } else { rng.below(5) };
         let acks = match kind {
             3 => Acks::Leader,
             4 => Acks::None,
@@ -84,11 +84,11 @@ impl Producer {
             idempotent,
             acks,
             depth: if idempotent.is_some() {
-                chance.between(1, 4) as usize
+                rng.between(1, 4) as usize
             } else {
                 1
             },
-            target: (chance.below(setup.brokers as u64) as usize, 1),
+            target: (rng.below(setup.brokers as u64) as usize, 1),
             sequence: 0,
             made: 0,
             keyed: setup.compacts(index % setup.partitions),
@@ -103,12 +103,12 @@ impl Producer {
 
     /// An idempotent producer with `acks=all`, for a partition that is not compacted. It has one batch in flight: a
     /// broker that does not know a new topic yet cannot remember that it refused a first batch (docs/contributing/decisions.md).
-    pub fn safest(partition: usize, setup: &Setup, chance: &mut Chance) -> Producer {
+    pub fn safest(partition: usize, setup: &Setup, rng: &mut Rng) -> Producer {
         Producer {
             partition,
             keyed: false,
             depth: 1,
-            ..Producer::draw(0, setup, chance)
+            ..Producer::draw(0, setup, rng)
         }
     }
 
@@ -120,7 +120,7 @@ impl Producer {
             .then_some((header.producer_id, header.base_sequence.0))
     }
 
-    fn make(&mut self, now: Timestamp, chance: &mut Chance) -> Option<Batch> {
+    fn make(&mut self, now: Timestamp, rng: &mut Rng) -> Option<Batch> {
         let producer = match self.idempotent {
             Some(producer_id) => ProducerStamp {
                 producer_id,
@@ -133,14 +133,14 @@ impl Producer {
             producer,
             ..BatchOptions::default()
         });
-        let count = chance.between(1, 3);
+        let count = rng.between(1, 3);
         for _ in 0..count {
             self.made += 1;
             let mut value = self.made.to_be_bytes().to_vec();
-            value.extend_from_slice(&chance.number().to_be_bytes());
-            value.resize(16 + chance.below(200) as usize, b'.');
-            let key = self.keyed.then(|| draw_key(chance));
-            let is_tombstone = self.keyed && chance.below(5) == 0;
+            value.extend_from_slice(&rng.number().to_be_bytes());
+            value.resize(16 + rng.below(200) as usize, b'.');
+            let key = self.keyed.then(|| draw_key(rng));
+            let is_tombstone = self.keyed && rng.below(5) == 0;
             let value = (!is_tombstone).then_some(&value[..]);
             builder.append(now, key.as_ref().map(|key| &key[..]), value, &[]).ok()?;
         }
@@ -150,8 +150,8 @@ impl Producer {
 }
 
 /// The key of a record in a compacted partition.
-pub fn draw_key(chance: &mut Chance) -> [u8; 1] {
-    [chance.below(12) as u8]
+pub fn draw_key(rng: &mut Rng) -> [u8; 1] {
+    [rng.below(12) as u8]
 }
 
 impl Reader {
@@ -177,33 +177,33 @@ impl World {
         let client = self.producers.len();
         self.producers.push(producer);
         self.connect(client);
-        self.after(10 * MS, Happening::ProduceNext { client });
+        self.after(10 * MS, SimEvent::ProduceNext { client });
     }
 
-    pub fn at_client(&mut self, happening: Happening) {
-        match happening {
+    pub fn at_client(&mut self, event: SimEvent) {
+        match event {
             // The producer of a deleted topic stops.
-            Happening::ProduceNext { client } if self.controller.state(self.producers[client].partition).is_none() => {}
-            Happening::ProduceNext { client } => {
+            SimEvent::ProduceNext { client } if self.controller.state(self.producers[client].partition).is_none() => {}
+            SimEvent::ProduceNext { client } => {
                 self.produce_next(client);
-                let delay = self.chance.between(MS, 8 * MS);
-                self.after(delay, Happening::ProduceNext { client });
+                let delay = self.rng.between(MS, 8 * MS);
+                self.after(delay, SimEvent::ProduceNext { client });
             }
-            Happening::Resend { client, round } => self.resend(client, round),
-            Happening::Produced {
+            SimEvent::Resend { client, round } => self.resend(client, round),
+            SimEvent::Produced {
                 client,
                 attempt,
                 result,
             } => self.produced(client, attempt, result),
-            Happening::ProduceTimeout { client, attempt } => {
+            SimEvent::ProduceTimeout { client, attempt } => {
                 let waits = |flight: &Flight| flight.attempt == attempt;
                 let waiting = self.producers[client].flights.iter().any(waits);
                 if waiting {
                     self.repeat(client);
                 }
             }
-            Happening::FetchNext { reader, .. } | Happening::Fetched { reader, .. } => {
-                self.at_reader(reader, happening);
+            SimEvent::FetchNext { reader, .. } | SimEvent::Fetched { reader, .. } => {
+                self.at_reader(reader, event);
             }
             _ => {}
         }
@@ -218,17 +218,17 @@ impl World {
         }
     }
 
-    fn at_reader(&mut self, reader: usize, happening: Happening) {
+    fn at_reader(&mut self, reader: usize, event: SimEvent) {
         let current = self.readers[reader].attempt;
-        match happening {
-            Happening::FetchNext { attempt, .. } if attempt == current => self.fetch_next(reader),
-            Happening::Fetched { attempt, next, .. } if attempt == current => {
+        match event {
+            SimEvent::FetchNext { attempt, .. } if attempt == current => self.fetch_next(reader),
+            SimEvent::Fetched { attempt, next, .. } if attempt == current => {
                 match next {
                     Some(next) => self.readers[reader].position = next,
                     None => self.readers[reader].target = self.guess_target(self.readers[reader].partition),
                 }
-                let delay = self.chance.between(MS, 6 * MS);
-                self.after(delay, Happening::FetchNext { reader, attempt });
+                let delay = self.rng.between(MS, 6 * MS);
+                self.after(delay, SimEvent::FetchNext { reader, attempt });
             }
             _ => {}
         }
@@ -246,7 +246,7 @@ impl World {
             return;
         }
         let now = Timestamp(1_700_000_000_000 + (self.now / 1000) as i64);
-        let Some(batch) = producer.make(now, &mut self.chance) else {
+        let Some(batch) = producer.make(now, &mut self.rng) else {
             return;
         };
         producer.flights.push_back(Flight {
@@ -259,7 +259,7 @@ impl World {
         self.send_batch(client, last);
         if self.producers[client].acks == Acks::None {
             self.producers[client].flights.clear();
-            if self.chance.per_mille(50) {
+            if self.rng.per_mille(50) {
                 self.connect(client);
             }
         }
@@ -278,7 +278,7 @@ impl World {
     fn send_batch(&mut self, client: usize, position: usize) {
         self.attempts += 1;
         let attempt = self.attempts;
-        let delay = self.chance.delay(200, 12 * MS);
+        let delay = self.rng.delay(200, 12 * MS);
         let producer = &mut self.producers[client];
         let Some(flight) = producer.flights.get_mut(position) else {
             return;
@@ -298,10 +298,10 @@ impl World {
         let producer = &mut self.producers[client];
         producer.is_cut |= lost;
         if !producer.is_cut {
-            self.at(at, Happening::Process { broker, life, what });
+            self.at(at, SimEvent::Process { broker, life, what });
         }
-        let patience = self.chance.between(60 * MS, 120 * MS);
-        self.after(patience, Happening::ProduceTimeout { client, attempt });
+        let patience = self.rng.between(60 * MS, 120 * MS);
+        self.after(patience, SimEvent::ProduceTimeout { client, attempt });
     }
 
     fn produced(&mut self, client: usize, attempt: u64, result: Result<Offset, ErrorCode>) {
@@ -352,18 +352,18 @@ impl World {
         producer.resending = true;
         producer.round += 1;
         let round = producer.round;
-        let delay = self.chance.between(2 * MS, 20 * MS);
-        self.after(delay, Happening::Resend { client, round });
+        let delay = self.rng.between(2 * MS, 20 * MS);
+        self.after(delay, SimEvent::Resend { client, round });
     }
 
     /// Usually the leader, according to the metadata; sometimes any replica.
     pub fn guess_target(&mut self, partition: usize) -> usize {
         match self.leader_index(partition) {
-            Some(leader) if !self.chance.per_mille(100) => leader,
+            Some(leader) if !self.rng.per_mille(100) => leader,
             _ => {
                 let replicas = self.controller.state(partition).map(|state| state.replicas.clone());
                 let replicas = replicas.unwrap_or_default();
-                let chosen = self.chance.below(replicas.len() as u64) as usize;
+                let chosen = self.rng.below(replicas.len() as u64) as usize;
                 replicas
                     .get(chosen)
                     .and_then(|&node| self.broker_index(node))
@@ -392,15 +392,15 @@ impl World {
             broker: known.target,
             partition: known.partition,
         };
-        let at = self.now + self.chance.delay(200, 12 * MS);
+        let at = self.now + self.rng.delay(200, 12 * MS);
         self.tell_replica(replica_id, at, what);
-        if self.chance.per_mille(200) {
+        if self.rng.per_mille(200) {
             self.tell_replica(replica_id, at, AtReplica::Latest);
         }
-        let patience = self.chance.between(30 * MS, 90 * MS);
+        let patience = self.rng.between(30 * MS, 90 * MS);
         self.after(
             patience,
-            Happening::Fetched {
+            SimEvent::Fetched {
                 reader,
                 attempt,
                 next: None,

@@ -53,9 +53,9 @@ impl World {
 
     fn submit_update(&mut self, node: usize, update: UpdatePlanRequest) {
         // A lower replication factor must not give up the only copy that has survived an unnoticed power cut.
-        if !self.is_lost_now() && self.all_are_missed() {
+        if !self.is_lost_now() && self.has_noticed_power_cuts() {
             self.say(format_args!("planner"), format_args!("{update:?}"));
-            let at = self.now + self.chance.delay(500, 60 * MS);
+            let at = self.now + self.rng.delay(500, 60 * MS);
             self.submit(node, at, Request::UpdatePlan(update));
         }
     }

@@ -15,7 +15,7 @@ use klamm_types::{Moment, NodeId, Timestamp};
 
 use super::CONTROLLERS;
 use crate::plan::{MS, Time};
-use crate::world::{Happening, World};
+use crate::world::{SimEvent, World};
 
 /// Events at or between controllers.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl World {
     }
 
     pub fn at_controllers(&mut self, time: Time, what: AtController) {
-        self.at(time, Happening::Controller(what));
+        self.at(time, SimEvent::Controller(what));
     }
 
     pub fn controller(&mut self, what: AtController) {
@@ -139,7 +139,7 @@ impl World {
         if term == self.controller.term {
             self.controller.in_flight = Some(Arc::new(batch));
         }
-        let at = self.now + self.chance.delay(400, 20 * MS);
+        let at = self.now + self.rng.delay(400, 20 * MS);
         self.at_controllers(at, AtController::Committed { node, term, proposal });
     }
 
@@ -152,7 +152,7 @@ impl World {
             return self.tell_outcome(node, proposal, Outcome::Unknown);
         };
         let is_unknown = std::mem::take(&mut self.controller.loses_next);
-        if is_unknown && self.chance.per_mille(500) {
+        if is_unknown && self.rng.per_mille(500) {
             // The proposal was lost, and no node can know that.
             return self.tell_outcome(node, proposal, Outcome::Unknown);
         }
@@ -182,7 +182,7 @@ impl World {
         self.follow_plans(&before);
         let up_to = self.controller.entries_count();
         for node in 0..CONTROLLERS {
-            let at = self.now + self.chance.delay(300, 30 * MS);
+            let at = self.now + self.rng.delay(300, 30 * MS);
             self.at_controllers(at, AtController::Deliver { node, up_to });
         }
         self.spread_entries();
@@ -211,7 +211,7 @@ impl World {
         };
         self.controller.nodes[leader].is_stopped = true;
         self.at_controllers(self.now + lasts, AtController::Back { node: leader });
-        let patience = self.chance.between(20 * MS, 120 * MS);
+        let patience = self.rng.between(20 * MS, 120 * MS);
         let term = self.controller.term;
         self.at_controllers(self.now + patience, AtController::Elect { term });
     }
@@ -229,7 +229,7 @@ impl World {
         let others = (0..CONTROLLERS).filter(|&node| Some(node) != self.controller.leader);
         let others: Vec<usize> = others.filter(|&node| !self.controller.nodes[node].is_stopped).collect();
         if !others.is_empty() {
-            let node = others[self.chance.below(others.len() as u64) as usize];
+            let node = others[self.rng.below(others.len() as u64) as usize];
             self.elect(node, unaware);
         }
     }
@@ -237,7 +237,7 @@ impl World {
     fn elect(&mut self, node: usize, unaware: Time) {
         self.counts.controller_changes += 1;
         if let Some(batch) = self.controller.in_flight.take()
-            && self.chance.per_mille(500)
+            && self.rng.per_mille(500)
         {
             // A majority has the entry, so the next leader's log has it too.
             self.append_entry(self.controller.term, batch);

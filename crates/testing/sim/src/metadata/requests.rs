@@ -15,7 +15,7 @@ use super::{Registration, messages};
 use crate::broker::{ReplicaId, UNANSWERED};
 use crate::mirror::AtCopier;
 use crate::plan::{MS, Time};
-use crate::world::{AtProcess, AtReplica, CONTROLLER, Happening, World};
+use crate::world::{AtProcess, AtReplica, CONTROLLER, SimEvent, World};
 
 /// How long brokers and operators wait for a reply.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -38,25 +38,25 @@ enum Asked {
     Mirror(Option<(usize, u64)>),
     DiskFull,
     /// An operator who doesn't wait for the reply.
-    Person,
+    Operator,
 }
 
 impl World {
     /// A request reaches the controllers.
-    pub fn hear_request(&mut self, happening: Happening) {
-        match happening {
-            Happening::Register {
+    pub fn hear_request(&mut self, event: SimEvent) {
+        match event {
+            SimEvent::Register {
                 broker,
                 life,
                 registration,
             } => self.hear_registration(broker, life, &registration),
-            Happening::Alter {
+            SimEvent::Alter {
                 replica_id,
                 life,
                 epoch,
                 asked,
             } => self.hear_alter((replica_id, life), epoch, asked),
-            Happening::Relieve {
+            SimEvent::Relieve {
                 broker,
                 life,
                 epoch,
@@ -65,7 +65,7 @@ impl World {
                 let request = messages::controlled_shutdown(self.brokers[broker].node, epoch);
                 self.ask((broker, life), Asked::Relieve(down), request);
             }
-            Happening::Damage {
+            SimEvent::Damage {
                 replica_id,
                 life,
                 epoch,
@@ -75,7 +75,7 @@ impl World {
                     messages::report_damage(node, epoch, self.controller.partition(replica_id.partition).id());
                 self.ask((replica_id.broker, life), Asked::Damage(replica_id.partition), request);
             }
-            Happening::MirrorRequest(sent) => {
+            SimEvent::MirrorRequest(sent) => {
                 self.ask((sent.broker, sent.life), Asked::Mirror(sent.copier), sent.request)
             }
             _ => {}
@@ -119,11 +119,11 @@ impl World {
         self.controller
             .pending
             .values()
-            .any(|pending| matches!(pending.what, Asked::Person))
+            .any(|pending| matches!(pending.what, Asked::Operator))
     }
 
     /// An operator sends a request and doesn't wait for the reply.
-    pub fn ask_as_person(&mut self, request: Request) {
+    pub fn ask_as_operator(&mut self, request: Request) {
         if let Some(node) = self.controller.active() {
             self.submit(node, self.now, request);
         }
@@ -132,7 +132,7 @@ impl World {
     /// Delivers a request to a controller at the given time, and ignores the reply.
     pub(super) fn submit(&mut self, node: usize, at: Time, request: Request) {
         let event = Box::new(Event::Request {
-            id: self.pend(0, 0, Asked::Person),
+            id: self.pend(0, 0, Asked::Operator),
             from: klamm_types::NodeId(0),
             request,
             patience: PATIENCE,
@@ -169,8 +169,8 @@ impl World {
     /// Usually the active controller; sometimes another node, which may have been active before.
     pub fn guess_controller(&mut self) -> usize {
         match self.controller.active() {
-            Some(node) if !self.chance.per_mille(50) => node,
-            _ => self.chance.below(super::CONTROLLERS as u64) as usize,
+            Some(node) if !self.rng.per_mille(50) => node,
+            _ => self.rng.below(super::CONTROLLERS as u64) as usize,
         }
     }
 
@@ -216,8 +216,8 @@ impl World {
             && !lost
             && self.reaches(CONTROLLER, broker)
         {
-            let at = self.now + self.chance.delay(600, 40 * MS);
-            self.at(at, Happening::Process { broker, life, what });
+            let at = self.now + self.rng.delay(600, 40 * MS);
+            self.at(at, SimEvent::Process { broker, life, what });
         }
     }
 

@@ -78,7 +78,7 @@ impl World {
     }
 
     fn send_to_controller(&mut self, node: usize, event: Event) {
-        let at = self.now + self.chance.delay(300, 10 * MS);
+        let at = self.now + self.rng.delay(300, 10 * MS);
         let event = Box::new(event);
         self.at_controllers(at, AtController::Event { node, event });
     }
@@ -101,8 +101,8 @@ impl World {
             End::Killed | End::PowerCut => Closed::EndOfFile,
         };
         // If a machine dies, its connections often stay open.
-        if self.reaches(index, CONTROLLER) && self.chance.per_mille(700) {
-            let at = self.now + self.chance.between(MS, 15 * MS);
+        if self.reaches(index, CONTROLLER) && self.rng.per_mille(700) {
+            let at = self.now + self.rng.between(MS, 15 * MS);
             let event = Event::SessionClosed {
                 session: session.id,
                 how,
@@ -155,13 +155,10 @@ impl World {
         let is_deaf = broker.paused || self.now < self.held_until[index];
         let (answer, delay) = match &broker.process {
             _ if is_deaf || !self.is_link_up(index, CONTROLLER) => (ProbeAnswer::NoAnswer, PROBE_TIME),
-            None => (ProbeAnswer::Refused, self.chance.between(200, 3 * MS)),
+            None => (ProbeAnswer::Refused, self.rng.between(200, 3 * MS)),
             Some(process) => {
                 let incarnation = process.host.incarnation;
-                (
-                    ProbeAnswer::Identified { incarnation },
-                    self.chance.between(200, 3 * MS),
-                )
+                (ProbeAnswer::Identified { incarnation }, self.rng.between(200, 3 * MS))
             }
         };
         let event = Box::new(Event::ProbeAnswered { probe, answer });
@@ -177,7 +174,7 @@ impl World {
             let behind = broker.process.is_some() && broker.image.applied_index() < newest;
             if behind && reachable && !broker.entry_coming {
                 broker.entry_coming = true;
-                let at = self.now + self.chance.delay(600, 80 * MS);
+                let at = self.now + self.rng.delay(600, 80 * MS);
                 self.tell_process(index, at, AtProcess::Entry);
             }
         }

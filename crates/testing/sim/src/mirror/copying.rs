@@ -201,7 +201,7 @@ impl World {
         let response = match query {
             Some(query) => AtCopier::Answered(attempt.id, query, self.mirror.answer(here.partition, query, wall)),
             None => {
-                let behind = i32::from(self.mirror.chance.per_mille(100));
+                let behind = i32::from(self.mirror.rng.per_mille(100));
                 let epoch = LeaderEpoch((self.mirror.sources[here.partition].epoch.0 - behind).max(0));
                 AtCopier::Leader(
                     attempt.id,
@@ -232,7 +232,7 @@ impl World {
     fn send_write(&mut self, here: &Here<'_>, copying: &mut Copying, action: MirrorAction) {
         // Slow writes around a failover let an append race with the seal.
         let delay = match self.mirror.operator.is_about_to_fail_over(self.counts.steps) {
-            true => self.mirror.chance.below(20 * MS),
+            true => self.mirror.rng.below(20 * MS),
             false => self.mirror_delay(),
         };
         let attempt = self.begin_attempt();

@@ -17,9 +17,9 @@ use klamm_types::{BrokerEpoch, NodeId, Offset};
 
 use super::workload::LULL_MAX;
 use super::{TICK_MAX, first_source_topic};
-use crate::chance::Chance;
 use crate::metadata::TOPIC;
 use crate::plan::{MS, Time};
+use crate::rng::Rng;
 use crate::world::World;
 
 const LINK: &str = "old";
@@ -50,10 +50,10 @@ pub struct Task {
 }
 
 impl Operator {
-    pub fn draw(chance: &mut Chance) -> Operator {
+    pub fn draw(rng: &mut Rng) -> Operator {
         Operator {
-            cutover_step: chance.between(50, 3000),
-            fails_over: chance.per_mille(350),
+            cutover_step: rng.between(50, 3000),
+            fails_over: rng.per_mille(350),
             next_at: 0,
         }
     }
@@ -112,11 +112,11 @@ fn update(node: NodeId, epoch: BrokerEpoch) -> UpdateMirrorRequest {
 
 impl World {
     pub(super) fn operate_mirror(&mut self, topic: &MirroredTopic) {
-        let (operator, chance) = (&mut self.mirror.operator, &mut self.mirror.chance);
+        let (operator, rng) = (&mut self.mirror.operator, &mut self.mirror.rng);
         if self.now < operator.next_at || !topic.follows_source() {
             return;
         }
-        operator.next_at = self.now + chance.between(5 * MS, 60 * MS);
+        operator.next_at = self.now + rng.between(5 * MS, 60 * MS);
         let is_due = self.counts.steps >= operator.cutover_step || self.healed_at.is_some();
         let change = if is_due && (operator.fails_over || topic.failure().is_some()) {
             Change::Failover(String::new())
@@ -127,7 +127,7 @@ impl World {
             .is_some_and(|link| link.paused)
         {
             Change::SetPaused(false)
-        } else if self.healed_at.is_none() && chance.per_mille(40) {
+        } else if self.healed_at.is_none() && rng.per_mille(40) {
             Change::SetPaused(true)
         } else if is_due && topic.phase == Phase::Copying {
             Change::Promote(String::new())
@@ -135,7 +135,7 @@ impl World {
             return;
         };
         self.say(format_args!("operator"), format_args!("{change:?}"));
-        self.ask_as_person(alter(change));
+        self.ask_as_operator(alter(change));
     }
 
     pub(super) fn run_link_task(&mut self, index: usize) {

@@ -20,10 +20,10 @@ use klamm_types::TopicId;
 pub use copying::{AtCopier, Copying};
 pub use link::{create_link, create_mirrored_topic};
 
-use crate::chance::Chance;
 use crate::metadata::TOPIC;
 use crate::plan::{MS, Plan, Time};
-use crate::world::{Happening, World};
+use crate::rng::Rng;
+use crate::world::{SimEvent, World};
 use link::{Operator, Task};
 use source::SourceLog;
 use watch::Watch;
@@ -35,7 +35,7 @@ const TICK_MAX: Time = 6 * MS;
 #[derive(Debug)]
 pub struct Mirror {
     /// A separate random stream, so that mirroring does not shift other seeds.
-    chance: Chance,
+    rng: Rng,
     source_topic: TopicId,
     sources: Vec<SourceLog>,
     watches: Vec<Watch>,
@@ -61,17 +61,17 @@ fn first_source_topic() -> TopicId {
 
 impl Mirror {
     pub fn new(plan: &Plan) -> Mirror {
-        let mut chance = Chance::new(plan.seed ^ 0x50_c0b1_ed00);
+        let mut rng = Rng::new(plan.seed ^ 0x50_c0b1_ed00);
         let count = if plan.setup.mirroring { plan.setup.partitions } else { 0 };
-        let operator = Operator::draw(&mut chance);
+        let operator = Operator::draw(&mut rng);
         Mirror {
             source_topic: first_source_topic(),
-            sources: (0..count).map(|_| SourceLog::draw(&mut chance)).collect(),
+            sources: (0..count).map(|_| SourceLog::draw(&mut rng)).collect(),
             watches: (0..count).map(|_| Watch::default()).collect(),
-            workload: Workload::draw(&operator, &mut chance),
+            workload: Workload::draw(&operator, &mut rng),
             operator,
             tasks: BTreeMap::new(),
-            chance,
+            rng,
         }
     }
 }
@@ -93,8 +93,8 @@ impl World {
             self.run_link_task(broker);
             self.wake_copiers(broker);
         }
-        let delay = self.mirror.chance.between(MS, TICK_MAX);
-        self.after(delay, Happening::MirrorTick);
+        let delay = self.mirror.rng.between(MS, TICK_MAX);
+        self.after(delay, SimEvent::MirrorTick);
     }
 
     pub fn what_the_mirror_lacks(&self) -> Option<String> {
@@ -109,7 +109,7 @@ impl World {
     /// Some delays outlast a timeout, or a whole promotion.
     fn mirror_delay(&mut self) -> Time {
         let worst = if self.healed_at.is_some() { 5 * MS } else { 150 * MS };
-        self.mirror.chance.delay(600, worst)
+        self.mirror.rng.delay(600, worst)
     }
 
     fn send_mirror_request(&mut self, broker: usize, request: Request, copier: Option<(usize, u64)>) {
@@ -118,7 +118,7 @@ impl World {
         let at = self.held_up_until(broker, self.now + delay);
         self.at(
             at,
-            Happening::MirrorRequest(Box::new(MirrorRequest {
+            SimEvent::MirrorRequest(Box::new(MirrorRequest {
                 broker,
                 life,
                 request,

@@ -11,8 +11,8 @@ use klamm_record::{
 };
 use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
-use crate::chance::Chance;
 use crate::clients::{FIRST_IDEMPOTENT_ID, draw_key};
+use crate::rng::Rng;
 use crate::transactions::FIRST_PRODUCER_ID;
 use crate::world::DELETE_RETENTION_MS;
 
@@ -52,9 +52,9 @@ pub fn digests(batch: &Batch) -> Vec<(Offset, u64)> {
 
 impl SourceLog {
     /// An empty log, whose earlier records may have been deleted.
-    pub fn draw(chance: &mut Chance) -> SourceLog {
-        let start = Offset([0, 0, 700, 5_000_000_000][chance.below(4) as usize]);
-        let epoch = LeaderEpoch([0, 40, 40][chance.below(3) as usize]);
+    pub fn draw(rng: &mut Rng) -> SourceLog {
+        let start = Offset([0, 0, 700, 5_000_000_000][rng.below(4) as usize]);
+        let epoch = LeaderEpoch([0, 40, 40][rng.below(3) as usize]);
         let mut history = SameOffsets::default();
         history.deleted(start);
         SourceLog {
@@ -64,7 +64,7 @@ impl SourceLog {
             history,
             batches: Vec::new(),
             epochs: BTreeMap::from([(epoch, start)]),
-            producer_epoch: ProducerEpoch([0, 7][chance.below(2) as usize]),
+            producer_epoch: ProducerEpoch([0, 7][rng.below(2) as usize]),
             sequences: BTreeMap::new(),
             open: BTreeMap::new(),
         }
@@ -93,16 +93,16 @@ impl SourceLog {
     }
 
     /// Appends a batch or a marker. The producers have the same ids as the local ones.
-    pub fn produce(&mut self, now: Timestamp, chance: &mut Chance) {
-        let id = match chance.below(3) {
-            0 => ProducerId(FIRST_IDEMPOTENT_ID + chance.below(3) as i64),
-            1 => ProducerId(FIRST_PRODUCER_ID + chance.between(1, 2) as i64),
+    pub fn produce(&mut self, now: Timestamp, rng: &mut Rng) {
+        let id = match rng.below(3) {
+            0 => ProducerId(FIRST_IDEMPOTENT_ID + rng.below(3) as i64),
+            1 => ProducerId(FIRST_PRODUCER_ID + rng.between(1, 2) as i64),
             _ => ProducerStamp::NONE.producer_id,
         };
-        if self.open.contains_key(&id) && chance.per_mille(500) {
-            return self.end_transaction(id, now, chance);
+        if self.open.contains_key(&id) && rng.per_mille(500) {
+            return self.end_transaction(id, now, rng);
         }
-        let count = chance.between(1, 3) as i32;
+        let count = rng.between(1, 3) as i32;
         let mut producer = ProducerStamp::NONE;
         if id != producer.producer_id {
             let sequence = self.sequences.entry(id).or_default();
@@ -113,19 +113,19 @@ impl SourceLog {
             };
             *sequence += count;
         }
-        self.append_records(producer, count, now, chance);
+        self.append_records(producer, count, now, rng);
     }
 
     /// Appends plain records until the log ends at this offset.
-    pub fn refill(&mut self, end: Offset, now: Timestamp, chance: &mut Chance) {
+    pub fn refill(&mut self, end: Offset, now: Timestamp, rng: &mut Rng) {
         while self.end < end {
-            self.append_records(ProducerStamp::NONE, 1, now, chance);
+            self.append_records(ProducerStamp::NONE, 1, now, rng);
         }
     }
 
-    pub fn end_transactions(&mut self, now: Timestamp, chance: &mut Chance) {
+    pub fn end_transactions(&mut self, now: Timestamp, rng: &mut Rng) {
         while let Some((&id, _)) = self.open.first_key_value() {
-            self.end_transaction(id, now, chance);
+            self.end_transaction(id, now, rng);
         }
     }
 
@@ -165,7 +165,7 @@ impl SourceLog {
 
     /// Removes random records from the newest stable batches. Emptied batches leave gaps, except for a few that stay
     /// without records. Markers always stay.
-    pub fn compact(&mut self, now: Timestamp, chance: &mut Chance) {
+    pub fn compact(&mut self, now: Timestamp, rng: &mut Rng) {
         let (stable, horizon) = (self.last_stable_offset(), Timestamp(now.0 + DELETE_RETENTION_MS));
         for batch in self.batches.split_off(self.batches.len().saturating_sub(12)) {
             if batch.next_offset() > stable || batch.header().attributes.is_control() {
@@ -173,7 +173,7 @@ impl SourceLog {
                 continue;
             }
             let offsets = (batch.base_offset().0..batch.next_offset().0).map(Offset);
-            let removed: BTreeSet<Offset> = offsets.filter(|_| chance.per_mille(400)).collect();
+            let removed: BTreeSet<Offset> = offsets.filter(|_| rng.per_mille(400)).collect();
             removed.iter().for_each(|offset| self.history.compacted(*offset));
             let compacted = batch.compacted(horizon, DECOMPRESSED_SIZE_MAX, |record| {
                 match removed.contains(&record.offset) {
@@ -185,7 +185,7 @@ impl SourceLog {
                 .extend(match compacted.expect("the source's batches are well-formed") {
                     Compacted::Whole => Some(batch),
                     Compacted::Changed(changed) => Some(changed),
-                    Compacted::Nothing if chance.per_mille(200) => batch.hollow().ok(),
+                    Compacted::Nothing if rng.per_mille(200) => batch.hollow().ok(),
                     Compacted::Nothing => None,
                 });
         }
@@ -201,7 +201,7 @@ impl SourceLog {
             .for_each(|batch| track_transaction(&mut self.open, batch));
     }
 
-    fn append_records(&mut self, producer: ProducerStamp, count: i32, now: Timestamp, chance: &mut Chance) {
+    fn append_records(&mut self, producer: ProducerStamp, count: i32, now: Timestamp, rng: &mut Rng) {
         let mut builder = BatchBuilder::new(BatchOptions {
             producer,
             transactional: producer.producer_id.0 > FIRST_PRODUCER_ID,
@@ -210,20 +210,20 @@ impl SourceLog {
             ..BatchOptions::default()
         });
         for _ in 0..count {
-            let mut value = chance.number().to_be_bytes().to_vec();
-            value.resize(8 + chance.below(100) as usize, b's');
-            let value = chance.per_mille(850).then_some(&value[..]);
+            let mut value = rng.number().to_be_bytes().to_vec();
+            value.resize(8 + rng.below(100) as usize, b's');
+            let value = rng.per_mille(850).then_some(&value[..]);
             builder
-                .append(now, Some(&draw_key(chance)), value, &[])
+                .append(now, Some(&draw_key(rng)), value, &[])
                 .expect("the record is small");
         }
         self.append(builder.build().expect("the batch has records"));
     }
 
-    fn end_transaction(&mut self, producer_id: ProducerId, now: Timestamp, chance: &mut Chance) {
+    fn end_transaction(&mut self, producer_id: ProducerId, now: Timestamp, rng: &mut Rng) {
         let marker = MarkerBatch {
             marker: EndTxnMarker {
-                result: [TxnResult::Commit, TxnResult::Abort][chance.below(2) as usize],
+                result: [TxnResult::Commit, TxnResult::Abort][rng.below(2) as usize],
                 coordinator_epoch: COORDINATOR_EPOCH,
             },
             producer_id,

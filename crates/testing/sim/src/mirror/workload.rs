@@ -6,8 +6,8 @@ use klamm_types::{ErrorCode, LeaderEpoch, Offset, Timestamp, TopicId};
 
 use super::link::Operator;
 use super::{Mirror, first_source_topic};
-use crate::chance::Chance;
 use crate::plan::{MS, Time};
+use crate::rng::Rng;
 use crate::world::World;
 
 /// The longest pause of producers that have not stopped. During a pause, the lag can drop to zero.
@@ -36,20 +36,20 @@ enum Accident {
 }
 
 impl Workload {
-    pub fn draw(operator: &Operator, chance: &mut Chance) -> Workload {
+    pub fn draw(operator: &Operator, rng: &mut Rng) -> Workload {
         let stop_step = match operator.fails_over {
             true => u64::MAX,
-            false => (operator.cutover_step + chance.below(800)).saturating_sub(200),
+            false => (operator.cutover_step + rng.below(800)).saturating_sub(200),
         };
-        let accident = match chance.below(10) {
+        let accident = match rng.below(10) {
             0..3 => Some(Accident::UncleanElection),
             3 => Some(Accident::Recreation),
             4 => Some(Accident::EarlyDeletion),
             _ => None,
         };
-        let step = match !operator.fails_over && chance.per_mille(400) {
+        let step = match !operator.fails_over && rng.per_mille(400) {
             true => stop_step,
-            false => chance.below(operator.cutover_step),
+            false => rng.below(operator.cutover_step),
         };
         Workload {
             stop_step,
@@ -85,7 +85,7 @@ impl Mirror {
                 Answer::Refused(ErrorCode::OffsetOutOfRange)
             }
             QueryKind::Fetch(offset) => {
-                let room = self.chance.below(12) as usize;
+                let room = self.rng.below(12) as usize;
                 Answer::Fetched(Fetched {
                     asked_at,
                     log_start: source.start,
@@ -104,7 +104,7 @@ impl World {
     }
 
     pub(super) fn run_source(&mut self, phase: Phase) {
-        let partition = self.mirror.chance.below(self.mirror.sources.len() as u64) as usize;
+        let partition = self.mirror.rng.below(self.mirror.sources.len() as u64) as usize;
         self.write_at_source(partition, phase);
         if self.healed_at.is_none() {
             self.disturb_source(partition);
@@ -124,28 +124,23 @@ impl World {
     fn write_at_source(&mut self, partition: usize, phase: Phase) {
         let (wall, steps) = (self.source_wall(), self.counts.steps);
         let Mirror {
-            sources,
-            workload,
-            chance,
-            ..
+            sources, workload, rng, ..
         } = &mut self.mirror;
         if let Some(at) = workload.transactions_end_at {
             if self.now >= at {
-                sources
-                    .iter_mut()
-                    .for_each(|source| source.end_transactions(wall, chance));
+                sources.iter_mut().for_each(|source| source.end_transactions(wall, rng));
             }
             return;
         }
         if self.now < workload.lull_until {
             return;
         }
-        if chance.per_mille(if phase == Phase::Promoting { 300 } else { 30 }) {
-            workload.lull_until = self.now + chance.below(LULL_MAX);
+        if rng.per_mille(if phase == Phase::Promoting { 300 } else { 30 }) {
+            workload.lull_until = self.now + rng.below(LULL_MAX);
         }
-        sources[partition].produce(wall, chance);
+        sources[partition].produce(wall, rng);
         if steps >= workload.stop_step || self.healed_at.is_some() {
-            workload.transactions_end_at = Some(self.now + [0, 100 * MS][chance.below(2) as usize]);
+            workload.transactions_end_at = Some(self.now + [0, 100 * MS][rng.below(2) as usize]);
         }
         if let Some((accident, _)) = workload.accident.take_if(|(_, step)| steps >= *step) {
             self.cause_accident(accident, partition, phase);
@@ -161,7 +156,7 @@ impl World {
             sources,
             watches,
             workload,
-            chance,
+            rng,
             ..
         } = &mut self.mirror;
         watches[partition].may_fail = true;
@@ -170,10 +165,10 @@ impl World {
             Accident::UncleanElection => {
                 let end = source.end;
                 workload.is_rewritten = true;
-                source.elect_unclean(chance.between(1, 8) as usize);
+                source.elect_unclean(rng.between(1, 8) as usize);
                 // With the same end offset as before, only the epochs reveal the election.
-                if phase == Phase::Promoting || chance.per_mille(500) {
-                    source.refill(end, wall, chance);
+                if phase == Phase::Promoting || rng.per_mille(500) {
+                    source.refill(end, wall, rng);
                 }
             }
             Accident::Recreation => {
@@ -192,21 +187,18 @@ impl World {
     fn disturb_source(&mut self, partition: usize) {
         let (wall, first_open) = (self.true_wall(), self.transactions.observer.first_open(partition));
         let Mirror {
-            sources,
-            workload,
-            chance,
-            ..
+            sources, workload, rng, ..
         } = &mut self.mirror;
         let source = &mut sources[partition];
-        match chance.below(200) {
+        match rng.below(200) {
             0..12 => source.elect(),
-            12..28 => source.compact(wall, chance),
+            12..28 => source.compact(wall, rng),
             // Retention could delete the only evidence of a rewritten log, along with the differing records.
             28..36 if !workload.is_rewritten => {
                 let copied = first_open.unwrap_or(self.ledgers[partition].committed_end());
-                source.delete_records(Offset(copied.0 - chance.below(30) as i64));
+                source.delete_records(Offset(copied.0 - rng.below(30) as i64));
             }
-            36 => workload.unreachable_until = self.now + chance.between(10 * MS, 150 * MS),
+            36 => workload.unreachable_until = self.now + rng.between(10 * MS, 150 * MS),
             _ => return,
         }
         let (start, end, epoch) = (source.start, source.end, source.epoch);

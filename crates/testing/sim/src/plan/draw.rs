@@ -2,12 +2,12 @@
 
 use super::fault::{Fault, What, Whom};
 use super::{MS, Plan, Time};
-use crate::chance::Chance;
+use crate::rng::Rng;
 
 /// An endless sequence of the faults of a seed, in order.
 #[derive(Clone, Debug)]
 pub struct Weather {
-    chance: Chance,
+    rng: Rng,
     now: Time,
     interval: Time,
     brokers: usize,
@@ -30,7 +30,7 @@ impl Weather {
             _ => true,
         };
         Weather {
-            chance: Chance::new(plan.seed ^ 0x5eed_fa17),
+            rng: Rng::new(plan.seed ^ 0x5eed_fa17),
             now: 0,
             interval: plan.setup.fault_interval,
             brokers: plan.setup.brokers,
@@ -40,7 +40,7 @@ impl Weather {
     }
 
     fn what(&mut self) -> What {
-        let mut drawn = self.chance.below(self.kinds.iter().map(|(_, weight)| weight).sum());
+        let mut drawn = self.rng.below(self.kinds.iter().map(|(_, weight)| weight).sum());
         for &(what, weight) in &self.kinds {
             match drawn.checked_sub(weight) {
                 Some(rest) => drawn = rest,
@@ -52,29 +52,29 @@ impl Weather {
 
     /// Chooses leaders more often than a uniform choice would.
     fn whom(&mut self) -> Whom {
-        if self.chance.per_mille(450) {
-            Whom::LeaderOf(self.chance.below(self.partitions as u64) as usize)
+        if self.rng.per_mille(450) {
+            Whom::LeaderOf(self.rng.below(self.partitions as u64) as usize)
         } else {
-            Whom::Broker(self.chance.below(self.brokers as u64) as usize)
+            Whom::Broker(self.rng.below(self.brokers as u64) as usize)
         }
     }
 
     fn lasts(&mut self, what: What) -> Time {
         match what {
-            What::Kill | What::PowerCut | What::Blackout | What::LoseCaches => self.chance.delay(30 * MS, 500 * MS),
-            What::Pause => self.chance.between(5 * MS, 900 * MS),
+            What::Kill | What::PowerCut | What::Blackout | What::LoseCaches => self.rng.delay(30 * MS, 500 * MS),
+            What::Pause => self.rng.between(5 * MS, 900 * MS),
             What::Isolate | What::LoseController | What::LosePeer | What::OneWay | What::Ring => {
-                self.chance.between(5 * MS, 700 * MS)
+                self.rng.between(5 * MS, 700 * MS)
             }
-            What::SilenceController | What::MoveController | What::Storm => self.chance.between(10 * MS, 200 * MS),
-            What::FenceWrongly => self.chance.between(0, 60 * MS),
-            What::PauseMember => self.chance.between(20 * MS, 900 * MS),
-            What::MemberLeaves => self.chance.between(10 * MS, 300 * MS),
-            What::StopInOrder => self.chance.delay(30 * MS, 300 * MS),
-            What::HangDisk => self.chance.between(20 * MS, 1500 * MS),
-            What::SlowDisk | What::FullDisk => self.chance.between(20 * MS, 800 * MS),
-            What::BreakDisk => self.chance.between(10 * MS, 600 * MS),
-            What::FailSync => self.chance.between(20 * MS, 150 * MS),
+            What::SilenceController | What::MoveController | What::Storm => self.rng.between(10 * MS, 200 * MS),
+            What::FenceWrongly => self.rng.between(0, 60 * MS),
+            What::PauseMember => self.rng.between(20 * MS, 900 * MS),
+            What::MemberLeaves => self.rng.between(10 * MS, 300 * MS),
+            What::StopInOrder => self.rng.delay(30 * MS, 300 * MS),
+            What::HangDisk => self.rng.between(20 * MS, 1500 * MS),
+            What::SlowDisk | What::FullDisk => self.rng.between(20 * MS, 800 * MS),
+            What::BreakDisk => self.rng.between(10 * MS, 600 * MS),
+            What::FailSync => self.rng.between(20 * MS, 150 * MS),
             What::Reset
             | What::LoseProposal
             | What::ElectPreferred
@@ -100,7 +100,7 @@ impl Iterator for Weather {
     type Item = Fault;
 
     fn next(&mut self) -> Option<Fault> {
-        self.now += self.chance.between(self.interval / 4, self.interval * 2);
+        self.now += self.rng.between(self.interval / 4, self.interval * 2);
         let what = self.what();
         let whom = match what {
             What::KillMember
@@ -123,7 +123,7 @@ impl Iterator for Weather {
             what,
             whom,
             lasts: self.lasts(what),
-            salt: self.chance.number() as u32,
+            salt: self.rng.number() as u32,
         })
     }
 }

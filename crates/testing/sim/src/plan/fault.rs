@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::{MS, Time};
-use crate::chance::Chance;
+use crate::rng::Rng;
 
 macro_rules! whats {
     ($($variant:ident $name:literal $weight:literal $doc:literal)*) => {
@@ -93,8 +93,8 @@ pub struct Fault {
 
 impl Fault {
     /// A random generator for this fault alone, so that leaving out other faults doesn't change it.
-    pub fn chance(&self) -> Chance {
-        Chance::new(u64::from(self.salt) | 1 << 40)
+    pub fn rng(&self) -> Rng {
+        Rng::new(u64::from(self.salt) | 1 << 40)
     }
 }
 

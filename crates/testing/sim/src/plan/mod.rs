@@ -19,7 +19,7 @@ pub const MS: Time = 1000;
 /// Options that apply to all seeds of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Number of happenings at brokers before healing begins.
+    /// Number of events at brokers before healing begins.
     pub steps: u64,
     pub durability_changes: Switch,
     /// Turns mirroring on or off for all seeds. With `None`, each seed decides.

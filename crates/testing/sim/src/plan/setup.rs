@@ -5,7 +5,7 @@ use std::time::Duration;
 use klamm_replication::Durability;
 
 use super::{MS, Options, Switch, Time};
-use crate::chance::Chance;
+use crate::rng::Rng;
 use crate::weather::Change;
 
 /// The initial number of replicas of each partition.
@@ -55,12 +55,12 @@ pub struct Setup {
 
 impl Setup {
     pub fn draw(seed: u64, options: &Options) -> Setup {
-        let chance = &mut Chance::new(seed);
-        let durability = match chance.below(3) {
+        let rng = &mut Rng::new(seed);
+        let durability = match rng.below(3) {
             0 => Durability::Replicated,
             _ => Durability::Fsync,
         };
-        let min_insync_replicas = if chance.below(5) == 0 { 1 } else { 2 };
+        let min_insync_replicas = if rng.below(5) == 0 { 1 } else { 2 };
         let allows = |change| change != Change::Durability || options.durability_changes == Switch::On;
         let changes: Vec<Change> = [
             (Change::Minimum, 300),
@@ -68,49 +68,49 @@ impl Setup {
             (Change::Unclean, 150),
         ]
         .into_iter()
-        .filter(|&(change, per_mille)| chance.per_mille(per_mille) && allows(change))
+        .filter(|&(change, per_mille)| rng.per_mille(per_mille) && allows(change))
         .map(|(change, _)| change)
         .collect();
         let one_copy_to_spare = min_insync_replicas > 1;
         let is_fixed = changes.is_empty() || changes == [Change::Unclean];
-        let partitions = chance.between(1, 3) as usize;
+        let partitions = rng.between(1, 3) as usize;
         let mut setup = Setup {
-            brokers: [3, 3, 3, 4, 5][chance.below(5) as usize],
+            brokers: [3, 3, 3, 4, 5][rng.below(5) as usize],
             partitions,
             durability,
             min_insync_replicas,
-            lag_time_max: Duration::from_millis(chance.between(150, 500)),
-            producers: partitions + chance.between(1, 2) as usize,
+            lag_time_max: Duration::from_millis(rng.between(150, 500)),
+            producers: partitions + rng.between(1, 2) as usize,
             readers: partitions + 1,
-            groups: [0, 1, 1, 2][chance.below(4) as usize],
-            fault_interval: chance.between(15, 80) * MS,
-            session_timeout: chance.between(150, 400) * MS,
-            slow_connections: [0, 80, 80, 400][chance.below(4) as usize],
+            groups: [0, 1, 1, 2][rng.below(4) as usize],
+            fault_interval: rng.between(15, 80) * MS,
+            session_timeout: rng.between(150, 400) * MS,
+            slow_connections: [0, 80, 80, 400][rng.below(4) as usize],
             disk_losses_max: match durability {
                 Durability::Fsync if is_fixed => u32::from(one_copy_to_spare),
                 Durability::Fsync | Durability::Replicated => 0,
             },
             changes,
-            transactional_ids: [0, 1, 2][chance.below(3) as usize],
-            compacted: chance.per_mille(400),
-            journal: chance.per_mille(500),
-            scratch_topic: chance.per_mille(300),
-            moves: chance.per_mille(400),
+            transactional_ids: [0, 1, 2][rng.below(3) as usize],
+            compacted: rng.per_mille(400),
+            journal: rng.per_mille(500),
+            scratch_topic: rng.per_mille(300),
+            moves: rng.per_mille(400),
             self_healing: false,
-            nearest_reads: chance.per_mille(600),
+            nearest_reads: rng.per_mille(600),
             mirroring: match options.mirroring {
                 Some(switch) => switch == Switch::On,
-                None => Chance::new(seed ^ 0x3130_0000).per_mille(125),
+                None => Rng::new(seed ^ 0x3130_0000).per_mille(125),
             },
             sharing: match options.sharing {
                 Some(switch) => switch == Switch::On,
-                None => Chance::new(seed ^ 0x5a18_0000).per_mille(200),
+                None => Rng::new(seed ^ 0x5a18_0000).per_mille(200),
             },
         };
         setup.groups = setup.groups.max(usize::from(setup.sharing));
         if setup.moves {
-            setup.brokers = [4, 5, 5][chance.below(3) as usize];
-            setup.self_healing = setup.disk_losses_max > 0 || chance.per_mille(300);
+            setup.brokers = [4, 5, 5][rng.below(3) as usize];
+            setup.self_healing = setup.disk_losses_max > 0 || rng.per_mille(300);
         }
         setup
     }

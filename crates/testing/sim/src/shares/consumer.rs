@@ -123,7 +123,7 @@ impl World {
         }
         self.shares.consumers[consumer].sessions = sessions;
         let longest = if self.share_fault(20) { 300 * MS } else { 20 * MS };
-        let delay = self.shares.chance.between(MS, longest);
+        let delay = self.shares.rng.between(MS, longest);
         self.tell_consumer(consumer, delay, AtConsumer::Poll);
     }
 
@@ -163,9 +163,9 @@ impl World {
             member: self.shares.consumers[consumer].member,
             attempt,
             sent_at: self.now,
-            wait: self.shares.chance.below(3) * 20 * MS,
+            wait: self.shares.rng.below(3) * 20 * MS,
             mode: [AcquireMode::BatchOptimized, AcquireMode::RecordLimit][consumer % 2],
-            records_max: self.shares.chance.between(1, 20) as u32,
+            records_max: self.shares.rng.between(1, 20) as u32,
         };
         if !self.is_lost_now() {
             let delay = self.share_delay();
@@ -196,7 +196,7 @@ impl World {
 
     /// Returns the acknowledgement type.
     fn process_record(&mut self, offset: Offset) -> i8 {
-        match self.shares.chance.below(20) {
+        match self.shares.rng.below(20) {
             _ if offset.0 % POISON_INTERVAL == 0 => AcknowledgementBatch::RELEASE,
             0 => AcknowledgementBatch::RELEASE,
             1 => AcknowledgementBatch::REJECT,

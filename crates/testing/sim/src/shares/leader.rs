@@ -331,7 +331,7 @@ impl World {
                     self.step_share(here, own, Event::StartFound(start));
                 }
                 Effect::Read { id, offsets } => {
-                    let delay = self.shares.chance.delay(100, 20 * MS);
+                    let delay = self.shares.rng.delay(100, 20 * MS);
                     self.tell_share_leader(replica_id, delay, AtLeader::Read(id, offsets.start));
                 }
                 Effect::FetchFailed { id, .. } => {

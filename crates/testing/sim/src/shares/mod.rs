@@ -20,9 +20,9 @@ pub use consumer::AtConsumer;
 pub use leader::{AtLeader, Leading};
 
 use crate::broker::ReplicaId;
-use crate::chance::Chance;
 use crate::plan::{MS, Plan, Time};
-use crate::world::{AtReplica, CallAsked, GroupCaller, Happening, World};
+use crate::rng::Rng;
+use crate::world::{AtReplica, CallAsked, GroupCaller, SimEvent, World};
 use consumer::Consumer;
 use watch::Watch;
 
@@ -32,7 +32,7 @@ const GROUP: &str = "queue";
 #[derive(Debug)]
 pub struct Shares {
     /// A separate random stream, so that share groups do not shift other seeds.
-    chance: Chance,
+    rng: Rng,
     settings: Settings,
     /// `share.auto.offset.reset`
     starts_at_latest: bool,
@@ -60,13 +60,13 @@ pub enum ShareCaller {
 
 impl Shares {
     pub fn new(plan: &Plan) -> Shares {
-        let mut chance = Chance::new(plan.seed ^ 0x5a_a2ed_0000);
+        let mut rng = Rng::new(plan.seed ^ 0x5a_a2ed_0000);
         let partitions = if plan.setup.sharing && plan.setup.groups > 0 {
             plan.setup.partitions
         } else {
             0
         };
-        let starts_at_latest = chance.per_mille(500);
+        let starts_at_latest = rng.per_mille(500);
         let mut watches: Vec<Watch> = (0..partitions).map(|_| Watch::default()).collect();
         if !starts_at_latest {
             watches
@@ -75,19 +75,19 @@ impl Shares {
         }
         Shares {
             settings: Settings {
-                lock_duration: Duration::from_millis(chance.between(40, 200)),
-                delivery_limit: chance.between(2, 5) as i16,
-                record_locks_max: chance.between(10, 80) as u32,
-                read_committed: chance.per_mille(500),
+                lock_duration: Duration::from_millis(rng.between(40, 200)),
+                delivery_limit: rng.between(2, 5) as i16,
+                record_locks_max: rng.between(10, 80) as u32,
+                read_committed: rng.per_mille(500),
                 renew_enabled: true,
-                dead_letters: chance.per_mille(600),
+                dead_letters: rng.per_mille(600),
             },
             starts_at_latest,
             consumers: (0..3 * partitions).map(|_| Consumer::default()).collect(),
             watches,
             stranded: None,
             ambush_until: 0,
-            chance,
+            rng,
         }
     }
 
@@ -104,7 +104,7 @@ impl World {
     pub fn begin_share_group(&mut self) {
         for consumer in 0..self.shares.consumers.len() {
             self.restart_consumer(consumer);
-            let delay = self.shares.chance.between(20 * MS, 250 * MS);
+            let delay = self.shares.rng.between(20 * MS, 250 * MS);
             self.tell_consumer(consumer, delay, AtConsumer::Poll);
         }
     }
@@ -143,7 +143,7 @@ impl World {
     }
 
     fn tell_consumer(&mut self, consumer: usize, delay: Time, what: AtConsumer) {
-        self.after(delay, Happening::ShareConsumer(consumer, Box::new(what)));
+        self.after(delay, SimEvent::ShareConsumer(consumer, Box::new(what)));
     }
 
     fn tell_share_leader(&mut self, replica_id: ReplicaId, delay: Time, what: AtLeader) {
@@ -153,12 +153,12 @@ impl World {
     /// Some delays outlast the lease, a lock or a timeout.
     fn share_delay(&mut self) -> Time {
         let worst = if self.healed_at.is_some() { 5 * MS } else { 150 * MS };
-        self.shares.chance.delay(400, worst)
+        self.shares.rng.delay(400, worst)
     }
 
     /// Whether a fault with this probability happens now.
     fn share_fault(&mut self, per_mille: u64) -> bool {
-        self.healed_at.is_none() && self.shares.chance.per_mille(per_mille)
+        self.healed_at.is_none() && self.shares.rng.per_mille(per_mille)
     }
 
     fn next_share_attempt(&mut self) -> u64 {

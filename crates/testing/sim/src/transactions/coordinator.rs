@@ -17,7 +17,7 @@ use klamm_types::{ErrorCode, Moment, ProducerId, Timestamp};
 use super::{Answer, AtTransactions, Caller, Marked, PATIENCE, batch_of, hears};
 use crate::metadata::OFFSETS_TOPIC;
 use crate::plan::{MS, Time};
-use crate::world::{AtProcess, AtReplica, CallAsked, GroupCaller, Happening, World};
+use crate::world::{AtProcess, AtReplica, CallAsked, GroupCaller, SimEvent, World};
 
 pub const FIRST_PRODUCER_ID: i64 = 1_000_000;
 
@@ -108,8 +108,8 @@ impl World {
         if self.healed_at.is_some() {
             return;
         }
-        let again = self.chance.between(50 * MS, 600 * MS);
-        self.after(again, Happening::Transactions(AtTransactions::Restart));
+        let again = self.rng.between(50 * MS, 600 * MS);
+        self.after(again, SimEvent::Transactions(AtTransactions::Restart));
         let at = self.transaction_time();
         let own = &mut self.transactions.coordinator;
         own.epoch += 1;
@@ -181,7 +181,7 @@ impl World {
         let due = own.shard.next_deadline().map(|moment| moment.0.max(soonest));
         if let Some(due) = due.filter(|due| own.tick_at.is_none_or(|set| *due < set)) {
             own.tick_at = Some(due);
-            self.at(due, Happening::Transactions(AtTransactions::Tick));
+            self.at(due, SimEvent::Transactions(AtTransactions::Tick));
         }
     }
 
@@ -190,7 +190,7 @@ impl World {
         let Some(caller) = caller.filter(|_| !self.is_lost_now()) else {
             return;
         };
-        let at = self.now + self.chance.delay(300, 12 * MS);
+        let at = self.now + self.rng.delay(300, 12 * MS);
         match caller {
             Caller::Producer { producer, attempt } => {
                 self.at(at, hears(producer, attempt, Answer::Coordinator(reply)));
@@ -209,7 +209,7 @@ impl World {
                 let event = AtLeader::TransactionVerified(TransactionVerified { attempt, result });
                 let what = AtProcess::Replica(replica_id.partition, AtReplica::Event(Box::new(event)));
                 let broker = replica_id.broker;
-                self.at(at, Happening::Process { broker, life, what });
+                self.at(at, SimEvent::Process { broker, life, what });
             }
         }
     }
@@ -225,7 +225,7 @@ impl World {
             attempt,
             answer: MarkerAnswer::Failed(ErrorCode::RequestTimedOut),
         };
-        self.after(PATIENCE, Happening::Transactions(late));
+        self.after(PATIENCE, SimEvent::Transactions(late));
         let wall = Timestamp(1_700_000_000_000 + (self.now / 1000) as i64);
         let batch = match batch_of(BatchKind::Marker(marker), &[], wall) {
             Ok(batch) => batch,
@@ -247,10 +247,10 @@ impl World {
         };
         let broker = self.guess_target(partition);
         let life = self.brokers[broker].life;
-        let at = self.now + self.chance.delay(300, 12 * MS);
+        let at = self.now + self.rng.delay(300, 12 * MS);
         if !self.is_lost_now() {
             let what = AtProcess::Replica(partition, what);
-            self.at(at, Happening::Process { broker, life, what });
+            self.at(at, SimEvent::Process { broker, life, what });
         }
     }
 }

@@ -13,7 +13,7 @@ use super::{Answer, AtTransactions, Caller, Marked, PATIENCE, Written, hears};
 use crate::broker::{Asked, Here};
 use crate::metadata::TOPIC;
 use crate::plan::MS;
-use crate::world::{AtReplica, Happening, World};
+use crate::world::{AtReplica, SimEvent, World};
 
 fn generation_of(generation: Generation) -> event::Generation {
     match generation {
@@ -60,7 +60,7 @@ impl World {
             request,
             batch,
             acks: Acks::All,
-            timeout: Duration::from_micros(self.chance.between(20 * MS, 80 * MS)),
+            timeout: Duration::from_micros(self.rng.between(20 * MS, 80 * MS)),
             origin,
             disk_full: self.brokers[here.broker].is_full,
         };
@@ -69,7 +69,7 @@ impl World {
 
     /// Asks the coordinator whether the partition belongs to the producer's transaction.
     pub fn verify_transaction(&mut self, here: &Here<'_>, asked: VerifyTransaction) {
-        let at = self.now + self.chance.delay(300, 12 * MS);
+        let at = self.now + self.rng.delay(300, 12 * MS);
         let id = match here.own.requests.get(&asked.request) {
             Some(Asked::InTransaction { producer, .. }) => self.transactions.producers[*producer].id.clone(),
             _ => String::new(),
@@ -103,13 +103,13 @@ impl World {
             life: self.brokers[here.broker].life,
             attempt: asked.attempt,
         };
-        self.at(at, Happening::Transactions(AtTransactions::Called { caller, call }));
+        self.at(at, SimEvent::Transactions(AtTransactions::Called { caller, call }));
     }
 
     /// A leader has answered a batch of a transaction.
     pub fn transactional_answered(&mut self, (producer, attempt): (usize, u64), result: Result<Offset, ErrorCode>) {
         if !self.is_lost_now() {
-            let delay = self.chance.delay(200, 10 * MS);
+            let delay = self.rng.delay(200, 10 * MS);
             self.after(delay, hears(producer, attempt, Answer::Leader(result)));
         }
     }
@@ -117,10 +117,10 @@ impl World {
     /// A leader has answered a marker.
     pub fn marker_done(&mut self, attempt: u64, result: Result<Offset, ErrorCode>) {
         if !self.is_lost_now() {
-            let delay = self.chance.delay(200, 10 * MS);
+            let delay = self.rng.delay(200, 10 * MS);
             let answer = result.map_or_else(MarkerAnswer::Failed, |_| MarkerAnswer::Written);
             let answered = AtTransactions::MarkerAnswered { attempt, answer };
-            self.after(delay, Happening::Transactions(answered));
+            self.after(delay, SimEvent::Transactions(answered));
         }
     }
 }

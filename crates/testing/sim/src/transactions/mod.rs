@@ -18,7 +18,7 @@ use klamm_types::{ErrorCode, Offset};
 
 use crate::broker::ReplicaId;
 use crate::plan::{MS, Setup, Time};
-use crate::world::{Happening, MemberAnswer, World};
+use crate::world::{MemberAnswer, SimEvent, World};
 
 pub use coordinator::FIRST_PRODUCER_ID;
 pub use klamm_coordinator::batches::{build as batch_of, kind_of};
@@ -116,8 +116,8 @@ impl Transactions {
 }
 
 /// An answer reaches a producer.
-fn hears(producer: usize, attempt: u64, answer: Answer) -> Happening {
-    Happening::Transactions(AtTransactions::Hears {
+fn hears(producer: usize, attempt: u64, answer: Answer) -> SimEvent {
+    SimEvent::Transactions(AtTransactions::Hears {
         producer,
         attempt,
         answer,
@@ -127,10 +127,10 @@ fn hears(producer: usize, attempt: u64, answer: Answer) -> Happening {
 impl World {
     pub fn begin_transactions(&mut self) {
         for producer in 0..self.transactions.producers.len() {
-            self.after(20 * MS, Happening::Transactions(AtTransactions::Wakes { producer }));
+            self.after(20 * MS, SimEvent::Transactions(AtTransactions::Wakes { producer }));
         }
         if !self.transactions.producers.is_empty() {
-            self.after(100 * MS, Happening::Transactions(AtTransactions::Restart));
+            self.after(100 * MS, SimEvent::Transactions(AtTransactions::Restart));
         }
     }
 

@@ -16,7 +16,7 @@ use super::{Answer, AtTransactions, Caller, PATIENCE, Written, hears, offsets};
 use crate::clients::draw_key;
 use crate::metadata::{OFFSETS_TOPIC, TOPIC};
 use crate::plan::MS;
-use crate::world::{AtProcess, AtReplica, CallAsked, GroupCaller, Happening, World};
+use crate::world::{AtProcess, AtReplica, CallAsked, GroupCaller, SimEvent, World};
 
 /// How many processes may run in a seed.
 const PROCESSES_MAX: usize = 16;
@@ -155,7 +155,7 @@ impl World {
         if self.transactions.producers[producer].life == Life::Over {
             return;
         }
-        if !is_settled && self.chance.per_mille(15) {
+        if !is_settled && self.rng.per_mille(15) {
             self.replace_transactional(producer);
         }
         let own = &self.transactions.producers[producer];
@@ -172,7 +172,7 @@ impl World {
     /// Another process begins with the same transactional id.
     fn replace_transactional(&mut self, producer: usize) {
         let count = self.transactions.producers.len();
-        let goes_on = self.chance.per_mille(600);
+        let goes_on = self.rng.per_mille(600);
         let own = &mut self.transactions.producers[producer];
         if own.life != Life::Newest || count >= PROCESSES_MAX {
             return;
@@ -182,7 +182,7 @@ impl World {
         self.transactions.producers.push(next);
         self.counts.transactional_restarts += 1;
         let wakes = AtTransactions::Wakes { producer: count };
-        self.after(MS, Happening::Transactions(wakes));
+        self.after(MS, SimEvent::Transactions(wakes));
     }
 
     /// Plans the next transaction: its batches, and how it ends.
@@ -192,18 +192,18 @@ impl World {
         let partitions = self.plan.setup.partitions;
         let now = Timestamp(1_700_000_000_000 + (self.now / 1000) as i64);
         let (mut due, mut writes) = (BTreeMap::new(), Vec::new());
-        for _ in 0..self.chance.between(1, 5) {
-            let partition = self.chance.below(partitions as u64) as usize;
+        for _ in 0..self.rng.between(1, 5) {
+            let partition = self.rng.below(partitions as u64) as usize;
             let mut value = transaction.to_be_bytes().to_vec();
-            value.resize(8 + self.chance.below(100) as usize, b'.');
-            let key = self.plan.setup.compacts(partition).then(|| draw_key(&mut self.chance));
+            value.resize(8 + self.rng.below(100) as usize, b'.');
+            let key = self.plan.setup.compacts(partition).then(|| draw_key(&mut self.rng));
             let record = (key.as_ref().map(|key| &key[..]), Some(&value[..]));
             let batch = self.transactions.producers[producer].batch(partition, now, record)?;
             self.transactions.observer.sends(partition, &batch, transaction);
             *due.entry(partition as i32).or_default() += 1;
             writes.push(Step::Write { partition, batch });
         }
-        let (outcome, wanted) = match self.chance.per_mille(700) {
+        let (outcome, wanted) = match self.rng.per_mille(700) {
             true => (Outcome::Commit, Ending::Committed),
             false => (Outcome::Abort, Ending::Aborted),
         };
@@ -242,7 +242,7 @@ impl World {
             return;
         };
         self.after(PATIENCE + 20 * MS, hears(producer, attempt, Answer::Nothing));
-        let at = self.now + self.chance.delay(200, 12 * MS);
+        let at = self.now + self.rng.delay(200, 12 * MS);
         let own = &mut self.transactions.producers[producer];
         let offsets = self.transactions.observer.offsets_of(&own.id);
         // A transaction of the newest producer begins once the one before it has ended everywhere.
@@ -261,7 +261,7 @@ impl World {
         match step {
             Step::Call(call) => {
                 let caller = Caller::Producer { producer, attempt };
-                self.at(at, Happening::Transactions(AtTransactions::Called { caller, call }));
+                self.at(at, SimEvent::Transactions(AtTransactions::Called { caller, call }));
             }
             Step::Write { partition, batch } => {
                 let written = Written {
@@ -273,7 +273,7 @@ impl World {
                 let broker = self.guess_target(partition);
                 let life = self.brokers[broker].life;
                 let what = AtProcess::Replica(partition, AtReplica::Written(Box::new(written)));
-                self.at(at, Happening::Process { broker, life, what });
+                self.at(at, SimEvent::Process { broker, life, what });
             }
             Step::Offsets(call) => {
                 let partition = self.controller.offsets_partition();
@@ -281,7 +281,7 @@ impl World {
                 let life = self.brokers[broker].life;
                 let caller = GroupCaller::Producer { producer, attempt };
                 let what = AtProcess::Replica(partition, AtReplica::Called(Box::new(CallAsked { caller, call })));
-                self.at(at, Happening::Process { broker, life, what });
+                self.at(at, SimEvent::Process { broker, life, what });
             }
         }
     }
@@ -309,10 +309,10 @@ impl World {
             }
         }
         let soon = match error.is_error() {
-            true => self.chance.between(MS, 10 * MS),
-            false => self.chance.between(MS / 10, 5 * MS),
+            true => self.rng.between(MS, 10 * MS),
+            false => self.rng.between(MS / 10, 5 * MS),
         };
-        self.after(soon, Happening::Transactions(AtTransactions::Wakes { producer }));
+        self.after(soon, SimEvent::Transactions(AtTransactions::Wakes { producer }));
     }
 
     fn step_done(&mut self, producer: usize, answer: &Answer) {

@@ -8,11 +8,11 @@ use klamm_metadata::config::Durability;
 use klamm_replication::AlterPartition;
 
 use crate::broker::{DiskState, End, ReplicaId};
-use crate::chance::Chance;
 use crate::metadata::TOPIC;
 use crate::plan::{Fault, MS, Time};
+use crate::rng::Rng;
 use crate::shares::Stranded;
-use crate::world::{CONTROLLER, Happening, World};
+use crate::world::{CONTROLLER, SimEvent, World};
 
 /// The brokers that an ambush involves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,9 +54,9 @@ impl World {
 
     /// A follower dies and comes back, so that the leader asks to add it to the ISR. The request is delayed until
     /// another replica leads, or until the follower has restarted again. No other fault happens in between.
-    pub(super) fn lay_ambush(&mut self, fault: &Fault, chance: &mut Chance) {
+    pub(super) fn lay_ambush(&mut self, fault: &Fault, rng: &mut Rng) {
         let partition = self.partition_of(fault);
-        if self.plan.setup.sharing && self.shares.stranded.is_none() && chance.per_mille(600) {
+        if self.plan.setup.sharing && self.shares.stranded.is_none() && rng.per_mille(600) {
             return self.lay_share_ambush(partition % self.plan.setup.partitions, self.now + 800 * MS);
         }
         let leader = self
@@ -67,15 +67,15 @@ impl World {
         };
         let replicas = state.replicas.iter().filter_map(|&node| self.broker_index(node));
         let followers: Vec<usize> = replicas.filter(|&replica| replica != leader).collect();
-        let Some(&follower) = followers.get(chance.below(followers.len() as u64) as usize) else {
+        let Some(&follower) = followers.get(rng.below(followers.len() as u64) as usize) else {
             return;
         };
         self.end_process(follower, End::Killed);
         self.suspect(follower);
-        self.start_after(follower, chance.between(MS, 10 * MS));
-        let turn = self.now + chance.between(50 * MS, 130 * MS);
-        let strike = turn + chance.between(30 * MS, 130 * MS);
-        let until = strike + chance.between(0, 40 * MS);
+        self.start_after(follower, rng.between(MS, 10 * MS));
+        let turn = self.now + rng.between(50 * MS, 130 * MS);
+        let strike = turn + rng.between(30 * MS, 130 * MS);
+        let until = strike + rng.between(0, 40 * MS);
         self.held_up[leader] = (self.now, strike - 10 * MS);
         self.quiet_until = until;
         let plot = Plot {
@@ -88,12 +88,12 @@ impl World {
         // If acknowledged records are always flushed, a follower that comes back still has everything for which it
         // joined the ISR.
         let may_lack = self.controller.image().durability(TOPIC) == Durability::Replicated;
-        let turned = match may_lack && chance.per_mille(700) {
+        let turned = match may_lack && rng.per_mille(700) {
             true => Ambush::Vanish(plot),
             false => Ambush::Depose(plot),
         };
-        self.at(turn, Happening::Ambush(turned));
-        self.at(strike, Happening::Ambush(Ambush::Strike(partition)));
+        self.at(turn, SimEvent::Ambush(turned));
+        self.at(strike, SimEvent::Ambush(Ambush::Strike(partition)));
     }
 
     /// Share consumers lose their leader, which collects a backlog and is then deposed without knowing it. Some
@@ -107,7 +107,7 @@ impl World {
         (self.quiet_until, self.shares.ambush_until) = (until.max(self.quiet_until), until);
         let Some(broker) = leader else {
             if until < give_up_at {
-                self.after(10 * MS, Happening::Ambush(Ambush::Lurk(partition, give_up_at)));
+                self.after(10 * MS, SimEvent::Ambush(Ambush::Lurk(partition, give_up_at)));
             }
             return;
         };
@@ -115,7 +115,7 @@ impl World {
             leader: ReplicaId { broker, partition },
             reachable: self.now + 350 * MS..until,
         });
-        self.after(60 * MS, Happening::Ambush(Ambush::Strand(broker, until)));
+        self.after(60 * MS, SimEvent::Ambush(Ambush::Strand(broker, until)));
     }
 
     fn may_be_ambushed(&self, leader: usize) -> bool {
@@ -140,7 +140,7 @@ impl World {
             Ambush::Vanish(plot) => {
                 if self.brokers[plot.follower].process.is_some() {
                     self.hold_link(plot.leader, plot.follower, plot.until - self.now);
-                    let soon = self.chance.between(MS, 5 * MS);
+                    let soon = self.rng.between(MS, 5 * MS);
                     self.power_cut(plot.follower, soon);
                 }
             }
@@ -148,7 +148,7 @@ impl World {
             Ambush::Strand(broker, until) => {
                 self.hold_link(broker, CONTROLLER, until - self.now);
                 // A leader that reaches the coordinator is stopped by fencing. Any other leader needs the lease.
-                if self.chance.per_mille(500) {
+                if self.rng.per_mille(500) {
                     for other in (0..self.brokers.len()).filter(|&other| other != broker) {
                         self.hold_link(broker, other, until - self.now);
                     }
@@ -158,9 +158,9 @@ impl World {
             Ambush::Strike(partition) => {
                 // Like any other fault, it must not happen before the controller has noticed all power cuts that took
                 // unflushed data.
-                let strikes = self.chance.per_mille(800) && self.all_are_missed();
+                let strikes = self.rng.per_mille(800) && self.has_noticed_power_cuts();
                 if let Some(leader) = self.leader_index(partition).filter(|_| strikes) {
-                    let down = self.chance.delay(30 * MS, 500 * MS);
+                    let down = self.rng.delay(30 * MS, 500 * MS);
                     self.crash_for_a_while(leader, End::Killed, down);
                 }
             }
@@ -173,11 +173,11 @@ impl World {
         for other in (0..self.brokers.len()).filter(|&other| other != plot.leader) {
             self.hold_link(plot.leader, other, plot.until - self.now);
         }
-        if self.chance.per_mille(200) {
-            let duration = self.chance.between(5 * MS, 200 * MS);
+        if self.rng.per_mille(200) {
+            let duration = self.rng.between(5 * MS, 200 * MS);
             self.pause(plot.leader, duration);
         }
-        self.held_until[plot.leader] = self.now + self.chance.between(15 * MS, 35 * MS);
+        self.held_until[plot.leader] = self.now + self.rng.between(15 * MS, 35 * MS);
         self.suspect(plot.leader);
     }
 
@@ -185,7 +185,7 @@ impl World {
     pub fn held_up_until(&mut self, broker: usize, at: Time) -> Time {
         let (from, until) = self.held_up[broker];
         match (from..until).contains(&self.now) {
-            true => at.max(until + self.chance.between(0, 5 * MS)),
+            true => at.max(until + self.rng.between(0, 5 * MS)),
             false => at,
         }
     }

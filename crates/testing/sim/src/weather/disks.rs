@@ -13,41 +13,41 @@ use klamm_replication::{Event, Role};
 use klamm_types::{DirectoryId, LogStartOffset, Offset};
 
 use crate::broker::{Asked, DiskState, End, Here};
-use crate::chance::Chance;
 use crate::plan::{MS, Time};
-use crate::world::{Happening, World};
+use crate::rng::Rng;
+use crate::world::{SimEvent, World};
 
 /// Files that a log rebuilds if they are missing.
 const CACHES: [&str; 4] = [".index", ".timeindex", ".snapshot", "leader-epoch-checkpoint"];
 
 impl World {
     /// From some operation on, the disk returns errors. The replicas must stop, and the disk is replaced later.
-    pub(super) fn break_disk(&mut self, victim: usize, lasts: Time, chance: &mut Chance) {
+    pub(super) fn break_disk(&mut self, victim: usize, lasts: Time, rng: &mut Rng) {
         let running = self.brokers[victim].process.is_some();
         if self.disk_losses >= self.plan.setup.disk_losses_max || !running {
             return;
         }
         self.disk_losses += 1;
         self.counts.disk_faults += 1;
-        let (operation, effect) = match chance.below(3) {
+        let (operation, effect) = match rng.below(3) {
             0 => (Operation::SyncData, Effect::Io),
             1 => (Operation::Write, Effect::Io),
             _ => {
-                let keep = chance.below(300) as usize;
+                let keep = rng.below(300) as usize;
                 (Operation::Write, Effect::Torn { keep })
             }
         };
         // Either one operation fails and all later ones succeed, or all of them fail.
-        let times = if chance.per_mille(400) { 1 } else { u64::MAX };
+        let times = if rng.per_mille(400) { 1 } else { u64::MAX };
         self.brokers[victim].disk.inject(Fault {
             operation: Some(operation),
             path_contains: String::new(),
-            skip: chance.below(10),
+            skip: rng.below(10),
             times,
             effect,
         });
         self.brokers[victim].disk_state = DiskState::Broken;
-        self.after(lasts, Happening::DiskReplaced { broker: victim });
+        self.after(lasts, SimEvent::DiskReplaced { broker: victim });
     }
 
     /// Replaces a broken disk by an empty one while the process is down.
@@ -65,7 +65,7 @@ impl World {
     /// Then the machine loses power: the data of the failed flush must have been written by then.
     ///
     /// The controller treats a failed disk as lost, and so does the count of lost copies here.
-    pub(super) fn fail_sync(&mut self, victim: usize, lasts: Time, chance: &mut Chance) {
+    pub(super) fn fail_sync(&mut self, victim: usize, lasts: Time, rng: &mut Rng) {
         let has_none_to_spare = self.disk_losses >= self.plan.setup.disk_losses_max;
         let broker = &mut self.brokers[victim];
         if has_none_to_spare || broker.process.is_none() || broker.disk_state != DiskState::Whole {
@@ -75,12 +75,12 @@ impl World {
         self.counts.disk_faults += 1;
         broker.disk_state = DiskState::FailsOnce;
         broker.disk.inject(Fault {
-            skip: chance.below(2),
+            skip: rng.below(2),
             ..Fault::next(Operation::SyncData, ".log", Effect::Io)
         });
-        self.after(lasts, Happening::DiskUsedAgain { broker: victim });
-        let dies = lasts + chance.between(50 * MS, 250 * MS);
-        self.after(dies, Happening::MachineDies { broker: victim });
+        self.after(lasts, SimEvent::DiskUsedAgain { broker: victim });
+        let dies = lasts + rng.between(50 * MS, 250 * MS);
+        self.after(dies, SimEvent::MachineDies { broker: victim });
     }
 
     /// The next run of the process uses the disk that has failed a flush.
@@ -108,24 +108,24 @@ impl World {
             self.disk_losses -= 1;
         }
         if self.healed_at.is_none() && self.brokers[broker].process.is_some() {
-            let down = self.chance.delay(30 * MS, 500 * MS);
+            let down = self.rng.delay(30 * MS, 500 * MS);
             self.power_cut(broker, down);
         }
     }
 
     /// The disk counts as full: records from producers and leaders are refused. Or the next write finds no space, and
     /// then they are refused.
-    pub(super) fn fill_disk(&mut self, victim: usize, lasts: Time, chance: &mut Chance) {
+    pub(super) fn fill_disk(&mut self, victim: usize, lasts: Time, rng: &mut Rng) {
         self.counts.disk_faults += 1;
         self.brokers[victim].full_until = self.now + lasts;
-        if chance.per_mille(700) {
+        if rng.per_mille(700) {
             self.brokers[victim].disk.inject(Fault {
                 operation: Some(Operation::Write),
                 path_contains: ".log".to_owned(),
-                skip: chance.below(3),
+                skip: rng.below(3),
                 times: 1,
                 effect: Effect::Full {
-                    keep: chance.below(300) as usize,
+                    keep: rng.below(300) as usize,
                 },
             });
         } else {
@@ -142,11 +142,11 @@ impl World {
         }
         let until = self.brokers[broker].full_until.max(self.now + MS);
         self.say_of(broker, format_args!("has no room until {}", until / MS));
-        self.after(until - self.now, Happening::RoomAgain { broker });
+        self.after(until - self.now, SimEvent::RoomAgain { broker });
     }
 
     /// A process dies, and its next run finds no indexes and snapshots, or only some of them.
-    pub(super) fn lose_caches(&mut self, victim: usize, down: Time, chance: &mut Chance) {
+    pub(super) fn lose_caches(&mut self, victim: usize, down: Time, rng: &mut Rng) {
         if self.brokers[victim].disk_state != DiskState::Whole {
             return;
         }
@@ -157,7 +157,7 @@ impl World {
             let directory = Path::new("/").join(&*self.controller.partition(partition).named().name);
             for entry in disk.list(&directory).unwrap_or_default() {
                 let is_cache = CACHES.iter().any(|cache| entry.name.ends_with(cache));
-                if is_cache && chance.per_mille(600) {
+                if is_cache && rng.per_mille(600) {
                     // If an earlier injected fault strikes here, the file stays.
                     let _ = disk.remove_file(&directory.join(&entry.name));
                 }
@@ -169,7 +169,7 @@ impl World {
     ///
     /// Not simulated, since nothing could detect it: damage above the recovery point, which looks like a torn write,
     /// and damage to the offsets and epochs of batches, which their checksums don't cover.
-    pub(super) fn flip_bit(&mut self, victim: usize, chance: &mut Chance) {
+    pub(super) fn flip_bit(&mut self, victim: usize, rng: &mut Rng) {
         let lost = (0..self.ledgers.len()).any(|partition| self.has_lost_by_permission(partition));
         if self.disk_losses >= self.plan.setup.disk_losses_max || lost || !self.brokers[victim].acts() {
             return;
@@ -182,7 +182,7 @@ impl World {
         if hosted.is_empty() {
             return;
         }
-        let partition = hosted[chance.below(hosted.len() as u64) as usize];
+        let partition = hosted[rng.below(hosted.len() as u64) as usize];
         let own = &process.hosted[&partition];
         let end = own.log.log_end_offset();
         let whole = own.log.failure().is_none() && own.log.flushed_offset() == end;
@@ -197,11 +197,11 @@ impl World {
         if logs.is_empty() {
             return;
         }
-        let path = directory.join(&logs[chance.below(logs.len() as u64) as usize]);
+        let path = directory.join(&logs[rng.below(logs.len() as u64) as usize]);
         let Ok(Some(bytes)) = read_small(&disk, &path) else {
             return;
         };
-        let wanted = chance.below(bytes.len() as u64) as usize;
+        let wanted = rng.below(bytes.len() as u64) as usize;
         let Some(position) = checked_position(&bytes, wanted, self.ledgers[partition].committed_end()) else {
             return;
         };
@@ -214,9 +214,9 @@ impl World {
         if checkpoints.write().is_err() {
             return;
         }
-        let done = match chance.per_mille(700) {
-            true => disk.flip_bit(&path, position as u64, chance.below(8) as u8),
-            false => disk.zero(&path, position as u64, 1 + chance.below(4) as usize),
+        let done = match rng.per_mille(700) {
+            true => disk.flip_bit(&path, position as u64, rng.below(8) as u8),
+            false => disk.zero(&path, position as u64, 1 + rng.below(4) as usize),
         };
         if done {
             let files = self.brokers[victim].files.entry(partition).or_default();
@@ -241,7 +241,7 @@ impl World {
         })
     }
 
-    pub(super) fn delete_at(&mut self, here: &mut Here<'_>, chance: &mut Chance) {
+    pub(super) fn delete_at(&mut self, here: &mut Here<'_>, rng: &mut Rng) {
         let ledger = &self.ledgers[here.partition];
         // Retention deletes old records, but none that a producer may still resend.
         let of_it = self
@@ -256,7 +256,7 @@ impl World {
         let high_watermark = Offset::from(here.own.replica.high_watermark());
         let end = repeated.map_or(high_watermark, |offset| offset.min(high_watermark)).0;
         let start = here.own.log.log_start_offset().0;
-        let to = Offset(chance.between(start as u64, end.max(start) as u64) as i64);
+        let to = Offset(rng.between(start as u64, end.max(start) as u64) as i64);
         self.counts.deletions += u64::from(to > Offset(start));
         self.ledgers[here.partition].front.may_delete(to);
         self.say(
@@ -270,18 +270,18 @@ impl World {
             timeout: Duration::from_secs(10),
         };
         self.feed(here, Event::DeleteRecords(deletion));
-        self.delete_segments(here, chance);
+        self.delete_segments(here, rng);
     }
 
     /// Retention removes the segments below the log start.
-    fn delete_segments(&mut self, here: &mut Here<'_>, chance: &mut Chance) {
+    fn delete_segments(&mut self, here: &mut Here<'_>, rng: &mut Rng) {
         let (wall, high_watermark) = (self.wall(here.broker), here.own.replica.high_watermark());
         let Ok(Some(retired)) = here.own.log.delete_old_segments(wall, high_watermark) else {
             return;
         };
         let log_start = LogStartOffset::from(retired.log_start_offset);
         // Files that can't be removed now are removed at the next start.
-        if chance.per_mille(500) {
+        if rng.per_mille(500) {
             let _ = retired.remove.run(&mut || ());
         }
         self.feed(here, Event::LogStartAdvanced { log_start });

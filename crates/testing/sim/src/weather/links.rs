@@ -1,17 +1,17 @@
 //! Faults of links between nodes.
 
-use crate::chance::Chance;
 use crate::plan::{Fault, Time, What};
-use crate::world::{CONTROLLER, Happening, World};
+use crate::rng::Rng;
+use crate::world::{CONTROLLER, SimEvent, World};
 
 impl World {
     /// Cuts one link of a broker, or all of them.
-    pub(super) fn cut_off(&mut self, victim: usize, fault: &Fault, chance: &mut Chance) {
+    pub(super) fn cut_off(&mut self, victim: usize, fault: &Fault, rng: &mut Rng) {
         self.counts.network_faults += 1;
         let peers: Vec<usize> = (0..self.brokers.len()).filter(|&other| other != victim).collect();
         let chosen = match fault.what {
             What::LoseController => vec![CONTROLLER],
-            What::LosePeer => vec![peers[chance.below(peers.len() as u64) as usize]],
+            What::LosePeer => vec![peers[rng.below(peers.len() as u64) as usize]],
             _ => peers.into_iter().chain([CONTROLLER]).collect(),
         };
         for other in chosen {
@@ -23,7 +23,7 @@ impl World {
     pub fn hold_link(&mut self, one: usize, other: usize, duration: Time) {
         for (one, other) in [(one, other), (other, one)] {
             self.cut_links.insert((one, other));
-            self.after(duration, Happening::LinkBack { one, other });
+            self.after(duration, SimEvent::LinkBack { one, other });
         }
         if other != CONTROLLER {
             self.break_connections(one, Some(other));
@@ -42,27 +42,27 @@ impl World {
     }
 
     /// Cuts a link in one direction.
-    pub(super) fn cut_one_way(&mut self, victim: usize, lasts: Time, chance: &mut Chance) {
+    pub(super) fn cut_one_way(&mut self, victim: usize, lasts: Time, rng: &mut Rng) {
         self.counts.network_faults += 1;
         let others: Vec<usize> = (0..self.brokers.len())
             .filter(|&other| other != victim)
             .chain([CONTROLLER])
             .collect();
-        let other = others[chance.below(others.len() as u64) as usize];
-        let (one, other) = match chance.per_mille(500) {
+        let other = others[rng.below(others.len() as u64) as usize];
+        let (one, other) = match rng.per_mille(500) {
             true => (victim, other),
             false => (other, victim),
         };
         self.cut_links.insert((one, other));
-        self.after(lasts, Happening::LinkBack { one, other });
+        self.after(lasts, SimEvent::LinkBack { one, other });
     }
 
     /// Cuts all links except those between neighbours in a ring.
-    pub(super) fn stand_in_a_ring(&mut self, lasts: Time, chance: &mut Chance) {
+    pub(super) fn stand_in_a_ring(&mut self, lasts: Time, rng: &mut Rng) {
         self.counts.network_faults += 1;
         let mut ring: Vec<usize> = (0..self.brokers.len()).chain([CONTROLLER]).collect();
         for replica_id in (1..ring.len()).rev() {
-            ring.swap(replica_id, chance.below(replica_id as u64 + 1) as usize);
+            ring.swap(replica_id, rng.below(replica_id as u64 + 1) as usize);
         }
         for (replica_id, &one) in ring.iter().enumerate() {
             for (behind, &other) in ring.iter().enumerate().skip(replica_id + 2) {
@@ -86,20 +86,20 @@ impl World {
             true => 250,
             false => 25,
         };
-        self.chance.per_mille(per_mille)
+        self.rng.per_mille(per_mille)
     }
 
     /// Whether the connection on which something is sent now breaks.
     pub fn breaks_in_the_storm(&mut self) -> bool {
-        self.healed_at.is_none() && self.now < self.storm_until && self.chance.per_mille(20)
+        self.healed_at.is_none() && self.now < self.storm_until && self.rng.per_mille(20)
     }
 
     /// Breaks one connection.
-    pub(super) fn reset(&mut self, chance: &mut Chance) {
+    pub(super) fn reset(&mut self, rng: &mut Rng) {
         let open = self.network.unbroken();
         if !open.is_empty() {
             self.counts.network_faults += 1;
-            let chosen = open[chance.below(open.len() as u64) as usize];
+            let chosen = open[rng.below(open.len() as u64) as usize];
             self.break_connection(chosen);
         }
     }

@@ -16,29 +16,29 @@ pub use settings::Change;
 use klamm_types::{BrokerEpoch, NodeId};
 
 use crate::broker::End;
-use crate::chance::Chance;
 use crate::metadata::elect_preferred;
 use crate::plan::{Fault, MS, Time, What, Whom};
-use crate::world::{Happening, World};
+use crate::rng::Rng;
+use crate::world::{SimEvent, World};
 
 impl World {
     pub fn begin_fault(&mut self, fault: Fault) {
         let victim = self.victim(&fault);
         let lasts = fault.lasts;
-        let chance = &mut fault.chance();
+        let rng = &mut fault.rng();
         if self.trace.is_on() {
             self.say(format_args!("fault"), format_args!("{fault}"));
         }
         match fault.what {
             What::Kill => self.crash_for_a_while(victim, End::Killed, lasts),
             What::PowerCut => self.power_cut(victim, lasts),
-            What::Blackout => self.blackout(lasts, chance),
+            What::Blackout => self.blackout(lasts, rng),
             What::Pause => self.pause(victim, lasts),
-            What::Isolate | What::LoseController | What::LosePeer => self.cut_off(victim, &fault, chance),
-            What::OneWay => self.cut_one_way(victim, lasts, chance),
-            What::Ring => self.stand_in_a_ring(lasts, chance),
+            What::Isolate | What::LoseController | What::LosePeer => self.cut_off(victim, &fault, rng),
+            What::OneWay => self.cut_one_way(victim, lasts, rng),
+            What::Ring => self.stand_in_a_ring(lasts, rng),
             What::Storm => self.storm(lasts),
-            What::Reset => self.reset(chance),
+            What::Reset => self.reset(rng),
             What::SilenceController => self.silence_controller(lasts),
             What::MoveController => self.elect_another(lasts),
             What::LoseProposal => self.controller.loses_next = true,
@@ -48,34 +48,34 @@ impl World {
                 self.suspect(victim);
             }
             What::ElectPreferred => {
-                self.ask_as_person(elect_preferred());
+                self.ask_as_operator(elect_preferred());
             }
-            What::DeleteRecords => self.delete_records(&fault, chance),
+            What::DeleteRecords => self.delete_records(&fault, rng),
             What::RecreateTopic => self.recreate_topic(victim),
             What::StopInOrder => self.stop_in_order(victim, lasts),
-            What::ChangeSetting => self.change_setting(chance),
-            What::Ambush => self.lay_ambush(&fault, chance),
+            What::ChangeSetting => self.change_setting(rng),
+            What::Ambush => self.lay_ambush(&fault, rng),
             What::SlowDisk => {
                 self.counts.disk_faults += 1;
                 self.slow_until[victim] = self.now + lasts;
             }
             What::HangDisk => self.hang(victim, lasts),
-            What::FullDisk => self.fill_disk(victim, lasts, chance),
-            What::BreakDisk => self.break_disk(victim, lasts, chance),
-            What::FailSync => self.fail_sync(victim, lasts, chance),
-            What::FlipBit => self.flip_bit(victim, chance),
-            What::LoseCaches => self.lose_caches(victim, lasts, chance),
+            What::FullDisk => self.fill_disk(victim, lasts, rng),
+            What::BreakDisk => self.break_disk(victim, lasts, rng),
+            What::FailSync => self.fail_sync(victim, lasts, rng),
+            What::FlipBit => self.flip_bit(victim, rng),
+            What::LoseCaches => self.lose_caches(victim, lasts, rng),
             What::KillMember | What::PauseMember | What::MemberLeaves => self.trouble_member(&fault),
-            What::Move => self.move_partition(self.partition_of(&fault), chance),
+            What::Move => self.move_partition(self.partition_of(&fault), rng),
             What::CancelMove => self.ask_to_reassign(self.partition_of(&fault), None),
-            What::MoveBack => self.move_back(self.partition_of(&fault), chance),
-            What::AbandonMove => self.abandon_move(self.partition_of(&fault), chance),
-            What::Throttle => self.throttle(chance),
-            What::OperatePlan => self.operate_plan(victim, self.partition_of(&fault), chance),
+            What::MoveBack => self.move_back(self.partition_of(&fault), rng),
+            What::AbandonMove => self.abandon_move(self.partition_of(&fault), rng),
+            What::Throttle => self.throttle(rng),
+            What::OperatePlan => self.operate_plan(victim, self.partition_of(&fault), rng),
             What::LoseBroker => self.lose_broker(victim),
             What::ClockJump => {
                 let hour = 3_600_000;
-                self.brokers[victim].wall_offset += chance.between(0, 2 * hour) as i64 - hour as i64;
+                self.brokers[victim].wall_offset += rng.between(0, 2 * hour) as i64 - hour as i64;
             }
         }
     }
@@ -104,7 +104,7 @@ impl World {
 
     pub fn start_after(&mut self, broker: usize, down: Time) {
         let life = self.brokers[broker].life;
-        self.after(down, Happening::Start { broker, life });
+        self.after(down, SimEvent::Start { broker, life });
     }
 
     pub fn power_cut(&mut self, victim: usize, down: Time) {
@@ -123,21 +123,21 @@ impl World {
             self.quiet_until = self.quiet_until.max(self.now + 50 * MS);
             let node = self.brokers[victim].node;
             if let Some(registered) = self.controller.image().broker(node) {
-                self.unmissed.push((node, registered.epoch));
+                self.unnoticed_power_cuts.push((node, registered.epoch));
             }
         }
     }
 
     /// Whether the controller has noticed every power cut that took unflushed data. A broker that is back soon answers
     /// the probe, so its loss is noticed only when it registers.
-    pub fn all_are_missed(&mut self) -> bool {
+    pub fn has_noticed_power_cuts(&mut self) -> bool {
         let image = self.controller.image();
-        let is_unmissed = |&(node, epoch): &(NodeId, BrokerEpoch)| {
+        let is_unnoticed = |&(node, epoch): &(NodeId, BrokerEpoch)| {
             let registered = image.broker(node);
             image.is_alive(node) && registered.is_some_and(|registered| registered.epoch == epoch)
         };
-        self.unmissed.retain(is_unmissed);
-        self.unmissed.is_empty()
+        self.unnoticed_power_cuts.retain(is_unnoticed);
+        self.unnoticed_power_cuts.is_empty()
     }
 
     fn count_power_cut(&mut self, allowed: bool) {
@@ -146,19 +146,19 @@ impl World {
     }
 
     /// All machines lose power at once and come back one by one.
-    fn blackout(&mut self, lasts: Time, chance: &mut Chance) {
+    fn blackout(&mut self, lasts: Time, rng: &mut Rng) {
         let all: Vec<usize> = (0..self.brokers.len()).collect();
         let allowed = !self.plan.setup.judges_power_cuts() || self.survives_power_cut(&all);
         self.count_power_cut(allowed);
         let end = if allowed { End::PowerCut } else { End::Killed };
         for broker in all {
-            let down = chance.between(lasts / 2, lasts * 2).max(MS);
+            let down = rng.between(lasts / 2, lasts * 2).max(MS);
             self.crash_for_a_while(broker, end, down);
         }
     }
 
     /// An operator deletes committed records at the leader.
-    fn delete_records(&mut self, fault: &Fault, chance: &mut Chance) {
+    fn delete_records(&mut self, fault: &Fault, rng: &mut Rng) {
         // Records of coordinators are never deleted.
         let partition = self.partition_of(fault) % self.plan.setup.partitions;
         let Some(index) = self.acting_leader(partition) else {
@@ -170,7 +170,7 @@ impl World {
                 partition,
             };
             if let Some(mut here) = process.here(replica_id) {
-                self.delete_at(&mut here, chance);
+                self.delete_at(&mut here, rng);
             }
             self.brokers[index].process = Some(process);
         }

@@ -5,10 +5,10 @@
 
 use klamm_types::NodeId;
 
-use crate::chance::Chance;
 use crate::metadata::{TOPIC, reassign, set_cluster, set_topic};
 use crate::plan::{MS, Time};
-use crate::world::{CONTROLLER, Happening, World};
+use crate::rng::Rng;
+use crate::world::{CONTROLLER, SimEvent, World};
 
 /// Throttle rates in bytes per second. At the first two, a move may never catch up with the producers.
 pub const RATES: [u64; 4] = [10_000, 40_000, SUFFICIENT_RATE, 2_000_000];
@@ -25,27 +25,27 @@ pub enum MoveStep {
 
 impl World {
     /// Moves a partition to random brokers, or gives its current move another target.
-    pub(super) fn move_partition(&mut self, partition: usize, chance: &mut Chance) {
+    pub(super) fn move_partition(&mut self, partition: usize, rng: &mut Rng) {
         let Some(state) = self.controller.state(partition) else {
             return;
         };
-        let factor = match chance.per_mille(600) {
+        let factor = match rng.per_mille(600) {
             true => state.target().len(),
-            false => self.draw_factor(chance),
+            false => self.draw_factor(rng),
         };
         let mut candidates = self.remaining_nodes();
         let count = factor.min(candidates.len());
-        let draw = |_| candidates.swap_remove(chance.below(candidates.len() as u64) as usize);
+        let draw = |_| candidates.swap_remove(rng.below(candidates.len() as u64) as usize);
         let target: Vec<NodeId> = (0..count).map(draw).collect();
         self.ask_to_reassign(partition, Some(&target));
-        if chance.per_mille(200) {
-            self.schedule_move_step(partition, chance.between(MS, 40 * MS), MoveStep::Cancel);
+        if rng.per_mille(200) {
+            self.schedule_move_step(partition, rng.between(MS, 40 * MS), MoveStep::Cancel);
         }
     }
 
     /// A replication factor that the cluster can keep if one broker leaves.
-    pub fn draw_factor(&self, chance: &mut Chance) -> usize {
-        chance.between(self.factor_min() as u64, self.brokers.len() as u64 - 1) as usize
+    pub fn draw_factor(&self, rng: &mut Rng) -> usize {
+        rng.between(self.factor_min() as u64, self.brokers.len() as u64 - 1) as usize
     }
 
     /// One copy must survive the loss of a disk.
@@ -60,7 +60,7 @@ impl World {
     }
 
     /// Removes a follower and adds it again. Either its disk is slow, or the leader sees both changes in one image.
-    pub(super) fn move_back(&mut self, partition: usize, chance: &mut Chance) {
+    pub(super) fn move_back(&mut self, partition: usize, rng: &mut Rng) {
         let (Some(state), Some(leader)) = (self.controller.state(partition), self.leader_index(partition)) else {
             return;
         };
@@ -70,14 +70,14 @@ impl World {
         let Some(follower) = follower.filter(|_| all.len() > self.factor_min()) else {
             return;
         };
-        let away = chance.between(2 * MS, 20 * MS);
-        let held = away + chance.between(5 * MS, 50 * MS);
-        if chance.per_mille(400) {
+        let away = rng.between(2 * MS, 20 * MS);
+        let held = away + rng.between(5 * MS, 50 * MS);
+        if rng.per_mille(400) {
             self.slow_until[follower] = self.now + held;
         } else {
             let (one, other) = (CONTROLLER, leader);
             self.cut_links.insert((one, other));
-            self.after(held, Happening::LinkBack { one, other });
+            self.after(held, SimEvent::LinkBack { one, other });
         }
         let mut fewer = all.clone();
         fewer.retain(|&node| node != self.brokers[follower].node);
@@ -87,7 +87,7 @@ impl World {
 
     /// Starts a move to two new brokers, of which only one can reach the leader. Then the ISR falls below its minimum,
     /// and the operator cancels the move.
-    pub(super) fn abandon_move(&mut self, partition: usize, chance: &mut Chance) {
+    pub(super) fn abandon_move(&mut self, partition: usize, rng: &mut Rng) {
         let (Some(state), Some(leader)) = (self.controller.state(partition), self.leader_index(partition)) else {
             return;
         };
@@ -102,7 +102,7 @@ impl World {
         else {
             return;
         };
-        let copying = chance.between(40 * MS, 100 * MS);
+        let copying = rng.between(40 * MS, 100 * MS);
         let hanging = self.plan.setup.lag_time_max.as_micros() as Time + 80 * MS;
         self.hold_link(leader, cut_off, copying + hanging);
         self.quiet_until = self.now + copying + hanging;
@@ -112,12 +112,12 @@ impl World {
     }
 
     fn schedule_move_step(&mut self, partition: usize, delay: Time, step: MoveStep) {
-        self.after(delay, Happening::MoveStep { partition, step });
+        self.after(delay, SimEvent::MoveStep { partition, step });
     }
 
     pub fn take_move_step(&mut self, partition: usize, step: MoveStep) {
         // Like any other fault, a step must not come before the controller has noticed all lossy power cuts.
-        if self.healed_at.is_some() || !self.all_are_missed() {
+        if self.healed_at.is_some() || !self.has_noticed_power_cuts() {
             return;
         }
         match step {
@@ -138,15 +138,15 @@ impl World {
             format_args!("somebody"),
             format_args!("reassigns partition {partition} to {target:?}"),
         );
-        self.ask_as_person(reassign(self.controller.partition(partition), target));
+        self.ask_as_operator(reassign(self.controller.partition(partition), target));
     }
 
     /// Throttles the leaders or the followers of the producers' topic.
-    pub(super) fn throttle(&mut self, chance: &mut Chance) {
-        let side = ["leader", "follower"][chance.below(2) as usize];
-        let rate = RATES[chance.below(RATES.len() as u64) as usize];
-        self.ask_as_person(set_topic(TOPIC, &format!("{side}.replication.throttled.replicas"), "*"));
-        self.ask_as_person(set_cluster(
+    pub(super) fn throttle(&mut self, rng: &mut Rng) {
+        let side = ["leader", "follower"][rng.below(2) as usize];
+        let rate = RATES[rng.below(RATES.len() as u64) as usize];
+        self.ask_as_operator(set_topic(TOPIC, &format!("{side}.replication.throttled.replicas"), "*"));
+        self.ask_as_operator(set_cluster(
             &format!("{side}.replication.throttled.rate"),
             &rate.to_string(),
         ));
@@ -157,7 +157,7 @@ impl World {
         let rates = self.controller.image().replication_rates(self.brokers[0].node);
         for (side, rate) in [("leader", rates.leader), ("follower", rates.follower)] {
             if rate.is_some_and(|rate| rate < SUFFICIENT_RATE) {
-                self.ask_as_person(set_cluster(
+                self.ask_as_operator(set_cluster(
                     &format!("{side}.replication.throttled.rate"),
                     &SUFFICIENT_RATE.to_string(),
                 ));

@@ -10,27 +10,27 @@ use klamm_types::DirectoryId;
 
 use super::moves::{RATES, SUFFICIENT_RATE};
 use crate::broker::{DiskState, End};
-use crate::chance::Chance;
+use crate::rng::Rng;
 use crate::world::World;
 
 impl World {
     /// Starts a plan, or pauses, resumes, throttles or cancels the active plan.
-    pub(super) fn operate_plan(&mut self, victim: usize, partition: usize, chance: &mut Chance) {
+    pub(super) fn operate_plan(&mut self, victim: usize, partition: usize, rng: &mut Rng) {
         let rate = RATES
-            .get(chance.below(RATES.len() as u64 + 1) as usize)
+            .get(rng.below(RATES.len() as u64 + 1) as usize)
             .copied()
             .unwrap_or(0);
-        if self.controller.image().active_plan().is_some() && chance.per_mille(700) {
+        if self.controller.image().active_plan().is_some() && rng.per_mille(700) {
             let actions = [
                 PlanAction::Pause,
                 PlanAction::Resume,
                 PlanAction::SetRate,
                 PlanAction::Cancel,
             ];
-            return self.manage_plan(&request(actions[chance.below(4) as usize], rate));
+            return self.manage_plan(&request(actions[rng.below(4) as usize], rate));
         }
         let mut goal = Goal::default();
-        match chance.below(5) {
+        match rng.below(5) {
             0 => {
                 goal.set_kind(GoalKind::RemoveBroker);
                 goal.broker = self.brokers[*self.leaver.get_or_insert(victim)].node.0;
@@ -38,7 +38,7 @@ impl World {
             1 | 2 => {
                 goal.set_kind(GoalKind::ReplicationFactor);
                 goal.topic = self.controller.partition(partition).topic_name.to_owned();
-                goal.replication_factor = self.draw_factor(chance) as i32;
+                goal.replication_factor = self.draw_factor(rng) as i32;
             }
             _ => goal.set_kind(GoalKind::Balance),
         }

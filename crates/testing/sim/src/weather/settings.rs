@@ -7,9 +7,9 @@
 use klamm_metadata::image::Resource;
 use klamm_types::Offset;
 
-use crate::chance::Chance;
 use crate::metadata::{BEAT, TOPIC, set_topic};
 use crate::plan::MS;
+use crate::rng::Rng;
 use crate::world::{CONTROLLER, World};
 
 /// A kind of setting change.
@@ -41,19 +41,19 @@ impl Change {
 
 impl World {
     /// An operator changes one of the settings that may change in this seed.
-    pub(super) fn change_setting(&mut self, chance: &mut Chance) {
+    pub(super) fn change_setting(&mut self, rng: &mut Rng) {
         let changes = &self.plan.setup.changes;
         if changes.is_empty() || self.controller_silent() {
             return;
         }
-        let chosen = changes[chance.below(changes.len() as u64) as usize];
+        let chosen = changes[rng.below(changes.len() as u64) as usize];
         let (name, value) = match chosen {
-            Change::Minimum => ("min.insync.replicas", chance.between(1, 3).to_string()),
+            Change::Minimum => ("min.insync.replicas", rng.between(1, 3).to_string()),
             Change::Durability => {
-                let level = ["fsync", "replicated"][chance.below(2) as usize];
+                let level = ["fsync", "replicated"][rng.below(2) as usize];
                 ("klamm.durability", level.to_owned())
             }
-            Change::Unclean => ("unclean.leader.election.enable", chance.per_mille(500).to_string()),
+            Change::Unclean => ("unclean.leader.election.enable", rng.per_mille(500).to_string()),
         };
         self.set_topic(name, &value);
     }
@@ -63,7 +63,7 @@ impl World {
         if self.controller.image().config(&resource, name) != Some(value) {
             self.counts.setting_changes += 1;
             self.say(format_args!("somebody"), format_args!("sets {name} to {value}"));
-            self.ask_as_person(set_topic(TOPIC, name, value));
+            self.ask_as_operator(set_topic(TOPIC, name, value));
         }
     }
 

@@ -12,8 +12,8 @@ impl World {
     /// `first` is the broker that gets the first replica.
     pub(super) fn recreate_topic(&mut self, first: usize) {
         if self.plan.setup.scratch_topic {
-            self.ask_as_person(delete_topic(SCRATCH_TOPIC));
-            self.ask_as_person(create_topic(SCRATCH_TOPIC, &[nodes_of(first, self.brokers.len())], &[]));
+            self.ask_as_operator(delete_topic(SCRATCH_TOPIC));
+            self.ask_as_operator(create_topic(SCRATCH_TOPIC, &[nodes_of(first, self.brokers.len())], &[]));
         }
     }
 
@@ -31,7 +31,7 @@ impl World {
             .is_some_and(|ledger| ledger.committed_end() == Offset(0));
         let is_stranded = had_one_replica && is_empty && self.disk_losses > 0;
         if is_stranded {
-            self.ask_as_person(delete_topic(SCRATCH_TOPIC));
+            self.ask_as_operator(delete_topic(SCRATCH_TOPIC));
         }
         is_stranded
     }
@@ -40,7 +40,7 @@ impl World {
     pub fn follow_scratch_topic(&mut self) {
         if let Some(partition) = self.controller.number_scratch_topic() {
             self.ledgers.push(Ledger::new(Writer::Producers, false));
-            let producer = Producer::safest(partition, &self.plan.setup, &mut self.chance);
+            let producer = Producer::safest(partition, &self.plan.setup, &mut self.rng);
             self.start_producer(producer);
         }
         for producer in &mut self.producers {

@@ -8,7 +8,7 @@ use klamm_metadata::config::HISTORY_TOPIC;
 use klamm_replication::Role;
 use klamm_types::{Offset, PartitionId};
 
-use super::{Happening, World};
+use super::{SimEvent, World};
 use crate::broker::read_batches;
 use crate::plan::{MS, Time};
 
@@ -45,7 +45,7 @@ impl World {
             self.resume(broker);
             if self.brokers[broker].process.is_none() {
                 let life = self.brokers[broker].life;
-                self.after(10 * MS, Happening::Start { broker, life });
+                self.after(10 * MS, SimEvent::Start { broker, life });
             }
         }
     }

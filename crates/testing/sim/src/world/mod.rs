@@ -1,10 +1,10 @@
-//! Runs one seed: brokers, controllers, network and clients share one queue of happenings in one thread.
+//! Runs one seed: brokers, controllers, network and clients share one queue of events in one thread.
 //!
-//! What each happening does is in `broker`, `metadata`, `clients` and `weather`; the end of a run is in `healing`.
+//! What each event does is in `broker`, `metadata`, `clients` and `weather`; the end of a run is in `healing`.
 
 mod compacted;
 mod copies;
-mod happening;
+mod events;
 mod healing;
 mod ledger;
 mod network;
@@ -19,7 +19,7 @@ use klamm_invariants::{Broken, Invariant, core_orderings};
 use klamm_types::{BrokerEpoch, DirectoryId, Incarnation, NodeId, Timestamp};
 
 pub use compacted::DELETE_RETENTION_MS;
-pub use happening::{AtProcess, AtReplica, CallAsked, GroupCaller, Happening, MemberAnswer, ProduceAsked, Whose};
+pub use events::{AtProcess, AtReplica, CallAsked, GroupCaller, MemberAnswer, ProduceAsked, SimEvent, Whose};
 pub use ledger::{Ledger, Writer};
 pub use network::{ConnectionId, Message, Network, Side};
 pub use outcome::{Counts, Outcome, Violation};
@@ -28,11 +28,11 @@ pub use trace::{Keep, Trace};
 use self::queue::Queue;
 
 use crate::broker::{Broker, Files, ReplicaId};
-use crate::chance::Chance;
 use crate::clients::{GroupLedger, Member, Producer, Reader, draw_members};
 use crate::metadata::{Metadata, Registration, Session};
 use crate::mirror::Mirror;
 use crate::plan::{Fault, MS, Options, Plan, Setup, Time, Weather};
+use crate::rng::Rng;
 use crate::shares::Shares;
 use crate::transactions::Transactions;
 
@@ -63,7 +63,7 @@ impl Faults {
 
 pub struct World {
     pub plan: Plan,
-    pub chance: Chance,
+    pub rng: Rng,
     pub now: Time,
     queue: Queue,
     faults: Faults,
@@ -84,7 +84,7 @@ pub struct World {
     pub quiet_until: Time,
     /// Nor while the controller still counts one of these brokers as alive. They have lost unflushed data in a power
     /// cut.
-    pub unmissed: Vec<(NodeId, BrokerEpoch)>,
+    pub unnoticed_power_cuts: Vec<(NodeId, BrokerEpoch)>,
     /// Until this time, all operations on the broker's disk are slow.
     pub slow_until: Vec<Time>,
     /// Messages from the first to the second are dropped.
@@ -138,9 +138,9 @@ pub fn run_plan(plan: Plan, keep: Keep) -> Outcome {
 
 impl World {
     fn new(plan: Plan, keep: Keep) -> Result<World, Broken> {
-        let mut chance = Chance::new(plan.seed ^ plan.noise.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0xc0de);
+        let mut rng = Rng::new(plan.seed ^ plan.noise.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0xc0de);
         let count = plan.setup.brokers;
-        let mut random = || (u128::from(chance.number()) << 64) | u128::from(chance.number());
+        let mut random = || (u128::from(rng.number()) << 64) | u128::from(rng.number());
         let broker =
             |index: usize, random: u128| Broker::new(NodeId(index as i32 + 1), DirectoryId::from_u128(random | 1));
         let mut brokers: Vec<Broker> = (0..count).map(|index| broker(index, random())).collect();
@@ -154,12 +154,12 @@ impl World {
             // like all others.
             let registered = controller.image().broker(broker.node);
             broker.stored_epoch = registered.map_or(BrokerEpoch::NONE, |registered| registered.epoch);
-            broker.drift = chance.between(0, 2 * DRIFT_MAX) as i64 - DRIFT_MAX as i64;
+            broker.drift = rng.between(0, 2 * DRIFT_MAX) as i64 - DRIFT_MAX as i64;
         }
         let producers = (0..plan.setup.producers)
-            .map(|index| Producer::draw(index, &plan.setup, &mut chance))
+            .map(|index| Producer::draw(index, &plan.setup, &mut rng))
             .collect();
-        let members = draw_members(&plan.setup, &mut chance);
+        let members = draw_members(&plan.setup, &mut rng);
         let readers = (0..plan.setup.readers)
             .map(|index| Reader::new(index, &plan.setup))
             .collect();
@@ -167,7 +167,7 @@ impl World {
             faults: Faults::of(&plan),
             next_fault: None,
             happened: Vec::new(),
-            chance,
+            rng,
             now: 0,
             queue: Queue::default(),
             brokers,
@@ -176,7 +176,7 @@ impl World {
             heard_at: vec![0; count],
             held_up: vec![(0, 0); count],
             quiet_until: 0,
-            unmissed: Vec::new(),
+            unnoticed_power_cuts: Vec::new(),
             slow_until: vec![0; count],
             cut_links: BTreeSet::new(),
             storm_until: 0,
@@ -210,12 +210,12 @@ impl World {
             self.start(broker);
         }
         self.begin_controllers();
-        self.after(10 * MS, Happening::Look);
+        self.after(10 * MS, SimEvent::Look);
         for client in 0..self.producers.len() {
-            self.after(20 * MS, Happening::ProduceNext { client });
+            self.after(20 * MS, SimEvent::ProduceNext { client });
         }
         for reader in 0..self.readers.len() {
-            self.after(20 * MS, Happening::FetchNext { reader, attempt: 0 });
+            self.after(20 * MS, SimEvent::FetchNext { reader, attempt: 0 });
         }
         self.follow_scratch_topic();
         self.begin_groups();
@@ -226,15 +226,15 @@ impl World {
         }
         self.await_next_fault();
         while self.violation.is_none() && !self.done {
-            let Some((time, happening)) = self.queue.pop() else {
+            let Some((time, event)) = self.queue.pop() else {
                 self.hold(Err(Broken {
                     invariant: Invariant::Progress,
-                    what: "the queue of happenings is empty".to_owned(),
+                    what: "the queue of events is empty".to_owned(),
                 }));
                 break;
             };
             self.now = time;
-            self.handle(happening);
+            self.handle(event);
             if self.healed_at.is_none() && self.counts.steps >= self.plan.steps {
                 self.heal();
             }
@@ -258,7 +258,7 @@ impl World {
             Faults::Given(faults) => faults.pop_front(),
         };
         if let Some(fault) = self.next_fault {
-            self.at(fault.at, Happening::Fault);
+            self.at(fault.at, SimEvent::Fault);
         }
     }
 
@@ -267,83 +267,83 @@ impl World {
             return;
         };
         self.await_next_fault();
-        if self.now >= self.quiet_until && self.all_are_missed() {
+        if self.now >= self.quiet_until && self.has_noticed_power_cuts() {
             self.happened.push(fault);
             self.begin_fault(fault);
         }
     }
 
-    pub fn handle(&mut self, happening: Happening) {
-        match happening {
-            Happening::Process { broker, life, .. } if self.brokers[broker].life != life => {}
-            Happening::Process { broker, ref what, .. } if self.brokers[broker].puts_off(what) => {
-                self.put_off(broker, happening);
+    pub fn handle(&mut self, event: SimEvent) {
+        match event {
+            SimEvent::Process { broker, life, .. } if self.brokers[broker].life != life => {}
+            SimEvent::Process { broker, ref what, .. } if self.brokers[broker].puts_off(what) => {
+                self.put_off(broker, event);
             }
-            Happening::Process { broker, what, .. } => {
+            SimEvent::Process { broker, what, .. } => {
                 if self.brokers[broker].process.is_some() {
                     self.counts.steps += u64::from(what.is_step() && self.now >= self.shares.ambush_until);
                     self.at_process(broker, what);
                 }
             }
-            Happening::Register { .. }
-            | Happening::Alter { .. }
-            | Happening::Damage { .. }
-            | Happening::MirrorRequest(_)
-            | Happening::Relieve { .. } => self.hear_request(happening),
-            Happening::Controller(what) => self.controller(what),
-            Happening::Look => {
-                self.after(5 * MS, Happening::Look);
+            SimEvent::Register { .. }
+            | SimEvent::Alter { .. }
+            | SimEvent::Damage { .. }
+            | SimEvent::MirrorRequest(_)
+            | SimEvent::Relieve { .. } => self.hear_request(event),
+            SimEvent::Controller(what) => self.controller(what),
+            SimEvent::Look => {
+                self.after(5 * MS, SimEvent::Look);
                 self.spread_entries();
                 self.look_around();
             }
-            Happening::ProduceNext { .. }
-            | Happening::Resend { .. }
-            | Happening::Produced { .. }
-            | Happening::ProduceTimeout { .. }
-            | Happening::FetchNext { .. }
-            | Happening::Fetched { .. } => self.at_client(happening),
-            Happening::MemberWakes { member } => self.member_wakes(member),
-            Happening::MemberHears {
+            SimEvent::ProduceNext { .. }
+            | SimEvent::Resend { .. }
+            | SimEvent::Produced { .. }
+            | SimEvent::ProduceTimeout { .. }
+            | SimEvent::FetchNext { .. }
+            | SimEvent::Fetched { .. } => self.at_client(event),
+            SimEvent::MemberWakes { member } => self.member_wakes(member),
+            SimEvent::MemberHears {
                 member,
                 attempt,
                 answer,
             } => self.member_hears(member, attempt, answer),
-            Happening::Transactions(what) => self.at_transactions(what),
-            Happening::MirrorTick => self.tick_mirror(),
-            Happening::ShareConsumer(consumer, what) => self.at_share_consumer(consumer, *what),
-            Happening::Fault => self.fault(),
-            Happening::Ambush(ambush) => self.ambush(ambush),
-            Happening::MoveStep { partition, step } => self.take_move_step(partition, step),
-            Happening::Start { broker, life } => {
+            SimEvent::Transactions(what) => self.at_transactions(what),
+            SimEvent::MirrorTick => self.tick_mirror(),
+            SimEvent::ShareConsumer(consumer, what) => self.at_share_consumer(consumer, *what),
+            SimEvent::Fault => self.fault(),
+            SimEvent::Ambush(ambush) => self.ambush(ambush),
+            SimEvent::MoveStep { partition, step } => self.take_move_step(partition, step),
+            SimEvent::Start { broker, life } => {
                 if self.brokers[broker].life == life && self.brokers[broker].process.is_none() {
                     self.start(broker);
                 }
             }
-            Happening::Resume { broker, life } => {
+            SimEvent::Resume { broker, life } => {
                 if self.brokers[broker].life == life {
                     self.resume(broker);
                 }
             }
-            Happening::WriteEnds { broker, life } => {
+            SimEvent::WriteEnds { broker, life } => {
                 if self.brokers[broker].life == life {
                     self.write_ends(broker);
                 }
             }
-            Happening::LinkBack { one, other } => self.link_back(one, other),
-            Happening::DiskReplaced { broker } => self.replace_disk(broker),
-            Happening::DiskUsedAgain { broker } => self.use_disk_again(broker),
-            Happening::MachineDies { broker } => self.machine_dies(broker),
-            Happening::RoomAgain { broker } => {
+            SimEvent::LinkBack { one, other } => self.link_back(one, other),
+            SimEvent::DiskReplaced { broker } => self.replace_disk(broker),
+            SimEvent::DiskUsedAgain { broker } => self.use_disk_again(broker),
+            SimEvent::MachineDies { broker } => self.machine_dies(broker),
+            SimEvent::RoomAgain { broker } => {
                 if self.now >= self.brokers[broker].full_until {
                     self.brokers[broker].is_full = false;
                 }
             }
-            Happening::Break { connection } => self.break_connection(connection),
+            SimEvent::Break { connection } => self.break_connection(connection),
         }
     }
 
-    fn put_off(&mut self, broker: usize, happening: Happening) {
-        let kept = self.keep_for_later(happening);
+    fn put_off(&mut self, broker: usize, event: SimEvent) {
+        let kept = self.keep_for_later(event);
         let broker = &mut self.brokers[broker];
         match &mut broker.hangs {
             Some(hangs) if !broker.paused => hangs.waiting.extend(kept),
@@ -352,8 +352,8 @@ impl World {
     }
 
     /// Data that have reached the machine of a paused process wait there, even if the connection ends meanwhile.
-    fn keep_for_later(&self, mut happening: Happening) -> Option<Happening> {
-        if let Happening::Process {
+    fn keep_for_later(&self, mut event: SimEvent) -> Option<SimEvent> {
+        if let SimEvent::Process {
             what:
                 AtProcess::Message {
                     connection,
@@ -363,28 +363,28 @@ impl World {
                     ..
                 },
             ..
-        } = &mut happening
+        } = &mut event
         {
             if !*has_arrived && self.network.is_lost(*connection, *side, *lane, self.now) {
                 return None;
             }
             *has_arrived = true;
         }
-        Some(happening)
+        Some(event)
     }
 
-    pub fn at(&mut self, time: Time, happening: Happening) {
-        self.queue.put(time.max(self.now), happening);
+    pub fn at(&mut self, time: Time, event: SimEvent) {
+        self.queue.put(time.max(self.now), event);
     }
 
-    pub fn after(&mut self, delay: Time, happening: Happening) {
-        self.at(self.now + delay, happening);
+    pub fn after(&mut self, delay: Time, event: SimEvent) {
+        self.at(self.now + delay, event);
     }
 
     /// Schedules something for the process that runs now.
     pub fn tell_process(&mut self, broker: usize, time: Time, what: AtProcess) {
         let life = self.brokers[broker].life;
-        self.at(time, Happening::Process { broker, life, what });
+        self.at(time, SimEvent::Process { broker, life, what });
     }
 
     /// Schedules something for a replica of the process that runs now.
@@ -428,7 +428,7 @@ impl World {
     }
 
     pub fn random(&mut self) -> u128 {
-        (u128::from(self.chance.number()) << 64) | u128::from(self.chance.number())
+        (u128::from(self.rng.number()) << 64) | u128::from(self.rng.number())
     }
 
     pub fn say(&mut self, who: Arguments<'_>, what: Arguments<'_>) {

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use klamm_replication::{Lane, ReplicaBatches, Subscribe, effect};
 use klamm_types::{BrokerEpoch, NodeId};
 
-use crate::chance::Chance;
 use crate::plan::{MS, Time};
+use crate::rng::Rng;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConnectionId(pub u64);
@@ -96,7 +96,7 @@ impl Network {
         (follower, leader): ((usize, u32), (usize, u32)),
         follower_node: NodeId,
         broker_epoch: BrokerEpoch,
-        chance: &mut Chance,
+        rng: &mut Rng,
     ) -> ConnectionId {
         self.opened += 1;
         let id = ConnectionId(self.opened);
@@ -107,8 +107,8 @@ impl Network {
                 leader,
                 follower_node,
                 broker_epoch,
-                usual_delay: match chance.per_mille(self.slow_connections) {
-                    true => chance.between(5 * MS, 60 * MS),
+                usual_delay: match rng.per_mille(self.slow_connections) {
+                    true => rng.between(5 * MS, 60 * MS),
                     false => USUAL_DELAY,
                 },
                 last: [[0; 2]; 2],
@@ -137,12 +137,12 @@ impl Network {
         (id, side, lane): (ConnectionId, Side, Lane),
         now: Time,
         storm: bool,
-        chance: &mut Chance,
+        rng: &mut Rng,
     ) -> Option<Arrival> {
         let connection = self.connections.get_mut(&id)?;
-        let mut delay = chance.delay(connection.usual_delay, 15 * MS + connection.usual_delay);
+        let mut delay = rng.delay(connection.usual_delay, 15 * MS + connection.usual_delay);
         if storm {
-            delay += chance.between(0, 60 * MS);
+            delay += rng.between(0, 60 * MS);
         }
         if connection.lost_after.is_some() || connection.stalled[side_index(side)] {
             return None;
@@ -150,9 +150,9 @@ impl Network {
         let last = &mut connection.last[side_index(side)][lane_index(lane)];
         let at = (now + delay).max(*last + 1);
         *last = at;
-        let again_at = chance
+        let again_at = rng
             .per_mille(if storm { 60 } else { 5 })
-            .then(|| at + chance.between(1, 20 * MS));
+            .then(|| at + rng.between(1, 20 * MS));
         Some(Arrival { at, again_at })
     }
 
@@ -175,15 +175,15 @@ impl Network {
 
     /// Breaks a connection. Returns when the last message arrives at each side, the follower's first; `None` if it was
     /// already broken.
-    pub fn break_now(&mut self, id: ConnectionId, now: Time, chance: &mut Chance) -> Option<[Time; 2]> {
+    pub fn break_now(&mut self, id: ConnectionId, now: Time, rng: &mut Rng) -> Option<[Time; 2]> {
         let connection = self.connections.get_mut(&id)?;
         if connection.lost_after.is_some() {
             return None;
         }
         let mut after = [[now; 2]; 2];
         for time in after.iter_mut().flatten() {
-            if chance.per_mille(500) {
-                *time += chance.delay(500 + connection.usual_delay, 200 * MS);
+            if rng.per_mille(500) {
+                *time += rng.delay(500 + connection.usual_delay, 200 * MS);
             }
         }
         connection.lost_after = Some(after);

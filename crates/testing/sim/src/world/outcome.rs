@@ -22,7 +22,7 @@ macro_rules! counts {
 }
 
 counts! {
-    /// Happenings at processes.
+    /// Events at processes.
     steps
     leader_changes
     isr_changes

@@ -2,12 +2,12 @@
 
 /// xorshift128+ seeded by splitmix64.
 #[derive(Clone, Debug)]
-pub struct Chance {
+pub struct Rng {
     state: [u64; 2],
 }
 
-impl Chance {
-    pub fn new(seed: u64) -> Chance {
+impl Rng {
+    pub fn new(seed: u64) -> Rng {
         let mut mixed = seed;
         let mut next = || {
             mixed = mixed.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -16,7 +16,7 @@ impl Chance {
             value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
             value ^ (value >> 31)
         };
-        Chance {
+        Rng {
             state: [next() | 1, next()],
         }
     }

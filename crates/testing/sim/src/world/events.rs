@@ -1,4 +1,4 @@
-//! Everything that can happen, as values that wait in the queue until their time.
+//! The events of the simulation, as values that wait in the queue until their time.
 
 use std::path::PathBuf;
 
@@ -21,7 +21,7 @@ use crate::weather::{Ambush, MoveStep};
 
 /// Something that happens at a certain time.
 #[derive(Debug)]
-pub enum Happening {
+pub enum SimEvent {
     /// For one run of a broker's process; dropped if another run has started by then.
     Process {
         broker: usize,
