@@ -178,9 +178,6 @@ impl ColdRead {
             };
             return Err(at.invalid(kind).into());
         }
-        if first.next_offset() > self.up_to {
-            return Ok(BatchBytes::empty(self.offset));
-        }
         if first.size() > bytes.len() {
             bytes = Bytes::from(extent.read(position, first.size(), wait)?);
             if bytes.len() < first.size() && wait == Wait::Never {
@@ -219,12 +216,17 @@ impl ColdRead {
 fn take_one(rest: &mut Bytes, expected: Option<Offset>, up_to: Offset) -> Result<Option<Offset>, BatchError> {
     let header = BatchHeader::parse(rest)?;
     let next = header.next_offset();
-    if next > up_to || expected.is_some_and(|expected| expected != header.base_offset) {
+    // The first batch is checked even if it ends beyond `up_to`: damage to its header may be the reason, and readers
+    // would otherwise wait at this offset forever.
+    if expected.is_some_and(|expected| next > up_to || expected != header.base_offset) {
         return Ok(None);
     }
     let mut ahead = rest.clone();
     if let Some(batch) = split_first(&mut ahead)? {
         batch.check(&CheckRules::stored())?;
+    }
+    if next > up_to {
+        return Ok(None);
     }
     *rest = ahead;
     Ok(Some(next))
@@ -239,7 +241,7 @@ pub(crate) fn locate(segment: &SegmentView, hint: Hint, offset: Offset, wait: Wa
     if start > 0 && start < segment.size {
         match walk_to(segment.extent(start, wait)?, None, offset, wait) {
             Err(ReadFault::Scan(ScanError::Invalid { .. })) => {
-                tracing::warn!(segment = %segment.base, %offset, "an index entry is wrong, scanning from the start");
+                tracing::warn!(segment = %segment.base, %offset, "an index entry is wrong; scanning from the start");
             }
             other => return other,
         }
