@@ -91,6 +91,12 @@ bugs! {
     DeleteOneSegmentMore "delete-one-segment-more";
     /// Log: after a restart the log begins with its first segment, whatever was deleted from that.
     LoseLogStart "lose-log-start";
+    /// Retention: segments expire although their records are not committed.
+    ExpireUncommitted "expire-uncommitted";
+    /// Retention: a segment expires with its first batch instead of its newest record.
+    ExpireByFirstBatch "expire-by-first-batch";
+    /// Retention: a segment is deleted although less than `retention.bytes` then remains.
+    KeepTooFewBytes "keep-too-few-bytes";
     /// Hosting: a new replica takes over the directory that a deleted topic of the same name has left.
     AdoptDirectory "adopt-directory";
     /// Hosting: a replica that moves back to a broker does not wait until its previous directory has been renamed.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+pub use klamm_partition::{FetchPartition, FetchedData};
 pub use klamm_record::AbortedTransaction;
 use klamm_record::BadRecord;
 use klamm_replication::ReadFrom;
@@ -123,38 +124,11 @@ impl From<FollowerReads> for ReadFrom {
     }
 }
 
-/// What to read from one partition.
-#[derive(Clone, Copy, Debug)]
-pub struct FetchPartition {
-    pub partition: TopicPartition,
-    pub fetch_offset: Offset,
-    /// `LeaderEpoch::NONE`: the client does not know it, and it is not checked.
-    pub current_leader_epoch: LeaderEpoch,
-    /// `LeaderEpoch::NONE`: no divergence check.
-    pub last_fetched_epoch: LeaderEpoch,
-    pub max_bytes: usize,
-}
-
 /// The result for one partition. The results have the order of the request.
 #[derive(Clone, Debug)]
 pub struct FetchedPartition {
     pub partition: TopicPartition,
     pub result: Result<FetchedData, PartitionError>,
-}
-
-#[derive(Clone, Debug, Default)]
-pub struct FetchedData {
-    pub high_watermark: HighWatermark,
-    pub last_stable_offset: Offset,
-    pub log_start_offset: LogStartOffset,
-    /// Whole batches, in pieces, so that nothing is copied to join them.
-    pub records: Vec<Bytes>,
-    /// For readers of committed records: the aborted transactions that overlap `records`.
-    pub aborted: Vec<AbortedTransaction>,
-    /// Set instead of records if the client's log has diverged: an epoch, and its end offset here.
-    pub diverging: Option<(LeaderEpoch, Offset)>,
-    /// Set instead of records if the consumer should fetch from this follower.
-    pub preferred_replica: Option<NodeId>,
 }
 
 /// What ListOffsets asks for.

@@ -153,7 +153,10 @@ impl Log {
         };
         let is_old = |segment: &Segment| {
             self.config.retention_ms.is_some_and(|max| {
-                let newest = segment.newest_time(&*self.disk);
+                let newest = match is_planted(Bug::ExpireByFirstBatch) {
+                    true => segment.first_timestamp,
+                    false => segment.newest_time(&*self.disk),
+                };
                 !newest.is_none() && now.0.saturating_sub(newest.0) > max
             })
         };
@@ -173,7 +176,8 @@ impl Log {
                 false => segment.end,
             };
             let below_start = count < open && end <= self.log_start;
-            let too_much = count < open && surplus >= segment.size && surplus > 0;
+            let is_surplus = surplus >= segment.size || is_planted(Bug::KeepTooFewBytes);
+            let too_much = count < open && is_surplus && surplus > 0;
             if !committed || !(below_start || too_much || is_old(segment) || (is_gap(segment) && precedes_old(count))) {
                 break;
             }

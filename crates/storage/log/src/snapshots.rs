@@ -2,17 +2,18 @@
 //!
 //! The caller defines the content. A snapshot is a cache with a checksum and is never flushed: if it is missing or
 //! damaged, more batches are replayed. It must not outlive the batches from which it was made, so a truncation durably
-//! removes the snapshots above the new log end before the next append.
+//! removes the snapshots above the new log end before the next append. The snapshot at the first segment is the exception:
+//! its batches are deleted, so it is flushed and kept.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_record::{Batch, crc32c};
 use klamm_types::Offset;
 
-use crate::disk::{Disk, read_small, remove_if_present, write_cache};
-use crate::error::{ChangeError, DiskError, ReadError};
+use crate::disk::{Disk, OpenMode, read_small, remove_if_present, write_cache};
+use crate::error::{ChangeError, DiskError, Failure, ReadError};
 use crate::flush::Shared;
 use crate::log::Log;
 use crate::names;
@@ -87,22 +88,49 @@ impl Log {
         if offset < start || offset > end {
             return Err(ChangeError::OutOfRange { offset, start, end });
         }
+        // A copy that is not flushed must not replace the snapshot at the first segment.
+        if offset > start || self.snapshots.first() != Some(&start) {
+            self.store_snapshot(offset, bytes)?;
+        }
+        self.snapshot_due = false;
+        self.prune_snapshots()
+    }
+
+    /// Where the first segment begins. The log start may lie above it.
+    pub fn first_segment_base(&self) -> Offset {
+        self.segments[0].base
+    }
+
+    /// Durably stores the state of the producers below the first segment. Unlike other snapshots, this one cannot be
+    /// rebuilt from the log, so it stays as long as that segment. Waits for the disk.
+    ///
+    /// # Errors
+    /// The disk failed. If it could not sync the directory, the log has failed too.
+    pub fn write_first_snapshot(&mut self, bytes: &[u8]) -> Result<(), DiskError> {
+        let path = self.store_snapshot(self.first_segment_base(), bytes)?;
+        let synced = self.disk.open(&path, OpenMode::Write).and_then(|file| file.sync_data());
+        synced.map_err(DiskError::at("syncing", &path))?;
+        let synced = self.shared.sync_dir(&*self.disk, &self.dir);
+        synced.map(drop).inspect_err(|_| self.shared.fail(Failure::Flush))
+    }
+
+    fn store_snapshot(&mut self, offset: Offset, bytes: &[u8]) -> Result<PathBuf, DiskError> {
         let path = names::path(&self.dir, offset, names::SNAPSHOT);
         self.shared.directory_changed();
         write_cache(&*self.disk, &path, &encode(offset, bytes)).map_err(DiskError::at("writing", &path))?;
         if let Err(place) = self.snapshots.binary_search(&offset) {
             self.snapshots.insert(place, offset);
         }
-        self.snapshot_due = false;
-        self.prune_snapshots()
+        Ok(path)
     }
 
     /// Removes snapshots that no start can need: even after a power cut the log reaches its flushed offset.
     fn prune_snapshots(&mut self) -> Result<(), ChangeError> {
         let safe = self.snapshots.partition_point(|&offset| offset <= self.flushed);
-        for _ in 0..safe.saturating_sub(KEPT) {
-            remove(&*self.disk, &self.dir, self.snapshots[0])?;
-            self.snapshots.remove(0);
+        let oldest = usize::from(self.snapshots.first() == Some(&self.first_segment_base()));
+        for _ in oldest..safe.saturating_sub(KEPT) {
+            remove(&*self.disk, &self.dir, self.snapshots[oldest])?;
+            self.snapshots.remove(oldest);
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use klamm_replication::{Event, ProducerTable, event};
 use klamm_types::{LogStartOffset, Offset, Timestamp};
 
 use crate::open::{Producers, producers, rebuild_aborted};
-use crate::write::write_snapshot;
+use crate::write::write_first_snapshot;
 
 /// How a log is to be cut.
 #[derive(Debug)]
@@ -18,11 +18,11 @@ pub enum Cut {
 /// Why a log could not be cut.
 #[derive(Debug, thiserror::Error)]
 pub enum CutError {
-    #[error("lowering the marks of a log to be cut")]
+    #[error("lowering the checkpoints before a truncation")]
     Marks(#[from] DiskError),
-    #[error("cutting the log")]
+    #[error("truncating the log")]
     Change(#[from] ChangeError),
-    #[error("reading the producer state after a cut")]
+    #[error("reading the producer state after a truncation")]
     Read(#[from] ReadError),
 }
 
@@ -43,9 +43,7 @@ pub fn cut(
         Cut::RestartAt(at, producers) => {
             lower(Offset(0))?;
             log.truncate_fully_and_start_at(at)?;
-            if !producers.is_empty() {
-                write_snapshot(name, log, &producers);
-            }
+            write_first_snapshot(name, log, &producers);
         }
     }
     let unread = rebuild_aborted(log, name, now)?;

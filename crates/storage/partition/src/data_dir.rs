@@ -20,13 +20,13 @@ use crate::{Cut, CutError, Marks, chain};
 /// Why a partition cannot be hosted.
 #[derive(Debug, thiserror::Error)]
 pub enum HostError {
-    #[error("making the directory of a partition")]
+    #[error("creating the directory of a partition")]
     Directory(#[from] DirectoryError),
-    #[error("removing the marks of a partition")]
+    #[error("removing a partition from the checkpoints")]
     Marks(#[from] DiskError),
     #[error(transparent)]
     Open(#[from] OpenError),
-    #[error("flushing what a journal holds")]
+    #[error("flushing the batches of a journal")]
     Flush(#[from] FlushError),
 }
 

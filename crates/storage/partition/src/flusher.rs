@@ -168,7 +168,7 @@ impl Flusher {
                 self.step(now, syncs::Event::RoundWritten, logs);
             }
             DiskResult::Round(Err(error)) => {
-                tracing::error!(%error, "writing the journal failed; every batch is synced with its segment again");
+                tracing::error!(%error, "writing the journal failed; falling back to syncing segments");
                 self.step(now, syncs::Event::RoundFailed, logs);
             }
         }

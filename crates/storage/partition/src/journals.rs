@@ -121,7 +121,9 @@ impl OldJournals {
             }
         }
         if !may_write {
-            tracing::warn!("an old journal must stay: in this run every batch is synced with its segment");
+            tracing::warn!(
+                "an old journal is still needed; syncing segments instead of a journal until the next restart"
+            );
             return Vec::new();
         }
         let journal = |(worker, content)| UsableJournal {

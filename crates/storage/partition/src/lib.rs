@@ -1,4 +1,4 @@
-//! A broker's replicas on its disk: recovers, creates, writes, syncs and retires their logs, as the cores of
+//! A broker's replicas on its disk: recovers, creates, writes, reads, syncs and retires their logs, as the cores of
 //! `klamm-replication` and `klamm-hosting` decide.
 //!
 //! The broker's workers and the simulation drive their replicas through this crate, so the simulation tests the code
@@ -15,7 +15,9 @@ mod marks;
 mod open;
 #[cfg(test)]
 mod producer_tests;
+mod read;
 mod recovery;
+mod retention;
 mod step;
 mod write;
 
@@ -30,8 +32,13 @@ pub use flusher::{DiskJob, DiskResult, FlushTask, Flusher, Logs};
 pub use journals::{JournalLayout, LastStop, UsableJournal};
 pub use marks::Marks;
 pub use open::OpenError;
+pub use read::{
+    Budget, ColdFetch, ColdRead, Consumer, FetchPartition, FetchRead, Fetched, FetchedData, Fitting, Read, ReadFailure,
+    Reader, Records, ShareBatches, ShareQuery, Sizes,
+};
 pub use recovery::{Recovered, RecoveredReplica, Recovery, RecoveryReport, Scan};
-pub use step::{Shell, push_failure, step, without_room};
+pub use retention::{Expired, delete_expired, log_config_for};
+pub use step::{Shell, step, without_room};
 pub use write::{advance_log_start, append, keep_producers};
 
 /// An error with all its causes, as one line of text.

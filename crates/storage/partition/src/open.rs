@@ -18,11 +18,11 @@ use crate::{Marks, chain};
 /// Why a log cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    #[error("reading the mark of unflushed records")]
+    #[error("reading the marker file for unflushed records")]
     Mark(#[from] DiskError),
     #[error("opening a partition")]
     Open(#[from] klamm_log::OpenError),
-    #[error("appending what only the journal has")]
+    #[error("restoring batches from the journal")]
     Journal(#[from] AppendError),
     #[error("rebuilding the producer state of a partition")]
     Read(#[from] ReadError),
@@ -53,7 +53,7 @@ pub fn open(data: &Path, partition: &NamedPartition, opening: Opening<'_>) -> Re
     let (mut log, recovery) = open_log(&dir, partition, &opening)?;
     if let Some(cut) = &recovery.cut {
         let (from, bytes) = (cut.from.0, cut.bytes);
-        tracing::info!(partition = name, from, bytes, "recovery has cut an interrupted write");
+        tracing::info!(partition = name, from, bytes, "recovery truncated an incomplete write");
     }
     if let Some(damage) = &recovery.damage {
         tracing::error!(partition = name, %damage, "recovery has found damage");
@@ -128,7 +128,7 @@ fn restore(
             partition = &*partition.name,
             restored,
             end,
-            "batches came back from the journal"
+            "restored batches from the journal"
         );
     }
     Ok(restored)

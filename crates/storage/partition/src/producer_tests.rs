@@ -17,8 +17,8 @@ use crate::open::{Opening, open};
 use crate::tests::PARTITION;
 use crate::{Cut, Marks, append};
 
-const NAME: &str = "topic-0";
-const NOW: Timestamp = Timestamp(1000);
+pub const NAME: &str = "topic-0";
+pub const NOW: Timestamp = Timestamp(1000);
 
 fn restart(disk: &SimDisk, recovery_point: i64) -> (Log, OpenedLog) {
     let marks = Marks {
@@ -45,7 +45,7 @@ fn restart_with(disk: &SimDisk, marks: Marks) -> (Log, OpenedLog) {
     open(Path::new("/"), &partition, opening).unwrap()
 }
 
-fn in_transaction(producer: i64, base: i64) -> Batch {
+pub fn in_transaction(producer: i64, base: i64) -> Batch {
     let mut builder = BatchBuilder::new(BatchOptions {
         producer: ProducerStamp {
             producer_id: ProducerId(producer),
@@ -59,7 +59,7 @@ fn in_transaction(producer: i64, base: i64) -> Batch {
     builder.build().unwrap().assigned(Offset(base), LeaderEpoch(1))
 }
 
-fn abort(producer: i64, base: i64) -> Batch {
+pub fn abort(producer: i64, base: i64) -> Batch {
     let marker = EndTxnMarker {
         result: TxnResult::Abort,
         coordinator_epoch: 0,

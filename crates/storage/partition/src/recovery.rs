@@ -151,7 +151,7 @@ fn put_aside(disk: &dyn Disk, data: &Path, name: &str) -> Result<(), DirectoryEr
             Ok(())
         }
         Nameless::Foreign => {
-            tracing::warn!(path = %path.display(), "this directory only has the name of a partition; it is left alone");
+            tracing::warn!(path = %path.display(), "ignoring a directory that is only named like a partition");
             Ok(())
         }
     }

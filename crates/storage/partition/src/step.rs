@@ -2,8 +2,7 @@
 
 use std::collections::VecDeque;
 
-use klamm_log::ReadError;
-use klamm_replication::{Effect, Event, PushFailure};
+use klamm_replication::{Effect, Event};
 
 /// What surrounds a replica's core.
 pub trait Shell {
@@ -29,17 +28,6 @@ pub fn step(shell: &mut impl Shell, event: Event, effects: &mut Vec<Effect>) {
         }
     }
     *effects = pending.into();
-}
-
-/// What the core is told when batches to push cannot be read.
-pub fn push_failure(error: &ReadError) -> PushFailure {
-    match error {
-        ReadError::OutOfRange { .. } => PushFailure::OutOfRange,
-        ReadError::Corrupt(damage) => PushFailure::Damaged { from: damage.offset },
-        // The log was cut meanwhile, so the follower must compare the logs again.
-        ReadError::Changed => PushFailure::Stream,
-        ReadError::Disk(_) => PushFailure::Disk,
-    }
 }
 
 /// Replaces batches from a leader when the disk is too full for them: they count as a lost stream, so the leader

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use klamm_hosting::NamedPartition;
 use klamm_log::disk::sim::{Effect, Fault, Operation};
 use klamm_log::{Journal, JournalContent, Log, LogConfig, Round, SimDisk};
-use klamm_record::{BatchBuilder, BatchOptions};
+use klamm_record::{Batch, BatchBuilder, BatchOptions};
 use klamm_replication::{Event, Limits, OpenedLog, Replica};
 use klamm_types::{
     BrokerEpoch, HighWatermark, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, TopicId, TopicPartition,
@@ -40,13 +40,15 @@ fn opened(disk: &SimDisk, marks: Option<Marks>, journals: Vec<Arc<JournalContent
     open(Path::new("/"), &partition, opening).unwrap()
 }
 
+/// A batch of one record.
+pub fn plain(offset: i64) -> Batch {
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    builder.append(NOW, None, Some(b"value"), &[]).unwrap();
+    builder.build().unwrap().assigned(Offset(offset), LeaderEpoch(1))
+}
+
 fn append_at(log: &mut Log, offsets: Range<i64>) {
-    let batches = offsets.map(|offset| {
-        let mut builder = BatchBuilder::new(BatchOptions::default());
-        builder.append(NOW, None, Some(b"value"), &[]).unwrap();
-        builder.build().unwrap().assigned(Offset(offset), LeaderEpoch(1))
-    });
-    append(log, (&batches.collect::<Vec<_>>(), &[]), NOW, |_| ()).unwrap();
+    append(log, (&offsets.map(plain).collect::<Vec<_>>(), &[]), NOW, |_| ()).unwrap();
 }
 
 /// A log with three batches of one record each.

@@ -35,10 +35,25 @@ pub fn keep_producers(log: &mut Log, name: &str, producers: &ProducerTable) {
 }
 
 /// Snapshots are caches: without one, recovery replays more batches.
-pub(crate) fn write_snapshot(name: &str, log: &mut Log, producers: &ProducerTable) {
+fn write_snapshot(name: &str, log: &mut Log, producers: &ProducerTable) {
     if let Err(error) = log.write_producer_snapshot(producers.end(), &producers.encode()) {
         let error = chain(&error);
         tracing::warn!(partition = name, error, "writing a producer snapshot failed");
+    }
+}
+
+/// Keeps what is known of the producers whose batches lie below the first segment. Without this snapshot, a power cut or
+/// a truncation could make the replica accept a duplicate or forget an open transaction.
+pub(crate) fn write_first_snapshot(name: &str, log: &mut Log, below: &ProducerTable) {
+    if !below.is_empty()
+        && let Err(error) = log.write_first_snapshot(&below.encode())
+    {
+        let error = chain(&error);
+        tracing::warn!(
+            partition = name,
+            error,
+            "storing the producers of deleted records failed"
+        );
     }
 }
 

@@ -2,13 +2,12 @@
 //!
 //! What the core knows is answered at once; timestamps are looked up by a background thread.
 
-use klamm_log::{ReadError, TimestampLookup, TimestampOffset};
-use klamm_partition::chain;
+use klamm_log::{TimestampLookup, TimestampOffset};
+use klamm_partition::{ReadFailure, Reader};
 use klamm_replication::ReadFrom;
 use klamm_types::{LeaderEpoch, Offset, Timestamp, TopicPartition};
 
 use crate::api::{ActiveProducer, EpochEnd, ListedOffset, OffsetSpec, PartitionError, PartitionStatus};
-use crate::partitions::read::records::judge;
 use crate::partitions::state::command::{Command, EpochEndCommand, ListOffsetCommand};
 use crate::partitions::state::context::Context;
 use crate::partitions::state::hosted::{Hosted, Slot, Slots};
@@ -32,13 +31,14 @@ pub(crate) fn list_offset(slots: &mut Slots, ctx: &mut Context, command: ListOff
             return;
         }
     };
+    let reader = Reader::new(&hosted.replica, log);
     let lookup = match (known, command.request.spec) {
         (Some(listed), _) => {
             let _ = command.reply.send(Ok(listed));
             return;
         }
-        (None, OffsetSpec::AtOrAfter(target)) => log.offset_for_timestamp(target),
-        (None, _) => log.max_timestamp_offset(),
+        (None, OffsetSpec::AtOrAfter(target)) => reader.offset_for_timestamp(target),
+        (None, _) => reader.max_timestamp_offset(),
     };
     look_up(ctx, hosted, command, lookup);
 }
@@ -46,9 +46,10 @@ pub(crate) fn list_offset(slots: &mut Slots, ctx: &mut Context, command: ListOff
 /// Answers requests that need no search in the log; returns `None` for the others.
 fn known_offset(hosted: &Hosted, command: &ListOffsetCommand) -> Result<Option<ListedOffset>, PartitionError> {
     let request = &command.request;
-    let from = request.followers.into();
-    let isolation = request.isolation;
-    hosted.check_read(request.current_leader_epoch, from, isolation)?;
+    let checked = hosted
+        .replica
+        .check_read(request.current_leader_epoch, request.followers.into());
+    checked.map_err(|code| hosted.error(code))?;
     let at = |offset, leader_epoch| {
         Some(ListedOffset {
             offset,
@@ -60,7 +61,7 @@ fn known_offset(hosted: &Hosted, command: &ListOffsetCommand) -> Result<Option<L
         OffsetSpec::Latest => {
             let latest = hosted
                 .replica
-                .latest_offset_answer(isolation)
+                .latest_offset_answer(request.isolation)
                 .map_err(|code| hosted.error(code))?;
             at(latest.offset, latest.leader_epoch)
         }
@@ -79,15 +80,10 @@ fn look_up(ctx: &Context, hosted: &Hosted, command: ListOffsetCommand, lookup: T
     let bound = hosted.replica.fetch_bound(command.request.isolation);
     let (partition, inbox, name) = (hosted.id, ctx.inbox(), std::sync::Arc::clone(&hosted.name));
     let job = move || {
-        let found = lookup.run();
-        if let Err(error) = &found
-            && let (_, Some(event)) = judge(error)
+        let found = lookup.run().map_err(ReadFailure::from);
+        if let Err(failure) = &found
+            && let Some(event) = failure.report(&name)
         {
-            tracing::error!(
-                partition = &*name,
-                error = chain(error),
-                "looking up a timestamp failed"
-            );
             let _ = inbox.push(Command::event(partition, event));
         }
         let _ = command.reply.send(listed(found, bound, latest));
@@ -119,7 +115,7 @@ pub(crate) fn producers(
 /// Records at or above the bound count as not found. If the bound itself is not certain yet, that error is returned
 /// instead.
 fn listed(
-    found: Result<Option<TimestampOffset>, ReadError>,
+    found: Result<Option<TimestampOffset>, ReadFailure>,
     bound: Offset,
     latest: Result<Offset, PartitionError>,
 ) -> Result<ListedOffset, PartitionError> {
@@ -130,7 +126,7 @@ fn listed(
             leader_epoch: found.leader_epoch,
         }),
         Ok(_) => latest.map(|_| NOT_FOUND),
-        Err(error) => Err(PartitionError::from(judge(&error).0)),
+        Err(failure) => Err(failure.code().into()),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Sends batches from the log to a follower's stream. The core decides what is pushed, and when.
 
-use klamm_log::{BatchBytes, Log, Read, ReadError};
-use klamm_partition::{chain, push_failure};
+use klamm_log::Log;
+use klamm_partition::{Read, ReadFailure, Reader, Records};
 use klamm_replication::effect::Push;
 use klamm_replication::{Event, PushFailure, event};
 
@@ -13,9 +13,8 @@ use crate::replica_streams::convert::{self, Bounds};
 /// Reads the batches to push. If they are in memory, they are pushed at once and the result is returned; otherwise a
 /// background thread reads them from the disk.
 pub(crate) fn start(ctx: &Context, hosted: &Hosted, log: &Log, push: Push) -> Option<Event> {
-    let bytes_max = usize::try_from(push.bytes_max).unwrap_or(usize::MAX);
-    match log.read(push.from, bytes_max, push.up_to) {
-        Ok(Read::Ready(batches)) => Some(finish(ctx, hosted, push, Ok(batches))),
+    match Reader::new(&hosted.replica, log).push(&push) {
+        Ok(Read::Ready(records)) => Some(finish(ctx, hosted, push, Ok(records))),
         Ok(Read::Cold(cold)) => {
             ctx.shared.metrics.cold_reads.add(1);
             let (partition, inbox) = (hosted.id, ctx.inbox());
@@ -35,10 +34,10 @@ pub(crate) fn start(ctx: &Context, hosted: &Hosted, log: &Log, push: Push) -> Op
 }
 
 /// Hands the batches to the follower's stream.
-pub(crate) fn finish(ctx: &Context, hosted: &Hosted, push: Push, result: Result<BatchBytes, ReadError>) -> Event {
+pub(crate) fn finish(ctx: &Context, hosted: &Hosted, push: Push, result: Result<Records, ReadFailure>) -> Event {
     let batches = match result {
-        Ok(batches) => batches,
-        Err(error) => return failed(push, failure_of(hosted, &error)),
+        Ok(records) => records.batches,
+        Err(failure) => return failed(push, failure.for_push(&hosted.name)),
     };
     let Some(pair) = hosted
         .follower(push.follower, push.subscription)
@@ -70,16 +69,4 @@ fn failed(push: Push, failure: PushFailure) -> Event {
         subscription: push.subscription,
         failure,
     })
-}
-
-fn failure_of(hosted: &Hosted, error: &ReadError) -> PushFailure {
-    let failure = push_failure(error);
-    match failure {
-        PushFailure::Damaged { .. } | PushFailure::Disk => {
-            let error = chain(error);
-            tracing::error!(partition = &*hosted.name, error, "reading for replication failed");
-        }
-        PushFailure::OutOfRange | PushFailure::Stream => {}
-    }
-    failure
 }

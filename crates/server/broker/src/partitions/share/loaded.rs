@@ -7,6 +7,7 @@ use std::time::Duration;
 use foldhash::HashMap;
 use klamm_log::Log;
 use klamm_metadata::Image;
+use klamm_partition::Sizes;
 use klamm_sharing::{
     AcknowledgementBatch, Counters, DeadLetter, Effect, Event, Gauges, LogOffsets, Refusal, RequestId, Settings,
     SharePartition,
@@ -15,7 +16,6 @@ use klamm_types::{EpochStarts, ErrorCode, LeaderEpoch, Moment};
 use parking_lot::Mutex;
 
 use super::continue_route;
-use super::read::Sizes;
 use crate::api::PartitionError;
 use crate::backend::ShareFetch;
 use crate::partitions::state::context::Context;
@@ -210,13 +210,7 @@ impl Step<'_> {
 
     /// Tells the core about changes of the log and of the group's settings.
     fn catch_up(&mut self) {
-        let replica = &self.hosted.replica;
-        let offsets = LogOffsets {
-            start: replica.log_start().into(),
-            last_stable: replica.last_stable_offset(),
-            high_watermark: replica.high_watermark().into(),
-            end: replica.log_end(),
-        };
+        let offsets = self.reader().offsets();
         let before = std::mem::replace(&mut self.loaded.offsets, offsets);
         let image = self.ctx.shared.hosting.image.load();
         if self.loaded.configured_at != image.applied_index() {

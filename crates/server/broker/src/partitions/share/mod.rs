@@ -156,7 +156,7 @@ impl SharePartitions {
             }
             self.step(slots, ctx, &key, |step| step.fetch(call, stop));
             // The partitions of a new session are revalidated in parallel.
-            let may_pause = room.is_untouched && stop.fetch == ShareFetch::Again;
+            let may_pause = room.budget.is_untouched() && stop.fetch == ShareFetch::Again;
             if may_pause
                 && self
                     .loaded

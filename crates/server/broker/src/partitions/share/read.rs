@@ -1,44 +1,22 @@
-//! Reads the log for a share-partition. Records are locked only after the read, and only if they fit into the response.
+//! Reads for a share-partition, on the worker or in the background, and puts the acquired records into the response.
 
 use std::ops::Range;
 
-use bytes::Bytes;
-use klamm_log::{BatchBytes, ReadError};
 use klamm_metadata::config::OffsetReset;
-use klamm_partition::chain;
-use klamm_record::BatchHeader;
+use klamm_partition::{Fitting, ReadFailure, Reader, Records, ShareBatches, ShareQuery};
 use klamm_sharing::{Event, Read, RequestId};
 use klamm_types::{ErrorCode, Offset, Timestamp};
 
 use super::loaded::Step;
 use crate::backend::SharedRecords;
-use crate::partitions::read::records::judge;
 use crate::partitions::state::command::Command;
-use crate::partitions::state::share_call::Room;
-use crate::partitions::state::shares::{Finished, ReadBatches, ShareCommand};
-
-const READ_BYTES_MIN: usize = 8 << 10;
-/// The size of a read while the size of the records is unknown.
-const READ_BYTES_DEFAULT: usize = 1 << 20;
-const READ_BYTES_MAX: usize = 8 << 20;
-
-/// Average sizes in bytes. Consumers ask for a number of records, but the log reads a number of bytes.
-#[derive(Clone, Copy)]
-pub(super) struct Sizes {
-    record: usize,
-    batch: usize,
-}
-
-/// The batches of a read that fit into a response.
-#[derive(Default)]
-struct Fitting {
-    headers: Vec<BatchHeader>,
-    /// The chunk of each batch, and the batch's bytes in that chunk.
-    places: Vec<(usize, Range<usize>)>,
-    bytes: usize,
-}
+use crate::partitions::state::shares::{Finished, ShareCommand};
 
 impl Step<'_> {
+    pub fn reader(&self) -> Reader<'_> {
+        Reader::new(&self.hosted.replica, self.log)
+    }
+
     /// Applies `share.auto.offset.reset`.
     pub fn find_start(&mut self) {
         let offsets = self.loaded.offsets;
@@ -58,7 +36,7 @@ impl Step<'_> {
             OffsetReset::ByDuration(age) => {
                 let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
                 let lookup = self
-                    .log
+                    .reader()
                     .offset_for_timestamp(Timestamp(self.ctx.now.wall.0.saturating_sub(age_ms).max(0)));
                 let start = move || Ok(lookup.run()?.map_or(latest, |found| found.offset.min(latest)));
                 if !self.in_background(move || Finished::StartLookup(start())) {
@@ -74,7 +52,7 @@ impl Step<'_> {
             return;
         };
         let Some(room) = waiter.call.room().filter(|room| !room.is_used_up()) else {
-            return self.acquire(id, &ReadBatches::default());
+            return self.acquire(id, &ShareBatches::default());
         };
         if std::mem::take(&mut self.loaded.is_skipping) {
             let command = ShareCommand::Finished(self.return_address(), Finished::Pause(id, wanted));
@@ -82,29 +60,17 @@ impl Step<'_> {
             return;
         }
         self.ctx.touch(self.hosted);
-        let offsets = self.loaded.offsets;
-        let from = wanted.start.max(offsets.start);
-        let records = wanted.end.0.abs_diff(wanted.start.0).min(room.records.into()) as usize;
-        let bytes = self
-            .loaded
-            .sizes
-            .map_or(READ_BYTES_DEFAULT, |sizes| sizes.of_read(records));
-        let (bound, lookup) = match self.loaded.core.settings().read_committed {
-            true => (offsets.last_stable, Some(self.log.aborted(from))),
-            false => (offsets.high_watermark, None),
+        let query = ShareQuery {
+            offsets: wanted,
+            read_committed: self.loaded.core.settings().read_committed,
+            records_max: room.records,
+            sizes: self.loaded.sizes,
         };
-        let with_aborted = move |batches: BatchBytes| {
-            let aborted = lookup.map(|lookup| lookup.run(batches.next_offset)).transpose()?;
-            Ok(ReadBatches {
-                batches,
-                aborted: aborted.unwrap_or_default(),
-            })
-        };
-        match self.log.read(from, bytes.min(room.bytes), bound) {
-            Ok(klamm_log::Read::Ready(batches)) => self.finish_read(id, with_aborted(batches)),
-            Ok(klamm_log::Read::Cold(read)) => {
+        match self.reader().share_fetch(&query, room.budget) {
+            Ok(klamm_partition::Read::Ready(records)) => self.finish_read(id, records.for_share()),
+            Ok(klamm_partition::Read::Cold(read)) => {
                 self.ctx.shared.metrics.cold_reads.add(1);
-                if !self.in_background(move || Finished::ColdRead(id, read.run().and_then(with_aborted))) {
+                if !self.in_background(move || Finished::ColdRead(id, read.run().and_then(Records::for_share))) {
                     self.fail_fetch(id, ErrorCode::OffsetNotAvailable);
                 }
             }
@@ -112,7 +78,7 @@ impl Step<'_> {
         }
     }
 
-    pub fn finish_read(&mut self, id: RequestId, result: Result<ReadBatches, ReadError>) {
+    pub fn finish_read(&mut self, id: RequestId, result: Result<ShareBatches, ReadFailure>) {
         match result {
             Ok(read) => self.acquire(id, &read),
             Err(error) => self.fail_fetch(id, self.read_failed(&error)),
@@ -120,27 +86,21 @@ impl Step<'_> {
     }
 
     /// Reports damage to the replica, and returns the code for the consumer.
-    pub fn read_failed(&self, error: &ReadError) -> ErrorCode {
-        let (code, event) = judge(error);
-        if let Some(event) = event {
-            tracing::error!(
-                partition = &*self.hosted.name,
-                error = chain(error),
-                "reading for a client failed"
-            );
+    pub fn read_failed(&self, failure: &ReadFailure) -> ErrorCode {
+        if let Some(event) = failure.report(&self.hosted.name) {
             let _ = self.ctx.inbox().push(Command::event(self.key.partition, event));
         }
-        code
+        failure.code()
     }
 
-    fn acquire(&mut self, id: RequestId, read: &ReadBatches) {
+    fn acquire(&mut self, id: RequestId, read: &ShareBatches) {
         let loaded = &mut *self.loaded;
         let Some(waiter) = loaded.fetches.get(&id) else { return };
         let has_left_queue = waiter.call.update(|progress| {
-            let fitting = Fitting::of(&read.batches.chunks, progress.room);
+            let fitting = Fitting::of(read, progress.room.budget);
             let offer = Read {
                 id,
-                batches: &fitting.headers,
+                batches: fitting.headers(),
                 aborted: &read.aborted,
                 mode: waiter.call.limits.mode,
                 records_max: progress.room.records,
@@ -153,7 +113,7 @@ impl Step<'_> {
                 return false;
             };
             loaded.sizes = fitting.sizes().or(loaded.sizes);
-            let records = fitting.select(&read.batches.chunks, &found.batches);
+            let records = fitting.select(read, &found.batches);
             self.ctx
                 .shared
                 .metrics
@@ -194,55 +154,5 @@ impl Step<'_> {
             let _ = inbox.push(Command::share(ShareCommand::Finished(address, job())));
         });
         submitted.is_ok()
-    }
-}
-
-impl Sizes {
-    /// The records can begin and end inside a batch, so the read includes two more batches.
-    fn of_read(self, records: usize) -> usize {
-        (records * self.record + 2 * self.batch).clamp(READ_BYTES_MIN, READ_BYTES_MAX)
-    }
-}
-
-impl Fitting {
-    fn of(chunks: &[Bytes], room: Room) -> Fitting {
-        let mut fitting = Fitting::default();
-        for (index, chunk) in chunks.iter().enumerate() {
-            let mut at = 0;
-            while let Ok(header) = BatchHeader::parse(&chunk[at..]) {
-                let place = at..(at + header.size()).min(chunk.len());
-                let is_first = room.is_untouched && fitting.bytes == 0;
-                if !is_first && fitting.bytes + place.len() > room.bytes {
-                    return fitting;
-                }
-                at = place.end;
-                fitting.bytes += place.len();
-                fitting.headers.push(header);
-                fitting.places.push((index, place));
-            }
-        }
-        fitting
-    }
-
-    fn sizes(&self) -> Option<Sizes> {
-        let records: usize = self
-            .headers
-            .iter()
-            .map(|header| header.records_count.max(0) as usize)
-            .sum();
-        (records > 0).then(|| Sizes {
-            record: self.bytes.div_ceil(records),
-            batch: self.bytes / self.headers.len(),
-        })
-    }
-
-    /// The bytes of the chosen batches, without a copy. Adjacent batches share a piece.
-    fn select(&self, chunks: &[Bytes], chosen: &[usize]) -> Vec<Bytes> {
-        let runs = chosen.chunk_by(|&a, &b| a + 1 == b && self.places[a].0 == self.places[b].0);
-        let pieces = runs.map(|run| {
-            let ((chunk, first), (_, last)) = (&self.places[run[0]], &self.places[run[run.len() - 1]]);
-            chunks[*chunk].slice(first.start..last.end)
-        });
-        pieces.collect()
     }
 }

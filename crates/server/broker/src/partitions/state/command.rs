@@ -6,8 +6,8 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use klamm_hosting::{Disposal, NamedPartition};
-use klamm_log::{BatchBytes, CompactedTo, Journal, Log, LogConfig, ReadError};
-use klamm_partition::{CutError, DiskResult, Opened};
+use klamm_log::{CompactedTo, Journal, Log, LogConfig, ReadError};
+use klamm_partition::{CutError, DiskResult, Opened, ReadFailure, Records};
 use klamm_record::Batch;
 use klamm_replication::effect::Push;
 use klamm_replication::{Acks, Event, MirrorAction, MirrorPosition, Origin, PartitionView, RequestId};
@@ -225,5 +225,5 @@ pub(crate) struct CompactionResult {
 pub(crate) struct PushReadOutcome {
     pub partition: TopicPartition,
     pub push: Push,
-    pub result: Result<BatchBytes, ReadError>,
+    pub result: Result<Records, ReadFailure>,
 }

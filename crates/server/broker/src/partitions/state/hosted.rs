@@ -12,8 +12,8 @@ use klamm_hosting::NamedPartition;
 use klamm_log::{DiskError, Log, LogConfig};
 use klamm_partition::{Cut, Logs, Marks};
 use klamm_replication::event::ReplicaBatches;
-use klamm_replication::{Isolation, MirrorAction, PartitionView, ReadFrom, Replica, RequestId, SubscriptionNumber};
-use klamm_types::{ErrorCode, LeaderEpoch, Moment, NodeId, Offset, Timestamp, TopicPartition};
+use klamm_replication::{MirrorAction, PartitionView, Replica, RequestId, SubscriptionNumber};
+use klamm_types::{ErrorCode, LeaderEpoch, Moment, NodeId, Timestamp, TopicPartition};
 use parking_lot::Mutex;
 
 use crate::api::{LeaderHint, PartitionError, PartitionRole, PartitionStatus};
@@ -235,17 +235,6 @@ impl Hosted {
             leader: hint,
             ..PartitionError::from(code)
         }
-    }
-
-    /// Checks whether a client with this leader epoch may read, and returns the offset up to which it may.
-    pub fn check_read(
-        &self,
-        epoch: LeaderEpoch,
-        from: ReadFrom,
-        isolation: Isolation,
-    ) -> Result<Offset, PartitionError> {
-        self.replica.check_read(epoch, from).map_err(|code| self.error(code))?;
-        Ok(self.replica.fetch_bound(isolation))
     }
 
     /// The partition's marks for the checkpoint files; `None` if the older ones must stay.

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_partition::Budget;
 use klamm_sharing::{Member, RequestId};
 use klamm_types::{ErrorCode, TopicPartition};
 use parking_lot::Mutex;
@@ -65,15 +66,13 @@ pub(crate) enum Stage {
 /// The room that is left in a response.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Room {
-    pub bytes: usize,
+    pub budget: Budget,
     pub records: u32,
-    /// The first batch of a response is returned whatever its size.
-    pub is_untouched: bool,
 }
 
 impl Room {
     pub fn is_used_up(self) -> bool {
-        self.records == 0 || (self.bytes == 0 && !self.is_untouched)
+        self.records == 0 || self.budget.is_used_up()
     }
 }
 
@@ -97,9 +96,8 @@ impl ShareCall {
             results: results.collect(),
             stages: stages.collect(),
             room: Room {
-                bytes: limits.max_bytes,
+                budget: Budget::new(limits.max_bytes),
                 records: limits.max_records,
-                is_untouched: true,
             },
             max_wait: if can_deliver { limits.max_wait } else { Duration::ZERO },
             open_acknowledgements: parts.iter().filter(|part| !part.acknowledgements.is_empty()).count(),
@@ -168,11 +166,8 @@ impl Progress {
     /// Ends the wait, and adds `count` acquired records to the response.
     pub fn deliver(&mut self, index: usize, records: SharedRecords, count: u32) {
         let bytes = records.records.iter().map(|piece| piece.len()).sum();
-        self.room = Room {
-            bytes: self.room.bytes.saturating_sub(bytes),
-            records: self.room.records.saturating_sub(count),
-            is_untouched: self.room.is_untouched && count == 0,
-        };
+        self.room.budget.spend(bytes);
+        self.room.records = self.room.records.saturating_sub(count);
         self.max_wait = Duration::ZERO;
         self.results[index].fetched = Ok(records);
         self.advance(index, Stage::Done);

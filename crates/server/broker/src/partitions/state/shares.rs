@@ -4,8 +4,7 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use foldhash::HashMap;
-use klamm_log::{BatchBytes, ReadError};
-use klamm_record::AbortedTransaction;
+use klamm_partition::{ReadFailure, ShareBatches};
 use klamm_sharing::{AcknowledgementBatch, Counters, DeadLetter, Event, Gauges, RequestId, StoreRequest};
 use klamm_types::{Moment, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
@@ -88,16 +87,10 @@ pub(crate) enum ShareCommand {
 /// The result of work that a share-partition has started.
 pub(crate) enum Finished {
     Event(Event),
-    StartLookup(Result<Offset, ReadError>),
-    ColdRead(RequestId, Result<ReadBatches, ReadError>),
+    StartLookup(Result<Offset, ReadFailure>),
+    ColdRead(RequestId, Result<ShareBatches, ReadFailure>),
     /// Other commands have had their turn, so this read can begin.
     Pause(RequestId, Range<Offset>),
-}
-
-#[derive(Default)]
-pub(crate) struct ReadBatches {
-    pub batches: BatchBytes,
-    pub aborted: Vec<AbortedTransaction>,
 }
 
 /// The counts of one group in one topic. They last as long as any of the topic's partitions is loaded.

@@ -33,14 +33,9 @@ impl TopicSettings {
         }
     }
 
-    /// The log settings of one partition. A mirror follows its source's log start and has no retention of its own: its
-    /// segments end at other offsets, so it could delete records that the source still serves.
+    /// The log settings of one partition.
     pub(crate) fn log_for(&self, access: Access) -> LogConfig {
-        let mut log = self.log.clone();
-        if access != Access::Writable {
-            (log.retention_ms, log.retention_bytes) = (None, None);
-        }
-        log
+        klamm_partition::log_config_for(self.log.clone(), access)
     }
 }
 

@@ -14,7 +14,6 @@ use klamm_replication::Event;
 use klamm_types::{HighWatermark, Moment, PartitionId, TopicPartition};
 
 use crate::pace::background::Piece;
-use crate::partitions::read::records::judge;
 use crate::partitions::state::command::{Command, CompactionResult};
 use crate::partitions::state::context::Context;
 use crate::partitions::state::hosted::{Compaction, Hosted, Slot, Slots};
@@ -213,7 +212,7 @@ fn failed(ctx: &Context, hosted: &mut Hosted, error: &ReadError) -> Option<Event
         ReadError::Corrupt(damage) => {
             ctx.shared.metrics.compaction_failures.add(1);
             tracing::error!(partition = &*hosted.name, %damage, "a batch read for compaction is damaged");
-            judge(error).1
+            Some(Event::DamageFound { from: damage.offset })
         }
         ReadError::Disk(_) | ReadError::OutOfRange { .. } => {
             ctx.shared.metrics.compaction_failures.add(1);

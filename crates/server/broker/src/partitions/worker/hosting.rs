@@ -90,7 +90,7 @@ impl Worker {
         let Some(Slot::Ready(hosted, log)) = self.slots.remove(&partition) else {
             return;
         };
-        tracing::info!(partition = &*hosted.name, ?order, "cutting the log");
+        tracing::info!(partition = &*hosted.name, ?order, "truncating the log");
         self.ctx.shared.metrics.truncations.add(1);
         let (data, inbox, named) = (Arc::clone(&self.ctx.shared.data), self.ctx.inbox(), hosted.named());
         self.slots.insert(partition, Slot::Cutting(hosted, Waiting::default()));
@@ -115,7 +115,11 @@ impl Worker {
             return;
         };
         let events = outcome.unwrap_or_else(|error| {
-            tracing::error!(partition = &*hosted.name, error = chain(&error), "cutting a log failed");
+            tracing::error!(
+                partition = &*hosted.name,
+                error = chain(&error),
+                "truncating a log failed"
+            );
             vec![Event::DiskFailed]
         });
         self.slots.insert(partition, Slot::Ready(hosted, Box::new(log)));

@@ -1,0 +1,55 @@
+//! What a failed read means for the client, for a follower's stream, and for the replica itself.
+
+use klamm_log::ReadError;
+use klamm_replication::{Event, PushFailure};
+use klamm_types::ErrorCode;
+
+use crate::chain;
+
+/// Why a read returns no records.
+#[derive(Debug, thiserror::Error)]
+pub enum ReadFailure {
+    /// The replica does not serve this request. The log was not read.
+    #[error("the replica refused the read with {0:?}")]
+    Refused(ErrorCode),
+    #[error(transparent)]
+    Log(#[from] ReadError),
+}
+
+impl ReadFailure {
+    /// The error code for the client.
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::Refused(code) => *code,
+            Self::Log(ReadError::OutOfRange { .. }) => ErrorCode::OffsetOutOfRange,
+            // Clients retry after this code, and keep their position.
+            Self::Log(ReadError::Changed) => ErrorCode::NotLeaderOrFollower,
+            Self::Log(ReadError::Corrupt(_) | ReadError::Disk(_)) => ErrorCode::KafkaStorageError,
+        }
+    }
+
+    /// If a client's read has found damage or a failed disk, logs the cause and returns the event for the replica.
+    #[must_use]
+    pub fn report(&self, partition: &str) -> Option<Event> {
+        let event = match self {
+            Self::Log(ReadError::Corrupt(damage)) => Event::DamageFound { from: damage.offset },
+            Self::Log(ReadError::Disk(_)) => Event::DiskFailed,
+            Self::Refused(_) | Self::Log(ReadError::OutOfRange { .. } | ReadError::Changed) => return None,
+        };
+        tracing::error!(partition, error = chain(self), "reading for a client failed");
+        Some(event)
+    }
+
+    /// The failure of a push, as the core needs it. Logs damage and disk failures.
+    pub fn for_push(&self, partition: &str) -> PushFailure {
+        let failure = match self {
+            Self::Log(ReadError::Corrupt(damage)) => PushFailure::Damaged { from: damage.offset },
+            Self::Log(ReadError::Disk(_)) => PushFailure::Disk,
+            Self::Log(ReadError::OutOfRange { .. }) => return PushFailure::OutOfRange,
+            // The log was cut meanwhile, so the follower must compare the logs again.
+            Self::Log(ReadError::Changed) | Self::Refused(_) => return PushFailure::Stream,
+        };
+        tracing::error!(partition, error = chain(self), "reading for replication failed");
+        failure
+    }
+}

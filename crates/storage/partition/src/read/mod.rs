@@ -1,0 +1,161 @@
+//! Reads a replica's records for consumers, share groups and followers.
+//!
+//! Every read begins at a [`Reader`], on the thread that owns the replica, and never waits for a segment there. If the
+//! records are not in memory, the caller gets a [`ColdRead`] to run on a thread that may wait. `Reader::batches` is
+//! the only place that asks the log for batches.
+
+mod failure;
+mod fetch;
+mod share;
+#[cfg(test)]
+mod tests;
+
+use klamm_log::{AbortedLookup, BatchBytes, Log, TimestampLookup};
+use klamm_record::AbortedTransaction;
+use klamm_replication::effect::Push;
+use klamm_replication::{Isolation, Replica};
+use klamm_types::{Offset, Timestamp};
+
+pub use failure::ReadFailure;
+pub use fetch::{ColdFetch, Consumer, FetchPartition, FetchRead, Fetched, FetchedData};
+pub use share::{Fitting, ShareBatches, ShareQuery, Sizes};
+
+/// A replica and its log. The replica decides how far a client may read, and the log has the bytes.
+#[derive(Clone, Copy)]
+pub struct Reader<'a> {
+    replica: &'a Replica,
+    log: &'a Log,
+}
+
+/// A read that has begun.
+#[derive(Debug)]
+pub enum Read {
+    Ready(Records),
+    Cold(ColdRead),
+}
+
+/// A read that waits for the disk. It does not borrow the log, which may change meanwhile.
+#[derive(Debug)]
+pub struct ColdRead {
+    read: klamm_log::ColdRead,
+    aborted: Option<AbortedLookup>,
+}
+
+/// Whole batches, as the log stores them.
+#[derive(Debug)]
+pub struct Records {
+    pub batches: BatchBytes,
+    /// Set for `read_committed`. The lookup reads files, so it runs only once the batches are known to be needed.
+    aborted: Option<AbortedLookup>,
+}
+
+/// The bytes that are left in a response.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Budget {
+    bytes: usize,
+    /// The first batch of a response is returned whatever its size, so that a consumer always advances.
+    is_untouched: bool,
+}
+
+impl<'a> Reader<'a> {
+    pub fn new(replica: &'a Replica, log: &'a Log) -> Self {
+        Reader { replica, log }
+    }
+
+    /// Reads the batches that a leader pushes to a follower, including uncommitted batches and placeholders.
+    ///
+    /// # Errors
+    /// [`ReadFailure::for_push`] converts the failure for the core.
+    pub fn push(self, push: &Push) -> Result<Read, ReadFailure> {
+        let bytes_max = usize::try_from(push.bytes_max).unwrap_or(usize::MAX);
+        self.batches(push.from, bytes_max, push.up_to, None)
+    }
+
+    /// Prepares a search for the first record at or after `target`. The search waits for the disk.
+    pub fn offset_for_timestamp(self, target: Timestamp) -> TimestampLookup {
+        self.log.offset_for_timestamp(target)
+    }
+
+    /// Prepares a search for the first record with the largest timestamp. The search waits for the disk.
+    pub fn max_timestamp_offset(self) -> TimestampLookup {
+        self.log.max_timestamp_offset()
+    }
+
+    /// Reads the records that a client with this isolation level may see.
+    fn visible(self, from: Offset, bytes_max: usize, isolation: Isolation) -> Result<Read, ReadFailure> {
+        let aborted = (isolation == Isolation::ReadCommitted).then(|| self.log.aborted(from));
+        self.batches(from, bytes_max, self.replica.fetch_bound(isolation), aborted)
+    }
+
+    fn batches(
+        self,
+        from: Offset,
+        bytes_max: usize,
+        up_to: Offset,
+        aborted: Option<AbortedLookup>,
+    ) -> Result<Read, ReadFailure> {
+        Ok(match self.log.read(from, bytes_max, up_to)? {
+            klamm_log::Read::Ready(batches) => Read::Ready(Records { batches, aborted }),
+            klamm_log::Read::Cold(read) => Read::Cold(ColdRead { read, aborted }),
+        })
+    }
+}
+
+impl Read {
+    /// Finishes the read on this thread, which waits for the disk if necessary.
+    ///
+    /// # Errors
+    /// As [`ColdRead::run`].
+    pub fn wait(self) -> Result<Records, ReadFailure> {
+        match self {
+            Read::Ready(records) => Ok(records),
+            Read::Cold(read) => read.run(),
+        }
+    }
+}
+
+impl ColdRead {
+    /// Reads, and waits for the disk.
+    ///
+    /// # Errors
+    /// The log is damaged or has changed, or the disk failed.
+    pub fn run(self) -> Result<Records, ReadFailure> {
+        Ok(Records {
+            batches: self.read.run()?,
+            aborted: self.aborted,
+        })
+    }
+}
+
+/// The aborted transactions that overlap the batches of a read, which end at `end`.
+fn aborted_below(lookup: Option<AbortedLookup>, end: Offset) -> Result<Vec<AbortedTransaction>, ReadFailure> {
+    Ok(lookup.map(|lookup| lookup.run(end)).transpose()?.unwrap_or_default())
+}
+
+impl Budget {
+    /// The budget of an empty response.
+    pub fn new(bytes: usize) -> Budget {
+        Budget {
+            bytes,
+            is_untouched: true,
+        }
+    }
+
+    pub fn spend(&mut self, bytes: usize) {
+        self.bytes = self.bytes.saturating_sub(bytes);
+        self.is_untouched &= bytes == 0;
+    }
+
+    /// Whether the response has no records yet.
+    pub fn is_untouched(self) -> bool {
+        self.is_untouched
+    }
+
+    pub fn is_used_up(self) -> bool {
+        self.bytes == 0 && !self.is_untouched
+    }
+
+    fn admits(self, bytes: usize) -> bool {
+        self.is_untouched || bytes <= self.bytes
+    }
+}

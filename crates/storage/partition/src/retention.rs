@@ -1,0 +1,60 @@
+//! Deletes the segments that a topic's retention no longer keeps, and those below the log start.
+//!
+//! Every replica decides for itself, by its own clock and its own segments. A follower also adopts its leader's log
+//! start.
+
+use klamm_log::{Log, LogConfig, RemoveJob};
+use klamm_replication::{Access, Event, Replica};
+use klamm_types::planted::{Bug, is_planted};
+use klamm_types::{LogStartOffset, Timestamp};
+
+use crate::chain;
+use crate::write::write_first_snapshot;
+
+/// The segments that one call deletes. Each costs a sync, during which the thread's other partitions wait.
+const SEGMENTS_MAX: usize = 4;
+
+/// What [`delete_expired`] has done, and what is left to the caller.
+#[derive(Debug)]
+pub struct Expired {
+    pub segments: usize,
+    /// The call has reached its limit. Call again once other work has had its turn.
+    pub has_more: bool,
+    /// Tells the replica its new log start.
+    pub event: Event,
+    pub remove: RemoveJob,
+}
+
+/// Deletes a few segments from the front of the log, never above the high watermark. Returns `None` if there were none,
+/// or if the disk failed. Waits for the disk.
+pub fn delete_expired(log: &mut Log, name: &str, replica: &Replica, now: Timestamp) -> Option<Expired> {
+    let committed = match is_planted(Bug::ExpireUncommitted) {
+        true => replica.log_end().into(),
+        false => replica.high_watermark(),
+    };
+    let retired = log
+        .delete_oldest_segments(now, committed, SEGMENTS_MAX)
+        .inspect_err(|error| tracing::warn!(partition = name, error = chain(error), "deleting old segments failed"))
+        .ok()??;
+    // Not before the deletion: this state omits transactions that have ended since, so it must never be used for a log
+    // that still has their first batches.
+    let producers = replica.producers().below(log.first_segment_base(), usize::MAX);
+    write_first_snapshot(name, log, &producers);
+    Some(Expired {
+        segments: retired.segments.len(),
+        has_more: retired.segments.len() == SEGMENTS_MAX,
+        event: Event::LogStartAdvanced {
+            log_start: LogStartOffset::from(retired.log_start_offset),
+        },
+        remove: retired.remove,
+    })
+}
+
+/// The log settings of one partition of a topic. A mirror follows its source's log start and has no retention of its
+/// own: its segments end at other offsets, so it could delete records that the source still serves.
+pub fn log_config_for(mut topic: LogConfig, access: Access) -> LogConfig {
+    if access != Access::Writable {
+        (topic.retention_ms, topic.retention_bytes) = (None, None);
+    }
+    topic
+}
