@@ -10,6 +10,7 @@ mod groups;
 mod logs;
 mod mirrors;
 mod records;
+mod retention;
 mod shares;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ pub use logs::{
 };
 pub use mirrors::{Author, SameOffsets, SealSeparates};
 pub use records::{NoDuplicate, Order, Stamp, no_acknowledged_loss, read_consistency};
+pub use retention::{Deleted, RetentionPolicy};
 pub use shares::{ArchiveRules, Delivery, Holder, ShareDeliveries, Verdict};
 pub use transactions::{Ending, OffsetsWithTransaction, OpenTransactions, TransactionWhole};
 
@@ -75,7 +77,7 @@ invariants! {
     11 OffsetsNeverSkipped "offsets-never-skipped" "A consumer group never skips a record."
     12 CommittedOffsetsKept "committed-offsets-kept" "An acknowledged offset commit is never lost, and a group never gets an offset that nobody committed."
     13 OneBatchPerPlace "one-batch-per-place" "An offset is never assigned to two batches within one leader epoch."
-    14 FrontKept "front-kept" "The log start offset advances only as far as requested, and deleted records never reappear."
+    14 FrontKept "front-kept" "The log start offset advances only as far as a request or retention allows, and deleted records never reappear."
     15 PermittedElections "permitted-elections" "An election that can lose records happens only when it is allowed."
     16 NoFalseAlarm "no-false-alarm" "Data loss, corruption and failures are reported only if they happened."
     17 CoreOrderings "core-orderings" "Each core's internal state is consistent after every step."

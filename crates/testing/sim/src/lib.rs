@@ -9,7 +9,8 @@
 //! everything must become healthy again.
 //!
 //! In some seeds, partitions also move: by hand, through the planner, and by self-healing after a broker is lost.
-//! The topic may also begin as a mirror of a modelled cluster, and a share group may consume it.
+//! The topic may also begin as a mirror of a modelled cluster, and a share group may consume it. Retention may
+//! delete its records by time and by size.
 //!
 //! Not simulated: the quorum below the metadata, real sockets and real files. Other tests cover them.
 

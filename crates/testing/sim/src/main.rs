@@ -49,6 +49,12 @@ struct Arguments {
     /// Turn the share group on or off for all seeds. By default, one seed in five has a share group.
     #[arg(long, value_enum)]
     sharing: Option<Switch>,
+    /// With --seeds: skip the seeds without retention.
+    #[arg(long)]
+    only_retention: bool,
+    /// Turn retention by time and size on or off for all seeds. By default, one seed in five has retention.
+    #[arg(long, value_enum)]
+    retention: Option<Switch>,
     /// Run only this seed, and print its whole timeline.
     #[arg(long)]
     seed: Option<u64>,
@@ -83,6 +89,7 @@ impl Arguments {
             durability_changes: self.durability_changes,
             mirroring: self.mirroring,
             sharing: self.sharing,
+            retention: self.retention,
             #[cfg(feature = "planted-bugs")]
             bug: self.bug()?,
         })
@@ -105,16 +112,17 @@ impl Arguments {
         if self.durability_changes == Switch::Off {
             steps.push_str(" --durability-changes off");
         }
-        steps.push_str(match self.mirroring {
-            Some(Switch::On) => " --mirroring on",
-            Some(Switch::Off) => " --mirroring off",
-            None => "",
-        });
-        steps.push_str(match self.sharing {
-            Some(Switch::On) => " --sharing on",
-            Some(Switch::Off) => " --sharing off",
-            None => "",
-        });
+        for (name, switch) in [
+            ("mirroring", self.mirroring),
+            ("sharing", self.sharing),
+            ("retention", self.retention),
+        ] {
+            match switch {
+                Some(Switch::On) => steps += &format!(" --{name} on"),
+                Some(Switch::Off) => steps += &format!(" --{name} off"),
+                None => {}
+            }
+        }
         #[cfg(feature = "planted-bugs")]
         if let Some(name) = &self.plant {
             return format!("{steps} --plant {name}");
@@ -141,10 +149,13 @@ fn main() -> anyhow::Result<ExitCode> {
     if let Some(plan) = arguments.one_plan(&options)? {
         return Ok(one(&arguments, plan));
     }
-    let (from, to) = arguments.seeds.split_once("..").context("seeds are given as A..B")?;
+    let (from, to) = arguments
+        .seeds
+        .split_once("..")
+        .context("--seeds must have the form A..B")?;
     let (from, to): (u64, u64) = (from.parse().context("reading A")?, to.parse().context("reading B")?);
     if from >= to {
-        bail!("there is no seed from {from} up to {to}");
+        bail!("the range {from}..{to} contains no seeds");
     }
     let summary = run_all(from..to, options, &arguments);
     say(&summary.to_string());
@@ -152,13 +163,17 @@ fn main() -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     };
     say(&format!(
-        "{} seeds failed; the first is {failed}:",
+        "failed seeds: {}; the first is {failed}:",
         summary.failures.len()
     ));
     let again = run(failed, options, Keep::Last);
     again.lines.iter().for_each(|line| say(line));
     print_smaller(&again);
-    say(&format!("again: klamm-sim --seed {}{}", failed, arguments.repeated()));
+    say(&format!(
+        "to reproduce: klamm-sim --seed {}{}",
+        failed,
+        arguments.repeated()
+    ));
     Ok(verdict(&again))
 }
 
@@ -183,7 +198,7 @@ fn print_smaller(outcome: &Outcome) {
         let count = |plan: &Plan| plan.faults.as_ref().map_or(0, Vec::len);
         let (before, after) = (count(&outcome.plan), count(&shrunk.plan));
         say(&format!(
-            "# {before} faults, shrunk to {after} in {} runs; give it back as a file: --plan FILE",
+            "# {before} faults, shrunk to {after} in {} runs; to run this plan, save it and pass --plan FILE",
             shrunk.runs
         ));
         say(&shrunk.plan.to_string());
@@ -217,6 +232,7 @@ fn run_all(seeds: std::ops::Range<u64>, options: Options, arguments: &Arguments)
                     if (arguments.only_moves && !setup.moves)
                         || (arguments.only_mirrors && !setup.mirroring)
                         || (arguments.only_share_groups && !setup.sharing)
+                        || (arguments.only_retention && !setup.has_retention())
                     {
                         continue;
                     }

@@ -66,11 +66,7 @@ impl fmt::Display for Summary {
             "{} seeds, at least {least} steps each, {per_minute:.0} seeds a minute",
             self.seeds
         )?;
-        writeln!(
-            f,
-            "  {:<24} {:>9} {:>12} {:>11}",
-            "", "of seeds", "altogether", "first seed"
-        )?;
+        writeln!(f, "  {:<24} {:>9} {:>12} {:>11}", "", "of seeds", "total", "first seed")?;
         let mut line = |name: &str, share: Share| {
             let percent = 100.0 * share.seeds as f64 / seeds;
             let first = share.first_seed.map_or("-".to_owned(), |seed| seed.to_string());

@@ -71,6 +71,8 @@ const NEED_SHARING: [Bug; 7] = [
     Bug::DropLocksOnReload,
     Bug::ArchiveBeforeDeadLetter,
 ];
+/// The same for retention.
+const NEED_RETENTION: [Bug; 3] = [Bug::ExpireUncommitted, Bug::ExpireByFirstBatch, Bug::KeepTooFewBytes];
 const THREADS: usize = 2;
 
 /// The results for one bug. No more seeds are run once enough of them have caught it.
@@ -95,6 +97,7 @@ fn hunt(bug: Bug) -> Caught {
         bug: Some(bug),
         mirroring: only_for(&NEED_MIRRORING),
         sharing: only_for(&NEED_SHARING),
+        retention: only_for(&NEED_RETENTION),
         ..Options::default()
     };
     let mut caught = Caught {
@@ -119,7 +122,7 @@ fn hunt(bug: Bug) -> Caught {
 
 fn table(all: &[Caught]) -> String {
     let mut table = format!(
-        "{:<28} {:>11} {:>12}  broken promises\n",
+        "{:<28} {:>11} {:>12}  broken invariants\n",
         "planted bug",
         "first seed",
         format!("{} caught in", catches_needed())
@@ -136,7 +139,7 @@ fn table(all: &[Caught]) -> String {
             true => "never".to_owned(),
             false => format!("{} seeds", caught.seeds),
         };
-        writeln!(table, "{name:<28} {first:>11} {within:>12}  {by}").expect("a string takes everything");
+        writeln!(table, "{name:<28} {first:>11} {within:>12}  {by}").expect("writing to a string cannot fail");
     }
     table
 }
@@ -159,5 +162,5 @@ fn every_planted_bug_is_caught_by_several_seeds() {
     let table = table(&found);
     println!("{table}");
     let missed = found.iter().any(|caught| caught.count() < catches_needed());
-    assert!(!missed, "too few seeds catch some of them");
+    assert!(!missed, "some planted bugs are caught by too few seeds");
 }

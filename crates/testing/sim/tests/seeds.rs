@@ -4,7 +4,7 @@ use klamm_sim::{Counts, Keep, Options, Outcome, Plan, Switch, run, run_plan};
 
 /// In these seeds, a failing disk keeps a broker from opening one of its logs. To find another one, run
 /// `klamm-sim --seeds A..B` and take the first seed in the row `unopened logs`.
-const RARE_SEEDS: [u64; 2] = [189, 229];
+const RARE_SEEDS: [u64; 2] = [229, 314];
 /// A seed from the row `lost brokers`.
 const LOST_BROKER_SEED: u64 = 57;
 
@@ -35,6 +35,8 @@ fn a_set_of_seeds_is_clean_and_stormy() {
     assert!(count(|it| it.redirected_fetches > 0) * 4 >= outcomes.len());
     assert!(count(|it| it.share_confirmations > 0 && it.share_redeliveries > 0) * 10 >= outcomes.len());
     assert!(count(|it| it.share_consumer_crashes > 0 && it.dead_letters > 0) > 0);
+    assert!(count(|it| it.expired_segments > 0 && it.overtaken_followers > 0 && it.overtaken_consumers > 0) > 1);
+    assert!(count(|it| it.cold_reads > 0) > 0);
 }
 
 #[test]

@@ -13,12 +13,13 @@ use klamm_coordinator::{
 };
 use klamm_invariants::core_orderings;
 use klamm_metadata::Image;
+use klamm_partition::{Fetched, ReadFailure};
 use klamm_record::{Batch, DECOMPRESSED_SIZE_MAX};
 use klamm_replication::{Acks, Event, Isolation, Origin, Produce, RequestId, Role};
 use klamm_types::{ErrorCode, LeaderEpoch};
 
-use super::disks::read_batches;
 use super::hosted::{Asked, Here};
+use super::serving::batches_of;
 use crate::plan::{MS, Time};
 use crate::transactions::{self, AtTransactions, batch_of, kind_of};
 use crate::world::{AtReplica, CallAsked, GroupCaller, MemberAnswer, SimEvent, World};
@@ -144,22 +145,23 @@ impl World {
     /// Continues loading. The shard starts serving once everything that may be committed has been read.
     pub(super) fn shard_loads(&mut self, here: &mut Here<'_>, run: u64) {
         let at = self.shard_time(here);
-        let Some(own) = here.own.shard.as_mut().filter(|own| own.run == run) else {
+        let own = here.own.shard.as_ref().filter(|own| own.run == run);
+        let Some(Stage::Loading(_, loading)) = own.map(|own| &own.stage) else {
             return;
         };
+        let read = match here.own.fetch_at_once(loading.position(), READ_BYTES_MAX) {
+            Ok(Fetched::Data(data)) => batches_of(&data.records),
+            Ok(Fetched::SkipTo(_)) => return self.hold(Err(core_orderings("the offsets partition has a gap"))),
+            Err(ReadFailure::Refused(_)) => Vec::new(),
+            Err(failure) => {
+                // The read reports the damage, and the next leader loads its own copy.
+                self.tell_replica(here.replica_id(), self.now + LOAD_RETRY, AtReplica::ShardLoads { run });
+                return self.read_failed(here, &failure);
+            }
+        };
+        let Some(own) = here.own.shard.as_mut() else { return };
         let Stage::Loading(shard, loading) = &mut own.stage else {
             return;
-        };
-        let position = loading.position();
-        let bound = here.own.replica.fetch_bound(Isolation::ReadUncommitted);
-        let read = match position < bound {
-            true => read_batches(&here.own.log, position, READ_BYTES_MAX, bound),
-            false => Ok(Vec::new()),
-        };
-        let Ok(read) = read else {
-            // In a broker, the read reports the damage, and the next leader loads its own copy.
-            self.tell_replica(here.replica_id(), self.now + LOAD_RETRY, AtReplica::ShardLoads { run });
-            return self.feed(here, Event::DamageFound { from: position });
         };
         for batch in &read {
             if let Err(problem) = replay(shard, at, batch) {
@@ -181,7 +183,7 @@ impl World {
         own.stage = Stage::Serving(Serving::new(shard, limits()));
         self.say(
             format_args!("{}", here.replica_id()),
-            format_args!("coordinates, from {position} on"),
+            format_args!("is the coordinator from offset {position}"),
         );
         self.set_alarms(here);
     }
@@ -347,7 +349,7 @@ impl World {
             if let Some(caller) = caller {
                 self.say(
                     format_args!("{}", here.replica_id()),
-                    format_args!("   => {call:?} hears {result:?}"),
+                    format_args!("   => {call:?} returns {result:?}"),
                 );
                 self.answer_member(here, caller, result);
             }

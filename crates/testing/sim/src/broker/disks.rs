@@ -1,5 +1,7 @@
 //! Log operations on a disk that takes time.
 
+use std::fmt;
+
 use klamm_invariants::{core_orderings, no_false_alarm};
 use klamm_log::{AppendError, CompactionRules, Exchanged, Log, LogConfig, Read, ReadError};
 use klamm_partition::{Cut, Marks};
@@ -45,6 +47,11 @@ impl World {
             Cut::To(to) => to,
             Cut::RestartAt(..) => Offset(0),
         };
+        if let Cut::RestartAt(at, _) = cut {
+            self.counts.overtaken_followers += u64::from(at > here.own.log.log_end_offset());
+            // The log is replaced, and its new first batch may begin below the old log start.
+            self.files(replica_id).expired_below = Offset(0);
+        }
         let events = here.host.data.cut(&here.own.named, &mut here.own.log, cut, wall);
         here.own.is_cutting = false;
         let files = self.files(replica_id);
@@ -89,6 +96,7 @@ impl World {
                 world.feed(here, Event::FlushDue);
             }
             world.compact(here);
+            world.schedule_retention(here);
         });
         self.sync_overdue(broker, process);
         // The disk may have space again for incoming moves.
@@ -107,7 +115,7 @@ impl World {
                 Some(Ok(done)) => here.own.compacted = Some(done),
                 Some(Err(ReadError::Corrupt(damage))) => {
                     if !self.files(here.replica_id()).bits_flipped {
-                        let what = format!("compaction meets damage at {}, where no bit was flipped", damage.offset);
+                        let what = format!("compaction finds damage at {}, but no bit was flipped", damage.offset);
                         self.hold(Err(no_false_alarm(what)));
                     }
                     self.feed(here, Event::DamageFound { from: damage.offset });
@@ -128,13 +136,15 @@ impl World {
         }
     }
 
-    /// Small segments, so that rolling, snapshots and truncation across several segments occur.
+    /// Small segments, so that rolling, snapshots and truncation across several segments occur. As in a broker, a log
+    /// keeps all records until the metadata arrive.
     pub(super) fn log_config(&self, partition: usize) -> LogConfig {
         LogConfig {
             segment_bytes: 6_000,
             index_interval_bytes: 400,
             retention_ms: None,
             retention_bytes: None,
+            file_delete_delay_ms: 10,
             tail_bytes_max: 4_000,
             compaction: self.compaction_rules(partition),
             ..LogConfig::default()
@@ -157,24 +167,34 @@ impl World {
     }
 }
 
-/// Why a read failed.
+/// Why the invariants cannot read a log.
 #[derive(Debug)]
 pub enum ReadProblem {
     /// The log is damaged from this offset on.
     Damaged(Offset),
-    Failed(String),
+    Failed(ReadError),
 }
 
 impl From<ReadError> for ReadProblem {
     fn from(error: ReadError) -> ReadProblem {
         match error {
             ReadError::Corrupt(damage) => ReadProblem::Damaged(damage.offset),
-            other => ReadProblem::Failed(format!("{other:?}")),
+            other => ReadProblem::Failed(other),
         }
     }
 }
 
-/// Reads whole batches below `up_to`, from memory or disk, and checks each one as a broker does before sending it.
+impl fmt::Display for ReadProblem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ReadProblem::Damaged(from) => write!(f, "the log is damaged from offset {from} on"),
+            ReadProblem::Failed(error) => f.write_str(&klamm_partition::chain(error)),
+        }
+    }
+}
+
+/// Reads whole batches below `up_to` for the invariants. They read the log directly, so that they do not depend on
+/// [`klamm_partition::Reader`], which they check.
 pub fn read_batches(log: &Log, from: Offset, bytes_max: usize, up_to: Offset) -> Result<Vec<Batch>, ReadProblem> {
     let bytes = match log.read(from, bytes_max, up_to)? {
         Read::Ready(bytes) => bytes,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use klamm_hosting::{NamedPartition, Order, Roster, Throttles};
 use klamm_log::{CompactedTo, Log};
-use klamm_partition::{DataDir, Flusher, RecoveryReport};
+use klamm_partition::{DataDir, Flusher, Reader, RecoveryReport};
 use klamm_replication::{
     AlterAttempt, Judge, Limits, Looks, OpenedLog, PartitionView, Replica, RequestId, SubscriptionNumber,
 };
@@ -211,6 +211,10 @@ impl Hosted {
             copying: None,
             sharing: None,
         }
+    }
+
+    pub fn reader(&self) -> Reader<'_> {
+        Reader::new(&self.replica, &self.log)
     }
 
     pub fn new_request(&mut self, asked: Asked) -> RequestId {

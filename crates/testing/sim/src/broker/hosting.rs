@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use klamm_hosting::{Disposal, ImageSource, NamedPartition, Order};
 use klamm_invariants::{Broken, Invariant, core_orderings, no_false_alarm};
+use klamm_log::disk::sim::PageCache;
 use klamm_log::disk::sim::{Effect, Fault, Operation};
 use klamm_log::{DiskError, Log};
 use klamm_partition::{DataDir, JournalLayout, LastStop, Opened, Recovery, chain};
@@ -64,6 +65,9 @@ impl World {
         process: &mut Process,
         last_stop: LastStop,
     ) -> Result<(), Box<dyn Error>> {
+        if self.plan.setup.cold_reads {
+            self.brokers[broker].disk.set_page_cache(PageCache::Cold);
+        }
         let layout = JournalLayout {
             count: usize::from(self.plan.setup.journal),
             owner: &|_| 0,
@@ -123,7 +127,7 @@ impl World {
         if let Some(from) = damage.filter(|_| !files.bits_flipped) {
             // No other fault damages data below a recovery point.
             self.hold(Err(no_false_alarm(format!(
-                "{replica_id} finds damage from {from} on at its start"
+                "{replica_id} finds damage at offset {from} during recovery"
             ))));
         }
         let (node, now) = (self.brokers[broker].node, process.host.moment(self.now));
@@ -159,6 +163,8 @@ impl World {
             Order::Update(_, mut view) => {
                 view.settings.lag_time_max = self.plan.setup.lag_time_max;
                 if let Some(mut here) = process.here(ReplicaId { broker, partition }) {
+                    let config = klamm_partition::log_config_for(self.topic_config(partition), view.access);
+                    here.own.log.set_config(config);
                     here.own.view = Some((*view).clone());
                     self.feed(&mut here, Event::MetadataChanged(view));
                 }
@@ -188,7 +194,8 @@ impl World {
     pub(super) fn create_replica(&mut self, broker: usize, process: &mut Process, named: NamedPartition) {
         let partition = self.controller.number_of(named.id);
         let replica_id = ReplicaId { broker, partition };
-        self.files(replica_id).flushed = Offset(0);
+        let files = self.files(replica_id);
+        (files.flushed, files.expired_below) = (Offset(0), Offset(0));
         let opened = process
             .host
             .data

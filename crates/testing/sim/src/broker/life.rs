@@ -224,7 +224,7 @@ impl World {
         };
         // Requests to continue without this broker may be in progress, so it doesn't count as available for a while.
         self.held_until[index] = self.held_until[index].max(self.now);
-        self.say_of(index, format_args!("has its disk back"));
+        self.say_of(index, format_args!("no longer waits for its disk"));
         if let Some(mut process) = self.brokers[index].process.take() {
             self.apply_image(index, &mut process);
             self.brokers[index].process = Some(process);

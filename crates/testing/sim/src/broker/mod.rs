@@ -12,6 +12,7 @@ mod life;
 mod outbound;
 mod process;
 mod requests;
+mod retention;
 mod serving;
 mod shell;
 mod shutdown;
@@ -31,7 +32,7 @@ pub use hosted::{Asked, Here, Process, ReplicaId};
 pub use hosting::Retiring;
 pub use life::End;
 pub use requests::UNANSWERED;
-pub use serving::Fetch;
+pub use serving::{FETCH_BYTES, Fetch, batches_of};
 
 use crate::metadata::Registration;
 use crate::plan::Time;
@@ -109,6 +110,8 @@ pub struct Files {
     pub end_before_loss: Offset,
     /// The highest log end offset of the replicas that have moved away.
     pub end_before_release: Offset,
+    /// Retention has durably deleted the records below this offset.
+    pub expired_below: Offset,
     /// An injected fault has kept an old replica's directory from being renamed, so the directory may remain.
     pub rename_failed: bool,
 }

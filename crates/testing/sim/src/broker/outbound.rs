@@ -1,11 +1,12 @@
 //! Performs effects that send something to other brokers.
 
+use klamm_partition::Read;
 use klamm_replication::effect::{AnswerSubscribe, Push, PushHighWatermark, SubscribeTo};
 use klamm_replication::{Event, Lane, PushFailure, ReplicaBatches, Role, Subscribe, SubscriptionNumber, event};
 use klamm_types::{NodeId, Offset};
 
-use super::disks::{ReadProblem, read_batches};
 use super::hosted::Here;
+use super::serving::batches_of;
 use crate::plan::MS;
 use crate::world::{AtReplica, Message, Side, World};
 
@@ -73,13 +74,11 @@ impl World {
             // The log may have been truncated since, and may now have other batches there.
             return failed(PushFailure::Stream);
         }
-        let bytes_max = usize::try_from(push.bytes_max).unwrap_or(usize::MAX);
-        let batches = match read_batches(&here.own.log, push.from, bytes_max, push.up_to) {
-            Ok(batches) if !batches.is_empty() => batches,
+        let batches = match here.own.reader().push(&push).and_then(Read::wait) {
             // The log was emptied after the push was requested.
-            Ok(_) => return pushed(push.from, 0),
-            Err(ReadProblem::Damaged(from)) => return failed(PushFailure::Damaged { from }),
-            Err(ReadProblem::Failed(_)) => return failed(PushFailure::OutOfRange),
+            Ok(records) if records.batches.is_empty() => return pushed(push.from, 0),
+            Ok(records) => batches_of(&records.batches.chunks),
+            Err(failure) => return failed(failure.for_push(&here.own.named.name)),
         };
         let next = batches.last().map_or(push.from, klamm_record::Batch::next_offset);
         let bytes = batches.iter().map(|batch| batch.size() as u64).sum();

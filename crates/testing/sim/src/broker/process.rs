@@ -50,6 +50,8 @@ impl World {
             AtProcess::Create(named) => self.create_replica(index, &mut process, named),
             AtProcess::Retire(retiring) => self.retire_replica(index, &mut process, *retiring),
             AtProcess::Remove(path) => process.host.data.remove(&path, &mut || ()),
+            // Files that cannot be removed now are removed at the next start.
+            AtProcess::RemoveSegments(job) => drop(job.run(&mut || ())),
             AtProcess::Grant => self.update_throttles(index, &mut process.host, |_, _| {}),
             AtProcess::StartFlushes => self.start_flushes(index, &mut process),
             AtProcess::DiskJob(job) => self.run_disk_job(index, &mut process, *job),
@@ -80,10 +82,14 @@ impl World {
         match what {
             AtReplica::Event(event) => self.feed(here, *event),
             // A broker ends a replica's disk jobs before it releases the replica.
-            AtReplica::LogStartDone(opened_at, _) | AtReplica::CutDone(opened_at, _)
+            AtReplica::LogStartDone(opened_at, _)
+            | AtReplica::CutDone(opened_at, _)
+            | AtReplica::ColdFetch(opened_at, _)
                 if opened_at != here.own.opened_at => {}
             AtReplica::LogStartDone(_, log_start) => self.log_start_done(here, log_start),
             AtReplica::CutDone(_, cut) => self.cut_done(here, *cut),
+            AtReplica::ColdFetch(_, read) => self.finish_cold_fetch(here, read.0, read.1),
+            AtReplica::Retain => self.retain(here),
             AtReplica::ReadDone(wish) => {
                 let event = self.push(here, *wish);
                 self.feed(here, event);

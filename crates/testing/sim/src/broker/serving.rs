@@ -2,15 +2,20 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use klamm_invariants::{Broken, Invariant, core_orderings, no_false_alarm};
-use klamm_record::Batch;
+use klamm_log::ReadError;
+use klamm_partition::{Budget, ColdFetch, Consumer, FetchPartition, FetchRead, Fetched, ReadFailure, chain};
+use klamm_record::{Batch, Batches, CheckRules};
 use klamm_replication::{Event, Isolation, Origin, Produce, ReadFrom, Role, event};
 use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
-use super::disks::{ReadProblem, read_batches};
-use super::hosted::{Asked, Here};
-use crate::plan::MS;
-use crate::world::{ProduceAsked, SimEvent, World};
+use super::hosted::{Asked, Here, Hosted};
+use crate::plan::{MS, Time};
+use crate::world::{AtReplica, ProduceAsked, SimEvent, World};
+
+/// The size of a response: a few batches.
+pub const FETCH_BYTES: usize = 2_000;
 
 /// A reader's request.
 #[derive(Clone, Copy, Debug)]
@@ -21,6 +26,46 @@ pub struct Fetch {
     pub from: ReadFrom,
     /// The brokers in the reader's rack.
     pub nearby: &'static [NodeId],
+}
+
+/// Splits the pieces of a response. A batch that cannot be parsed ends the list, so its reader makes no progress.
+pub fn batches_of(pieces: &[Bytes]) -> Vec<Batch> {
+    pieces
+        .iter()
+        .cloned()
+        .flat_map(Batches::new)
+        .map_while(Result::ok)
+        .collect()
+}
+
+impl Hosted {
+    fn fetch(
+        &self,
+        offset: Offset,
+        from: ReadFrom,
+        nearby: &[NodeId],
+        max_bytes: usize,
+    ) -> Result<FetchRead, ReadFailure> {
+        let wanted = FetchPartition {
+            partition: self.named.id,
+            fetch_offset: offset,
+            current_leader_epoch: LeaderEpoch::NONE,
+            last_fetched_epoch: LeaderEpoch::NONE,
+            max_bytes,
+        };
+        let consumer = Consumer {
+            isolation: Isolation::ReadUncommitted,
+            from,
+            nearby,
+        };
+        self.reader().fetch(&wanted, consumer, Budget::new(max_bytes))
+    }
+
+    /// A fetch from the leader that takes no time, even if it needs the disk.
+    pub fn fetch_at_once(&self, offset: Offset, max_bytes: usize) -> Result<Fetched, ReadFailure> {
+        self.fetch(offset, ReadFrom::Leader, &[], max_bytes)?
+            .wait(Budget::new(max_bytes))
+    }
 }
 
 impl World {
@@ -45,24 +90,46 @@ impl World {
     }
 
     pub fn fetch(&mut self, here: &mut Here<'_>, fetch: Fetch) {
-        let replica = &here.own.replica;
-        if replica.check_read(LeaderEpoch::NONE, fetch.from).is_err()
-            || replica.defers_to_leader(fetch.offset, fetch.from)
+        match here.own.fetch(fetch.offset, fetch.from, fetch.nearby, FETCH_BYTES) {
+            Ok(FetchRead::Ready(fetched)) => self.answer_fetch(here, fetch, fetched),
+            Ok(FetchRead::Cold(read)) => {
+                let at = self.now + self.cold_read_delay();
+                let done = AtReplica::ColdFetch(here.own.opened_at, Box::new((fetch, read)));
+                self.tell_replica(here.replica_id(), at, done);
+            }
+            Err(ReadFailure::Refused(ErrorCode::OffsetOutOfRange)) => self.fetch_out_of_range(here, fetch),
+            Err(ReadFailure::Refused(_)) => self.fetched(fetch, None),
+            Err(failure) => {
+                self.read_failed(here, &failure);
+                self.fetched(fetch, None);
+            }
+        }
+    }
+
+    /// How long a read waits for the disk. Retention, compaction and cuts go on meanwhile.
+    pub fn cold_read_delay(&mut self) -> Time {
+        self.counts.cold_reads += 1;
+        self.storage_rng.delay(2 * MS, 30 * MS)
+    }
+
+    pub(super) fn finish_cold_fetch(&mut self, here: &mut Here<'_>, fetch: Fetch, read: ColdFetch) {
+        let fetched = read.run(Budget::new(FETCH_BYTES));
+        let fetched = fetched.inspect_err(|failure| self.cold_read_failed(here, failure)).ok();
+        let next = fetched.map(|fetched| self.check_fetched(here.partition, fetch.offset, &fetched));
+        self.fetched(fetch, next);
+    }
+
+    fn answer_fetch(&mut self, here: &mut Here<'_>, fetch: Fetch, fetched: Fetched) {
+        if let Fetched::Data(data) = &fetched
+            && let Some(follower) = data.preferred_replica.and_then(|node| self.broker_index(node))
         {
-            return self.fetched(fetch, None);
-        }
-        if here.own.replica.check_fetch_offset(fetch.offset).is_err() {
-            return self.fetch_out_of_range(here, fetch);
-        }
-        let preferred = replica.preferred_read_replica(fetch.nearby, fetch.offset);
-        if let Some(follower) = preferred.and_then(|node| self.broker_index(node)) {
             self.counts.redirected_fetches += 1;
             self.readers[fetch.reader].target = follower;
             return self.fetched(fetch, Some(fetch.offset));
         }
-        let bound = here.own.replica.fetch_bound(Isolation::ReadUncommitted);
-        if fetch.offset < bound {
-            return self.fetch_now(here, fetch, bound);
+        if fetch.offset < here.own.replica.fetch_bound(Isolation::ReadUncommitted) {
+            let next = self.check_fetched(here.partition, fetch.offset, &fetched);
+            return self.fetched(fetch, Some(next));
         }
         let request = here.own.new_request(Asked::Fetch(fetch));
         let park = Event::ParkFetch(event::ParkFetch {
@@ -77,6 +144,7 @@ impl World {
         let replica = &here.own.replica;
         let start = Offset::from(replica.log_start());
         if fetch.offset < start {
+            self.counts.overtaken_consumers += 1;
             return self.fetched(fetch, Some(start));
         }
         let newest = self.controller.state(here.partition).map(|state| state.leader_epoch);
@@ -102,41 +170,55 @@ impl World {
         }));
     }
 
-    fn fetch_now(&mut self, here: &mut Here<'_>, fetch: Fetch, bound: Offset) {
-        let offset = fetch.offset;
-        let Some(batches) = self.read_for_client(here, offset, bound) else {
-            return self.fetched(fetch, None);
-        };
-        let next = batches.last().map_or(offset, Batch::next_offset);
-        self.fetched(fetch, Some(next));
-    }
-
-    /// Reads for a client, and compares the records with the committed ones. `None` if damage was found.
-    pub fn read_for_client(&mut self, here: &mut Here<'_>, offset: Offset, bound: Offset) -> Option<Vec<Batch>> {
-        match read_batches(&here.own.log, offset, 2_000, bound) {
-            Ok(batches) => {
-                if !self.has_lost_by_permission(here.partition) {
-                    let now = self.true_wall();
-                    for batch in &batches {
-                        let read = self.ledgers[here.partition].read(batch, now);
-                        self.hold(read);
-                    }
+    /// Checks the result of a fetch at `offset`, and returns the consumer's next position.
+    pub fn check_fetched(&mut self, partition: usize, offset: Offset, fetched: &Fetched) -> Offset {
+        match fetched {
+            Fetched::Data(data) => self.check_read(partition, offset, &batches_of(&data.records)),
+            Fetched::SkipTo(next) => {
+                if !self.has_lost_by_permission(partition) {
+                    self.hold(self.ledgers[partition].skipped(offset..*next, self.true_wall()));
                 }
-                return Some(batches);
-            }
-            Err(ReadProblem::Damaged(from)) if self.files(here.replica_id()).bits_flipped => {
-                self.feed(here, Event::DamageFound { from });
-            }
-            Err(ReadProblem::Damaged(from)) => {
-                let what = format!("a reader at {offset} meets damage at {from}, though no bit was flipped");
-                self.hold(Err(no_false_alarm(what)));
-            }
-            Err(ReadProblem::Failed(problem)) => {
-                let what = format!("a reader cannot read at {offset}: {problem}");
-                self.hold(Err(core_orderings(what)));
+                *next
             }
         }
-        None
+    }
+
+    /// Checks that a client gets the committed records from `from` on, and misses none. Returns the offset after them.
+    pub fn check_read(&mut self, partition: usize, from: Offset, batches: &[Batch]) -> Offset {
+        let (mut next, now) = (from, self.true_wall());
+        for batch in batches {
+            self.hold(batch.check(&CheckRules::stored()).map(drop).map_err(|cause| Broken {
+                invariant: Invariant::ReadConsistency,
+                what: format!("a client gets a damaged batch at {next}: {cause}"),
+            }));
+            if !self.has_lost_by_permission(partition) {
+                let ledger = &self.ledgers[partition];
+                let read = ledger.read(batch, now);
+                self.hold(read.and_then(|()| ledger.skipped(next..batch.base_offset(), now)));
+            }
+            next = batch.next_offset();
+        }
+        next
+    }
+
+    /// Reports damage to the replica. Nothing but a flipped bit may make a read fail.
+    pub fn read_failed(&mut self, here: &mut Here<'_>, failure: &ReadFailure) {
+        let what = || format!("a read failed without a fault: {}", chain(failure));
+        match failure.report(&here.own.named.name) {
+            Some(event @ Event::DamageFound { .. }) if self.files(here.replica_id()).bits_flipped => {
+                self.feed(here, event)
+            }
+            Some(_) => self.hold(Err(no_false_alarm(what()).at(here.replica_id()))),
+            None => self.hold(Err(core_orderings(what()).at(here.replica_id()))),
+        }
+    }
+
+    /// A read that has waited for the disk may also find that the log has changed.
+    pub fn cold_read_failed(&mut self, here: &mut Here<'_>, failure: &ReadFailure) {
+        match failure {
+            ReadFailure::Log(ReadError::Changed) => self.counts.outdated_reads += 1,
+            _ => self.read_failed(here, failure),
+        }
     }
 
     fn fetched(&mut self, fetch: Fetch, next: Option<Offset>) {

@@ -66,6 +66,7 @@ impl World {
             .front
             .begins(here.own.log.log_start_offset());
         self.hold(begins);
+        self.check_expired_stay_deleted(here);
         let replica = &here.own.replica;
         let high_watermark = replica.high_watermark();
         if let Role::Leader { leader_epoch } = replica.role() {
@@ -119,7 +120,7 @@ impl World {
                     here.own.checked = known;
                 }
                 Err(problem) => {
-                    let what = format!("reading at {} below {bound}: {problem:?}", here.own.checked);
+                    let what = format!("reading at {} below {bound}: {problem}", here.own.checked);
                     self.hold(Err(core_orderings(what)));
                 }
             }

@@ -8,7 +8,7 @@ use klamm_replication::Isolation;
 use klamm_types::{ErrorCode, Offset};
 
 use super::member::{Member, OpenCall, Surroundings, group_name};
-use crate::broker::ReplicaId;
+use crate::broker::{FETCH_BYTES, ReplicaId};
 use crate::plan::{Fault, MS, Setup, Time, What};
 use crate::rng::Rng;
 use crate::world::{AtProcess, AtReplica, CallAsked, GroupCaller, MemberAnswer, SimEvent, World};
@@ -112,6 +112,7 @@ impl World {
         };
         let read = process.here(replica_id).and_then(|mut here| {
             let bound = here.own.replica.fetch_bound(Isolation::ReadUncommitted);
+            self.counts.overtaken_consumers += u64::from(position < here.own.log.log_start_offset());
             let position = match has_lost && position > bound {
                 true => bound,
                 false => position.max(here.own.log.log_start_offset()),
@@ -119,11 +120,11 @@ impl World {
             if position >= bound {
                 return Some((position, position));
             }
-            let batches = self.read_for_client(&mut here, position, bound)?;
-            // A position may lie inside the first batch. Other offsets between the two have no records and are skipped.
-            let from = batches.first().map_or(position, klamm_record::Batch::base_offset);
-            let next = batches.last().map_or(position, klamm_record::Batch::next_offset);
-            Some((from.max(position), next))
+            let fetched = here.own.fetch_at_once(position, FETCH_BYTES);
+            let fetched = fetched
+                .inspect_err(|failure| self.read_failed(&mut here, failure))
+                .ok()?;
+            Some((position, self.check_fetched(partition, position, &fetched)))
         });
         self.brokers[index].process = Some(process);
         read
@@ -337,7 +338,7 @@ impl World {
                 let lacks = reached < end && !self.has_lost_by_permission(partition);
                 lacks.then(|| {
                     format!(
-                        "{} has read partition {partition} up to {reached}, of {end}",
+                        "{} has read partition {partition} up to {reached}, but it ends at {end}",
                         group_name(group)
                     )
                 })

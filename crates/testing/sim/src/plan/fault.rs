@@ -134,7 +134,7 @@ impl FromStr for Whom {
     type Err = NoFault;
 
     fn from_str(text: &str) -> Result<Whom, NoFault> {
-        let no = || NoFault(format!("{text} is nobody"));
+        let no = || NoFault(format!("{text} is not a valid target"));
         if text == "all" {
             return Ok(Whom::All);
         }
@@ -159,7 +159,7 @@ impl FromStr for Fault {
 
     fn from_str(line: &str) -> Result<Fault, NoFault> {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let no = || NoFault(format!("no fault: {line}"));
+        let no = || NoFault(format!("not a fault: {line}"));
         let ["at", at, what, whom, "for", lasts, "salt", salt] = words[..] else {
             return Err(no());
         };

@@ -26,6 +26,8 @@ pub struct Options {
     pub mirroring: Option<Switch>,
     /// The same for the share group.
     pub sharing: Option<Switch>,
+    /// The same for retention.
+    pub retention: Option<Switch>,
     /// A known bug to put back into the cores.
     #[cfg(feature = "planted-bugs")]
     pub bug: Option<klamm_types::planted::Bug>,
@@ -38,6 +40,7 @@ impl Default for Options {
             durability_changes: Switch::On,
             mirroring: None,
             sharing: None,
+            retention: None,
             #[cfg(feature = "planted-bugs")]
             bug: None,
         }
@@ -103,7 +106,7 @@ impl FromStr for Plan {
                 faults.push(line.parse().map_err(|fault::NoFault(text)| text)?);
                 continue;
             }
-            let (name, value) = line.split_once(' ').ok_or_else(|| format!("no setting: {line}"))?;
+            let (name, value) = line.split_once(' ').ok_or_else(|| format!("not a setting: {line}"))?;
             let number = || value.parse::<u64>().map_err(|error| format!("{line}: {error}"));
             match name {
                 "seed" => plan.seed = number()?,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use klamm_invariants::RetentionPolicy;
 use klamm_replication::Durability;
 
 use super::{MS, Options, Switch, Time};
@@ -51,6 +52,10 @@ pub struct Setup {
     pub mirroring: bool,
     /// A share group consumes the producers' topic. It needs `groups` to be at least 1.
     pub sharing: bool,
+    /// The limits of all topics except `__consumer_offsets`.
+    pub retention: RetentionPolicy,
+    /// Segments are never in the page cache, so reads behind the log's tail wait for the disk.
+    pub cold_reads: bool,
 }
 
 impl Setup {
@@ -106,6 +111,8 @@ impl Setup {
                 Some(switch) => switch == Switch::On,
                 None => Rng::new(seed ^ 0x5a18_0000).per_mille(200),
             },
+            retention: draw_retention(seed, options.retention),
+            cold_reads: Rng::new(seed ^ 0xc01d_0000).per_mille(200),
         };
         setup.groups = setup.groups.max(usize::from(setup.sharing));
         if setup.moves {
@@ -113,6 +120,10 @@ impl Setup {
             setup.self_healing = setup.disk_losses_max > 0 || rng.per_mille(300);
         }
         setup
+    }
+
+    pub fn has_retention(&self) -> bool {
+        self.retention != RetentionPolicy::default()
     }
 
     pub fn compacts(&self, partition: usize) -> bool {
@@ -142,6 +153,7 @@ impl Setup {
         } else {
             changes.join(",")
         };
+        let limit = |limit: Option<u64>| limit.map_or("none".to_owned(), |limit| limit.to_string());
         vec![
             ("brokers", self.brokers.to_string()),
             ("partitions", self.partitions.to_string()),
@@ -165,6 +177,9 @@ impl Setup {
             ("nearest-reads", u8::from(self.nearest_reads).to_string()),
             ("mirroring", u8::from(self.mirroring).to_string()),
             ("sharing", u8::from(self.sharing).to_string()),
+            ("retention-ms", limit(self.retention.ms)),
+            ("retention-bytes", limit(self.retention.bytes)),
+            ("cold-reads", u8::from(self.cold_reads).to_string()),
         ]
     }
 
@@ -172,6 +187,7 @@ impl Setup {
     /// The name or the value is unknown.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         let number = || value.parse::<u64>().map_err(|error| format!("{name} {value}: {error}"));
+        let limit = || (value != "none").then(number).transpose();
         match name {
             "brokers" => self.brokers = number()? as usize,
             "partitions" => self.partitions = number()? as usize,
@@ -192,6 +208,9 @@ impl Setup {
             "nearest-reads" => self.nearest_reads = number()? > 0,
             "mirroring" => self.mirroring = number()? > 0,
             "sharing" => self.sharing = number()? > 0,
+            "retention-ms" => self.retention.ms = limit()?,
+            "retention-bytes" => self.retention.bytes = limit()?,
+            "cold-reads" => self.cold_reads = number()? > 0,
             "disk-losses-max" => self.disk_losses_max = number()? as u32,
             "durability" => {
                 self.durability = match value {
@@ -203,10 +222,24 @@ impl Setup {
             "changes" if value == "none" => self.changes.clear(),
             "changes" => {
                 let changes = value.split(',').map(Change::from_name).collect::<Option<_>>();
-                self.changes = changes.ok_or_else(|| format!("not all of {value} are changes"))?;
+                self.changes = changes.ok_or_else(|| format!("{value} includes an unknown kind of change"))?;
             }
             _ => return Err(format!("there is no setting {name}")),
         }
         Ok(())
+    }
+}
+
+/// Limits by time, by size or both, small enough that retention overtakes stopped followers and consumers.
+fn draw_retention(seed: u64, switch: Option<Switch>) -> RetentionPolicy {
+    let mut rng = Rng::new(seed ^ 0x7e7a_0000);
+    let is_drawn = rng.per_mille(200);
+    if !switch.map_or(is_drawn, |switch| switch == Switch::On) {
+        return RetentionPolicy::default();
+    }
+    let kind = rng.below(3);
+    RetentionPolicy {
+        ms: (kind != 0).then(|| rng.between(30, 400)),
+        bytes: (kind != 1).then(|| rng.between(1_000, 15_000)),
     }
 }

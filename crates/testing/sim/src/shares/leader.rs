@@ -6,7 +6,8 @@ use std::ops::Range;
 
 use klamm_coordinator::{Call, share};
 use klamm_invariants::{Holder, core_orderings};
-use klamm_replication::{Isolation, ReadFrom};
+use klamm_partition::{Budget, ColdRead, Fitting, Records, ShareBatches, ShareQuery, Sizes};
+use klamm_replication::ReadFrom;
 use klamm_sharing::{
     AcknowledgementBatch, AcquireMode, DeadLetter, Effect, Event, LogOffsets, Member, Read, RequestId, SharePartition,
     StoreError, StoreReply, StoreRequest,
@@ -15,7 +16,7 @@ use klamm_types::{ErrorCode, LeaderEpoch, Moment, Offset};
 
 use super::watch::each;
 use super::{AtConsumer, GROUP, ShareCaller};
-use crate::broker::Here;
+use crate::broker::{FETCH_BYTES, Here, batches_of};
 use crate::plan::{MS, Time};
 use crate::world::World;
 
@@ -30,6 +31,8 @@ pub struct Leading {
     leader_epoch: LeaderEpoch,
     /// The offsets that the core saw last.
     log: LogOffsets,
+    /// The sizes in the latest read.
+    sizes: Option<Sizes>,
     members: BTreeSet<u64>,
     fetches: BTreeMap<RequestId, Fetch>,
     /// The accepted and rejected offsets of each unanswered request.
@@ -59,7 +62,9 @@ pub enum AtLeader {
     Fetch(Fetch, Vec<(Offset, i8)>),
     /// The session of this member has ended.
     Disconnected(u64),
-    Read(RequestId, Offset),
+    Read(RequestId, Range<Offset>),
+    /// With the offset at which the read begins.
+    ColdRead(RequestId, Offset, ColdRead),
     WaitEnds(RequestId),
     /// These two results begin with the id of their attempt.
     Stored(u64, Result<StoreReply, StoreError>),
@@ -80,16 +85,6 @@ fn member_id(member: u64) -> Member {
     member.to_string().into()
 }
 
-fn log_offsets(here: &Here<'_>) -> LogOffsets {
-    let replica = &here.own.replica;
-    LogOffsets {
-        start: replica.log_start().into(),
-        last_stable: replica.fetch_bound(Isolation::ReadCommitted),
-        high_watermark: replica.fetch_bound(Isolation::ReadUncommitted),
-        end: replica.log_end(),
-    }
-}
-
 /// The leader epoch, if this replica serves consumers.
 fn served_epoch(here: &Here<'_>) -> Option<LeaderEpoch> {
     let replica = &here.own.replica;
@@ -104,7 +99,7 @@ impl World {
     pub fn wake_share_partition(&mut self, here: &Here<'_>) {
         if let Some(own) = &here.own.sharing
             && (served_epoch(here) != Some(own.leader_epoch)
-                || (own.core.has_waiters() && own.log != log_offsets(here)))
+                || (own.core.has_waiters() && own.log != here.own.reader().offsets()))
         {
             self.tell_share_leader(here.replica_id(), 0, AtLeader::Tick);
         }
@@ -146,7 +141,8 @@ impl World {
         Box::new(Leading {
             core: SharePartition::new(leader_epoch, epochs, self.shares.settings),
             leader_epoch,
-            log: log_offsets(here),
+            log: here.own.reader().offsets(),
+            sizes: None,
             members: BTreeSet::new(),
             fetches: BTreeMap::new(),
             unconfirmed: BTreeMap::new(),
@@ -176,7 +172,12 @@ impl World {
                 self.shares.watches[here.partition].deliveries.left(own.holder(member));
                 self.step_share(here, own, Event::SessionClosed(member_id(member)));
             }
-            AtLeader::Read(id, from) => self.read_share(here, own, id, from),
+            AtLeader::Read(id, offsets) => self.read_share(here, own, id, offsets),
+            AtLeader::ColdRead(id, from, read) => {
+                let read = read.run().and_then(Records::for_share);
+                let read = read.inspect_err(|failure| self.cold_read_failed(here, failure)).ok();
+                self.acquire_share(here, own, (id, from), read);
+            }
             AtLeader::WaitEnds(id) => self.end_share_wait(here, own, id),
             AtLeader::Stored(attempt, result) => {
                 if let Some((_, request)) = own.store.take_if(|(id, _)| *id == attempt) {
@@ -241,27 +242,59 @@ impl World {
         self.step_share(here, own, Event::Cancel(id));
     }
 
-    fn read_share(&mut self, here: &mut Here<'_>, own: &mut Leading, id: RequestId, from: Offset) {
+    fn read_share(&mut self, here: &mut Here<'_>, own: &mut Leading, id: RequestId, offsets: Range<Offset>) {
         let Some(&fetch) = own.fetches.get(&id) else { return };
-        let bound = here.own.replica.fetch_bound(self.shares.isolation());
-        let is_readable = (log_offsets(here).start..bound).contains(&from);
-        let aborted = is_readable
-            .then(|| here.own.log.aborted(from).run(bound).ok())
-            .flatten();
-        let batches = aborted.as_ref().and_then(|_| self.read_for_client(here, from, bound));
-        let headers: Vec<_> = batches.iter().flatten().map(|batch| *batch.header()).collect();
+        let from = offsets.start.max(here.own.log.log_start_offset());
+        let query = ShareQuery {
+            offsets,
+            read_committed: self.shares.settings.read_committed,
+            records_max: fetch.records_max,
+            sizes: own.sizes,
+        };
+        let read = match here.own.reader().share_fetch(&query, Budget::new(FETCH_BYTES)) {
+            Ok(klamm_partition::Read::Cold(read)) => {
+                let delay = self.cold_read_delay();
+                return self.tell_share_leader(here.replica_id(), delay, AtLeader::ColdRead(id, from, read));
+            }
+            Ok(klamm_partition::Read::Ready(records)) => records.for_share(),
+            Err(failure) => Err(failure),
+        };
+        let read = read.inspect_err(|failure| self.read_failed(here, failure)).ok();
+        self.acquire_share(here, own, (id, from), read);
+    }
+
+    /// Offers the batches of a read to the core. Without them, the fetch fails.
+    fn acquire_share(
+        &mut self,
+        here: &Here<'_>,
+        own: &mut Leading,
+        (id, from): (RequestId, Offset),
+        read: Option<ShareBatches>,
+    ) {
+        let Some(&fetch) = own.fetches.get(&id) else { return };
+        let Some(found) = read else {
+            own.fetches.remove(&id);
+            self.answer_share_fetch(fetch, None);
+            return self.step_share(here, own, Event::Cancel(id));
+        };
+        self.check_read(here.partition, from, &batches_of(&found.batches.chunks));
+        let fitting = Fitting::of(&found, Budget::new(FETCH_BYTES));
+        own.sizes = fitting.sizes();
         let read = Read {
             id,
-            batches: &headers,
-            aborted: &aborted.unwrap_or_default(),
+            batches: fitting.headers(),
+            aborted: &found.aborted,
             mode: fetch.mode,
             records_max: fetch.records_max,
             batch_size: 4,
         };
         let mut effects = Vec::new();
-        let acquisition = own
-            .core
-            .acquire(here.host.moment(self.now), log_offsets(here), read, &mut effects);
+        let acquisition = own.core.acquire(
+            here.host.moment(self.now),
+            here.own.reader().offsets(),
+            read,
+            &mut effects,
+        );
         self.say(
             format_args!("{}", here.replica_id()),
             format_args!("share: {id:?} acquires {acquisition:?}"),
@@ -293,7 +326,7 @@ impl World {
             format_args!("share <- {event:?}"),
         );
         let mut effects = Vec::new();
-        own.log = log_offsets(here);
+        own.log = here.own.reader().offsets();
         own.core.step(here.host.moment(self.now), own.log, event, &mut effects);
         effects
     }
@@ -332,7 +365,7 @@ impl World {
                 }
                 Effect::Read { id, offsets } => {
                     let delay = self.shares.rng.delay(100, 20 * MS);
-                    self.tell_share_leader(replica_id, delay, AtLeader::Read(id, offsets.start));
+                    self.tell_share_leader(replica_id, delay, AtLeader::Read(id, offsets));
                 }
                 Effect::FetchFailed { id, .. } => {
                     if let Some(fetch) = own.fetches.remove(&id) {

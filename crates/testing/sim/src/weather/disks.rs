@@ -10,7 +10,7 @@ use klamm_partition::Marks;
 use klamm_record::BatchHeader;
 use klamm_replication::event::DeleteRecords;
 use klamm_replication::{Event, Role};
-use klamm_types::{DirectoryId, LogStartOffset, Offset};
+use klamm_types::{DirectoryId, Offset};
 
 use crate::broker::{Asked, DiskState, End, Here};
 use crate::plan::{MS, Time};
@@ -141,7 +141,7 @@ impl World {
             self.brokers[broker].disk.take_faults();
         }
         let until = self.brokers[broker].full_until.max(self.now + MS);
-        self.say_of(broker, format_args!("has no room until {}", until / MS));
+        self.say_of(broker, format_args!("has a full disk until {} ms", until / MS));
         self.after(until - self.now, SimEvent::RoomAgain { broker });
     }
 
@@ -155,9 +155,13 @@ impl World {
         let disk = self.brokers[victim].disk.clone();
         for partition in self.assigned_to(victim) {
             let directory = Path::new("/").join(&*self.controller.partition(partition).named().name);
-            for entry in disk.list(&directory).unwrap_or_default() {
+            let entries = disk.list(&directory).unwrap_or_default();
+            // The snapshot at the first segment describes deleted records, so it cannot be rebuilt.
+            let first = entries.iter().filter_map(|entry| entry.name.strip_suffix(".log")).min();
+            let kept = first.map(|base| format!("{base}.snapshot"));
+            for entry in &entries {
                 let is_cache = CACHES.iter().any(|cache| entry.name.ends_with(cache));
-                if is_cache && rng.per_mille(600) {
+                if is_cache && rng.per_mille(600) && Some(&entry.name) != kept.as_ref() {
                     // If an earlier injected fault strikes here, the file stays.
                     let _ = disk.remove_file(&directory.join(&entry.name));
                 }
@@ -243,7 +247,7 @@ impl World {
 
     pub(super) fn delete_at(&mut self, here: &mut Here<'_>, rng: &mut Rng) {
         let ledger = &self.ledgers[here.partition];
-        // Retention deletes old records, but none that a producer may still resend.
+        // The operator deletes old records, but none that a producer may still resend.
         let of_it = self
             .producers
             .iter()
@@ -261,7 +265,7 @@ impl World {
         self.ledgers[here.partition].front.may_delete(to);
         self.say(
             format_args!("{}", here.replica_id()),
-            format_args!("records below {to} are to be deleted"),
+            format_args!("is asked to delete the records below {to}"),
         );
         let request = here.own.new_request(Asked::Deletion);
         let deletion = DeleteRecords {
@@ -270,21 +274,7 @@ impl World {
             timeout: Duration::from_secs(10),
         };
         self.feed(here, Event::DeleteRecords(deletion));
-        self.delete_segments(here, rng);
-    }
-
-    /// Retention removes the segments below the log start.
-    fn delete_segments(&mut self, here: &mut Here<'_>, rng: &mut Rng) {
-        let (wall, high_watermark) = (self.wall(here.broker), here.own.replica.high_watermark());
-        let Ok(Some(retired)) = here.own.log.delete_old_segments(wall, high_watermark) else {
-            return;
-        };
-        let log_start = LogStartOffset::from(retired.log_start_offset);
-        // Files that can't be removed now are removed at the next start.
-        if rng.per_mille(500) {
-            let _ = retired.remove.run(&mut || ());
-        }
-        self.feed(here, Event::LogStartAdvanced { log_start });
+        self.retain(here);
     }
 }
 

@@ -36,7 +36,7 @@ impl World {
                 CONTROLLER => "the controller".to_owned(),
                 broker => format!("broker {}", broker + 1),
             };
-            let line = format!("{} hears {} again", name(other), name(one));
+            let line = format!("{} receives from {} again", name(other), name(one));
             self.say(format_args!("network"), format_args!("{line}"));
         }
     }

@@ -135,7 +135,7 @@ impl World {
     /// Without a target, the request cancels the move.
     pub(super) fn ask_to_reassign(&mut self, partition: usize, target: Option<&[NodeId]>) {
         self.say(
-            format_args!("somebody"),
+            format_args!("operator"),
             format_args!("reassigns partition {partition} to {target:?}"),
         );
         self.ask_as_operator(reassign(self.controller.partition(partition), target));

@@ -62,7 +62,7 @@ impl World {
         let resource = Resource::Topic(TOPIC.into());
         if self.controller.image().config(&resource, name) != Some(value) {
             self.counts.setting_changes += 1;
-            self.say(format_args!("somebody"), format_args!("sets {name} to {value}"));
+            self.say(format_args!("operator"), format_args!("sets {name} to {value}"));
             self.ask_as_operator(set_topic(TOPIC, name, value));
         }
     }

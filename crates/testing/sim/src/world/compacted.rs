@@ -144,7 +144,7 @@ impl CommittedRecords {
         {
             Some(offset) => Err(Broken {
                 invariant: Invariant::ReadConsistency,
-                what: format!("readers take offset {offset} for aborted: {is_told}"),
+                what: format!("the transaction index is wrong about offset {offset} (listed as aborted: {is_told})"),
             }),
             None => Ok(()),
         }

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use klamm_coordinator::{Call, Reply};
 use klamm_hosting::NamedPartition;
-use klamm_partition::{Cut, DiskJob};
+use klamm_log::RemoveJob;
+use klamm_partition::{ColdFetch, Cut, DiskJob};
 use klamm_record::Batch;
 use klamm_replication::effect::Push;
 use klamm_replication::{Acks, AlterAttempt, AlterOutcome, AlterPartition, Event, Lane};
@@ -163,6 +164,8 @@ pub enum AtProcess {
     Retire(Box<Retiring>),
     /// A background thread deletes a renamed directory.
     Remove(PathBuf),
+    /// A background thread deletes the files of expired segments.
+    RemoveSegments(RemoveJob),
     /// The timer of the replication throttles fires.
     Grant,
     /// The worker has handled a group of commands.
@@ -197,7 +200,10 @@ impl AtProcess {
     pub fn is_step(&self) -> bool {
         !matches!(
             self,
-            AtProcess::Look | AtProcess::StartFlushes | AtProcess::Replica(_, AtReplica::Share(_))
+            AtProcess::Look
+                | AtProcess::StartFlushes
+                | AtProcess::RemoveSegments(_)
+                | AtProcess::Replica(_, AtReplica::Share(_) | AtReplica::Retain | AtReplica::ColdFetch(..))
         )
     }
 
@@ -218,6 +224,7 @@ impl AtProcess {
             | AtProcess::Create(_)
             | AtProcess::Retire(_)
             | AtProcess::Remove(_)
+            | AtProcess::RemoveSegments(_)
             | AtProcess::Grant
             | AtProcess::StartFlushes
             | AtProcess::DiskJob(_)
@@ -231,10 +238,13 @@ impl AtProcess {
 #[derive(Debug)]
 pub enum AtReplica {
     Event(Box<Event>),
-    /// The two disk jobs identify their replica by the moment when it was opened.
+    /// Disk jobs identify their replica by the moment when it was opened.
     LogStartDone(Moment, LogStartOffset),
     CutDone(Moment, Box<Cut>),
+    ColdFetch(Moment, Box<(Fetch, ColdFetch)>),
     ReadDone(Box<Push>),
+    /// Retention checks the log.
+    Retain,
     AlterAnswer {
         attempt: AlterAttempt,
         outcome: AlterOutcome,

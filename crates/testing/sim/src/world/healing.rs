@@ -23,7 +23,7 @@ impl World {
     pub fn heal(&mut self) {
         self.say(
             format_args!("world"),
-            format_args!("-------- everything works from now on --------"),
+            format_args!("-------- all faults have ended --------"),
         );
         self.healed_at = Some(self.now);
         self.cut_links.clear();
@@ -67,7 +67,7 @@ impl World {
                     let aborted = self.aborted_agree(partition);
                     self.hold(aborted);
                 }
-                self.say(format_args!("world"), format_args!("everything is whole"));
+                self.say(format_args!("world"), format_args!("the cluster has recovered"));
                 self.done = true;
             }
             Some(missing) if self.now > healed_at + HEALING_TIME_MAX => {
@@ -96,7 +96,7 @@ impl World {
             let end = first.log_end_offset();
             let read = |log: &Log| {
                 read_batches(log, next, COMPARED_BYTES, end)
-                    .map_err(|problem| core_orderings(format!("reading the logs from {next} to {end}: {problem:?}")))
+                    .map_err(|problem| core_orderings(format!("reading the logs from {next} to {end}: {problem}")))
             };
             let expected = read(first)?;
             let others: Vec<_> = others.iter().map(|other| read(other)).collect::<Result<_, _>>()?;
@@ -125,9 +125,9 @@ impl World {
         let aborted = aborted.map_err(|problem| core_orderings(format!("reading aborted transactions: {problem}")))?;
         while next < end {
             let batches = read_batches(log, next, COMPARED_BYTES, end)
-                .map_err(|problem| core_orderings(format!("reading a log from {next} to {end}: {problem:?}")))?;
+                .map_err(|problem| core_orderings(format!("reading a log from {next} to {end}: {problem}")))?;
             if batches.is_empty() {
-                return Err(core_orderings(format!("a log has nothing from {next} to {end}")));
+                return Err(core_orderings(format!("a log has no batches from {next} to {end}")));
             }
             for batch in &batches {
                 // After a permitted loss the ledger knows other records than the logs.
@@ -197,7 +197,10 @@ impl World {
         {
             let process = broker.process.as_ref();
             let Some(replica) = process.and_then(|process| process.replica(partition)) else {
-                return Some(format!("broker {} does not run, or does not host it", broker.node));
+                return Some(format!(
+                    "broker {} is down, or does not host the partition",
+                    broker.node
+                ));
             };
             if matches!(replica.role(), Role::None | Role::Stopped) {
                 return Some(format!("broker {} has no role", broker.node));
@@ -224,7 +227,7 @@ impl World {
     fn who_waits(&self) -> Option<String> {
         if let Some(client) = self.producers.iter().position(|producer| !producer.flights.is_empty()) {
             let count = self.producers[client].flights.len();
-            return Some(format!("producer {client} waits for {count} batches"));
+            return Some(format!("producer {client} has unacknowledged batches: {count}"));
         }
         self.readers.iter().enumerate().find_map(|(number, reader)| {
             let end = self.final_end(reader.partition)?;

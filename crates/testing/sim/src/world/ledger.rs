@@ -4,10 +4,11 @@
 //! per epoch, the orderings within the cores, and that the partition becomes healthy again.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use klamm_invariants::{
-    Broken, FrontKept, HighWatermarkMonotonic, LeaderCompleteness, LogMatching, NoDuplicate, OneBatchPerPlace, Order,
-    Placed, Seen, SingleLeaderPerEpoch, Stamp, no_acknowledged_loss, read_consistency,
+    Broken, Deleted, FrontKept, HighWatermarkMonotonic, Invariant, LeaderCompleteness, LogMatching, NoDuplicate,
+    OneBatchPerPlace, Order, Placed, Seen, SingleLeaderPerEpoch, Stamp, no_acknowledged_loss, read_consistency,
 };
 use klamm_record::{AbortedTransaction, Batch};
 use klamm_types::{LeaderEpoch, NodeId, Offset, PartitionEpoch, ProducerEpoch, ProducerId, Timestamp};
@@ -45,6 +46,8 @@ pub struct Ledger {
     records: Option<CommittedRecords>,
     /// The committed placeholders of a mirror, by their last offset.
     gaps: BTreeMap<Offset, Placed>,
+    /// The size and age of each committed batch, by its last offset.
+    batches: BTreeMap<Offset, Deleted>,
 }
 
 fn placed(batch: &Batch) -> Placed {
@@ -76,6 +79,37 @@ impl Ledger {
                 .records
                 .as_ref()
                 .is_some_and(|records| records.may_lack(offset, now))
+    }
+
+    /// The committed batches that overlap these offsets. Those that compaction may have emptied count as empty.
+    pub fn batches_in(&self, offsets: Range<Offset>, now: Timestamp) -> impl Iterator<Item = Deleted> {
+        let overlapping = self.batches.range(offsets.start..);
+        let overlapping = overlapping.take_while(move |(_, batch)| offsets.start.max(batch.base) < offsets.end);
+        overlapping.map(move |(last, batch)| {
+            let may_be_empty = |records: &CommittedRecords| {
+                (batch.base.0..=last.0).all(|offset| records.may_lack(Offset(offset), now))
+            };
+            Deleted {
+                newest: batch
+                    .newest
+                    .filter(|_| !self.records.as_ref().is_some_and(may_be_empty)),
+                ..*batch
+            }
+        })
+    }
+
+    /// A fetch has left out these offsets, because it found no records there.
+    pub fn skipped(&self, offsets: Range<Offset>, now: Timestamp) -> Result<(), Broken> {
+        match self
+            .batches_in(offsets.clone(), now)
+            .find(|batch| batch.newest.is_some())
+        {
+            Some(batch) => Err(Broken {
+                invariant: Invariant::ReadConsistency,
+                what: format!("a fetch skips {offsets:?}, but the batch at {} has records", batch.base),
+            }),
+            None => Ok(()),
+        }
     }
 
     pub fn committed_end(&self) -> Offset {
@@ -130,6 +164,12 @@ impl Ledger {
         if batch.is_filler() {
             self.gaps.insert(batch.last_offset(), placed(batch));
         }
+        let committed = Deleted {
+            base: batch.base_offset(),
+            bytes: batch.size() as u64,
+            newest: (batch.header().records_count > 0).then(|| batch.header().max_timestamp),
+        };
+        self.batches.insert(batch.last_offset(), committed);
         if let Some(records) = &mut self.records {
             records.add(batch);
         }

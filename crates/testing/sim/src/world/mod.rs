@@ -64,6 +64,8 @@ impl Faults {
 pub struct World {
     pub plan: Plan,
     pub rng: Rng,
+    /// Times retention and cold reads, so that they do not shift the other random decisions.
+    pub storage_rng: Rng,
     pub now: Time,
     queue: Queue,
     faults: Faults,
@@ -167,6 +169,7 @@ impl World {
             faults: Faults::of(&plan),
             next_fault: None,
             happened: Vec::new(),
+            storage_rng: Rng::new(plan.seed ^ plan.noise.rotate_left(32) ^ 0xd15c),
             rng,
             now: 0,
             queue: Queue::default(),

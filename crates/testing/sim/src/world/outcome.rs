@@ -46,8 +46,17 @@ counts! {
     setting_changes
     unclean_elections
     clean_stops
-    /// Advances of the log start.
+    /// DeleteRecords requests that advance the log start.
     deletions
+    /// Segments that were deleted because of `retention.ms` or `retention.bytes`.
+    expired_segments
+    /// Followers whose next offset the leader had deleted, so that they restarted their logs.
+    overtaken_followers
+    /// Readers and group members that had to skip to the log start.
+    overtaken_consumers
+    /// Fetches that waited for the disk, and those of them whose log changed meanwhile.
+    cold_reads
+    outdated_reads
     released_replicas
     finished_moves
     retargeted_moves
