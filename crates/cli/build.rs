@@ -5,8 +5,11 @@ use std::path::Path;
 use std::process::Command;
 
 fn main() {
-    println!("cargo::rerun-if-env-changed=KLAMM_COMMIT");
-    let given = env::var("KLAMM_COMMIT").ok().filter(|commit| !commit.is_empty());
+    // The tests set the second name, because their nodes inherit the environment and refuse unknown KLAMM_ variables.
+    let given = ["KLAMM_COMMIT", "TEST_BUILD_COMMIT"].into_iter().find_map(|name| {
+        println!("cargo::rerun-if-env-changed={name}");
+        env::var(name).ok().filter(|commit| !commit.is_empty())
+    });
     let commit = given.or_else(checked_out_commit);
     let commit = commit.as_deref().unwrap_or("unknown commit");
     // The name has no KLAMM_ prefix: `cargo run` exports the variable, and a node would take it for a setting.
