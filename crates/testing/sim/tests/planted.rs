@@ -73,6 +73,18 @@ const NEED_SHARING: [Bug; 7] = [
 ];
 /// The same for retention.
 const NEED_RETENTION: [Bug; 3] = [Bug::ExpireUncommitted, Bug::ExpireByFirstBatch, Bug::KeepTooFewBytes];
+/// The first seeds that catch the rare bugs, from the table that this test prints. The search begins there and wraps
+/// around, so an outdated entry only costs time.
+const LATE_SEEDS: [(Bug, u64); 8] = [
+    (Bug::LeadOnAfterFailedAppend, 172),
+    (Bug::TrustEmptyDirectory, 32),
+    (Bug::TrustLostPageCache, 115),
+    (Bug::TrustPageCache, 52),
+    (Bug::AcceptLateCopy, 30),
+    (Bug::PromoteAtZeroLag, 50),
+    (Bug::TrustDeposedShareLeader, 39),
+    (Bug::DeliverWithoutLease, 67),
+];
 const THREADS: usize = 2;
 
 /// The results for one bug. No more seeds are run once enough of them have caught it.
@@ -106,8 +118,12 @@ fn hunt(bug: Bug) -> Caught {
         seeds: 0,
         first: None,
     };
+    let start = LATE_SEEDS
+        .iter()
+        .find(|(late, _)| *late == bug)
+        .map_or(0, |late| late.1);
     while caught.seeds < seeds_for(bug) && caught.count() < catches_needed() {
-        let seed = caught.seeds;
+        let seed = (start + caught.seeds) % seeds_for(bug);
         caught.seeds += 1;
         if NEED_MOVES.contains(&bug) && !Plan::draw(seed, &options).setup.moves {
             continue;

@@ -326,7 +326,8 @@ async fn a_compacted_topic_keeps_the_newest_record_of_each_key() {
     }
     while node.partitions.metrics().compactions.get() == 0 {
         node.partitions.shared.workers.send_all(|| Command::Compact);
-        tokio::task::yield_now().await;
+        // Without a pause, the commands would pile up in front of the compaction's result.
+        tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let metrics = node.partitions.metrics();
     assert_eq!(
