@@ -20,7 +20,10 @@ async fn a_backup_is_whole_or_refused() {
     let again = klamm_in(folder.path(), &take);
     assert_eq!(again.code, 2, "{again:?}");
     assert!(again.stderr.contains("already exists"), "{again:?}");
-    let checked = klamm(&["--output", "json", "quorum", "backup", "--check", &live]);
+    let checked = klamm_in(
+        folder.path(),
+        &["--output", "json", "quorum", "backup", "--check", "live"],
+    );
     assert_eq!(checked.json(), told);
 
     let torn = path("torn");
