@@ -11,6 +11,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{ErrorKind, Read, Seek, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
@@ -315,10 +316,9 @@ fn reserved_and_freed_room_goes_back() {
     assert_eq!(fs::read(mounted.path("extended")).unwrap(), b"1");
 }
 
-#[test]
-fn what_is_written_through_a_shared_mapping_is_lost_unless_it_is_synced() {
-    let Some(mut mounted) = Mounted::new() else { return };
-    let file = mounted.synced("a.index", &[1; 8192]);
+/// Fills the first page of the file with 2 and syncs it, then fills the second page with 3.
+fn write_through_mappings(path: &Path) {
+    let file = OpenOptions::new().read(true).write(true).open(path).unwrap();
     let write = |page: usize, byte: u8, is_synced: bool| {
         use rustix::mm::{MapFlags, MsyncFlags, ProtFlags, mmap, msync, munmap};
         let protection = ProtFlags::READ | ProtFlags::WRITE;
@@ -335,9 +335,28 @@ fn what_is_written_through_a_shared_mapping_is_lost_unless_it_is_synced() {
     };
     write(0, 2, true);
     write(1, 3, false);
+}
+
+#[test]
+fn what_is_written_through_a_shared_mapping_is_lost_unless_it_is_synced() {
+    const NAME: &str = "what_is_written_through_a_shared_mapping_is_lost_unless_it_is_synced";
+    const FILE_TO_MAP: &str = "FILE_TO_MAP";
+    if let Some(path) = std::env::var_os(FILE_TO_MAP) {
+        return write_through_mappings(Path::new(&path));
+    }
+    let Some(mut mounted) = Mounted::new() else { return };
+    drop(mounted.synced("a.index", &[1; 8192]));
+    // A child process maps the file. `munmap` locks the address space while it waits for the disk, so in this process
+    // it would deadlock as soon as the disk's thread needed more memory.
+    let mut child = Command::new("/proc/self/exe");
+    let done = child
+        .args(["--exact", NAME])
+        .env(FILE_TO_MAP, mounted.path("a.index"))
+        .output()
+        .unwrap();
+    assert!(done.status.success(), "{done:?}");
     let shown = fs::read(mounted.path("a.index")).unwrap();
     assert!(shown[..4096] == [2; 4096] && shown[4096..] == [3; 4096]);
-    drop(file);
     mounted.lose_power();
     let left = fs::read(mounted.path("a.index")).unwrap();
     assert!(left[..4096] == [2; 4096] && left[4096..] == [1; 4096]);
