@@ -28,15 +28,15 @@ async function attempt(page, cluster) {
   await visit(page, cluster.address, "failures");
   await page.getByRole("button", { name: "Start writing" }).click();
   const before = await longestPauseAfter(page, RECORDS_BEFORE);
-  await page.getByRole("button", { name: "Kill node 1" }).click();
+  await page.getByRole("button", { name: "Kill node 2" }).click();
   await page.mouse.move(0, 0);
   const kill = await longestPauseAfter(page, RECORDS_AROUND);
-  await page.getByText("Node 1 is down.").waitFor();
+  await page.getByText("Node 2 is down.").waitFor();
   await longestPauseAfter(page, RECORDS_AFTER);
   const picture = await page.screenshot();
   const after = await longestPauseAfter(page, 0);
   await page.getByText("Every acknowledged record is stored exactly once and in order.").waitFor();
-  const row = await page.getByRole("row").filter({ hasText: "kill node 1" }).getByRole("cell").last().textContent();
+  const row = await page.getByRole("row").filter({ hasText: "kill node 2" }).getByRole("cell").last().textContent();
   console.log(`longest pause: ${before} before the kill, ${kill} right after it, ${after} at the end`);
   return kill !== before && kill === after && kill === row ? picture : undefined;
 }
