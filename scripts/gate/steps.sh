@@ -12,14 +12,14 @@ BUDGET_TOTAL=1800
 rust='Cargo.toml,Cargo.lock,crates,proto,tests/Cargo.toml,tests/*.rs,tests/data'
 python=tests/lib,tests/clients,tests/runbooks,tests/data
 
-step format 10 needs=rustfmt reads=rustfmt.toml,"$rust"
+step format 8 needs=rustfmt reads=rustfmt.toml,"$rust"
 run_format() { cargo fmt --all --check; }
 
 # Builds the tests and examples, and with them klamm, klamm-sim and klamm-faults.
-step build 800
+step build 750
 run_build() { scripts/lib/cargo-test --no-run; }
 
-step lint 15 needs=clippy,build reads=clippy.toml,"$rust"
+step lint 8 needs=clippy,build reads=clippy.toml,"$rust"
 run_lint() {
   local messages
   messages=$(scripts/lib/cargo-test --no-run --message-format json)
@@ -36,16 +36,16 @@ run_lint() {
 step scripts 20 needs=venv,shellcheck reads=.
 run_scripts() { scripts/lint/run; }
 
-step gate 12 needs=venv reads=scripts/test,scripts/gate,tests/gate
+step gate 10 needs=venv reads=scripts/test,scripts/gate,tests/gate
 run_gate() { "$(tests/clients/environment lint)/bin/pytest" -q -p no:cacheprovider tests/gate; }
 
 step figures 2 needs=python reads=.
 run_figures() { python3 tests/figures/test_figures.py; }
 
-step alerts 20 needs=promtool reads=deploy/prometheus
+step alerts 22 needs=promtool reads=deploy/prometheus
 run_alerts() { promtool test rules deploy/prometheus/alerts_test.yml; }
 
-step manifests 8 needs=venv reads=deploy,tests/kubernetes,"$rust"
+step manifests 6 needs=venv reads=deploy,tests/kubernetes,"$rust"
 run_manifests() { tests/kubernetes/run manifests; }
 
 # Uses the project as other projects do: as packages and by its git URL.
@@ -59,7 +59,7 @@ run_packages() {
 step structure 5 needs=build reads=.
 run_structure() { scripts/lib/cargo-test --test structure; }
 
-step units 280 needs=build wants=strace,namespaces,fuse reads="$rust",.config,deploy,docs/reference
+step units 390 needs=build wants=strace,namespaces,fuse reads="$rust",.config,deploy,docs/reference
 run_units() {
   # Under nextest, a test that shares a cluster with others of its executable exits without removing the cluster's data.
   TMPDIR=$(mktemp -d)
@@ -89,10 +89,10 @@ run_seeds() {
 }
 
 # Puts known bugs back into the cores; the simulation must catch each of them.
-step planted 35 needs=build reads=crates/testing/sim
+step planted 25 needs=build reads=crates/testing/sim
 run_planted() { KLAMM_QUICK=$quick scripts/lib/cargo-test --test planted -- --nocapture; }
 
-step clients 120 needs=venv,openssl,binaries wants=kcat reads="$python",docs/reference/compatibility.md,scripts/kafka-peer
+step clients 150 needs=venv,openssl,binaries wants=kcat reads="$python",docs/reference/compatibility.md,scripts/kafka-peer
 run_clients() { tests/clients/run "$tested/klamm" ${quick:+--quick}; }
 
 step applications 20 needs=venv,build wants=java reads="$python",tests/applications,docs/guide/applications.md,crates/client,scripts/kafka-peer
@@ -108,12 +108,12 @@ step upgrade 20 needs=venv,binaries reads="$python",tests/upgrade
 run_upgrade() { tests/upgrade/run "$tested/klamm"; }
 
 if [ -n "${ACCEPTANCE:-}" ]; then
-  step acceptance 100 needs=venv,binaries reads="$python",scripts/acceptance,"$ACCEPTANCE"
+  step acceptance 105 needs=venv,binaries reads="$python",scripts/acceptance,"$ACCEPTANCE"
 fi
 run_acceptance() { BINARIES=$tested scripts/acceptance "$ACCEPTANCE"; }
 
 # The client's tests are in the debug build, whichever binaries the nodes run.
-step sdk 15 needs=build,binaries reads=tests/clients,crates/client
+step sdk 12 needs=build,binaries reads=tests/clients,crates/client
 run_sdk() {
   # If a member is killed along with its coordinator, its session timeout must pass: 45 s by default.
   tests/clients/with-cluster "$tested/klamm" --set group_consumer_session_timeout_ms=8000 -- tests/clients/test_sdk
@@ -127,22 +127,22 @@ run_faults() {
   [ -n "$quick" ] || "$tested/klamm-faults" run kill-leader --tls
 }
 
-step containers 20 needs=venv,containers,binaries reads="$python",tests/containers,tests/kubernetes,deploy,scripts
+step containers 15 needs=venv,containers,binaries reads="$python",tests/containers,tests/kubernetes,deploy,scripts
 run_containers() {
   tests/containers/run "$tested/klamm" ${quick:+--quick}
   [ -n "$quick" ] || tests/kubernetes/run pods "$tested/klamm"
 }
 
-step image 15 needs=venv,containers,busybox,nc,binaries reads="$python",tests/containers,deploy,scripts
+step image 10 needs=venv,containers,busybox,nc,binaries reads="$python",tests/containers,deploy,scripts
 run_image() { tests/containers/kafka/run "$tested/klamm" ${quick:+--quick}; }
 
-step manual 80 needs=venv,binaries reads=.
+step manual 60 needs=venv,binaries reads=.
 run_manual() { tests/manual/run "$tested/klamm"; }
 
-step limits 15 needs=venv,binaries reads="$python",tests/limits
+step limits 12 needs=venv,binaries reads="$python",tests/limits
 run_limits() { tests/limits/run "$tested/klamm"; }
 
-step commands 20 needs=venv,binaries reads="$python",tests/kafka-commands
+step commands 16 needs=venv,binaries reads="$python",tests/kafka-commands
 run_commands() { tests/kafka-commands/run "$tested/klamm"; }
 
 step console 25 needs=npm,chromium,binaries reads=tests/console,crates/server/console/web
