@@ -29,16 +29,25 @@ const ALLOWED: &[(&str, &str)] = &[
         "types record wire metadata-records metadata sharing",
     ),
     ("klamm-mirroring", "types record metadata-records metadata"),
+    ("klamm-tiering", "types record"),
+    (
+        "klamm-recovery-points",
+        "types record wire metadata-records metadata coordinator tiering",
+    ),
     ("klamm-kafka-settings", "text metadata"),
     ("klamm-log", "types record"),
-    ("klamm-partition", "types record log replication hosting sharing"),
+    ("klamm-bucket", "http-client text"),
+    (
+        "klamm-partition",
+        "types record log replication hosting sharing tiering",
+    ),
     (
         "klamm-controller",
         "types metadata-records metadata planner proto trace transport",
     ),
     (
         "klamm-broker",
-        "types record metadata-records proto metadata replication hosting sharing coordinator log partition security trace transport",
+        "types record metadata-records proto metadata replication hosting sharing coordinator tiering log bucket partition security trace transport",
     ),
     (
         "klamm-kafka",
@@ -46,30 +55,34 @@ const ALLOWED: &[(&str, &str)] = &[
     ),
     (
         "klamm-node",
-        "types metadata-records text security proto metadata replication coordinator kafka-settings trace transport log controller broker",
+        "types metadata-records text security proto metadata replication coordinator kafka-settings tiering trace transport log bucket controller broker",
     ),
     ("klamm-serdes", ""),
     ("klamm-client", "types record wire http-client text security serdes"),
     (
         "klamm-mirror",
-        "types record wire text metadata-records metadata coordinator mirroring broker node client",
+        "types record wire text metadata-records metadata coordinator mirroring tiering recovery-points bucket broker node client",
+    ),
+    (
+        "klamm-backup",
+        "types record metadata-records proto metadata tiering recovery-points transport bucket broker node",
     ),
     ("klamm-registry", "types client serdes"),
     ("klamm-console", "types client serdes registry"),
     (
         "klamm-http",
-        "types security metadata broker kafka node client mirror registry console",
+        "types security metadata broker kafka node client mirror backup registry console",
     ),
     ("klamm-allocator", ""),
     ("klamm-verify", "client invariants record types"),
     ("klamm-beside-kafka", "types record wire"),
     (
         "klamm-testkit",
-        "metadata-records security transport metadata broker kafka node client mirror",
+        "metadata-records security transport metadata bucket broker kafka node client mirror backup",
     ),
     (
         "klamm-sim",
-        "types record wire metadata-records metadata planner replication hosting sharing coordinator mirroring log partition invariants",
+        "types record wire metadata-records metadata planner replication hosting sharing coordinator mirroring tiering recovery-points log partition invariants",
     ),
     (
         "klamm-faults",
@@ -78,7 +91,7 @@ const ALLOWED: &[(&str, &str)] = &[
     (
         "klamm",
         "types record wire metadata-records text security proto trace transport metadata planner replication hosting sharing coordinator log \
-         mirroring kafka-settings partition controller broker kafka node http serdes client mirror \
+         mirroring tiering recovery-points kafka-settings bucket partition controller broker kafka node http serdes client mirror backup \
          registry console http-client allocator verify faults testkit",
     ),
     ("klamm-tests", ""),
@@ -96,6 +109,7 @@ fn table() -> impl Iterator<Item = (&'static str, Vec<String>)> {
 const FOREIGN: &[(&str, &[&str])] = &[
     ("openraft", &["klamm-controller"]),
     ("sled", &["klamm-controller"]),
+    ("object_store", &["klamm-bucket"]),
     (
         "tonic",
         &[

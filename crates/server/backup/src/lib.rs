@@ -1,0 +1,1 @@
+//! The tasks that write backups to the bucket.
