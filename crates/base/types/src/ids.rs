@@ -51,8 +51,12 @@ number! {
     LogEndOffset(i64)
 }
 number! {
-    /// The first offset that is still in the log.
+    /// The first offset that is still in the log, on a disk or in the bucket.
     LogStartOffset(i64)
+}
+number! {
+    /// The first offset that a replica serves from its own disk. It is above the log start only in a tiered partition.
+    LocalStartOffset(i64)
 }
 number! {
     /// The number of a partition's current leadership. Assigned by the controller quorum and only increases. `-1` means
@@ -111,7 +115,7 @@ macro_rules! convert {
         }
     )*};
 }
-convert!(HighWatermark, LogEndOffset, LogStartOffset);
+convert!(HighWatermark, LocalStartOffset, LogEndOffset, LogStartOffset);
 
 /// A 16-byte id. Displayed like in Kafka, as URL-safe base64 without padding (22 characters).
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -14,8 +14,9 @@ mod topic_name;
 pub use epochs::{EpochStart, EpochStarts};
 pub use error_code::ErrorCode;
 pub use ids::{
-    BrokerEpoch, ClusterId, DirectoryId, HighWatermark, Incarnation, LeaderEpoch, LogEndOffset, LogStartOffset, NodeId,
-    Offset, PartitionEpoch, PartitionId, ProducerEpoch, ProducerId, Sequence, TopicId, TopicPartition, Uuid, UuidError,
+    BrokerEpoch, ClusterId, DirectoryId, HighWatermark, Incarnation, LeaderEpoch, LocalStartOffset, LogEndOffset,
+    LogStartOffset, NodeId, Offset, PartitionEpoch, PartitionId, ProducerEpoch, ProducerId, Sequence, TopicId,
+    TopicPartition, Uuid, UuidError,
 };
 pub use plural::counted;
 pub use replicas::short_of_replicas;

@@ -153,6 +153,20 @@ bugs! {
     DropLocksOnReload "drop-locks-on-reload";
     /// Sharing: a record is stored as finished before its dead letter is written.
     ArchiveBeforeDeadLetter "archive-before-dead-letter";
+    /// Tiering: an upload counts as committed as soon as the store has its manifest, whatever becomes of the pointer.
+    TakePutForCommit "take-put-for-commit";
+    /// Tiering: a leader keeps a log that is shorter than the tier, or that contradicts the tier.
+    LeadAgainstTier "lead-against-tier";
+    /// Tiering: retention counts a record twice if it is both in the bucket and on the disk.
+    CountBytesTwice "count-bytes-twice";
+    /// Tiering: an object lists only the aborted transactions whose markers it contains.
+    ForgetLaterAborts "forget-later-aborts";
+    /// Tiering: local retention deletes segments above the tiered end.
+    DeleteBeforeUpload "delete-before-upload";
+    /// Directories: a replica switches to its copy on another disk before that copy is synced.
+    SwitchToUnsyncedCopy "switch-to-unsynced-copy";
+    /// Directories: a replica appends to its original again although the commit of the switch is unanswered.
+    ResumeUnansweredSwitch "resume-unanswered-switch";
 }
 
 /// Whether the current thread should behave as if it had this bug.
