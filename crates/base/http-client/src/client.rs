@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use hyper::header::{AUTHORIZATION, HeaderValue, LOCATION};
 use tokio_rustls::rustls::ClientConfig;
 
-use crate::address::{is_https, server};
+use crate::address::is_https;
 use crate::message::basic_login;
 use crate::redirect::Hop;
 use crate::{Connection, Error, Proxies, Request, Response, tls};
@@ -75,13 +75,7 @@ impl Client {
 
     async fn connect(&self, hop: &Hop, proxies: &Proxies) -> Result<Connection, Error> {
         let url = &hop.request.url;
-        let connection = match proxies.choose(url)? {
-            Some(proxy) => {
-                let connection = Connection::through(&proxy, url).await;
-                connection.map_err(|cause| Error::Proxy(server(proxy.uri()), cause))?
-            }
-            None => Connection::open(url, None).await?,
-        };
+        let connection = Connection::towards(url, proxies).await?;
         if !is_https(url) {
             return Ok(connection);
         }

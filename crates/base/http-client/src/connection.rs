@@ -31,7 +31,7 @@ use tower::{Service, ServiceExt};
 
 use crate::address::{host, is_https, server};
 use crate::error::BoxError;
-use crate::{Error, Response, tls};
+use crate::{Error, Proxies, Response, tls};
 
 /// The head start of the first address family. Names often have an IPv6 address where nobody answers.
 const NEXT_FAMILY_AFTER: Duration = Duration::from_millis(300);
@@ -57,6 +57,7 @@ impl Connection {
     pub fn open(url: &Uri, timeout: Option<Duration>) -> BoxFuture<'_, Result<Connection, Error>> {
         let mut connector = HttpConnector::new();
         connector.enforce_http(false);
+        connector.set_nodelay(true);
         connector.set_connect_timeout(timeout);
         connector.set_happy_eyeballs_timeout(Some(NEXT_FAMILY_AFTER));
         Box::pin(async move {
@@ -76,8 +77,19 @@ impl Connection {
         })
     }
 
+    /// Connects to the server of a URL, or to the proxy that applies. TLS with the server is not set up yet.
+    pub(crate) async fn towards(url: &Uri, proxies: &Proxies) -> Result<Connection, Error> {
+        match proxies.choose(url)? {
+            Some(proxy) => {
+                let connection = Connection::through(&proxy, url).await;
+                connection.map_err(|cause| Error::Proxy(server(proxy.uri()), cause))
+            }
+            None => Connection::open(url, None).await,
+        }
+    }
+
     /// Connects to a proxy and, for an HTTPS URL, opens a tunnel to the URL's server.
-    pub(crate) async fn through(proxy: &Intercept, url: &Uri) -> Result<Connection, BoxError> {
+    async fn through(proxy: &Intercept, url: &Uri) -> Result<Connection, BoxError> {
         let mut connection = Connection::open(proxy.uri(), None).await?;
         connection.is_loopback = false;
         if is_https(proxy.uri()) {
@@ -195,6 +207,19 @@ impl AsyncRead for Connection {
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    // Without vectored writes, hyper copies each body into its own buffer.
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

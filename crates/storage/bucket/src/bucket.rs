@@ -1,0 +1,285 @@
+//! The handle of one bucket: it checks keys, limits concurrency, repeats requests that fail at once, and counts them.
+
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use crate::memory::Memory;
+use crate::store::{Extent, Object, Store, total_bytes};
+use crate::url::is_key;
+use crate::{Cause, Error, Operation, Url, runtime};
+
+/// The length of a full page of [`Bucket::list_page`].
+pub const PAGE_OBJECTS: usize = 1000;
+/// The most objects that [`Bucket::list`] returns.
+const LISTED_OBJECTS_MAX: usize = 1_000_000;
+/// The pauses before the second and the third attempt.
+const PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(400)];
+/// The deletions that one call runs at once.
+const DELETIONS_AT_ONCE: usize = 16;
+
+/// A request, which starts when it is first polled and is cancelled when it is dropped. Any runtime may await it.
+pub type Pending<T> = BoxFuture<'static, Result<T, Error>>;
+
+/// The totals of one operation. Each attempt counts as a request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    pub requests: u64,
+    /// The requests that met an outage. A missing object is an answer, and does not count.
+    pub errors: u64,
+    pub bytes: u64,
+}
+
+/// A prefix in an object store. Keys are relative to the [`Url`]; their parts consist of letters, digits and `._=+~-`,
+/// and do not begin with a dot. Clones share their connections and counts.
+#[derive(Clone)]
+pub struct Bucket(Arc<Inner>);
+
+/// Where the requests of a bucket run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Threads {
+    Own,
+    Callers,
+}
+
+struct Inner {
+    url: Url,
+    store: Box<dyn Store>,
+    threads: Threads,
+    lanes: [Lane; 4],
+}
+
+/// Each operation has its own limit, so that reads never delay uploads.
+struct Lane {
+    turns: Semaphore,
+    tally: Mutex<Tally>,
+}
+
+#[derive(Default)]
+struct Tally {
+    counts: Counts,
+    failure: Option<Error>,
+}
+
+impl Bucket {
+    pub(crate) fn new(url: Url, store: Box<dyn Store>, threads: Threads) -> Bucket {
+        let lanes = Operation::ALL.map(|operation| Lane {
+            turns: Semaphore::new(match operation {
+                Operation::Get => 256,
+                Operation::Put => 64,
+                Operation::List | Operation::Delete => 32,
+            }),
+            tally: Mutex::default(),
+        });
+        Bucket(Arc::new(Inner {
+            url,
+            store,
+            threads,
+            lanes,
+        }))
+    }
+
+    /// An empty bucket for tests, which starts no thread.
+    pub fn in_memory() -> Bucket {
+        Bucket::new(Url::in_memory(), Box::new(Memory::default()), Threads::Callers)
+    }
+
+    pub fn url(&self) -> &Url {
+        &self.0.url
+    }
+
+    /// Durably stores the concatenated parts. Readers see the whole object or none of it.
+    pub fn put(&self, key: &str, parts: Vec<Bytes>) -> Pending<()> {
+        self.start(Operation::Put, key, move |inner, key| {
+            Box::pin(async move {
+                inner
+                    .request(Operation::Put, key, &|| inner.store.put(key, &parts))
+                    .await?;
+                inner.lane(Operation::Put).tally.lock().counts.bytes += total_bytes(&parts);
+                Ok(())
+            })
+        })
+    }
+
+    /// Reads a whole object, unless it is larger than `bytes_max`.
+    pub fn get(&self, key: &str, bytes_max: u64) -> Pending<Bytes> {
+        self.read(key, Extent::Whole { bytes_max })
+    }
+
+    /// Reads exactly this range of an object. An empty range needs no request.
+    pub fn get_range(&self, key: &str, range: Range<u64>) -> Pending<Bytes> {
+        match range.is_empty() {
+            true => Box::pin(async { Ok(Bytes::new()) }),
+            false => self.read(key, Extent::Range(range)),
+        }
+    }
+
+    /// All objects anywhere below a folder, sorted by key. The folder `""` is the whole bucket.
+    pub fn list(&self, folder: &str) -> Pending<Vec<Object>> {
+        self.start(Operation::List, folder.trim_end_matches('/'), |inner, folder| {
+            Box::pin(async move {
+                let mut objects = inner.list(folder, None, LISTED_OBJECTS_MAX + 1).await?;
+                if objects.len() > LISTED_OBJECTS_MAX {
+                    let limit = LISTED_OBJECTS_MAX as u64;
+                    return Err(inner.error(Operation::List, folder, Cause::TooLarge { limit }));
+                }
+                objects.sort_unstable();
+                Ok(objects)
+            })
+        })
+    }
+
+    /// The objects below a folder that follow the key `after`, in the store's order. A page with fewer than
+    /// [`PAGE_OBJECTS`] is the last.
+    pub fn list_page(&self, folder: &str, after: Option<&str>) -> Pending<Vec<Object>> {
+        let after = after.map(str::to_owned);
+        self.start(Operation::List, folder.trim_end_matches('/'), move |inner, folder| {
+            Box::pin(async move { inner.list(folder, after.as_deref(), PAGE_OBJECTS).await })
+        })
+    }
+
+    /// The sorted names of a folder's direct subfolders. Some stores keep listing a folder after it has been emptied.
+    pub fn list_folders(&self, folder: &str) -> Pending<Vec<String>> {
+        self.start(Operation::List, folder.trim_end_matches('/'), |inner, folder| {
+            Box::pin(async move {
+                let prefix = with_slash(folder);
+                let attempt = || inner.store.folders(&prefix);
+                let mut names = inner.request(Operation::List, folder, &attempt).await?;
+                names.sort_unstable();
+                Ok(names)
+            })
+        })
+    }
+
+    /// Deletes objects in any order, and stops at the first failure. A missing object counts as deleted.
+    pub fn delete(&self, keys: Vec<String>) -> Pending<()> {
+        let bucket = self.clone();
+        Box::pin(async move {
+            let mut running = FuturesUnordered::new();
+            for key in keys {
+                if running.len() == DELETIONS_AT_ONCE {
+                    running.next().await.transpose()?;
+                }
+                running.push(bucket.delete_one(&key));
+            }
+            while running.next().await.transpose()?.is_some() {}
+            Ok(())
+        })
+    }
+
+    pub fn counts(&self, operation: Operation) -> Counts {
+        self.0.lane(operation).tally.lock().counts
+    }
+
+    /// The error of an operation whose latest request has met an outage.
+    pub fn failure(&self) -> Option<Error> {
+        self.0.lanes.iter().find_map(|lane| lane.tally.lock().failure.clone())
+    }
+
+    fn read(&self, key: &str, extent: Extent) -> Pending<Bytes> {
+        self.start(Operation::Get, key, move |inner, key| {
+            Box::pin(async move {
+                let attempt = || inner.store.get(key, &extent);
+                let bytes = inner.request(Operation::Get, key, &attempt).await?;
+                inner.lane(Operation::Get).tally.lock().counts.bytes += bytes.len() as u64;
+                Ok(bytes)
+            })
+        })
+    }
+
+    fn delete_one(&self, key: &str) -> Pending<()> {
+        self.start(Operation::Delete, key, |inner, key| {
+            Box::pin(async move {
+                let attempt = || inner.store.delete(key);
+                match inner.request(Operation::Delete, key, &attempt).await {
+                    Err(error) if error.is_not_found() => Ok(()),
+                    outcome => outcome,
+                }
+            })
+        })
+    }
+
+    fn start<T, W>(&self, operation: Operation, key: &str, work: W) -> Pending<T>
+    where
+        T: Send + 'static,
+        W: for<'a> FnOnce(&'a Inner, &'a str) -> BoxFuture<'a, Result<T, Error>> + Send + 'static,
+    {
+        let (inner, key) = (self.0.clone(), key.to_owned());
+        Box::pin(async move {
+            let is_root = operation == Operation::List && key.is_empty();
+            if !is_root && !is_key(&key) {
+                let printable: String = key.escape_default().take(200).collect();
+                return Err(inner.error(operation, &printable, Cause::BadKey));
+            }
+            if inner.threads == Threads::Callers {
+                return work(&inner, &key).await;
+            }
+            let (moved, moved_key) = (inner.clone(), key.clone());
+            let outcome = runtime::run(async move { work(&moved, &moved_key).await }).await;
+            outcome.map_err(|error| inner.error(operation, &key, Cause::Unavailable(error.to_string())))?
+        })
+    }
+}
+
+impl fmt::Debug for Bucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Bucket").field(&self.0.url.as_str()).finish()
+    }
+}
+
+type Attempt<'a, T> = dyn Fn() -> BoxFuture<'a, Result<T, Cause>> + Sync + 'a;
+
+impl Inner {
+    fn lane(&self, operation: Operation) -> &Lane {
+        &self.lanes[operation as usize]
+    }
+
+    async fn list(&self, folder: &str, after: Option<&str>, count: usize) -> Result<Vec<Object>, Error> {
+        let prefix = with_slash(folder);
+        let attempt = || self.store.list(&prefix, after, count);
+        self.request(Operation::List, folder, &attempt).await
+    }
+
+    /// A timeout is not repeated: the caller knows better whether the result is still wanted.
+    async fn request<T>(&self, operation: Operation, key: &str, attempt: &Attempt<'_, T>) -> Result<T, Error> {
+        let lane = self.lane(operation);
+        let _turn = lane.turns.acquire().await;
+        let mut pauses = PAUSES.into_iter();
+        loop {
+            lane.tally.lock().counts.requests += 1;
+            let outcome = attempt().await.map_err(|cause| self.error(operation, key, cause));
+            let outage = outcome.as_ref().err().filter(|error| error.cause.is_outage()).cloned();
+            lane.tally.lock().counts.errors += u64::from(outage.is_some());
+            let is_transient = matches!(&outage, Some(error) if matches!(error.cause, Cause::Unavailable(_)));
+            let Some(pause) = pauses.next().filter(|_| is_transient) else {
+                lane.tally.lock().failure = outage;
+                return outcome;
+            };
+            drop(outcome);
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    fn error(&self, operation: Operation, key: &str, cause: Cause) -> Error {
+        Error {
+            operation,
+            location: format!("{}/{key}", self.url),
+            cause,
+        }
+    }
+}
+
+fn with_slash(folder: &str) -> String {
+    if folder.is_empty() {
+        String::new()
+    } else {
+        format!("{folder}/")
+    }
+}

@@ -1,0 +1,209 @@
+//! A store that speaks S3, through the `object_store` crate.
+//!
+//! Only PUT, GET, LIST and DELETE are used. Conditional writes and bulk deletions vary between stores, and multipart
+//! uploads leave invisible leftovers.
+
+mod credentials;
+mod transport;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::{TryFutureExt, TryStreamExt};
+use klamm_http_client::Scheme;
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
+use object_store::client::HttpService;
+use object_store::path::Path;
+use object_store::{GetOptions, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig};
+
+pub(crate) use transport::Network;
+use transport::{Transport, cause};
+
+use crate::store::{Extent, Object, Store, Timeout, total_bytes};
+use crate::url::is_key;
+use crate::{Cause, OpenError, Settings};
+
+/// Looks up an environment variable.
+pub(crate) type Variables<'a> = dyn Fn(&str) -> Option<String> + 'a;
+
+pub(crate) struct S3 {
+    /// Protects uploads with a CRC, which takes far less CPU time than the SHA-256 in a signature.
+    client: AmazonS3,
+    /// Signs the content of uploads instead, which every store understands.
+    signing_client: AmazonS3,
+    refuses_crc: AtomicBool,
+    /// Empty, or ends with a slash.
+    prefix: String,
+    timeout: Timeout,
+}
+
+impl S3 {
+    pub(crate) fn new(
+        bucket: &str,
+        prefix: &str,
+        settings: &Settings,
+        network: Arc<dyn HttpService>,
+        variable: &Variables<'_>,
+    ) -> Result<S3, OpenError> {
+        let no_retries = RetryConfig {
+            max_retries: 0,
+            ..RetryConfig::default()
+        };
+        let builder = addressed(bucket, settings, variable)?
+            .with_http_connector(Transport(network))
+            .with_retry(no_retries)
+            .with_disable_bulk_delete(true);
+        let builder = credentials::configure(encrypted(builder, settings)?, settings, variable)?;
+        let signing_client = builder.clone().build().map_err(unusable)?;
+        let builder = builder
+            .with_credentials(signing_client.credentials().clone())
+            .with_unsigned_payload(true)
+            .with_checksum_algorithm(Checksum::CRC64NVME);
+        Ok(S3 {
+            client: builder.build().map_err(unusable)?,
+            signing_client,
+            refuses_crc: AtomicBool::new(false),
+            prefix: if prefix.is_empty() {
+                String::new()
+            } else {
+                format!("{prefix}/")
+            },
+            timeout: Timeout(settings.request_timeout),
+        })
+    }
+
+    fn path(&self, key: &str) -> Result<Path, Cause> {
+        Path::parse(format!("{}{key}", self.prefix)).map_err(|_| Cause::BadKey)
+    }
+
+    /// Skips the markers that some tools create for folders, and the objects of other programs.
+    fn key<'a>(&self, path: &'a Path, folder: &str) -> Option<&'a str> {
+        let path: &str = path.as_ref();
+        let key = path.strip_prefix(&self.prefix)?;
+        (key.starts_with(folder) && is_key(key)).then_some(key)
+    }
+
+    async fn upload(&self, client: &AmazonS3, key: &str, parts: &[Bytes]) -> Result<(), Cause> {
+        let path = self.path(key)?;
+        let payload: PutPayload = parts.iter().filter(|part| !part.is_empty()).cloned().collect();
+        let request = client.put(&path, payload).map_err(cause);
+        self.timeout.limit(total_bytes(parts), request).await.map(drop)
+    }
+}
+
+fn addressed(bucket: &str, settings: &Settings, variable: &Variables<'_>) -> Result<AmazonS3Builder, OpenError> {
+    let region = settings.region.clone().or_else(|| variable("AWS_REGION"));
+    let region = region.or_else(|| variable("AWS_DEFAULT_REGION"));
+    let address = settings.address()?;
+    // A wildcard certificate does not cover a host name with further dots.
+    let is_path_style = settings.path_style.unwrap_or(address.is_some() || bucket.contains('.'));
+    let builder = AmazonS3Builder::new()
+        .with_bucket_name(bucket)
+        .with_region(region.unwrap_or_else(|| "us-east-1".to_owned()))
+        .with_virtual_hosted_style_request(!is_path_style);
+    let Some(address) = address else {
+        return Ok(builder);
+    };
+    let scheme = if address.scheme == Some(Scheme::Https) {
+        "https"
+    } else {
+        "http"
+    };
+    let subdomain = if is_path_style {
+        String::new()
+    } else {
+        format!("{bucket}.")
+    };
+    Ok(builder.with_endpoint(format!("{scheme}://{subdomain}{}{}", address.authority, address.path)))
+}
+
+fn encrypted(mut builder: AmazonS3Builder, settings: &Settings) -> Result<AmazonS3Builder, OpenError> {
+    if let Some(encryption) = settings.encryption {
+        let key = "aws_server_side_encryption".parse().map_err(unusable)?;
+        builder = builder.with_config(key, encryption.name());
+    }
+    Ok(match &settings.kms_key_id {
+        Some(id) => builder.with_sse_kms_encryption(id),
+        None => builder,
+    })
+}
+
+fn unusable(error: object_store::Error) -> OpenError {
+    OpenError::bad("bucket_url", format!("cannot be opened with these settings: {error}"))
+}
+
+#[async_trait]
+impl Store for S3 {
+    async fn put(&self, key: &str, parts: &[Bytes]) -> Result<(), Cause> {
+        if !self.refuses_crc.load(Ordering::Relaxed) {
+            match self.upload(&self.client, key, parts).await {
+                Err(Cause::Refused(_)) => {}
+                outcome => return outcome,
+            }
+        }
+        self.upload(&self.signing_client, key, parts).await?;
+        self.refuses_crc.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    async fn get(&self, key: &str, extent: &Extent) -> Result<Bytes, Cause> {
+        let path = self.path(key)?;
+        let mut options = GetOptions::default();
+        if let Extent::Range(range) = extent {
+            options.range = Some(range.clone().into());
+        }
+        let request = self.client.get_opts(&path, options).map_err(cause);
+        let response = self.timeout.limit(0, request).await?;
+        let range = extent.within(response.meta.size)?;
+        let length = (range.end - range.start) as usize;
+        let download = async {
+            let mut bytes = Vec::with_capacity(length);
+            let mut chunks = response.into_stream();
+            while let Some(chunk) = chunks.try_next().await.map_err(cause)? {
+                if chunk.len() > length - bytes.len() {
+                    return Err(Cause::Unavailable("the response is longer than requested".to_owned()));
+                }
+                bytes.extend_from_slice(&chunk);
+            }
+            match bytes.len() == length {
+                true => Ok(Bytes::from(bytes)),
+                false => Err(Cause::Unavailable("the response is shorter than announced".to_owned())),
+            }
+        };
+        self.timeout.limit(length as u64, download).await
+    }
+
+    async fn list(&self, folder: &str, after: Option<&str>, count: usize) -> Result<Vec<Object>, Cause> {
+        let path = self.path(folder)?;
+        let mut listing = match after {
+            Some(after) => self.client.list_with_offset(Some(&path), &self.path(after)?),
+            None => self.client.list(Some(&path)),
+        };
+        let mut objects = Vec::new();
+        while objects.len() < count
+            && let Some(meta) = self.timeout.limit(0, listing.try_next().map_err(cause)).await?
+        {
+            objects.extend(self.key(&meta.location, folder).map(|key| Object {
+                key: key.to_owned(),
+                size: meta.size,
+                modified_ms: meta.last_modified.timestamp_millis(),
+            }));
+        }
+        Ok(objects)
+    }
+
+    async fn folders(&self, folder: &str) -> Result<Vec<String>, Cause> {
+        let path = self.path(folder)?;
+        let request = self.client.list_with_delimiter(Some(&path)).map_err(cause);
+        let listing = self.timeout.limit(0, request).await?;
+        let keys = listing.common_prefixes.iter().filter_map(|path| self.key(path, folder));
+        Ok(keys.map(|key| key[folder.len()..].to_owned()).collect())
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), Cause> {
+        let path = self.path(key)?;
+        self.timeout.limit(0, self.client.delete(&path).map_err(cause)).await
+    }
+}
