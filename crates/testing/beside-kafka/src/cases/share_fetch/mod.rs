@@ -137,7 +137,7 @@ fn session_ends(cases: &mut Cases) {
     add(cases, "a session closed by a disconnect", ALL, |queue| {
         queue.fetch("the rest", &[(0, 4, &[ACCEPT])], |_| ())?;
         queue.session.cluster.drop_connection(1);
-        queue.by("b").take("released", 500)?;
+        queue.by("b").take_eventually("released")?;
         queue.by("a").poll("closed")
     });
 }

@@ -76,6 +76,16 @@ impl<'s, 'c> Queue<'s, 'c> {
         })
     }
 
+    /// Like [`Queue::take`] in a new session, but repeats the fetch until it returns records. Kafka does not always wake
+    /// a waiting fetch for records that a disconnect releases.
+    pub fn take_eventually(&mut self, what: &str) -> Result<()> {
+        self.in_epoch(0);
+        let request = self.fetch_request(&self.group, &[]);
+        let has_records = |answer: &Tree| !list(answer, "responses").is_empty();
+        self.session.ask_until_as(what, self.version, &request, has_records)?;
+        self.advance()
+    }
+
     /// Fetches the records that are available, which may be none.
     pub fn poll(&mut self, what: &str) -> Result<()> {
         self.fetch(what, &[], |_| ())
@@ -87,6 +97,13 @@ impl<'s, 'c> Queue<'s, 'c> {
         batches: &[Batch],
         change: impl FnOnce(&mut ShareFetchRequest<'_>),
     ) -> Result<()> {
+        let mut request = self.fetch_request(&self.group, batches);
+        change(&mut request);
+        self.session.ask_as(what, self.version, &request)?;
+        self.advance()
+    }
+
+    fn fetch_request<'g>(&self, group: &'g str, batches: &[Batch]) -> ShareFetchRequest<'g> {
         let batches =
             batches.iter().map(
                 |&(first_offset, last_offset, types)| share_fetch_request::AcknowledgementBatch {
@@ -99,8 +116,8 @@ impl<'s, 'c> Queue<'s, 'c> {
             partition_index: self.partition,
             acknowledgement_batches: batches.collect(),
         }];
-        let mut request = ShareFetchRequest {
-            group_id: Some(&self.group),
+        ShareFetchRequest {
+            group_id: Some(group),
             member_id: Some(self.member),
             share_session_epoch: self.epoch(),
             max_wait_ms: 300,
@@ -112,10 +129,7 @@ impl<'s, 'c> Queue<'s, 'c> {
                 partitions,
             }],
             ..Default::default()
-        };
-        change(&mut request);
-        self.session.ask_as(what, self.version, &request)?;
-        self.advance()
+        }
     }
 
     pub fn acknowledge(&mut self, what: &str, batches: &[Batch]) -> Result<()> {
