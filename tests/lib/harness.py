@@ -77,6 +77,22 @@ class Node:
     def log(self) -> str:
         return (self.folder / "log").read_text()
 
+    def disks(self) -> list[Path]:
+        """The data directories. The first one holds the quorum."""
+        return [self.folder / "data", *sorted(self.folder.glob("data-[2-9]"))]
+
+    def configure(self, **settings: object) -> None:
+        """Replaces the settings that only this node has. They apply from its next start."""
+        (self.folder / "settings").write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+
+    def metric(self, name: str, **labels: object) -> float:
+        """The sum of the metric's samples that have these labels."""
+        status, text = self.request("GET", "/metrics")
+        assert status == 200, text
+        samples = (line.rpartition(" ") for line in text.splitlines() if line.startswith((f"{name} ", f"{name}{{")))
+        wanted = [f'{label}="{value}"' for label, value in labels.items()]
+        return sum(float(value) for series, _, value in samples if all(label in series for label in wanted))
+
     def request(self, method: str, path: str, body: object = None) -> tuple[int, str]:
         """Sends an HTTP request, with the body as JSON. Returns the response's status and text."""
         host, port = self.http
@@ -104,9 +120,11 @@ def host_and_port(address: str) -> tuple[str, int]:
 class Cluster:
     """Runs for the length of a `with` block. If the block fails, the end of each program's output is printed."""
 
-    def __init__(self, klamm: str, nodes: int = 3, **settings: object) -> None:
+    def __init__(self, klamm: str, nodes: int = 3, disks: int = 1, **settings: object) -> None:
         self.klamm = str(Path(klamm).resolve())
         self._options = [f"--nodes={nodes}", *(f"--set={name}={value}" for name, value in settings.items())]
+        if disks > 1:
+            self._options.append(f"--disks={disks}")
         self._programs: list[Program] = []
         self._cleanup = ExitStack()
 
@@ -126,6 +144,9 @@ class Cluster:
 
     def _start_nodes(self) -> None:
         self.spawn(self.klamm, "dev", "--port=0", "--console-port=0", *self._options).wait_for_line("ready ")
+        self._read_layout()
+
+    def _read_layout(self) -> None:
         data = self.folder / "klamm-data"
         layout = json.loads((data / "cluster.json").read_text())
         self.bootstrap: str = layout["bootstrap"]
@@ -158,6 +179,12 @@ class Cluster:
 
     def json(self, line: str) -> Any:
         return json.loads(self.run(f"--output=json {line}"))
+
+    def add(self) -> int:
+        """Starts one more broker, and returns its id."""
+        node: int = self.json("dev add")["node"]
+        self._read_layout()
+        return node
 
     def kill(self, node: int) -> None:
         self.run(f"dev kill {node}")
