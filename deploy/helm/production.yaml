@@ -1,4 +1,4 @@
-# Example values with all features enabled. docs/guide/kubernetes.md shows how to create the two Secrets.
+# Example values for a secured cluster. docs/guide/kubernetes.md shows how to create the two Secrets.
 brokers: 4
 storage:
   size: 500Gi

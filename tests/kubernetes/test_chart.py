@@ -16,6 +16,8 @@ OTHER_VALUES = (
     "image.pullSecrets={pull},storage.className=fast,nodeSelector.a=b,tolerations[0].key=a,podAnnotations.a=b"
 )
 VOLUMES = "--set=extraVolumes[0].name=a,extraVolumes[0].secret.secretName=a"
+STORAGE = "--set=storage.disks=3,bucket.url=s3://logs/a,bucket.region=eu-west-1,bucket.secretName=keys"
+ROLE = "--set=bucket.url=s3://logs,bucket.credentials=web-identity,serviceAccountName=klamm"
 
 
 def render(*options: str) -> list[Any]:
@@ -33,7 +35,7 @@ def test_the_chart_and_the_plain_manifest_have_the_same_image_and_rollout_guard(
     assert manifests.one(render(), policy["kind"], "klamm.streams.rollout-guard")["spec"] == policy["spec"]
 
 
-@pytest.mark.parametrize("option", [PRODUCTION, OTHER_VALUES, CERT_MANAGER, VOLUMES])
+@pytest.mark.parametrize("option", [PRODUCTION, OTHER_VALUES, CERT_MANAGER, VOLUMES, STORAGE, ROLE])
 def test_lint_and_schemas_pass(option: str) -> None:
     run("helm", "lint", "--strict", CHART, *TARGET, option)
     built_in = [each for each in render(option) if each["kind"] not in ("ServiceMonitor", "Certificate")]
@@ -53,6 +55,9 @@ def test_lint_and_schemas_pass(option: str) -> None:
         ("tls.issuerRef.name=ca", "tls.secretPrefix"),
         ("extraVolumes[0].name=data", "is taken"),
         ("extraVolumeMounts[0].name=a,extraVolumeMounts[0].mountPath=/a", "no volume a"),
+        ("storage.disks=2,extraVolumes[0].name=data-2", "is taken"),
+        ("bucket.url=s3://logs", "exactly one of"),
+        ("bucket.url=logs", "url"),
         ("rolloutGuard=yes", "rolloutGuard"),
         ("racks.enabled=true", "before Kubernetes 1.35"),
     ],
@@ -66,3 +71,19 @@ def test_invalid_values_are_refused(values: str, error: str) -> None:
 def test_scaling_restarts_no_pod(option: str) -> None:
     small, large = (manifests.one(render(option, f"--set=brokers={count}"), "StatefulSet") for count in (3, 9))
     assert large["spec"] == small["spec"] | {"replicas": 9}
+
+
+def test_each_disk_is_claimed_mounted_and_used_and_the_keys_stay_in_their_secret() -> None:
+    nodes = manifests.one(render(STORAGE), "StatefulSet")
+    container = manifests.container(nodes)
+    mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
+    variables = {each["name"]: each.get("value") or each["valueFrom"] for each in container["env"]}
+    assert [claim["metadata"]["name"] for claim in nodes["spec"]["volumeClaimTemplates"]] == list(mounts)
+    assert mounts == {"data": "/var/lib/klamm", "data-2": "/var/lib/klamm-2", "data-3": "/var/lib/klamm-3"}
+    assert variables["KLAMM_MORE_DATA_DIRS"] == "/var/lib/klamm-2,/var/lib/klamm-3"
+    assert {name.removeprefix("KLAMM_BUCKET_"): value for name, value in variables.items() if "BUCKET" in name} == {
+        "URL": "s3://logs/a",
+        "REGION": "eu-west-1",
+        "ACCESS_KEY_ID": {"secretKeyRef": {"name": "keys", "key": "AWS_ACCESS_KEY_ID"}},
+        "SECRET_ACCESS_KEY": {"secretKeyRef": {"name": "keys", "key": "AWS_SECRET_ACCESS_KEY"}},
+    }

@@ -15,9 +15,28 @@ controllers: 3
 
 # Kubernetes does not allow changes to these values after the installation.
 storage:
+  # The number of volumes of each node, each of this size. A failed volume affects only its own replicas, except for the
+  # first one, which holds the metadata.
+  disks: 1
   size: 100Gi
   # Empty for the default storage class.
   className: ""
+
+# An existing S3 bucket, for tiered storage and backups.
+bucket:
+  # s3://BUCKET/PREFIX. Empty for no bucket.
+  url: ""
+  # Empty for Amazon S3.
+  endpoint: ""
+  region: ""
+  # A Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+  secretName: ""
+  # Instead of secretName: web-identity or container for a role of the service account, instance for the machine's role,
+  # or file for settings.bucket_credentials_file.
+  credentials: ""
+
+# An existing service account, such as one with a role for the bucket. Empty for the namespace's default.
+serviceAccountName: ""
 
 # Avoid a CPU limit: a throttled node looks dead to the others.
 resources:
@@ -85,7 +104,7 @@ nodeSelector: {}
 tolerations: []
 podAnnotations: {}
 
-# Further volumes and their mounts, in Kubernetes' syntax. The names data, tls and auth are taken.
+# Further volumes and their mounts, in Kubernetes' syntax. The names data, data-N, tls and auth are taken.
 extraVolumes: []
 extraVolumeMounts: []
 

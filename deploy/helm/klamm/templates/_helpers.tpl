@@ -18,6 +18,11 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- .Values.clusterDomain | default "cluster.local" -}}
 {{- end }}
 
+{{/* The names of a node's volumes, separated by spaces. Volume data-N is mounted at /var/lib/klamm-N. */}}
+{{- define "klamm.disks" -}}
+data {{- range untilStep 2 (.Values.storage.disks | default 1 | add1 | int) 1 }} data-{{ . }}{{ end }}
+{{- end }}
+
 {{/* A release that runs `latest` keeps that tag until image.tag is set: its registry may have no other. */}}
 {{- define "klamm.image" -}}
 {{- $tag := .Chart.AppVersion }}
@@ -45,7 +50,12 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- if and .Values.tls.issuerRef (not (and .Values.tls.secretPrefix .Values.tls.issuerRef.name)) }}
   {{- fail "tls.issuerRef requires a name, and tls.secretPrefix" }}
 {{- end }}
-{{- $volumes := list "data" "tls" "auth" }}
+{{- with .Values.bucket }}
+  {{- if and .url (eq (empty .secretName) (empty .credentials)) }}
+    {{- fail "bucket.url requires exactly one of bucket.secretName and bucket.credentials" }}
+  {{- end }}
+{{- end }}
+{{- $volumes := include "klamm.disks" . | splitList " " | concat (list "tls" "auth") }}
 {{- range .Values.extraVolumes }}
   {{- if has .name $volumes }}{{ fail (printf "extraVolumes: the name %s is taken" .name) }}{{ end }}
   {{- $volumes = append $volumes .name }}
@@ -80,6 +90,14 @@ advertised_listeners: CLUSTER://$(POD_NAME).{{ $name }}-nodes.{{ .Release.Namesp
   {{- if $external.enabled }},EXTERNAL://$(POD_NAME).{{ $external.domain }}:{{ $external.port }}{{ end }}
 {{- $service := printf "%s.%s" $name .Release.Namespace }}
 http_names: {{ $name }},{{ $service }},{{ $service }}.svc,{{ $service }}.svc.{{ include "klamm.clusterDomain" . }}
+{{- with include "klamm.disks" . | replace "data" "/var/lib/klamm" | splitList " " | rest }}
+more_data_dirs: {{ join "," . }}
+{{- end }}
+{{- range $key, $value := omit (.Values.bucket | default dict) "secretName" }}
+{{- if $value }}
+bucket_{{ $key }}: {{ quote $value }}
+{{- end }}
+{{- end }}
 {{- if include "klamm.tls" . }}
 {{- $protocol := empty .Values.auth.secretName | ternary "SSL" "SASL_SSL" }}
 listener_security_protocol_map: CLUSTER:{{ $protocol }} {{- if $external.enabled }},EXTERNAL:{{ $protocol }}{{ end }}

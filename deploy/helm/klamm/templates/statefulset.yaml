@@ -35,6 +35,9 @@ spec:
       # Variables such as KLAMM_SERVICE_HOST would be read as unknown settings.
       enableServiceLinks: false
       automountServiceAccountToken: false
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       terminationGracePeriodSeconds: 60
       {{- with .Values.image.pullSecrets }}
       imagePullSecrets:
@@ -91,6 +94,14 @@ spec:
               valueFrom:
                 secretKeyRef: {name: {{ quote . }}, key: users}
             {{- end }}
+            {{- with (.Values.bucket | default dict).secretName }}
+            - name: KLAMM_BUCKET_ACCESS_KEY_ID
+              valueFrom:
+                secretKeyRef: {name: {{ quote . }}, key: AWS_ACCESS_KEY_ID}
+            - name: KLAMM_BUCKET_SECRET_ACCESS_KEY
+              valueFrom:
+                secretKeyRef: {name: {{ quote . }}, key: AWS_SECRET_ACCESS_KEY}
+            {{- end }}
             {{- range $key, $value := $settings }}
             {{- /* Without toJson, Helm would print large numbers with an exponent. */}}
             - name: KLAMM_{{ upper $key }}
@@ -121,7 +132,9 @@ spec:
             capabilities:
               drop: [ALL]
           volumeMounts:
-            - {name: data, mountPath: /var/lib/klamm}
+            {{- range include "klamm.disks" . | splitList " " }}
+            - {name: {{ . }}, mountPath: {{ replace "data" "/var/lib/klamm" . }}}
+            {{- end }}
             {{- if include "klamm.tls" . }}
             - {name: tls, mountPath: /etc/klamm/tls, readOnly: true}
             {{- end }}
@@ -163,14 +176,16 @@ spec:
     whenDeleted: Retain
     whenScaled: Retain
   volumeClaimTemplates:
+    {{- range include "klamm.disks" . | splitList " " }}
     - metadata:
-        name: data
-        labels: {{- include "klamm.labels" . | nindent 10 }}
+        name: {{ . }}
+        labels: {{- include "klamm.labels" $ | nindent 10 }}
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with .Values.storage.className }}
+        {{- with $.Values.storage.className }}
         storageClassName: {{ quote . }}
         {{- end }}
         resources:
           requests:
-            storage: {{ .Values.storage.size | quote }}
+            storage: {{ $.Values.storage.size | quote }}
+    {{- end }}
