@@ -14,6 +14,7 @@ use crate::event::{
 };
 use crate::producers::ProducerTable;
 use crate::throttle::{Throttle, ThrottleUse};
+use crate::tier::TierStart;
 
 /// Which of the two streams between a follower and its leader carries a message, and whether its flush is urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -244,6 +245,11 @@ pub enum Effect {
         at: Offset,
         producers: ProducerTable,
     },
+    /// Like [`Effect::RestartLog`], at the tiered end. The leader epochs are stored too.
+    RestartAtTier(Box<TierStart>),
+    /// Read the state at the tiered end of the newest pointer from the bucket. Answered by
+    /// [`crate::Event::TierStateLoaded`]. The shell MUST retry for as long as the metadata name this broker as leader.
+    LoadTierState,
     /// The leader's log starts later than this one, or a client deletes records: move the log start to `to`. Whole
     /// segments below it may be deleted.
     AdvanceLogStart {

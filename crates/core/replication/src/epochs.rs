@@ -3,6 +3,8 @@
 //! The log holds the epochs of the batches in its files. A replica also knows those of accepted batches that are still to
 //! be written, and the epoch of a leader that has written nothing yet.
 
+use std::ops::Range;
+
 use klamm_types::{EpochStart, EpochStarts, LeaderEpoch, LogStartOffset, Offset};
 
 /// The epochs of a replica's log, and what is still known of deleted ones.
@@ -71,6 +73,28 @@ impl EpochTable {
     /// Removes the epochs that began at or after `to`, where the log was truncated.
     pub fn truncate(&mut self, to: Offset) {
         self.starts.truncate(to);
+    }
+
+    /// Adds the epochs of earlier records in front.
+    pub fn prepend(&mut self, earlier: &EpochStarts, log_start: LogStartOffset) {
+        let first = self.entries().first().copied();
+        let is_earlier =
+            |entry: &&EpochStart| first.is_none_or(|first| entry.start < first.start && entry.epoch <= first.epoch);
+        let all = earlier.entries().iter().filter(is_earlier).chain(self.entries());
+        self.starts = all.map(|entry| (entry.epoch, entry.start)).collect();
+        self.starts.advance_start(log_start.into());
+    }
+
+    /// The first offset in `range` whose record has another epoch in `other`, as far as `other` reaches back.
+    pub fn first_difference(&self, other: &EpochStarts, range: Range<Offset>) -> Option<Offset> {
+        let starts = self.entries().iter().chain(other.entries()).map(|entry| entry.start);
+        let differs = |offset: &Offset| {
+            let next = Offset(offset.0 + 1);
+            let theirs = other.before(next);
+            theirs != LeaderEpoch::NONE && theirs != self.starts.before(next)
+        };
+        let candidates = starts.chain([range.start]).filter(|offset| range.contains(offset));
+        candidates.filter(differs).min()
     }
 
     /// Moves the log start.

@@ -9,13 +9,15 @@ use std::time::Duration;
 
 use klamm_record::Batch;
 use klamm_types::{
-    BrokerEpoch, ErrorCode, HighWatermark, LeaderEpoch, LogStartOffset, NodeId, Offset, PartitionEpoch, Timestamp,
+    BrokerEpoch, ErrorCode, HighWatermark, LeaderEpoch, LocalStartOffset, LogStartOffset, NodeId, Offset,
+    PartitionEpoch, Timestamp,
 };
 
 use crate::effect::Lane;
 use crate::mirror::MirrorWrite;
 use crate::producers::ProducerTable;
 use crate::throttle::ThrottleGrant;
+use crate::tier::{TierStart, TierState};
 use crate::view::PartitionView;
 
 /// The time of an event, on both clocks.
@@ -185,6 +187,8 @@ pub enum SubscribeAnswer {
         log_start: LogStartOffset,
         producers: ProducerTable,
     },
+    /// The bucket holds the records that the follower needs next, so the follower restarts its log at the tiered end.
+    Tiered(Box<TierStart>),
     /// This broker does not lead the partition or does not accept this follower. `leader_epoch` is the newest one it
     /// knows.
     Refused {
@@ -272,10 +276,11 @@ pub struct ParkFetch {
     pub isolation: Isolation,
 }
 
-/// The log has been truncated durably. Answers [`crate::Effect::Truncate`] and [`crate::Effect::RestartLog`].
+/// The log has been truncated durably. Answers [`crate::Effect::Truncate`], [`crate::Effect::RestartLog`] and
+/// [`crate::Effect::RestartAtTier`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Truncated {
-    pub log_start: LogStartOffset,
+    pub local_start: LocalStartOffset,
     /// The new log end: the requested offset, or a lower one if that was inside a batch.
     pub log_end: Offset,
     /// Rebuilt for the new log end from a snapshot at or below it and the batches after that.
@@ -397,11 +402,16 @@ pub enum Event {
     /// The shell needs a flush whatever the topic's durability, to advance the recovery point or to stop cleanly.
     FlushDue,
     Truncated(Truncated),
-    /// Retention has moved the log start, or [`crate::Effect::AdvanceLogStart`] was carried out. The log start may lie
-    /// inside a batch, which the log then still holds as a whole.
+    /// [`crate::Effect::AdvanceLogStart`] was carried out. The log start may lie inside a batch, which the log then
+    /// still holds as a whole.
     LogStartAdvanced {
         log_start: LogStartOffset,
     },
+    /// Retention has deleted segments. The log start follows only if the partition has no tier.
+    LocalStartAdvanced {
+        local_start: LocalStartOffset,
+    },
+    TierStateLoaded(Box<TierState>),
     /// [`crate::Effect::StoreLogStart`] was carried out.
     LogStartStored {
         log_start: LogStartOffset,

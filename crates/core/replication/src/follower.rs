@@ -25,6 +25,7 @@ use crate::log_state::{Cut, LogState, PendingAppend};
 use crate::producers::{PRODUCERS_TOLD_MAX, ProducerTable};
 use crate::replica::Context;
 use crate::throttle::{Allowance, Throttle, ThrottleGrant};
+use crate::tier::TierStart;
 use crate::view::{Durability, Limits};
 
 /// Credit is granted at the latest when this part of it is used up.
@@ -66,6 +67,8 @@ pub(crate) struct Follower {
     begins_for: LogStartOffset,
     /// No batch is appended until the stored recopy offset has reached this one.
     recopy_offset_min: Offset,
+    /// The leader has accepted a subscription, so this log is a prefix of the leader's log.
+    pub has_matched: bool,
 }
 
 impl Follower {
@@ -93,6 +96,7 @@ impl Follower {
             log_start_asked: LogStartOffset(0),
             begins_for: LogStartOffset(0),
             recopy_offset_min: Offset(0),
+            has_matched: false,
         }
     }
 
@@ -129,7 +133,7 @@ impl Follower {
                 log_start,
                 recopy_offset,
             } => {
-                self.state = State::Streaming;
+                (self.state, self.has_matched) = (State::Streaming, true);
                 self.inherit_recopy_offset(ctx, recopy_offset);
                 self.take_news(high_watermark, log_start);
             }
@@ -147,6 +151,7 @@ impl Follower {
                 self.begins_for = log_start;
                 self.restart(ctx, log_start.into(), producers);
             }
+            SubscribeAnswer::Tiered(start) => self.restart_at_tier(ctx, *start),
         }
     }
 
@@ -396,6 +401,16 @@ impl Follower {
         ctx.log.want_restart(at, producers);
     }
 
+    /// Loses nothing: the bucket or the leader has every record of this log.
+    fn restart_at_tier(&mut self, ctx: &mut Context<'_>, start: TierStart) {
+        if !ctx.log.is_tiered() {
+            // Until this broker's metadata show the tier, the replica would take the tiered end for the log start.
+            return self.wait(ctx);
+        }
+        (self.state, self.begins_for) = (State::Cutting, LogStartOffset(0));
+        ctx.log.want_restart_at_tier(start);
+    }
+
     fn begin_cutting(&mut self, ctx: &mut Context<'_>, to: Offset) {
         ctx.log.has_diverged = true;
         let high_watermark = ctx.log.high_watermark;
@@ -444,14 +459,14 @@ fn unsubscribe(ctx: &mut Context<'_>, leader: NodeId, subscription: Subscription
 
 /// Where to truncate. The leader's log holds `epoch` up to `end_offset`; this log may hold less of that epoch, or none.
 fn divergence(ctx: &Context<'_>, epoch: LeaderEpoch, end_offset: Offset) -> Cut {
-    let start = Offset::from(ctx.log.log_start);
+    let start = Offset::from(ctx.log.local_start);
     let own_end = ctx
         .log
         .epochs
         .end_of(epoch, ctx.log.accepted)
         .map_or(start, |end| end.end_offset);
     let to = own_end.min(end_offset).min(ctx.log.accepted);
-    // Truncating at or below the log start would keep only deleted records, whose epochs the leader may not know.
+    // Truncating at or below the local start would keep only deleted records, whose epochs the leader may not know.
     if to <= start { Cut::RestartAt(to) } else { Cut::To(to) }
 }
 

@@ -26,6 +26,7 @@ mod replica;
 mod stalls;
 mod throttle;
 mod throughputs;
+mod tier;
 mod transactions;
 mod view;
 
@@ -43,4 +44,5 @@ pub use replica::{LatestOffset, ReadFrom, Replica};
 pub use stalls::{Judge, Looks, isr_without};
 pub use throttle::{Rate, Throttle, ThrottleGrant, ThrottleUse};
 pub use throughputs::Throughputs;
+pub use tier::{Tier, TierStart, TierState};
 pub use view::{BrokerState, BrokerView, Durability, Limits, OpenedLog, PartitionView, Settings};

@@ -3,18 +3,24 @@
 //! Both roles use it, and it outlives them. It issues all appends, flushes and truncations and handles their results,
 //! so their order is enforced in one place.
 
+mod start;
+
 use std::collections::VecDeque;
 
 use klamm_record::Batch;
 use klamm_types::planted::{Bug, is_planted};
-use klamm_types::{HighWatermark, LeaderEpoch, LogStartOffset, Moment, Offset, Timestamp};
+use klamm_types::{
+    EpochStarts, HighWatermark, LeaderEpoch, LocalStartOffset, LogStartOffset, Moment, Offset, Timestamp,
+};
 
 use crate::effect::{self, Effect, Lane};
 use crate::epochs::EpochTable;
 use crate::event::{AppendId, FlushId};
 use crate::flush_limits::FlushLimits;
 use crate::producers::ProducerTable;
+use crate::tier::TierStart;
 use crate::view::{Durability, OpenedLog};
+use start::Tiering;
 
 /// An append that has been issued and has not completed.
 #[derive(Clone, Copy, Debug)]
@@ -67,6 +73,9 @@ enum UnflushedMark {
 pub(crate) struct LogState {
     /// The first offset that may be read. It may lie inside a batch.
     pub log_start: LogStartOffset,
+    /// The first offset that the disk serves.
+    pub local_start: LocalStartOffset,
+    tiering: Tiering,
     /// The log start that is on the disk, and the one that is being stored.
     pub log_start_stored: LogStartOffset,
     log_start_storing: Option<LogStartOffset>,
@@ -81,7 +90,7 @@ pub(crate) struct LogState {
     pub producers: ProducerTable,
     pending: VecDeque<PendingAppend>,
     appends_given: u64,
-    flushing: Option<FlushId>,
+    pub flushing: Option<FlushId>,
     pub flushes_given: u64,
     flush_due: bool,
     /// The end of the latest flush that was started.
@@ -94,6 +103,8 @@ pub(crate) struct LogState {
     pub has_diverged: bool,
     /// The producer state with which a restarted log begins.
     inherited: ProducerTable,
+    /// The leader epochs with which a log begins that restarts at the tiered end.
+    inherited_epochs: Option<EpochStarts>,
     /// The replica has stopped: accepted batches may never be written.
     stopped: bool,
 }
@@ -102,11 +113,14 @@ impl LogState {
     pub fn new(opened: OpenedLog, producer_ids_max: usize) -> LogState {
         let mut producers = opened.producers;
         producers.limit(producer_ids_max);
+        let local_start = opened.local_start.max(LocalStartOffset(opened.log_start.0));
         // The checkpoint may be above the log end if recovery truncated the log.
-        let high_watermark = HighWatermark(opened.high_watermark.0.clamp(opened.log_start.0, opened.log_end.0));
+        let high_watermark = HighWatermark(opened.high_watermark.0.clamp(local_start.0, opened.log_end.0));
         producers.committed(high_watermark);
         LogState {
             log_start: opened.log_start,
+            local_start,
+            tiering: Tiering::Unknown,
             log_start_stored: opened.log_start,
             log_start_storing: None,
             accepted: opened.log_end,
@@ -130,13 +144,14 @@ impl LogState {
             cutting: Cutting::No,
             has_diverged: false,
             inherited: ProducerTable::default(),
+            inherited_epochs: None,
             stopped: false,
         }
     }
 
-    /// The log holds no records, and none are being written.
+    /// The disk holds no records, and none are being written.
     pub fn is_empty(&self) -> bool {
-        self.accepted == self.log_start.into()
+        self.accepted == self.local_start.into()
     }
 
     /// The epoch of the last accepted record.
@@ -275,13 +290,19 @@ impl LogState {
     pub fn want_cut(&mut self, cut: Cut) {
         let (Cut::To(to) | Cut::RestartAt(to)) = cut;
         self.cutting = Cutting::Wanted(cut);
-        self.inherited = ProducerTable::new(to);
+        (self.inherited, self.inherited_epochs) = (ProducerTable::new(to), None);
     }
 
     /// Requests a restart of the log at `at`, with the state of the producers whose records were deleted.
     pub fn want_restart(&mut self, at: Offset, producers: ProducerTable) {
         self.cutting = Cutting::Wanted(Cut::RestartAt(at));
-        self.inherited = producers;
+        (self.inherited, self.inherited_epochs) = (producers, None);
+    }
+
+    /// Requests a restart of the log at the tiered end.
+    pub fn want_restart_at_tier(&mut self, start: TierStart) {
+        self.cutting = Cutting::Wanted(Cut::RestartAt(start.offset()));
+        (self.inherited, self.inherited_epochs) = (start.producers, Some(start.epochs));
     }
 
     /// Drops a truncation that has not been issued yet, because the role that wanted it has ended.
@@ -293,21 +314,29 @@ impl LogState {
     }
 
     /// Applies a completed truncation and returns it; `None` if none was pending.
-    pub fn truncated(&mut self, log_start: LogStartOffset, log_end: Offset, producers: ProducerTable) -> Option<Cut> {
+    pub fn truncated(&mut self, start: LocalStartOffset, log_end: Offset, producers: ProducerTable) -> Option<Cut> {
         let Cutting::Given(cut) = self.cutting else {
             return None;
         };
         self.cutting = Cutting::No;
         self.has_diverged = false;
         let producer_ids_max = self.producers.ids_max();
+        let log_start = match self.is_tiered() {
+            true => self.log_start.min(LogStartOffset(start.0)),
+            false => LogStartOffset(start.0),
+        };
         match cut {
             Cut::To(_) => self.epochs.truncate(log_end),
-            Cut::RestartAt(_) => self.epochs = EpochTable::default(),
+            Cut::RestartAt(_) => {
+                self.epochs = EpochTable::new(self.inherited_epochs.take().unwrap_or_default(), log_start);
+            }
         }
-        self.log_start = log_start;
+        (self.log_start, self.local_start) = (log_start, start);
         self.log_start_stored = match cut {
             // The cut has stored no log start.
             Cut::To(_) => self.log_start_stored.min(log_start),
+            // A restart clears the checkpoints, and the first segment of a tiered log does not show the log start.
+            Cut::RestartAt(_) if self.is_tiered() => LogStartOffset(0),
             Cut::RestartAt(_) => log_start,
         };
         self.log_start_storing = None;
@@ -319,39 +348,13 @@ impl LogState {
         };
         self.high_watermark = HighWatermark(match cut {
             Cut::To(_) => self.high_watermark.0.min(log_end.0),
-            // The leader's log start is at or below its high watermark.
+            // Everything below the leader's log start or the tiered end is committed.
             Cut::RestartAt(_) => log_end.0,
         });
         self.producers = producers;
         self.producers.limit(producer_ids_max);
         self.producers.committed(self.high_watermark);
         Some(cut)
-    }
-
-    pub fn log_start_advanced(&mut self, log_start: LogStartOffset) {
-        if log_start > self.log_start {
-            self.log_start = log_start;
-            self.epochs.advance_start(log_start);
-            // Only committed records are ever deleted from the start of the log.
-            self.raise_high_watermark(HighWatermark(log_start.0));
-        }
-    }
-
-    /// Requests that a newer log start be stored, one at a time.
-    pub fn store_log_start(&mut self, effects: &mut Vec<Effect>) {
-        if self.log_start_stored < self.log_start && self.log_start_storing.is_none() {
-            self.log_start_storing = Some(self.log_start);
-            effects.push(Effect::StoreLogStart {
-                log_start: self.log_start,
-            });
-        }
-    }
-
-    pub fn log_start_stored(&mut self, log_start: LogStartOffset) {
-        if self.log_start_storing == Some(log_start) {
-            self.log_start_storing = None;
-            self.log_start_stored = log_start;
-        }
     }
 
     pub fn raise_high_watermark(&mut self, to: HighWatermark) -> bool {
@@ -381,12 +384,13 @@ impl LogState {
             Cutting::Wanted(cut) => {
                 if self.pending.is_empty() {
                     self.cutting = Cutting::Given(cut);
-                    effects.push(match cut {
-                        Cut::To(to) => Effect::Truncate { to },
-                        Cut::RestartAt(at) => Effect::RestartLog {
-                            at,
-                            producers: std::mem::take(&mut self.inherited),
-                        },
+                    let producers = std::mem::take(&mut self.inherited);
+                    effects.push(match (cut, self.inherited_epochs.clone()) {
+                        (Cut::To(to), _) => Effect::Truncate { to },
+                        (Cut::RestartAt(at), None) => Effect::RestartLog { at, producers },
+                        (Cut::RestartAt(_), Some(epochs)) => {
+                            Effect::RestartAtTier(Box::new(TierStart { epochs, producers }))
+                        }
                     });
                 }
             }
@@ -418,7 +422,15 @@ impl LogState {
     pub fn validate(&self) -> Result<(), String> {
         let orders = [
             ("stored log start <= log start", self.log_start_stored <= self.log_start),
-            ("log start <= high watermark", self.log_start.0 <= self.high_watermark.0),
+            ("log start <= local start", self.log_start.0 <= self.local_start.0),
+            (
+                "log start = local start without a tier",
+                self.tiering != Tiering::Off || self.log_start.0 == self.local_start.0,
+            ),
+            (
+                "local start <= high watermark",
+                self.local_start.0 <= self.high_watermark.0,
+            ),
             ("high watermark <= accepted", self.high_watermark.0 <= self.accepted.0),
             ("flushed <= written", self.flushed <= self.written),
             ("written <= accepted", self.written <= self.accepted),

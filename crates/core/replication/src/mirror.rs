@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use klamm_record::Batch;
 use klamm_types::planted::{Bug, is_planted};
-use klamm_types::{ErrorCode, HighWatermark, LeaderEpoch, LogStartOffset, Offset, Timestamp};
+use klamm_types::{ErrorCode, HighWatermark, LeaderEpoch, LogStartOffset, Offset, ProducerId, Timestamp};
 
 use crate::event::RequestId;
 use crate::producers::ProducerTable;
@@ -66,9 +66,14 @@ pub enum MirrorAction {
     Append(SourceBatches),
     /// Appends nothing. Answered once all earlier appends are committed.
     AwaitCommit { timeout: Duration },
-    /// Aborts the open transactions and appends a producer reset. Answered once the reset is committed, with the end of
+    /// Ends the open transactions and appends a producer reset. Answered once the reset is committed, with the end of
     /// the copied records as the base offset. It may be repeated, also on a later leader.
-    Seal { timeout: Duration },
+    Seal {
+        timeout: Duration,
+        /// The producers whose open transactions the source has committed. The other transactions are aborted, unless
+        /// the tier records their outcomes.
+        committed: BTreeSet<ProducerId>,
+    },
 }
 
 /// The result of one fetch from the source.

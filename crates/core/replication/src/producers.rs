@@ -17,7 +17,7 @@ use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{ErrorCode, HighWatermark, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use crate::event::Generation;
-use crate::transactions::{Ended, Transactions};
+use crate::transactions::{Ended, Revocable, Transactions};
 
 pub use snapshot::SnapshotError;
 
@@ -166,6 +166,29 @@ impl ProducerTable {
         self.transactions.committed(high_watermark);
     }
 
+    /// The producers whose open transactions began below `at`.
+    pub fn open_below(&self, at: Offset) -> impl Iterator<Item = ProducerId> {
+        self.transactions.open_below(at)
+    }
+
+    /// Restores what a snapshot omits of the transactions whose markers were not committed. Call this right after
+    /// [`ProducerTable::decode`]. `header_at` reads the header of the batch at an offset.
+    pub fn recall_markers(&mut self, header_at: impl Fn(Offset) -> Option<BatchHeader>) {
+        for offsets in self.transactions.ended().collect::<Vec<_>>() {
+            let Some(header) = header_at(offsets.marker).filter(|header| header.attributes.is_control()) else {
+                continue;
+            };
+            // A marker that raises the epoch clears the producer's batches.
+            let entry = self.producers.get(&header.producer_id);
+            let has_raised = entry.is_some_and(|entry| entry.batches.is_empty());
+            self.transactions.add_revocable(Revocable {
+                offsets,
+                producer: header.producer_id,
+                epoch: ProducerEpoch(header.producer_epoch.0.saturating_sub(i16::from(has_raised)).max(0)),
+            });
+        }
+    }
+
     /// Whether the producer has an open transaction in this epoch.
     pub fn has_open_transaction(&self, producer: ProducerId, epoch: ProducerEpoch) -> bool {
         let entry = self.producers.get(&producer);
@@ -278,13 +301,20 @@ impl ProducerTable {
         header: &BatchHeader,
         marker: EndTxnMarker,
     ) -> Option<AbortedTransaction> {
-        entry.begin_epoch(entry.epoch.max(header.producer_epoch));
+        let epoch = entry.epoch;
+        entry.begin_epoch(epoch.max(header.producer_epoch));
         entry.coordinator_epoch = entry.coordinator_epoch.max(marker.coordinator_epoch);
         let first = entry.transaction_start.take()?;
         let marker_offset = header.last_offset();
-        self.transactions.end(Ended {
+        let offsets = Ended {
             first,
             marker: marker_offset,
+        };
+        self.transactions.end(offsets);
+        self.transactions.add_revocable(Revocable {
+            offsets,
+            producer: header.producer_id,
+            epoch,
         });
         let next = header.next_offset();
         (marker.result == TxnResult::Abort).then(|| AbortedTransaction {
@@ -311,7 +341,8 @@ impl ProducerTable {
     }
 
     /// The producer state from records below `at`, for a log that begins there. Keeps all producers with a transaction
-    /// that began there, and at most `count` others, the most recently seen ones.
+    /// that began there, and at most `count` others, the most recently seen ones. A transaction counts until its marker
+    /// is committed, because the marker may still be truncated.
     pub fn below(&self, at: Offset, count: usize) -> ProducerTable {
         let mut table = ProducerTable::new(at);
         table.producer_ids_max = self.producer_ids_max;
@@ -324,6 +355,16 @@ impl ProducerTable {
             };
             entry.batches.retain(|batch| batch.last_offset < at);
             table.put(producer, entry);
+        }
+        for open in self.transactions.revocable_across(at) {
+            let Some(mut entry) = self.producers.get(&open.producer).cloned() else {
+                continue;
+            };
+            entry.begin_epoch(open.epoch);
+            entry.batches.retain(|batch| batch.last_offset < at);
+            entry.transaction_start = Some(open.offsets.first);
+            table.take(open.producer);
+            table.put(open.producer, entry);
         }
         table
     }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use klamm_types::planted::{Bug, is_planted};
-use klamm_types::{HighWatermark, Offset, ProducerId};
+use klamm_types::{HighWatermark, Offset, ProducerEpoch, ProducerId};
 
 /// How many ended transactions are remembered one by one. Beyond this, the newest ones are treated as one transaction,
 /// which can only keep the last stable offset lower for a moment.
@@ -19,14 +19,34 @@ pub(crate) struct Ended {
     pub marker: Offset,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// What is needed to treat an ended transaction as open again.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Revocable {
+    pub offsets: Ended,
+    pub producer: ProducerId,
+    /// The producer's epoch before the marker.
+    pub epoch: ProducerEpoch,
+}
+
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Transactions {
     /// By their first offsets.
     open: BTreeSet<(Offset, ProducerId)>,
     /// Both offsets rise. A transaction that is committed before one with a lower first offset is left out, because it
     /// never decides the last stable offset.
     ended: VecDeque<Ended>,
+    /// The newest transactions whose markers are not committed, in the order of their markers. Snapshots omit them.
+    revocable: VecDeque<Revocable>,
 }
+
+/// Compares what a snapshot keeps.
+impl PartialEq for Transactions {
+    fn eq(&self, other: &Transactions) -> bool {
+        (&self.open, &self.ended) == (&other.open, &other.ended)
+    }
+}
+
+impl Eq for Transactions {}
 
 impl Transactions {
     pub fn begin(&mut self, first: Offset, producer: ProducerId) {
@@ -54,8 +74,26 @@ impl Transactions {
         }
     }
 
+    /// Markers MUST be added in the order of their offsets.
+    pub fn add_revocable(&mut self, revocable: Revocable) {
+        if self.revocable.len() >= ENDED_MAX {
+            self.revocable.pop_front();
+        }
+        self.revocable.push_back(revocable);
+    }
+
+    /// The transactions that began below `at`, and whose markers lie at or above it and are not committed.
+    pub fn revocable_across(&self, at: Offset) -> impl Iterator<Item = Revocable> {
+        let spans = move |one: &Revocable| one.offsets.first < at && at <= one.offsets.marker;
+        self.revocable.iter().copied().filter(spans)
+    }
+
     /// Forgets the ended transactions whose markers are committed.
     pub fn committed(&mut self, high_watermark: HighWatermark) {
+        let is_committed = |first: &Revocable| first.offsets.marker.0 < high_watermark.0;
+        while self.revocable.front().is_some_and(is_committed) {
+            self.revocable.pop_front();
+        }
         while self
             .ended
             .front()

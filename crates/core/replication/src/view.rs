@@ -7,7 +7,8 @@ use std::time::Duration;
 
 pub use klamm_types::Durability;
 use klamm_types::{
-    BrokerEpoch, EpochStarts, HighWatermark, LeaderEpoch, LogStartOffset, NodeId, Offset, PartitionEpoch,
+    BrokerEpoch, EpochStarts, HighWatermark, LeaderEpoch, LocalStartOffset, LogStartOffset, NodeId, Offset,
+    PartitionEpoch,
 };
 
 use crate::flush_limits::FlushLimits;
@@ -15,6 +16,7 @@ use crate::mirror::Access;
 use crate::producers::ProducerTable;
 use crate::stalls::isr_without;
 use crate::throttle::Throttle;
+use crate::tier::Tier;
 
 /// The topic settings that replication needs. All of them come from the metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,6 +68,8 @@ pub struct PartitionView {
     pub access: Access,
     /// The leader epoch in which sealing began, if the partition belongs to a mirror and has reached that phase.
     pub sealing_epoch: Option<LeaderEpoch>,
+    /// Set while the topic has `remote.storage.enable`.
+    pub tier: Option<Tier>,
 }
 
 /// One broker's registration as the image shows it.
@@ -145,11 +149,15 @@ impl Default for Limits {
 /// The log as recovery left it.
 #[derive(Clone, Debug, Default)]
 pub struct OpenedLog {
+    /// From `log-start-offset-checkpoint`: a lower bound. 0 if unknown.
     pub log_start: LogStartOffset,
+    /// Becomes the log start if the metadata show that the partition has no tier.
+    pub local_start: LocalStartOffset,
     /// Exclusive; everything below has been written.
     pub log_end: Offset,
     /// Everything below has been flushed, by this process or provably by an earlier one.
     pub flushed: Offset,
+    /// Includes the epochs of the records that are only in the bucket.
     pub epochs: EpochStarts,
     /// Rebuilt from a snapshot and the batches after it; see [`ProducerTable::decode`] and [`ProducerTable::replay`].
     pub producers: ProducerTable,

@@ -1,7 +1,8 @@
 //! DeleteRecords: a leader moves its log start, and answers when every live replica has the new log start on its disk.
 //!
 //! As in Kafka, a replica whose broker is fenced or gone does not hold up the answer. It learns the log start when it
-//! subscribes again, and joins the ISR only with that log start on its disk.
+//! subscribes again, and joins the ISR only with that log start on its disk. In a tiered partition, the answer also
+//! waits for the pointer: otherwise the records would return from the bucket once all replicas are replaced.
 
 use klamm_types::{ErrorCode, LogStartOffset, Moment, NodeId, Offset};
 
@@ -76,7 +77,8 @@ impl Leader {
     /// The smallest log start that the live replicas have on their disks; `None` while one has not reported. Followers
     /// of a version that does not report it don't count.
     fn low_watermark(&self, ctx: &Context<'_>) -> Option<LogStartOffset> {
-        let mut least = ctx.log.log_start_stored;
+        let own = ctx.log.log_start_stored;
+        let mut least = self.view.tier.as_ref().map_or(own, |tier| own.min(tier.log_start));
         for (node, peer) in &self.peers {
             if self.is_live(*node)
                 && let Some(log_start) = peer.acked?.log_start

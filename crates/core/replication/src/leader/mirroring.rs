@@ -1,10 +1,11 @@
 //! The leader of a mirrored partition: appends the source's batches, follows its log start, and seals the log.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_record::{Batch, EndTxnMarker, MarkerBatch, TxnResult};
+use klamm_record::{Batch, TxnResult};
 use klamm_types::planted::{Bug, is_planted};
-use klamm_types::{ErrorCode, LeaderEpoch, LogStartOffset, Offset, Timestamp};
+use klamm_types::{ErrorCode, LeaderEpoch, LogStartOffset, Offset, ProducerId, Timestamp};
 
 use super::Leader;
 use super::produce::AckCondition;
@@ -44,8 +45,8 @@ impl Leader {
                 (batches, log_end, AckCondition::Written, Duration::ZERO)
             }
             (MirrorAction::AwaitCommit { timeout }, _) => (Vec::new(), log_end, AckCondition::HighWatermark, timeout),
-            (MirrorAction::Seal { timeout }, Access::Sealing { since }) if since <= self.epoch => (
-                self.seal_batches(ctx),
+            (MirrorAction::Seal { timeout, committed }, Access::Sealing { since }) if since <= self.epoch => (
+                self.seal_batches(ctx, &committed),
                 copied_end(ctx.log, since),
                 AckCondition::HighWatermark,
                 timeout,
@@ -104,42 +105,26 @@ impl Leader {
     /// Seals a promoted log that still ends with a copied batch, which can happen after an unclean election. An empty log
     /// is left alone, because its producers may be local ones.
     pub(super) fn restore_lost_seal(&self, ctx: &mut Context<'_>) {
-        let ends_with_copy = |since| since <= self.epoch && !ctx.log.is_empty() && ctx.log.last_epoch() < since;
+        let has_records = ctx.log.accepted > ctx.log.log_start.into();
+        let ends_with_copy = |since| since <= self.epoch && has_records && ctx.log.last_epoch() < since;
         if self.view.sealing_epoch.is_some_and(ends_with_copy) && self.view.access == Access::Writable {
-            let batches = self.seal_batches(ctx);
+            let batches = self.seal_batches(ctx, &BTreeSet::new());
             ctx.log.append(batches, (ctx.now.moment, ctx.now.wall), ctx.effects);
         }
     }
 
-    /// An abort marker for each open transaction, then the producer reset. Each leader appends these batches once, since
-    /// it may hold only a part of its predecessor's.
-    fn seal_batches(&self, ctx: &Context<'_>) -> Vec<Batch> {
-        let (mut batches, mut next) = (Vec::new(), ctx.log.accepted);
+    /// A marker for each open transaction, then the producer reset. Each leader appends these batches once, since it
+    /// may hold only a part of its predecessor's.
+    fn seal_batches(&self, ctx: &Context<'_>, committed: &BTreeSet<ProducerId>) -> Vec<Batch> {
         // Sealing begins with a new epoch, and nothing else is appended until the promotion.
-        if next > self.epoch_start {
-            return batches;
+        if ctx.log.accepted > self.epoch_start {
+            return Vec::new();
         }
-        for (producer_id, entry) in ctx
-            .log
-            .producers
-            .iter()
-            .filter(|(_, entry)| entry.transaction_start.is_some())
-        {
-            let abort = MarkerBatch {
-                marker: EndTxnMarker {
-                    result: TxnResult::Abort,
-                    coordinator_epoch: entry.coordinator_epoch.max(0),
-                },
-                producer_id,
-                producer_epoch: entry.epoch,
-                timestamp: ctx.now.wall,
-                base_offset: next,
-                leader_epoch: self.epoch,
-            };
-            let batch = abort.build().expect("a marker is small and uncompressed");
-            next = batch.next_offset();
-            batches.push(batch);
-        }
+        let mut batches = self.markers(ctx, |producer| match committed.contains(&producer) {
+            true => Some(TxnResult::Commit),
+            false => Some(self.outcomes.get(&producer).copied().unwrap_or(TxnResult::Abort)),
+        });
+        let next = batches.last().map_or(ctx.log.accepted, Batch::next_offset);
         batches.push(Batch::producer_reset(next, self.epoch, ctx.now.wall));
         batches
     }

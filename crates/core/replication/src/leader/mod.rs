@@ -13,13 +13,15 @@ mod peer;
 mod produce;
 mod recopy;
 mod subscriptions;
+mod tier;
 mod verification;
 mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_invariants::Held;
-use klamm_types::{BrokerEpoch, ErrorCode, HighWatermark, LeaderEpoch, Moment, NodeId, Offset};
+use klamm_record::TxnResult;
+use klamm_types::{BrokerEpoch, ErrorCode, HighWatermark, LeaderEpoch, Moment, NodeId, Offset, ProducerId};
 
 use crate::effect::{self, Effect, Role};
 use crate::event::{SubscribeAnswer, SubscriptionNumber};
@@ -64,13 +66,15 @@ pub(crate) struct Leader {
     verifications: Verifications,
     deletions: Vec<Deletion>,
     source_start: SourceStart,
+    /// The transactions that the tier shows to have ended, and whose markers the log has lost.
+    outcomes: BTreeMap<ProducerId, TxnResult>,
     /// When this leader last asked to be replaced.
     replace_asked: Option<Moment>,
 }
 
 impl Leader {
     /// Starts to lead as `view` says. No append or truncation may be pending.
-    pub fn new(ctx: &mut Context<'_>, view: PartitionView) -> Leader {
+    pub fn new(ctx: &mut Context<'_>, view: PartitionView, outcomes: BTreeMap<ProducerId, TxnResult>) -> Leader {
         let now = ctx.now.moment;
         let epoch_start = ctx.log.accepted;
         ctx.log.epochs.assign(view.leader_epoch, epoch_start);
@@ -99,6 +103,7 @@ impl Leader {
             verifications: Verifications::default(),
             deletions: Vec::new(),
             source_start: SourceStart::default(),
+            outcomes,
             replace_asked: None,
         }
     }
@@ -213,6 +218,7 @@ impl Leader {
     /// changes, and sends followers what they lack.
     pub fn finish_step(&mut self, ctx: &mut Context<'_>) {
         self.restore_lost_seal(ctx);
+        self.restore_lost_markers(ctx);
         self.track_progress(ctx);
         if let Some(offset) = self.committed_offset(ctx) {
             let high_watermark = HighWatermark::from(offset);

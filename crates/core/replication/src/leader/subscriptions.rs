@@ -5,6 +5,7 @@ use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
 use super::Leader;
 use super::peer::{Acked, Receiving, Subscription};
+use super::tier::restart_answer;
 use crate::effect::{self, Alarm, Effect, Lane};
 use crate::event::{self, Acknowledge, PushFailure, Subscribe, SubscribeAnswer, SubscriptionNumber};
 use crate::log_state::LogState;
@@ -22,6 +23,7 @@ pub(crate) enum Subscribed {
 
 impl Leader {
     pub fn subscribe(&mut self, ctx: &mut Context<'_>, subscribe: Subscribe) -> Subscribed {
+        let tiered_end = self.tiered_end(ctx.log);
         let refuse = |error| SubscribeAnswer::Refused {
             error,
             leader_epoch: self.epoch,
@@ -47,7 +49,9 @@ impl Leader {
         peer.newest = number;
         peer.end_subscription(ctx.now.moment);
         let in_isr = self.view.isr.contains(&subscribe.follower);
-        if in_isr && subscribe.next_offset < ctx.log.high_watermark.into() && !peer.lost_data {
+        // Records in the bucket are not lost, and a leader that inherits them skips ahead of its followers.
+        let covered = subscribe.next_offset.max(tiered_end.unwrap_or_default());
+        if in_isr && covered < ctx.log.high_watermark.into() && !peer.lost_data {
             peer.lost_data = true;
             ctx.effects.push(Effect::Raise(Alarm::FollowerLostData {
                 follower: subscribe.follower,
@@ -59,8 +63,10 @@ impl Leader {
             // The follower holds less than it acknowledged, so its acknowledgements no longer count.
             peer.acked = None;
         }
-        let answer = match compare(ctx.log, self.epoch, &subscribe) {
-            accepted @ SubscribeAnswer::Accepted { .. } => peer.check_recopy(ctx, &subscribe).unwrap_or(accepted),
+        let answer = match compare(ctx.log, self.epoch, &subscribe, tiered_end) {
+            accepted @ SubscribeAnswer::Accepted { .. } => {
+                peer.check_recopy(ctx, &subscribe, tiered_end).unwrap_or(accepted)
+            }
             other => other,
         };
         if let SubscribeAnswer::Refused { .. } = answer {
@@ -200,7 +206,7 @@ impl Leader {
             let Some(subscription) = &mut peer.subscription else {
                 continue;
             };
-            if subscription.sent < ctx.log.log_start.into() {
+            if subscription.sent < ctx.log.local_start.into() {
                 out_of_range.push((follower, subscription.number));
                 peer.end_subscription(ctx.now.moment);
                 continue;
@@ -291,7 +297,12 @@ fn change_lane(subscription: &mut Subscription, in_isr: bool, written: Offset) {
 }
 
 /// Checks whether the follower's log is a prefix of the leader's (KIP-101, KIP-279, KIP-320).
-fn compare(log: &LogState, leader_epoch: LeaderEpoch, subscribe: &Subscribe) -> SubscribeAnswer {
+fn compare(
+    log: &LogState,
+    leader_epoch: LeaderEpoch,
+    subscribe: &Subscribe,
+    tiered_end: Option<Offset>,
+) -> SubscribeAnswer {
     let next = subscribe.next_offset;
     let out_of_range = || SubscribeAnswer::OutOfRange {
         log_start: log.log_start,
@@ -302,6 +313,9 @@ fn compare(log: &LogState, leader_epoch: LeaderEpoch, subscribe: &Subscribe) -> 
             error: ErrorCode::UnknownLeaderEpoch,
             leader_epoch,
         };
+    }
+    if let Some(restart) = tiered_end.and_then(|end| restart_answer(log, subscribe, end)) {
+        return restart;
     }
     if next < log.log_start.into() {
         return out_of_range();

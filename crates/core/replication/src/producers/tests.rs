@@ -12,7 +12,7 @@ use crate::Generation;
 
 use super::{BATCHES_REMEMBERED, ProducerTable, SnapshotError, Verdict};
 
-fn batch(producer: i64, epoch: i16, sequence: i32, count: usize, base: i64) -> Batch {
+pub fn batch(producer: i64, epoch: i16, sequence: i32, count: usize, base: i64) -> Batch {
     let mut builder = BatchBuilder::new(BatchOptions {
         producer: ProducerStamp {
             producer_id: ProducerId(producer),
@@ -214,6 +214,23 @@ fn a_log_that_begins_anew_is_told_of_what_lies_below() {
         "heard of last"
     );
     assert_eq!(ProducerTable::decode(&below.encode()), Ok(below));
+}
+
+#[test]
+fn a_log_that_begins_anew_knows_a_transaction_until_its_marker_is_committed() {
+    let mut table = ProducerTable::default();
+    let commit = marker(7, 1, TxnResult::Commit, 0, 5);
+    table.replay(&in_transaction(7, 0, 0, 0), Timestamp(0));
+    table.replay(&commit, Timestamp(0));
+    let mut decoded = ProducerTable::decode(&table.encode()).unwrap();
+    decoded.recall_markers(|offset| (offset == Offset(5)).then_some(*commit.header()));
+    for table in [&table, &decoded] {
+        let below = table.below(Offset(3), 10);
+        assert_eq!(below.first_unstable(), Some(Offset(0)));
+        assert!(below.has_open_transaction(ProducerId(7), ProducerEpoch(0)));
+    }
+    table.committed(HighWatermark(6));
+    assert_eq!(table.below(Offset(3), 10).first_unstable(), None);
 }
 
 #[test]

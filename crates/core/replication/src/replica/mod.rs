@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!   role      becomes            when
-//!   None      Leader             the image names this broker in an unused epoch; no append or truncation is pending
+//!   None      Leader             the image names this broker in an unused epoch; no append or truncation is pending;
+//!                                the log agrees with the tier
 //!   None      Follower           the image names another leader; no append or truncation is pending
 //!   Leader    None               the leader or its epoch changed, this broker registered again, or damage was found
 //!   Follower  None               the leader or its epoch changed, this broker registered again, or damage was found
@@ -20,6 +21,7 @@ mod renewal;
 mod roles;
 #[cfg(test)]
 mod tests;
+mod tier;
 
 use std::time::Duration;
 
@@ -39,6 +41,7 @@ use crate::throttle::{ThrottleGrant, ThrottleUse};
 use crate::view::{Durability, Limits, OpenedLog, PartitionView};
 
 use parked::ParkedFetches;
+use tier::TierWork;
 
 pub use queries::{LatestOffset, ReadFrom};
 
@@ -80,6 +83,7 @@ pub struct Replica {
     attempts: u64,
     subscriptions: u64,
     promises: Promises,
+    tier_work: TierWork,
 }
 
 /// The parts of a replica that its role may use during one step.
@@ -143,6 +147,7 @@ impl Replica {
             attempts: 0,
             subscriptions: 0,
             promises: Promises::default(),
+            tier_work: TierWork::default(),
         }
     }
 
@@ -201,6 +206,8 @@ impl Replica {
             Event::UnflushedMarkRemoved => self.log.mark_removed(),
             Event::Truncated(truncated) => self.truncated(now, truncated, effects),
             Event::LogStartAdvanced { log_start } => self.log.log_start_advanced(log_start),
+            Event::LocalStartAdvanced { local_start } => self.log.local_start_advanced(local_start),
+            Event::TierStateLoaded(state) => self.tier_state_loaded(state),
             Event::LogStartStored { log_start } => self.log.log_start_stored(log_start),
             Event::TombstonesExpired { below } => self.tombstones_expired(now, below, effects),
             Event::RecopyOffsetStored { offset } => self.recopy_offset_stored(offset),
@@ -256,6 +263,7 @@ impl Replica {
         }
         self.promises.elected(view.leader_epoch, view.leader);
         self.heard_of(view.leader_epoch);
+        self.tier_changed(&view);
         if let RoleState::Leader(leader) = &mut self.role
             && view.leader == Some(self.me)
             && view.leader_epoch == leader.epoch
@@ -297,11 +305,11 @@ impl Replica {
 
     fn truncated(&mut self, now: Now, truncated: event::Truncated, effects: &mut Vec<Effect>) {
         let event::Truncated {
-            log_start,
+            local_start,
             log_end,
             producers,
         } = truncated;
-        if let Some(cut) = self.log.truncated(log_start, log_end, *producers) {
+        if let Some(cut) = self.log.truncated(local_start, log_end, *producers) {
             // Only truncation at or below the damage removes it.
             let remains = |&from: &Offset| matches!(cut, Cut::To(_)) && log_end > from;
             self.damaged_from = self.damaged_from.filter(remains);
@@ -396,6 +404,7 @@ impl Replica {
     fn finish_step(&mut self, now: Now, effects: &mut Vec<Effect>) {
         self.end_stale_role(now, effects);
         self.begin_role(now, effects);
+        self.follow_tier(effects);
         self.answer_parked(now, effects);
         let only_flushed_count =
             |view: &PartitionView| self.log.effective(view.settings.durability) == Durability::Fsync;

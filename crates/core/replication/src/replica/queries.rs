@@ -7,7 +7,7 @@ use klamm_types::{BrokerEpoch, ErrorCode, HighWatermark, LeaderEpoch, LogStartOf
 use super::{Replica, RoleState};
 use crate::effect::Role;
 use crate::epochs::EpochEnd;
-use crate::event::Isolation;
+use crate::event::{FlushId, Isolation};
 use crate::producers::ProducerTable;
 use crate::view::PartitionView;
 
@@ -102,6 +102,11 @@ impl Replica {
         self.log.oldest_pending().is_some()
     }
 
+    /// The flush whose result the replica awaits.
+    pub fn pending_flush(&self) -> Option<FlushId> {
+        self.log.flushing
+    }
+
     /// The end of the flushed records (exclusive).
     pub fn flushed(&self) -> Offset {
         self.log.flushed
@@ -167,9 +172,10 @@ impl Replica {
     /// Whether this follower must send a consumer back to the leader because it lacks `offset`. Only the leader may
     /// report OFFSET_OUT_OF_RANGE, since consumers respond by resetting their position.
     pub fn defers_to_leader(&self, offset: Offset, from: ReadFrom) -> bool {
+        let is_tiered = || self.tier().is_some_and(|tier| tier.holds(offset) && !tier.is_stale);
         from == ReadFrom::InSyncReplica
             && !matches!(self.role, RoleState::Leader(_))
-            && self.check_fetch_offset(offset).is_err()
+            && (self.check_fetch_offset(offset).is_err() || (offset < self.log.local_start.into() && !is_tiered()))
     }
 
     /// The follower to which this leader redirects a fetch at `offset` (KIP-392). `nearby` lists the brokers in the

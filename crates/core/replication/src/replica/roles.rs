@@ -40,11 +40,15 @@ impl Replica {
         let allowed = self.role_allowed();
         let same = match &self.role {
             RoleState::None | RoleState::Stopped => return,
-            RoleState::Leader(leader) => allowed == Some(leader.role()),
+            RoleState::Leader(leader) => allowed == Some(leader.role()) && !self.is_overtaken_by_tier(),
             RoleState::Follower(follower) => allowed == Some(follower.role()),
         };
         if same {
             return;
+        }
+        if allowed == Some(self.role()) && self.tier().is_some_and(|tier| tier.end > self.log.accepted) {
+            // The log only skips ahead to the tiered end, so the same epoch assigns no offset twice.
+            self.led_epoch = LeaderEpoch::NONE;
         }
         let newest_epoch = self.newest_epoch;
         let code = match self.disk_failed {
@@ -75,6 +79,10 @@ impl Replica {
         };
         match allowed {
             Role::Leader { leader_epoch } => {
+                let Some(outcomes) = self.agree_with_tier(effects) else {
+                    self.report_at = None;
+                    return;
+                };
                 let spent = self.led_epoch >= leader_epoch || self.log.last_epoch() >= leader_epoch;
                 if spent {
                     self.ask_to_be_replaced(now, leader_epoch, effects);
@@ -84,7 +92,7 @@ impl Replica {
                 let Some(view) = self.view.clone() else {
                     return;
                 };
-                let leader = Leader::new(&mut context!(self, now, effects), view);
+                let leader = Leader::new(&mut context!(self, now, effects), view, outcomes);
                 self.role = RoleState::Leader(Box::new(leader));
             }
             Role::Follower { leader, leader_epoch } => {
@@ -158,7 +166,7 @@ impl Replica {
         }
         self.report_at = None;
         if let Some(from) = self.damaged_from.filter(|_| !self.disk_failed && self.log.is_settled()) {
-            let start = Offset::from(self.log.log_start);
+            let start = Offset::from(self.log.local_start);
             // A log that is damaged at or below its start cannot be truncated there, so it restarts empty.
             if from > start {
                 self.log.want_cut(Cut::To(from));

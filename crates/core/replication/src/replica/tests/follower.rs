@@ -389,7 +389,7 @@ fn a_log_that_begins_anew_knows_the_producers_of_what_was_deleted() {
     };
     assert_eq!(stage.step(answered(number, answer)), [wanted]);
     stage.step(Event::Truncated(event::Truncated {
-        log_start: LogStartOffset(12),
+        local_start: klamm_types::LocalStartOffset(12),
         log_end: Offset(12),
         producers: Box::new(told),
     }));

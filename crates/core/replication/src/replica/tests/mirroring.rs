@@ -54,7 +54,10 @@ impl Stage {
     fn seal(&mut self, epoch: i32) -> Vec<Effect> {
         self.step(Event::Mirror(Box::new(write(
             epoch,
-            MirrorAction::Seal { timeout: TIMEOUT },
+            MirrorAction::Seal {
+                timeout: TIMEOUT,
+                committed: std::collections::BTreeSet::new(),
+            },
         ))))
     }
 

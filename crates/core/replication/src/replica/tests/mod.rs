@@ -11,6 +11,7 @@ mod nearest;
 mod overload;
 mod random;
 mod recopy;
+mod tier;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -356,9 +357,9 @@ pub fn flush(flush: u64, up_to: i64) -> Effect {
 }
 
 /// The log was truncated, and no producers are known.
-pub fn truncated(log_start: i64, log_end: i64) -> Event {
+pub fn truncated(local_start: i64, log_end: i64) -> Event {
     Event::Truncated(event::Truncated {
-        log_start: LogStartOffset(log_start),
+        local_start: klamm_types::LocalStartOffset(local_start),
         log_end: Offset(log_end),
         producers: Box::new(ProducerTable::new(Offset(log_end))),
     })

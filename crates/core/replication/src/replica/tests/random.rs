@@ -48,12 +48,12 @@ fn answer_effects(stage: &mut Stage, effects: Vec<Effect>, luck: u8) -> Vec<Effe
             Effect::SetUnflushedMark => Event::UnflushedMarkSet,
             Effect::RemoveUnflushedMark => Event::UnflushedMarkRemoved,
             Effect::Truncate { to } => Event::Truncated(event::Truncated {
-                log_start: stage.replica.log_start(),
+                local_start: stage.replica.local_start(),
                 log_end: to,
                 producers: Box::new(ProducerTable::new(to)),
             }),
             Effect::RestartLog { at, producers } => Event::Truncated(event::Truncated {
-                log_start: LogStartOffset(at.0),
+                local_start: at.into(),
                 log_end: at,
                 producers: Box::new(producers),
             }),
