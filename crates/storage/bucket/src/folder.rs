@@ -10,6 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use tokio::sync::Semaphore;
 
 use crate::Cause;
 use crate::store::{Extent, Object, Store, Timeout, total_bytes};
@@ -21,6 +22,8 @@ const UPLOADS: &str = ".uploads";
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 /// A deletion may remove an empty directory between its creation and the rename into it.
 const RENAME_ATTEMPTS: u32 = 8;
+const WRITERS_MAX: usize = 8;
+const READERS_MAX: usize = 16;
 
 /// What to do about a folder that does not exist.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -32,6 +35,9 @@ pub(crate) enum IfMissing {
 
 pub(crate) struct Folder {
     files: Arc<Files>,
+    /// A job keeps its turn beyond its deadline, so a hung file system holds a bounded number of threads and buffers.
+    writers: Arc<Semaphore>,
+    readers: Arc<Semaphore>,
     timeout: Timeout,
 }
 
@@ -46,23 +52,29 @@ impl Folder {
             root: root.to_owned(),
             needs_preparing: AtomicBool::new(if_missing == IfMissing::Create),
         });
-        Folder { files, timeout }
+        Folder {
+            files,
+            writers: Arc::new(Semaphore::new(WRITERS_MAX)),
+            readers: Arc::new(Semaphore::new(READERS_MAX)),
+            timeout,
+        }
     }
 
     async fn run<T: Send + 'static>(
         &self,
+        turns: &Arc<Semaphore>,
         bytes: u64,
         job: impl FnOnce(&Files) -> Result<T, Cause> + Send + 'static,
     ) -> Result<T, Cause> {
-        let files = self.files.clone();
-        let (sender, receiver) = tokio::sync::oneshot::channel();
-        tokio::task::spawn_blocking(move || {
-            // A job that has waited behind a hung file system must not run after its deadline.
-            if !sender.is_closed() {
-                let _ = sender.send(files.check_root().and_then(|()| job(&files)));
-            }
-        });
-        let outcome = async { receiver.await.map_err(|error| Cause::Unavailable(error.to_string()))? };
+        let (files, turns) = (self.files.clone(), turns.clone());
+        let outcome = async {
+            let turn = turns.acquire_owned().await;
+            let task = tokio::task::spawn_blocking(move || {
+                let _turn = turn;
+                files.check_root().and_then(|()| job(&files))
+            });
+            task.await.map_err(|error| Cause::Unavailable(error.to_string()))?
+        };
         self.timeout.limit(bytes, outcome).await
     }
 }
@@ -72,8 +84,10 @@ impl Store for Folder {
     async fn put(&self, key: &str, parts: &[Bytes]) -> Result<(), Cause> {
         let (key, parts) = (key.to_owned(), parts.to_vec());
         let bytes = total_bytes(&parts);
-        self.run(bytes, move |files| files.put(&key, &parts).map_err(cause))
-            .await
+        self.run(&self.writers, bytes, move |files| {
+            files.put(&key, &parts).map_err(cause)
+        })
+        .await
     }
 
     async fn get(&self, key: &str, extent: &Extent) -> Result<Bytes, Cause> {
@@ -86,7 +100,7 @@ impl Store for Folder {
                 false => Err(Cause::NotFound),
             }
         };
-        let (mut file, range) = self.run(0, open).await?;
+        let (mut file, range) = self.run(&self.readers, 0, open).await?;
         let length = range.end - range.start;
         let read = move |_: &Files| {
             let mut bytes = vec![0; length as usize];
@@ -94,7 +108,7 @@ impl Store for Folder {
             file.read_exact(&mut bytes).map_err(cause)?;
             Ok(Bytes::from(bytes))
         };
-        self.run(length, read).await
+        self.run(&self.readers, length, read).await
     }
 
     async fn list(&self, folder: &str, after: Option<&str>, count: usize) -> Result<Vec<Object>, Cause> {
@@ -104,20 +118,24 @@ impl Store for Folder {
             files.walk(&folder, &after, count, &mut objects).map_err(cause)?;
             Ok(objects)
         };
-        self.run(0, walk).await
+        self.run(&self.readers, 0, walk).await
     }
 
     async fn folders(&self, folder: &str) -> Result<Vec<String>, Cause> {
         let folder = folder.to_owned();
-        let names = self.run(0, move |files| files.names(&folder).map_err(cause)).await?;
+        let names = self
+            .run(&self.readers, 0, move |files| files.names(&folder).map_err(cause))
+            .await?;
         let folders = names.iter().filter_map(|name| name.strip_suffix('/'));
         Ok(folders.map(str::to_owned).collect())
     }
 
     async fn delete(&self, key: &str) -> Result<(), Cause> {
         let key = key.to_owned();
-        self.run(0, move |files| files.delete(&key).map_err(cause_for_object))
-            .await
+        self.run(&self.writers, 0, move |files| {
+            files.delete(&key).map_err(cause_for_object)
+        })
+        .await
     }
 }
 

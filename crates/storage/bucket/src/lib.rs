@@ -11,6 +11,8 @@ mod runtime;
 mod s3;
 mod settings;
 mod store;
+#[cfg(test)]
+mod tests;
 mod url;
 
 pub use bucket::{Bucket, Counts, PAGE_OBJECTS, Pending};

@@ -9,7 +9,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinSet;
 
 /// Limits the threads that a hung folder or name server can block.
-const BLOCKING_THREADS_MAX: usize = 32;
+const BLOCKING_THREADS_MAX: usize = 128;
 
 static RUNTIME: Mutex<Option<Runtime>> = Mutex::new(None);
 

@@ -1,6 +1,7 @@
 //! What a proxy receives, and how its failures are reported.
 
-use klamm_http_client::{Client, Proxies, Scheme};
+use http_body_util::BodyExt;
+use klamm_http_client::{Client, Pool, Proxies, Scheme};
 
 use crate::mocks::{IDENTITY, Mock, client, post};
 
@@ -24,6 +25,24 @@ async fn http_is_forwarded_https_is_tunnelled_and_loopback_is_direct() {
         (&local, ""),
     ] {
         assert_eq!(post(&client(), url, &through(&proxy)).await, "done");
+        assert_eq!(proxy.received().join(", "), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_pool_trusts_its_own_authorities_and_logs_in_only_at_the_proxy() {
+    let proxy = Mock::start(Scheme::Http, &[]).await;
+    let pool = Pool::new(through(&proxy), Some(IDENTITY.cert.pem().as_bytes())).unwrap();
+    for (url, expected) in [
+        ("http://registry.test/a", "GET http://registry.test/a, proxy login"),
+        (
+            "https://registry.test/a",
+            "CONNECT registry.test:443, proxy login, GET /a",
+        ),
+    ] {
+        let request = hyper::Request::get(url).body(Default::default()).unwrap();
+        let body = pool.send(request).await.unwrap().into_body();
+        assert_eq!(body.collect().await.unwrap().to_bytes(), "done");
         assert_eq!(proxy.received().join(", "), expected);
     }
 }

@@ -3,12 +3,13 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential};
 use object_store::{CredentialProvider, StaticCredentialProvider};
 use tokio::sync::Mutex;
+use tokio::time::Instant;
 
 use super::Variables;
 use crate::buckets::read_text;

@@ -4,6 +4,8 @@
 //! uploads leave invisible leftovers.
 
 mod credentials;
+#[cfg(test)]
+mod tests;
 mod transport;
 
 use std::sync::Arc;
