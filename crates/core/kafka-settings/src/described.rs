@@ -6,6 +6,9 @@ use klamm_metadata::config::{CLEANER_RATE, Kind, TUNING_SETTINGS};
 
 use crate::table::{Class, class_of};
 
+/// The setting by which tools tell whether a broker has tiered storage.
+pub const TIERED_STORAGE: &str = "remote.log.storage.system.enable";
+
 /// One of Kafka's broker settings. None of them is a secret.
 pub struct Described {
     pub name: &'static str,
@@ -56,6 +59,7 @@ fn read_only(line: &'static str) -> Option<Described> {
                 targets[0]
             )
         }
+        (_, Class::Derived(_)) if name == TIERED_STORAGE => "Whether this node has a bucket_url.".to_owned(),
         (_, Class::Node) => String::new(),
         _ => "The value in the Kafka settings that this node was started with.".to_owned(),
     };

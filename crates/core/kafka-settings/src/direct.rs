@@ -84,6 +84,11 @@ fn node_setting(key: &str, property: &Property, out: &mut Translation) -> Result
             Some(rate) => out.set(key, rate.to_string(), name),
             None => return Err(property.invalid("expected a number above 0")),
         },
+        "tier_copy_bytes_per_second_max" | "tier_fetch_bytes_per_second_max" => match property.integer()? {
+            i64::MAX => out.set(key, "0", name),
+            1.. => out.set(key, value, name),
+            _ => return Err(property.invalid("expected a number above 0")),
+        },
         "allow_everyone_if_no_acl_found" => {
             let is_allowed = value.eq_ignore_ascii_case("true");
             if !is_allowed && !value.eq_ignore_ascii_case("false") {

@@ -4,6 +4,7 @@
 //! crate does no I/O: it sees referenced files through [`Files`]. Errors and warnings never contain a password, and
 //! types that hold one have no `Debug`.
 
+mod bucket;
 mod data_dir;
 mod described;
 mod direct;
@@ -29,7 +30,7 @@ mod translation;
 
 use std::collections::BTreeMap;
 
-pub use described::{DESCRIBED, Described};
+pub use described::{DESCRIBED, Described, TIERED_STORAGE};
 pub use direct::RACK_AWARE_SELECTOR;
 pub use limits::LIMITS;
 pub use properties::broker_variables;
@@ -114,6 +115,7 @@ fn translate_resolved(
     let quorum = quorum::translate(&context, &mut out)?;
     listeners.translate(&input.host_name, &mut out);
     direct::translate(&context, &mut out)?;
+    bucket::translate(&context, &mut out)?;
     tls::translate(&context, &mut out)?;
     sasl::translate(&context, &mut out)?;
     per_listener::limits(&context, &mut out)?;

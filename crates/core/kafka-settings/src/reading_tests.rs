@@ -74,8 +74,6 @@ fn values_beyond_our_limits_are_capped() {
         ),
         ("log.segment.bytes=1024", "cluster_defaults=log.segment.bytes=1048576"),
         ("log.retention.ms=-2", "cluster_defaults=log.retention.ms=-1"),
-        ("log.dirs=/a,/b", "data_dir=/a"),
-        ("log.dirs=/a,/used", "data_dir=/used"),
         ("log.dirs=\"/a\"", "data_dir=\"/a\""),
         ("super.users=User:a;Group:b", "super_users=User:a"),
         (

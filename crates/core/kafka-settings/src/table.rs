@@ -37,8 +37,13 @@ pub const TABLE: &[(Class, &str)] = &[
     (Derived("`roles`"), "process.roles"),
     (Derived("`controllers`"), "controller.quorum.voters controller.quorum.bootstrap.servers KAFKA_INITIAL_CONTROLLERS"),
     (Renamed("cluster_id"), "CLUSTER_ID KAFKA_KRAFT_CLUSTER_ID"),
-    (Derived("`data_dir`; of several directories, the first or the one with Klamm's data, with a warning"), "log.dirs log.dir"),
-    (Derived("`data_dir` of a new node without the broker role; other nodes warn"), "metadata.log.dir"),
+    (Derived("`data_dir` and `more_data_dirs`"), "log.dirs log.dir"),
+    (Derived("`data_dir` of a new node that lists it in `log.dirs` or is no broker; other nodes warn"), "metadata.log.dir"),
+    (Derived("`bucket_url` and the other `bucket_*` settings; objects that Kafka wrote are not read"),
+        "remote.log.storage.system.enable rsm.config.storage.s3.bucket.name rsm.config.key.prefix rsm.config.storage.s3.region \
+         rsm.config.storage.s3.endpoint.url rsm.config.storage.s3.path.style.access.enabled rsm.config.storage.aws.access.key.id \
+         rsm.config.storage.aws.secret.access.key rsm.config.storage.aws.credentials.file rsm.config.storage.root rsm.config.dir"),
+    (Derived("if true, the node has a bucket only with `bucket_encryption`"), "rsm.config.encryption.enabled"),
     (Derived("`listeners`, `advertised_listeners`, `listener_security_protocol_map`"),
         "listeners advertised.listeners listener.security.protocol.map host.name port advertised.host.name advertised.port"),
     (Derived("`grpc_bind`, `grpc_advertised`"),
@@ -76,6 +81,10 @@ pub const TABLE: &[(Class, &str)] = &[
     (Renamed("connections_max"), "max.connections"),
     (Renamed("checkpoint_interval_ms"), "log.flush.offset.checkpoint.interval.ms"),
     (Renamed("compaction_bytes_per_second_max"), "log.cleaner.io.max.bytes.per.second"),
+    (Renamed("data_dir_failure_timeout_ms"), "log.dir.failure.timeout.ms"),
+    (Renamed("tier_copy_bytes_per_second_max"), "remote.log.manager.copy.max.bytes.per.second"),
+    (Renamed("tier_fetch_bytes_per_second_max"), "remote.log.manager.fetch.max.bytes.per.second"),
+    (Renamed("tier_list_offsets_timeout_ms"), "remote.list.offsets.request.timeout.ms"),
     (Renamed("retention_check_interval_ms"), "log.retention.check.interval.ms"),
     (Renamed("request_memory_bytes_max"), "queued.max.request.bytes"),
     (Renamed("socket_request_bytes_max"), "socket.request.max.bytes"),
@@ -84,7 +93,9 @@ pub const TABLE: &[(Class, &str)] = &[
          compression.gzip.level compression.lz4.level compression.zstd.level default.replication.factor delete.topic.enable \
          group.initial.rebalance.delay.ms log.cleaner.delete.retention.ms log.cleaner.max.compaction.lag.ms \
          log.cleaner.min.cleanable.ratio log.cleaner.min.compaction.lag.ms log.cleanup.policy log.flush.interval.messages \
-         log.index.interval.bytes log.index.size.max.bytes log.message.timestamp.after.max.ms \
+         log.index.interval.bytes log.index.size.max.bytes log.local.retention.bytes log.local.retention.ms \
+         log.remote.copy.lag.bytes log.remote.copy.lag.ms \
+         log.message.timestamp.after.max.ms \
          log.message.timestamp.before.max.ms log.message.timestamp.type log.retention.bytes log.retention.ms \
          log.roll.jitter.ms log.roll.ms log.segment.bytes log.segment.delete.delay.ms message.max.bytes min.insync.replicas \
          num.partitions replica.lag.time.max.ms unclean.leader.election.enable klamm.durability \
@@ -117,17 +128,16 @@ pub const TABLE: &[(Class, &str)] = &[
          initial.broker.registration.timeout.ms inter.broker.protocol.version request.timeout.ms server.max.startup.time.ms \
          unclean.leader.election.interval.ms unstable.*"),
     (NoEffect("Klamm has its own log implementation, which flushes before acknowledging"),
-        "log.flush.* log.cleaner.* log.dir.failure.timeout.ms log.initial.task.delay.ms log.message.downconversion.enable \
+        "log.flush.* log.cleaner.* log.initial.task.delay.ms log.message.downconversion.enable \
          log.message.format.version log.preallocate"),
     (NoEffect("Klamm's coordinators have no such option"),
         "group.consumer.* group.coordinator.* offsets.* transaction.* producer.id.expiration.* add.partitions.to.txn.* \
          group.share.* share.coordinator.*"),
     (NoEffect("quotas and throttles use token buckets with a fixed burst"),
         "*quota.window.num *quota.window.size.seconds"),
-    (NoEffect("Klamm lacks these features"),
-        "group.streams.* remote.* log.local.retention.* \
-         follower.fetch.last.tiered.offset.enable delegation.token.* \
-         sasl.kerberos.* telemetry.max.bytes"),
+    (NoEffect("Klamm has its own tiered storage, without plugins"),
+        "remote.* rsm.config.* rlmm.config.* follower.fetch.last.tiered.offset.enable"),
+    (NoEffect("Klamm lacks these features"), "group.streams.* delegation.token.* sasl.kerberos.* telemetry.max.bytes"),
     (NoEffect("nodes do not connect to each other's Kafka listeners"),
         "sasl.mechanism.* sasl.login.* sasl.client.callback.handler.class sasl.oauthbearer.assertion.* \
          sasl.oauthbearer.client.credentials.* sasl.oauthbearer.jwt.retriever.class sasl.oauthbearer.scope \
@@ -146,12 +156,10 @@ pub const TABLE: &[(Class, &str)] = &[
         "delegation.token.secret.key delegation.token.master.key"),
     (Warned("quotas are set with `klamm quota set` or `kafka-configs`", &["9223372036854775807"]),
         "client.quota.callback.class quota.consumer.default quota.producer.default"),
-    (Warned("Klamm has no tiered storage, and keeps all records on its own disks", &["false"]),
-        "remote.log.storage.system.enable"),
     (Warned("Klamm has no two-phase commit", &["false"]), "transaction.two.phase.commit.enable"),
     (Warned("Klamm takes nothing from ZooKeeper; copy the topics with `klamm mirror`", &["false"]),
         "zookeeper.metadata.migration.enable"),
-    (Warned("a broker is cordoned while it runs, with `klamm config alter --broker ID`", &[]), "cordoned.log.dirs"),
+    (Warned("a directory is cordoned while its broker runs, with `klamm config alter --broker ID`", &[]), "cordoned.log.dirs"),
     (Warned("Klamm always compacts the topics whose cleanup.policy includes compact", &["true"]), "log.cleaner.enable"),
 
     (Refused("Klamm cannot load Java policies; restrict changes with ACLs", &[]),

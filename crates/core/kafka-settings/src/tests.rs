@@ -334,3 +334,22 @@ fn a_new_dedicated_controller_uses_the_metadata_directory() {
     let broker = gives(&[KRAFT, "log.dirs=/logs | metadata.log.dir=/meta"], "data_dir=/logs");
     assert!(broker.warnings.concat().contains("keeps its metadata in /logs"));
 }
+
+#[test]
+fn every_log_directory_is_used() {
+    for (settings, expected) in [
+        ("log.dirs=/a", "data_dir=/a | more_data_dirs="),
+        ("log.dirs=/a,/b,/c", "data_dir=/a | more_data_dirs=/b,/c"),
+        ("log.dirs=/a,/used", "data_dir=/used | more_data_dirs=/a"),
+        (
+            "log.dirs=/a,/b | metadata.log.dir=/b",
+            "data_dir=/b | more_data_dirs=/a",
+        ),
+        (
+            "log.dirs=/a,/b | process.roles=controller | listeners=C://:3",
+            "data_dir=/a | more_data_dirs=",
+        ),
+    ] {
+        assert_eq!(gives(&[KRAFT, settings], expected).warnings, [""; 0], "{settings}");
+    }
+}
