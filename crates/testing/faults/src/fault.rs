@@ -61,6 +61,10 @@ pub enum Need {
     SmallDisks,
     /// A breakable disk, made with FUSE, for the data of each node.
     BreakableDisks,
+    /// Two breakable disks for each node. Faults hit the second one, which does not hold the quorum.
+    TwoDisks,
+    /// A bucket in a folder on a breakable disk.
+    Bucket,
     /// A network namespace for each node.
     Network,
     /// A wall clock for each node: needs libfaketime and a dynamically linked server.
@@ -110,6 +114,10 @@ pub enum Trouble {
     FailedWrite,
     /// A sync of a segment of the load's topic fails with EIO.
     FailedSync,
+    /// Every read, write and sync fails with EIO.
+    Dead,
+    /// No write and no sync returns until the disk is repaired.
+    Hang,
     /// Each write and each sync takes this much longer.
     Stall(Duration),
     /// Each sync takes this much longer.
@@ -164,6 +172,14 @@ pub enum Step {
     Trouble(Trouble),
     /// Repairs the victims' disks.
     Mend,
+    /// Waits until the replicas on the victims' second disks are offline. Those on the first disks must be untouched.
+    SecondDiskOffline,
+    /// Makes the bucket fail or hang.
+    Outage(Trouble),
+    /// Repairs the bucket.
+    OutageOver,
+    /// Waits until the records that have been written so far are only in the bucket.
+    Tiered,
     /// Simulates a power loss of the victims' machines: everything that was not synced is lost. The processes must not
     /// be running.
     LosePower,

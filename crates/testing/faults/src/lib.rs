@@ -34,6 +34,7 @@ mod results;
 mod run;
 mod scene;
 mod steps;
+mod storage;
 mod testbed;
 mod tls;
 mod transactions;

@@ -80,10 +80,10 @@ impl Drop for SmallDisk {
 /// The kernel's file with the id of the current boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// Runs a node in its own mount namespace: replaces the boot id file by $1, and unmounts the disks of the other nodes
-/// ($2 is this node's disk). Otherwise those could not end while this node runs.
+/// ($2 is this node's first disk). Otherwise those could not end while this node runs.
 const ENTER: &str = r#"mount --bind "$1" /proc/sys/kernel/random/boot_id || exit 1
 while read -r what at rest; do
-  if [ "$what" = klamm-faults ] && [ "$at" != "$2" ]; then umount --lazy "$at"; fi
+  if [ "$what" = klamm-faults ] && [ "$at" != "$2" ] && [ "$at" != "$2-2" ]; then umount --lazy "$at"; fi
 done </proc/self/mounts
 shift 2
 exec "$@""#;
@@ -105,6 +105,10 @@ impl BreakableDisk {
         Ok(BreakableDisk { disk, boot_id })
     }
 
+    pub fn at(&self) -> &Path {
+        self.disk.at()
+    }
+
     /// The words to put before the node's command line.
     pub fn prefix(&self) -> Vec<OsString> {
         let words = ["unshare", "--mount", "--", "sh", "-c", ENTER, "-"];
@@ -118,6 +122,11 @@ impl BreakableDisk {
     pub fn set(&self, trouble: Trouble, topic: &str) {
         let segments = format!("*{topic}-*.log");
         self.disk.set(match trouble {
+            Trouble::Dead => {
+                self.disk.spoil("*", 0..u64::MAX);
+                disk::Trouble::fail_everything()
+            }
+            Trouble::Hang => disk::Trouble::stall(None),
             Trouble::FailedWrite => disk::Trouble::fail_writes().only(&segments),
             Trouble::FailedSync => disk::Trouble::fail_syncs().only(&segments),
             Trouble::Stall(length) => disk::Trouble::stall(Some(length)),
@@ -135,7 +144,7 @@ impl BreakableDisk {
     /// How many operations have failed or stalled.
     pub fn hits(&self) -> u64 {
         let counters = self.disk.counters();
-        counters.failed_writes + counters.failed_syncs + counters.stalled
+        counters.failed_writes + counters.failed_syncs + counters.failed_creates + counters.stalled
     }
 
     /// Undoes everything that was not synced, except for random pages, and changes the boot id.

@@ -227,8 +227,11 @@ fn missing(fault: &Fault, args: &RunArgs, program: &Program, network: &Result<()
             "its clients have no TLS"
         }
         _ if args.tls && fault.delayed_ends().is_some() => "its relay has no TLS",
-        (Need::Network | Need::BreakableDisks, Err(reason)) => reason,
-        (Need::BreakableDisks, Ok(())) if !Path::new("/dev/fuse").exists() => "/dev/fuse is missing",
+        (Need::TwoDisks | Need::Bucket, _) if args.peer.is_some() => "needs nodes with special settings",
+        (Need::Network | Need::BreakableDisks | Need::TwoDisks | Need::Bucket, Err(reason)) => reason,
+        (Need::BreakableDisks | Need::TwoDisks | Need::Bucket, Ok(())) if !Path::new("/dev/fuse").exists() => {
+            "/dev/fuse is missing"
+        }
         (Need::SmallDisks, _) if !is_root => "needs root",
         (Need::Clocks, _) => match program {
             Program::Klamm(path) => return faketime_for(path).err().map(|error| error.to_string()),

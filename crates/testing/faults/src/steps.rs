@@ -215,7 +215,7 @@ impl<'a> Steps<'a> {
         self.testbed.cluster.ended(&self.victims).await
     }
 
-    /// Steps that concern the clients beside the load, and brokers that are far behind.
+    /// Steps that concern the clients beside the load, the bucket, and brokers that are far behind.
     async fn beside(&mut self, step: Step) -> anyhow::Result<()> {
         match step {
             Step::Member(act) => self.workloads.members()?.act(act).await,
@@ -238,6 +238,17 @@ impl<'a> Steps<'a> {
                 let http = self.testbed.cluster.http(self.brokers[0])?;
                 let took = flood::run(self.run.client(), &http, &self.run.load().topic, partitions).await?;
                 self.measured("flood ms", [took]);
+                Ok(())
+            }
+            Step::Outage(trouble) => {
+                self.strike().await?;
+                self.testbed.bucket()?.set(trouble, &self.run.load().topic);
+                Ok(())
+            }
+            Step::OutageOver => {
+                let bucket = self.testbed.bucket()?;
+                ensure!(bucket.hits() > 0, "the bucket was never used during its outage");
+                bucket.mend();
                 Ok(())
             }
             Step::Fenced => self.fenced().await,

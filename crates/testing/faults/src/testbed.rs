@@ -50,8 +50,44 @@ pub struct Testbed {
     pub steady: u64,
     shape: Shape,
     small_disks: BTreeMap<i32, SmallDisk>,
-    breakable_disks: BTreeMap<i32, BreakableDisk>,
+    mounts: Mounts,
     network: Option<Net>,
+}
+
+/// The FUSE mounts of a cluster.
+#[derive(Default)]
+struct Mounts {
+    /// The disk of each node that faults hit.
+    of_nodes: BTreeMap<i32, BreakableDisk>,
+    /// The first disks of nodes that have two.
+    spared: Vec<BreakableDisk>,
+    bucket: Option<BreakableDisk>,
+}
+
+impl Mounts {
+    fn new(need: Need, folder: &Path, members: &mut [Member]) -> anyhow::Result<Mounts> {
+        let mut mounts = Mounts::default();
+        if need == Need::Bucket {
+            let bucket = mounts.bucket.insert(BreakableDisk::mount(&folder.join("bucket"))?);
+            let setting = format!("bucket_url=file://{}", bucket.at().display());
+            members
+                .iter_mut()
+                .for_each(|member| member.settings.push(setting.clone()));
+            return Ok(mounts);
+        }
+        for member in members {
+            let data = Fleet::data_in(folder, member.id);
+            let mut disk = BreakableDisk::mount(&data)?;
+            member.placement.prefix = disk.prefix();
+            if need == Need::TwoDisks {
+                mounts.spared.push(disk);
+                disk = BreakableDisk::mount(&data.with_file_name("data-2"))?;
+                member.settings.push(format!("more_data_dirs={}", disk.at().display()));
+            }
+            mounts.of_nodes.insert(member.id, disk);
+        }
+        Ok(mounts)
+    }
 }
 
 /// The network, its hosts and the lock that keeps other networks out.
@@ -70,7 +106,7 @@ impl Testbed {
             Shape::FourBrokers => [members(1, Roles::Both), vec![Member::new(FOURTH_BROKER, Roles::Broker)]].concat(),
             Shape::Apart => [members(1, Roles::Broker), members(FIRST_CONTROLLER, Roles::Controller)].concat(),
         };
-        let (mut small_disks, mut breakable_disks, mut network) = (BTreeMap::new(), BTreeMap::new(), None);
+        let (mut small_disks, mut mounts, mut network) = (BTreeMap::new(), Mounts::default(), None);
         match fault.need {
             Need::Processes => {}
             Need::Network => network = Some(Net::new(&mut members).await?),
@@ -87,12 +123,8 @@ impl Testbed {
                     small_disks.insert(member.id, SmallDisk::mount(&Fleet::data_in(folder, member.id))?);
                 }
             }
-            Need::BreakableDisks => {
-                for member in &mut members {
-                    let disk = BreakableDisk::mount(&Fleet::data_in(folder, member.id))?;
-                    member.placement.prefix = disk.prefix();
-                    breakable_disks.insert(member.id, disk);
-                }
+            Need::BreakableDisks | Need::TwoDisks | Need::Bucket => {
+                mounts = Mounts::new(fault.need, folder, &mut members)?;
             }
         }
         let security = match setup.tls {
@@ -120,7 +152,7 @@ impl Testbed {
             steady: STEADY,
             shape: fault.shape,
             small_disks,
-            breakable_disks,
+            mounts,
             network,
         })
     }
@@ -134,7 +166,7 @@ impl Testbed {
             steady: STEADY,
             shape: Shape::Combined,
             small_disks: BTreeMap::new(),
-            breakable_disks: BTreeMap::new(),
+            mounts: Mounts::default(),
             network: None,
         }
     }
@@ -142,7 +174,8 @@ impl Testbed {
     /// Ends the nodes that this program has started, and removes their disks and network.
     pub async fn end(mut self) {
         // A process that waits for a stalled disk can't be killed.
-        self.breakable_disks.values().for_each(BreakableDisk::mend);
+        let disks = self.mounts.of_nodes.values().chain(&self.mounts.bucket);
+        disks.for_each(BreakableDisk::mend);
         if let Cluster::Own(fleet) = &mut self.cluster {
             fleet.kill_all().await;
         }
@@ -154,8 +187,12 @@ impl Testbed {
     }
 
     pub fn breakable_disk(&mut self, node: i32) -> anyhow::Result<&mut BreakableDisk> {
-        let disk = self.breakable_disks.get_mut(&node);
+        let disk = self.mounts.of_nodes.get_mut(&node);
         disk.with_context(|| format!("node {node} has no breakable disk"))
+    }
+
+    pub fn bucket(&self) -> anyhow::Result<&BreakableDisk> {
+        self.mounts.bucket.as_ref().context("the cluster has no bucket")
     }
 
     fn net(&self) -> anyhow::Result<&Net> {

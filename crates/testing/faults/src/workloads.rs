@@ -18,6 +18,7 @@ use crate::moves::Moves;
 use crate::queue::Queue;
 use crate::rack_reader::RackReader;
 use crate::scene::Scene;
+use crate::storage;
 use crate::transactions::Transactions;
 
 /// The additional workloads of one fault.
@@ -69,7 +70,7 @@ impl Workloads {
         })
     }
 
-    /// Carries out a step that concerns moves, clocks, compaction or one of the additional clients.
+    /// Carries out a step that concerns moves, clocks, storage or one of the additional clients.
     pub async fn perform(&mut self, step: Step, scene: Scene<'_>) -> anyhow::Result<()> {
         match step {
             Step::Move(step) => self.moves.perform(step, scene).await,
@@ -78,6 +79,8 @@ impl Workloads {
                     .wait_for_partitions(|one| one.leader.is_some_and(|node| !scene.victims.contains(&node.0)))
                     .await
             }
+            Step::SecondDiskOffline => storage::second_disk_offline(scene).await,
+            Step::Tiered => storage::tiered(scene).await,
             Step::Compacted => scene.wait_for_growth("klamm_broker_compaction_freed_bytes_total").await,
             Step::SetClock(offset_seconds) => {
                 let baseline = match &mut self.before_jumps {

@@ -6,6 +6,7 @@ mod network;
 mod operations;
 mod processes;
 mod queues;
+mod storage;
 mod transactions;
 
 use crate::fault::Fault;
@@ -20,6 +21,7 @@ pub fn faults() -> impl Iterator<Item = &'static Fault> {
         operations::FAULTS,
         transactions::FAULTS,
         queues::FAULTS,
+        storage::FAULTS,
     ];
     let mut all: Vec<&Fault> = lists.into_iter().flatten().collect();
     all.sort_by_key(|fault| fault.number);
@@ -107,6 +109,9 @@ pub const CHECKLIST: &[Entry] = &[
     entry(55, "a queue consumer is killed while it holds records", "another member gets the records: at once if it shares the partition, otherwise after the session timeout"),
     entry(56, "the partitions of a queue move to another broker", "deliveries continue; no confirmed record returns, and none is skipped"),
     entry(57, "an EndTxn request is delayed into the producer's next transaction", "the request does not end that transaction, with either transaction protocol"),
+    entry(58, "one of a broker's two disks dies", "its partitions get new leaders as after a kill; those on the other disk are untouched"),
+    entry(59, "one of a broker's two disks hangs", "its partitions get new leaders, and the disk goes offline; those on the other disk are untouched"),
+    entry(60, "the bucket, a shared folder, hangs or fails", "writes, recent reads, failovers and restarts continue; afterwards uploads resume, and every offset is readable"),
 ];
 
 #[cfg(test)]
@@ -179,6 +184,9 @@ mod tests {
             };
             let breaks = |step: &Step| matches!(step, Step::Weather(..) | Step::Trouble(_) | Step::KillWithAddress);
             same(&breaks, &|step| matches!(step, Step::Clear | Step::Mend));
+            same(&|step| matches!(step, Step::Outage(_)), &|step| {
+                *step == Step::OutageOver
+            });
             same(&|step| *step == Step::Pause, &|step| *step == Step::Resume);
             same(&|step| matches!(step, Step::Fill | Step::FillAlmost), &|step| {
                 *step == Step::Free
@@ -236,6 +244,6 @@ mod tests {
     #[test]
     fn every_number_is_there_once() {
         let numbers: Vec<u32> = CHECKLIST.iter().map(|line| line.number).collect();
-        assert_eq!(numbers, (0..=57).collect::<Vec<_>>());
+        assert_eq!(numbers, (0..=60).collect::<Vec<_>>());
     }
 }

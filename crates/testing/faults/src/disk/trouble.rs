@@ -56,6 +56,11 @@ impl Trouble {
         Trouble::new(&[Operation::Sync], Blow::Fail)
     }
 
+    pub fn fail_everything() -> Trouble {
+        let all = &[Operation::Write, Operation::Cut, Operation::Sync, Operation::Create];
+        Trouble::new(all, Blow::Fail)
+    }
+
     /// No space for anything new. Deleting and renaming work, but free no space.
     pub fn full() -> Trouble {
         Trouble::new(&[Operation::Write, Operation::Create], Blow::Full)
