@@ -1,7 +1,7 @@
 //! A node's settings as DescribeConfigs lists them: its own, followed by Kafka's names.
 
 use klamm_broker::backend::{NodeSetting, SettingKind};
-use klamm_kafka_settings::{DESCRIBED, Described};
+use klamm_kafka_settings::{DESCRIBED, Described, TIERED_STORAGE};
 
 use crate::config::{NodeConfig, SETTINGS};
 
@@ -59,7 +59,10 @@ fn value_and_default(kafka: &Described, config: &NodeConfig, own: &[NodeSetting]
         };
         return (in_kafkas_form(&own.value), in_kafkas_form(&own.default));
     }
-    let given = config.kafka_values.get(kafka.name).map(String::as_str);
+    let given = match kafka.name {
+        TIERED_STORAGE => config.bucket_url.is_some().then_some("true"),
+        name => config.kafka_values.get(name).map(String::as_str),
+    };
     // A value that equals the default would not be reported as configured.
     let default = kafka.default.filter(|default| Some(*default) != given);
     (given.or(default).map(str::to_owned), default.map(str::to_owned))

@@ -2,7 +2,7 @@
 
 use klamm_broker::backend::{NodeSetting, SettingKind};
 use klamm_metadata::Image;
-use klamm_metadata::config::{BrokerSetting, ConfigSource, Kind, broker_setting, broker_settings};
+use klamm_metadata::config::{Bounds, BrokerSetting, ConfigSource, Kind, broker_setting, broker_settings};
 use klamm_metadata::image::Resource;
 use klamm_types::NodeId;
 
@@ -54,7 +54,10 @@ pub(super) fn of_broker(image: &Image, id: NodeId, node: &[NodeSetting]) -> Vec<
                 ..own.clone()
             });
         }
-        entry.values.extend(own.values);
+        let values = own.values.into_iter();
+        entry
+            .values
+            .extend(values.map(|(value, source)| (in_kafkas_form(dynamic, value), source)));
         entry.documentation = format!("{} {}", own.documentation, dynamic.doc).trim().to_owned();
         entries.push(entry);
     }
@@ -68,6 +71,14 @@ pub(super) fn of_broker(image: &Image, id: NodeId, node: &[NodeSetting]) -> Vec<
         entries.push(entry);
     }
     entries
+}
+
+/// A node's rates use 0 for no limit. Where Kafka's setting must be positive, Kafka uses the largest number.
+fn in_kafkas_form(setting: &BrokerSetting, value: Option<String>) -> Option<String> {
+    match (setting.bounds, value.as_deref()) {
+        (Bounds::Range(1, i64::MAX), Some("0")) => Some(i64::MAX.to_string()),
+        _ => value,
+    }
 }
 
 /// The broker settings that were set for all brokers.

@@ -1,20 +1,21 @@
 //! The table of settings. The struct, the reference and the example file all come from it.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::path::PathBuf;
 
 use klamm_broker::access::AccessMode;
 use klamm_broker::grpc::GrpcTls;
+use klamm_bucket::{Credentials, Encryption, Url};
 use klamm_security::sasl::Mechanism;
 use klamm_security::sasl::scram::HashFunction;
 use klamm_security::tls::ClientAuth;
-use klamm_security::{PrincipalMapping, Secret, SecurityProtocol};
+use klamm_security::{PrincipalMapping, Secret};
 
-use super::address::{ControllerAddress, Listener, NamedAddress, Role, split_host_port};
+use super::address::{ControllerAddress, NamedAddress, Role, split_host_port};
 use super::initial::{ClusterDefault, InitialAcl, InitialTopic, InitialUser, Items};
 use super::listener::{HostLimit, ListenerOverrides};
 use super::security::{HttpConsole, ListenerProtocol, Principals, is_key_url};
+use super::storage::Endpoint;
 use super::value::{Ratio, SECRET, SECRET_LIST, SEMICOLON_LIST, Value};
 
 /// One setting, as the reference shows it.
@@ -105,6 +106,12 @@ settings! {
         |id| id.is_empty() || id.parse::<crate::ClusterName>().is_ok();
     /// The directory for this node's logs and metadata.
     data_dir: PathBuf = PathBuf::from("klamm-data"), "", "a path", |_| true;
+    /// Further directories for logs, each on a disk of its own. A failed directory affects only its own replicas.
+    more_data_dirs: Vec<PathBuf> = Vec::new(), "", "at most 63 paths", |list| list.len() <= 63;
+    /// With several data directories, one whose disk answers nothing for this long has failed.
+    data_dir_hang_timeout_ms: u64 = 30_000, "ms", "1000 or more", |&ms| ms >= 1000;
+    /// How long a broker tries to report a failed directory to the controller before it exits.
+    data_dir_failure_timeout_ms: u64 = 30_000, "ms", "1 or more", |&ms| ms > 0;
     /// The initial voters of the controller quorum, as ID@HOST:PORT with their gRPC addresses.
     controllers: Vec<ControllerAddress> = Vec::new(), "", "at least one", |list| !list.is_empty();
     /// The longest time that a controller waits for a silent active controller before it starts an election. A killed
@@ -284,6 +291,49 @@ settings! {
     /// The total size of the caches of recent batches. With many busy partitions each cache shrinks, but not below 128
     /// KiB.
     tail_bytes_max: usize = 128 << 20, "bytes", "1048576 or more", |&bytes| bytes >= 1 << 20;
+    /// The bucket for tiered storage and backups, the same on all brokers. A folder must be shared by all brokers.
+    bucket_url: Option<Url> = None, "", "s3://BUCKET/PREFIX or file:///PATH", |_| true;
+    /// The address of an S3-compatible store. Defaults to Amazon S3.
+    bucket_endpoint: Option<Endpoint> = None, "", "https://HOST:PORT or http://HOST:PORT", |_| true;
+    /// The bucket's region. Defaults to the variable AWS_REGION, then to us-east-1.
+    bucket_region: Option<String> = None, "", "text", |_| true;
+    /// Whether requests name the bucket in the path instead of the host. Defaults to true with bucket_endpoint, and
+    /// for a name with dots.
+    bucket_path_style: Option<bool> = None, "", "true or false", |_| true;
+    /// A PEM file with the CAs that sign the store's certificate. Defaults to the system's CAs.
+    bucket_ssl_ca_location: Option<PathBuf> = None, "", "a path", |_| true;
+    /// The source of the store's credentials. Defaults to keys or file if their settings are present, and otherwise to
+    /// environment, which reads AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN.
+    bucket_credentials: Option<Credentials> = None, "",
+        "keys, environment, file, web-identity, container, instance or anonymous", |_| true;
+    /// The id of the store's access key.
+    bucket_access_key_id: Option<Secret> = None, "", "text", |_| true;
+    /// The secret of the store's access key.
+    bucket_secret_access_key: Option<Secret> = None, "", "text", |_| true;
+    /// A file in the format of ~/.aws/credentials. When the file is replaced, new requests use the new keys.
+    bucket_credentials_file: Option<PathBuf> = None, "", "a path", |_| true;
+    /// The server-side encryption that uploads ask for. Defaults to the bucket's own setting.
+    bucket_encryption: Option<Encryption> = None, "", "AES256 or aws:kms", |_| true;
+    /// The key for aws:kms. Defaults to the store's own key.
+    bucket_kms_key_id: Option<String> = None, "", "text", |_| true;
+    /// How long a request to the store may take, plus one second for each MiB that it transfers.
+    bucket_request_timeout_ms: u64 = 10_000, "ms", "100 to 600000", |&ms| (100..=600_000).contains(&ms);
+    /// The size of the objects in the bucket. A partition uploads once this much data is waiting.
+    tier_object_bytes: usize = 32 << 20, "bytes", "1024 to 134217728", |&bytes| (1024..=128 << 20).contains(&bytes);
+    /// The longest time that a record waits for its object to fill up.
+    tier_upload_interval_ms: u64 = 3_600_000, "ms", "100 or more", |&ms| ms >= 100;
+    /// The memory for uploads in progress.
+    tier_upload_bytes_max: usize = 128 << 20, "bytes", "1048576 or more", |&bytes| bytes >= 1 << 20;
+    /// How long an expired object stays in the bucket, so that reads in progress can finish.
+    tier_delete_delay_ms: u64 = 600_000, "ms", "0 or more", |_| true;
+    /// The memory for data that has been read from the bucket. The cache grows on demand.
+    tier_cache_bytes_max: usize = 256 << 20, "bytes", "8388608 or more", |&bytes| bytes >= 8 << 20;
+    /// The maximum rate at which this node uploads to the bucket. 0 means no limit.
+    tier_copy_bytes_per_second_max: u64 = 0, "bytes/s", "0 or more", |_| true;
+    /// The maximum rate at which this node downloads from the bucket for consumers. 0 means no limit.
+    tier_fetch_bytes_per_second_max: u64 = 0, "bytes/s", "0 or more", |_| true;
+    /// How long a timestamp search may wait for the bucket, unless the request has its own timeout.
+    tier_list_offsets_timeout_ms: u64 = 30_000, "ms", "1 or more", |&ms| ms > 0;
     /// The largest request a client may send.
     socket_request_bytes_max: usize = 104_857_600, "bytes", "1024 to 1073741824",
         |&bytes| (1024..=1_073_741_824).contains(&bytes);
@@ -370,74 +420,6 @@ settings! {
     log_level: String = "info".to_owned(), "", "a filter", |_| true;
     /// The log format.
     log_format: String = "text".to_owned(), "", "text or json", |format| format == "text" || format == "json";
-}
-
-impl NodeConfig {
-    pub fn has_role(&self, role: Role) -> bool {
-        self.roles.contains(&role)
-    }
-
-    /// Each listener, with the address that its clients are given.
-    pub fn resolved_listeners(&self) -> Vec<Listener> {
-        let resolve = |bind: &NamedAddress| {
-            let advertised = self
-                .advertised_listeners
-                .iter()
-                .find(|address| address.name == bind.name);
-            Listener {
-                name: bind.name.clone(),
-                protocol: self.protocol(&bind.name),
-                bind_host: bind.host.clone(),
-                bind_port: bind.port,
-                advertised_host: advertised.map(|address| address.host.clone()),
-                advertised_port: advertised.map_or(bind.port, |address| address.port),
-            }
-        };
-        self.listeners.iter().map(resolve).collect()
-    }
-
-    fn protocol(&self, listener: &str) -> SecurityProtocol {
-        let mapped = self.listener_security_protocol_map.iter();
-        let mut mapped = mapped.filter(|entry| entry.listener == listener);
-        let named = || listener.parse().unwrap_or_default();
-        mapped.next().map_or_else(named, |entry| entry.protocol)
-    }
-
-    /// Whether clients of some listener must show who they are.
-    pub fn has_strict_listener(&self) -> bool {
-        self.resolved_listeners().iter().any(|listener| {
-            let needs_certificate = self.of_listener(listener).ssl_client_auth == ClientAuth::Required;
-            listener.protocol.has_login() || needs_certificate
-        })
-    }
-
-    /// The host that other brokers give their clients for a listener of this one that is bound to `bound` and
-    /// advertises nothing: the address that it is bound to, or else the host at which other nodes reach this one.
-    /// `host_name` is this machine's.
-    ///
-    /// Empty if the nodes reach each other by loopback. Then they share a machine, and the address at which a client
-    /// connected is right for all of them.
-    pub fn registered_host(&self, bound: IpAddr, host_name: &str) -> String {
-        if !bound.is_unspecified() {
-            return bound.to_canonical().to_string();
-        }
-        let grpc = split_host_port(&self.grpc_address()).map(|(host, _)| host);
-        let ip = |host: &str| host.parse::<IpAddr>().map(|ip| ip.to_canonical());
-        match grpc {
-            Some(host) if host == "localhost" || ip(&host).is_ok_and(|ip| ip.is_loopback()) => String::new(),
-            Some(host) if !ip(&host).is_ok_and(|ip| ip.is_unspecified()) => host,
-            _ => host_name.to_owned(),
-        }
-    }
-
-    /// The gRPC address that other nodes are given.
-    pub fn grpc_address(&self) -> String {
-        if !self.grpc_advertised.is_empty() {
-            return self.grpc_advertised.clone();
-        }
-        let own = self.controllers.iter().find(|address| address.node.0 == self.node_id);
-        own.map_or_else(|| self.grpc_bind.clone(), ControllerAddress::authority)
-    }
 }
 
 fn distinct(list: &[NamedAddress]) -> bool {

@@ -9,6 +9,7 @@ use klamm_metadata::config::{cluster_names, cluster_setting, suggest, topic_sett
 use super::declared::{NodeConfig, SETTINGS, Setting};
 use super::listener::split_key;
 use super::security::check_security;
+use super::storage::may_hold_keys;
 use super::value::HIDDEN;
 
 /// Where a value came from.
@@ -234,7 +235,12 @@ pub(super) fn set(config: &mut NodeConfig, key: &str, value: &str, given: Source
         Ok(false) => Err(not_of_a_node(key, name, given)),
         Err(reason) => Err(ConfigError::BadValue {
             key: name.to_owned(),
-            value: if is_secret { HIDDEN } else { value }.to_owned(),
+            value: if is_secret || may_hold_keys(name, value) {
+                HIDDEN
+            } else {
+                value
+            }
+            .to_owned(),
             reason,
             given,
         }),
@@ -288,6 +294,9 @@ pub(super) fn check_together(config: &NodeConfig) -> Result<(), ConfigError> {
                 advertised.name
             ));
         }
+    }
+    if let Err(error) = config.bucket_settings().check() {
+        return inconsistent(error.to_string());
     }
     check_security(config).map_err(|reason| ConfigError::Inconsistent { reason })
 }

@@ -11,7 +11,9 @@ mod kafka;
 mod listener;
 mod load;
 mod parts;
+mod resolved;
 mod security;
+mod storage;
 mod value;
 
 pub use address::{ControllerAddress, Listener, NamedAddress, Role};
