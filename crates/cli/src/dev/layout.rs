@@ -98,6 +98,18 @@ impl Folder {
         self.node(id).join("klamm.pid")
     }
 
+    /// The `KEY=VALUE` lines that apply to one node only, and override all others.
+    pub fn settings(&self, id: i32) -> anyhow::Result<Vec<String>> {
+        let path = self.node(id).join("settings");
+        let text = match klamm_text::read(&path, klamm_text::Encodings::Unicode) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+            text => text.with_context(|| format!("reading {}", path.display()))?,
+        };
+        let lines = text.lines().map(str::trim);
+        let settings = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
+        Ok(settings.map(str::to_owned).collect())
+    }
+
     /// The socket on which `klamm dev` accepts requests to start a node again. Unix limits the length of a socket's
     /// path, so this path is relative to the folder.
     pub fn control(&self) -> PathBuf {

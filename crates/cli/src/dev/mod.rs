@@ -10,6 +10,7 @@ mod layout;
 mod node;
 mod panel;
 mod run;
+mod storage;
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -28,6 +29,7 @@ pub use layout::{Cluster, Folder};
 use layout::{NODES_MAX, Roles};
 pub use node::Echo;
 pub use run::start;
+use storage::{DISKS_MAX, Storage};
 
 use crate::failure::Failure;
 use crate::output::Table;
@@ -53,7 +55,13 @@ pub struct Args {
     /// port from 7070].
     #[arg(long, value_name = "PORT")]
     console_port: Option<u16>,
-    /// Additional settings for every node, KEY=VALUE.
+    /// How many data directories each node has [default: as many as before, otherwise 1].
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=i64::from(DISKS_MAX)))]
+    disks: Option<u16>,
+    /// Use DIR/bucket as the bucket for tiered storage and backups, also in later runs.
+    #[arg(long)]
+    bucket: bool,
+    /// Additional settings for every node, KEY=VALUE. A node also reads such lines from DIR/node-N/settings.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     settings: Vec<String>,
 }
@@ -162,7 +170,12 @@ pub fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
         let existing = folder
             .read()?
             .and_then(|cluster| u16::try_from(cluster.nodes.len()).ok());
+        let previous = Storage::read(&folder)?;
         let wanted = run::Wanted {
+            storage: Storage {
+                disks: args.disks.unwrap_or(previous.disks),
+                has_bucket: args.bucket || previous.has_bucket,
+            },
             nodes: args.nodes.or(existing).unwrap_or(3),
             port: args.port,
             settings: &args.settings,

@@ -16,6 +16,7 @@ use tokio::time::timeout;
 
 use super::fault::Fault;
 use super::layout::{self, Cluster, Folder, Node, Roles};
+use super::storage::Storage;
 
 /// How long a node may take to confirm a fault.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(5);
@@ -141,7 +142,11 @@ pub fn spawn(
     let program = std::env::current_exe().context("finding the path of this program")?;
     let mut command = Command::new(program);
     command.args(["server", "--end-with-parent", "--dev-faults"]);
-    for setting in own_settings(&data, cluster, node)?.iter().chain(settings) {
+    let mut all = own_settings(&data, cluster, node)?;
+    all.extend(Storage::read(folder)?.settings(folder, node.id)?);
+    all.extend_from_slice(settings);
+    all.extend(folder.settings(node.id)?);
+    for setting in all {
         command.arg("--set").arg(setting);
     }
     let (input, orders) = std::io::pipe().context("creating a pipe to the node")?;

@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::layout::{self, Cluster, Folder, Node, Roles};
 use super::node::{self, Echo, Process, Standing};
+use super::storage::Storage;
 use super::{Kind, Wish, listen, panel};
 use crate::failure::Failure;
 use crate::runtime::{block_on_this_thread, stop_signals};
@@ -302,6 +303,7 @@ impl DevCluster {
 /// What to run.
 pub struct Wanted<'a> {
     pub nodes: u16,
+    pub storage: Storage,
     /// The first node's port for Kafka's clients; 0 picks free ones.
     pub port: u16,
     pub settings: &'a [String],
@@ -324,6 +326,7 @@ async fn supervise(folder: &Folder, wanted: &Wanted<'_>, threads: &Handle) -> Re
     let (wish, mut wishes) = mpsc::channel(8);
     std::fs::create_dir_all(folder.path()).with_context(|| format!("creating {}", folder.path().display()))?;
     listen(folder, wish)?;
+    wanted.storage.write(folder)?;
     let mut dev = start(folder, wanted.nodes, wanted.port, wanted.settings, Echo::Shown)?;
     let mut interrupt = stop_signals()?;
     let ready = async {

@@ -74,15 +74,21 @@ impl Cluster {
 
     /// Starts several nodes with replication.
     pub fn with_nodes(count: i32) -> BoxFuture<'static, anyhow::Result<Cluster>> {
-        Box::pin(Cluster::found(count, METADATA_LEVEL_MAX))
+        Box::pin(Cluster::found(count, METADATA_LEVEL_MAX, Vec::new()))
+    }
+
+    /// Starts nodes that all have these further settings, such as a `bucket_url`.
+    pub fn with_settings(count: i32, settings: &[(&str, &str)]) -> BoxFuture<'static, anyhow::Result<Cluster>> {
+        let settings = settings.iter().map(|&(key, value)| (key.to_owned(), value.to_owned()));
+        Box::pin(Cluster::found(count, METADATA_LEVEL_MAX, settings.collect()))
     }
 
     /// Starts one node in a cluster that is founded at this metadata level, as an older version would have done.
     pub fn at_level(level: u32) -> BoxFuture<'static, anyhow::Result<Cluster>> {
-        Box::pin(Cluster::found(1, level))
+        Box::pin(Cluster::found(1, level, Vec::new()))
     }
 
-    async fn found(count: i32, level: u32) -> anyhow::Result<Cluster> {
+    async fn found(count: i32, level: u32, further: Vec<(String, String)>) -> anyhow::Result<Cluster> {
         let folder = tempfile::tempdir()?;
         let grpc: Vec<u16> = (0..count)
             .map(|_| klamm_transport::reserve_port())
@@ -108,7 +114,7 @@ impl Cluster {
                     CONSUMER_SESSION.as_millis().to_string(),
                 ),
             ];
-            nodes.push(start_node(&settings, level).await?);
+            nodes.push(start_node(&[&settings[..], &further[..]].concat(), level).await?);
         }
         let addresses = nodes
             .iter()
