@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use klamm_types::{NodeId, PartitionId, TopicId, TopicPartition, Uuid};
+use klamm_types::{DirectoryId, NodeId, PartitionId, TopicId, TopicPartition, Uuid};
 pub use prost::Message;
 pub use prost::bytes::Bytes;
 
@@ -76,6 +76,17 @@ impl metadata::PlanMove {
             topic: TopicId::from_slice(&self.topic_id).unwrap_or_default(),
             partition: PartitionId(self.partition),
         }
+    }
+
+    /// The directories that the move has chosen, with their brokers.
+    pub fn destinations(&self) -> impl Iterator<Item = (NodeId, DirectoryId)> {
+        let chosen = self.directories.iter();
+        chosen.filter_map(|one| Some((NodeId(one.broker), DirectoryId::from_slice(&one.directory)?)))
+    }
+
+    /// The broker and the new directory, if the replica stays on its broker.
+    pub fn within_broker(&self) -> Option<(NodeId, DirectoryId)> {
+        self.destinations().next().filter(|_| self.from == self.to)
     }
 }
 

@@ -36,6 +36,9 @@ pub const SHARE_LEVEL: u32 = 8;
 /// From this level on, the cluster keeps the records that guard against an operator's mistakes, such as deleted topics.
 pub const SAFEGUARDS_LEVEL: u32 = 9;
 
+/// From this level on, the cluster can manage several data directories per broker, tier topics and take backups.
+pub const STORAGE_LEVEL: u32 = SAFEGUARDS_LEVEL;
+
 /// A metadata level, and what it adds to the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Level {
@@ -88,7 +91,8 @@ pub const LEVELS: &[Level] = &[
     },
     Level {
         number: SAFEGUARDS_LEVEL,
-        adds: "restoring deleted topics, undoing offset resets, and mirrors' exclusions and revocable ACLs",
+        adds: "restoring deleted topics, undoing offset resets, mirrors' exclusions and revocable ACLs, several data \
+               directories, tiered storage, and backups",
     },
 ];
 
@@ -221,6 +225,16 @@ impl Image {
     /// Why the cluster cannot have share groups yet, and what to do.
     pub fn lacks_share_groups(&self) -> Option<String> {
         self.lacks_level(SHARE_LEVEL, "share groups")
+    }
+
+    /// Whether every node of the cluster supports the records of [`STORAGE_LEVEL`].
+    pub fn has_storage(&self) -> bool {
+        self.metadata_level() >= STORAGE_LEVEL
+    }
+
+    /// Why a feature of [`STORAGE_LEVEL`] is not available yet, and what to do. `subject` is a plural.
+    pub fn lacks_storage(&self, subject: &str) -> Option<String> {
+        self.lacks_level(STORAGE_LEVEL, subject)
     }
 
     pub fn lacks_level(&self, level: u32, subject: &str) -> Option<String> {

@@ -39,6 +39,13 @@ pub fn request_name(request: &Request) -> &'static str {
         Request::UpdateMirror(_) => "UpdateMirror",
         Request::ReportMirror(_) => "ReportMirror",
         Request::SetUp(_) => "SetUp",
+        Request::AlterDirectories(_) => "AlterDirectories",
+        Request::CommitDirectories(_) => "CommitDirectories",
+        Request::ReportStorage(_) => "ReportStorage",
+        Request::ClaimBucket(_) => "ClaimBucket",
+        Request::CommitTierPointers(_) => "CommitTierPointers",
+        Request::FinishTierPurge(_) => "FinishTierPurge",
+        Request::UpdateBackup(_) => "UpdateBackup",
     }
 }
 

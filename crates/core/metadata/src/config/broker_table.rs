@@ -1,14 +1,18 @@
 //! The table of broker settings that can be changed at run time, for one broker or for all.
 
-use super::table::{Bounds, INT, Kind};
+use super::table::{Bounds, INT, Kind, POSITIVE};
 use super::tuning_table::TUNING_SETTINGS;
 
 pub const CLEANER_RATE: &str = "log.cleaner.io.max.bytes.per.second";
 pub(super) const COMPACTION_RATE: &str = "compaction.bytes.per.second.max";
 pub const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
+pub const DIRECTORY_MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 pub const FOLLOWER_THROTTLED_RATE: &str = "follower.replication.throttled.rate";
 pub const LEADER_THROTTLED_RATE: &str = "leader.replication.throttled.rate";
 pub const LOG_LEVEL: &str = "log.level";
+pub(super) const TIER_COPY_RATE: &str = "remote.log.manager.copy.max.bytes.per.second";
+pub(super) const TIER_FETCH_RATE: &str = "remote.log.manager.fetch.max.bytes.per.second";
+pub(super) const TIER_SEARCH_TIMEOUT: &str = "remote.list.offsets.request.timeout.ms";
 
 /// A broker setting that takes effect without a restart.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -68,7 +72,7 @@ pub const BROKER_SETTINGS: &[BrokerSetting] = &[
         CORDONED_LOG_DIRS,
         Kind::List,
         Bounds::Any,
-        "The broker's data directory, or *, to keep new replicas off this broker. Only for a single broker.",
+        "The data directories that take no new replicas, or * for all. Only for a single broker.",
     ),
     dynamic_only(
         FOLLOWER_THROTTLED_RATE,
@@ -100,11 +104,14 @@ pub const BROKER_SETTINGS: &[BrokerSetting] = &[
     overriding("max.connections.per.ip", Kind::Int, POSITIVE_INT),
     overriding("offset.metadata.max.bytes", Kind::Int, Bounds::Range(0, INT)),
     overriding("offsets.retention.minutes", Kind::Int, POSITIVE_INT),
+    overriding(TIER_SEARCH_TIMEOUT, Kind::Long, POSITIVE).of_node("tier.list.offsets.timeout.ms"),
+    overriding(TIER_COPY_RATE, Kind::Long, POSITIVE).of_node("tier.copy.bytes.per.second.max"),
+    overriding(TIER_FETCH_RATE, Kind::Long, POSITIVE).of_node("tier.fetch.bytes.per.second.max"),
     dynamic_only(
-        "replica.alter.log.dirs.io.max.bytes.per.second",
+        DIRECTORY_MOVE_RATE,
         Kind::Long,
         THROTTLE,
-        "The throttle for moves between data directories. Accepted without effect, because a broker has only one.",
+        "The maximum bytes per second that the broker copies between its data directories.",
     ),
 ];
 

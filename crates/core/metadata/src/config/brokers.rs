@@ -8,7 +8,8 @@ use std::time::Duration;
 use klamm_types::{NodeId, PartitionId};
 
 use super::broker_table::{
-    CLEANER_RATE, COMPACTION_RATE, CORDONED_LOG_DIRS, FOLLOWER_THROTTLED_RATE, LEADER_THROTTLED_RATE,
+    CLEANER_RATE, COMPACTION_RATE, FOLLOWER_THROTTLED_RATE, LEADER_THROTTLED_RATE, TIER_COPY_RATE, TIER_FETCH_RATE,
+    TIER_SEARCH_TIMEOUT,
 };
 use crate::image::{Image, Resource};
 
@@ -28,6 +29,10 @@ pub struct BrokerOverrides {
     pub group_session_timeout_max: Option<Duration>,
     pub offset_metadata_bytes_max: Option<usize>,
     pub offsets_retention: Option<Duration>,
+    /// For both rates, 0 means no limit.
+    pub tier_copy_bytes_per_second: Option<u64>,
+    pub tier_fetch_bytes_per_second: Option<u64>,
+    pub tier_list_offsets_timeout: Option<Duration>,
 }
 
 /// A broker's replication throttles in bytes per second. `None` means no limit, and 0 stops the throttled replicas.
@@ -87,6 +92,11 @@ impl Image {
     pub fn broker_overrides(&self, broker: NodeId) -> BrokerOverrides {
         let duration = |name, unit: Duration| self.broker_value(broker, name).map(|count: u32| unit * count);
         let (millisecond, minute) = (Duration::from_millis(1), Duration::from_secs(60));
+        // Kafka writes "no limit" as the largest number.
+        let rate = |name| {
+            self.broker_value(broker, name)
+                .map(|rate: u64| rate % i64::MAX.cast_unsigned())
+        };
         BrokerOverrides {
             catch_up_bytes_per_second: self.broker_value(broker, "catch.up.bytes.per.second.max"),
             catch_up_disk_percent: self.broker_value(broker, "catch.up.disk.percent"),
@@ -101,6 +111,9 @@ impl Image {
             group_session_timeout_max: duration("group.max.session.timeout.ms", millisecond),
             offset_metadata_bytes_max: self.broker_value(broker, "offset.metadata.max.bytes"),
             offsets_retention: duration("offsets.retention.minutes", minute),
+            tier_copy_bytes_per_second: rate(TIER_COPY_RATE),
+            tier_fetch_bytes_per_second: rate(TIER_FETCH_RATE),
+            tier_list_offsets_timeout: duration(TIER_SEARCH_TIMEOUT, millisecond),
         }
     }
 
@@ -130,11 +143,5 @@ impl Image {
             leader: set("leader.replication.throttled.replicas"),
             follower: set("follower.replication.throttled.replicas"),
         }
-    }
-
-    /// Whether the broker takes no new replicas. A broker has one data directory, so any entry cordons the whole broker.
-    pub fn is_cordoned(&self, broker: NodeId) -> bool {
-        let directories = self.config(&Resource::Broker(broker), CORDONED_LOG_DIRS);
-        directories.is_some_and(|list| !list.is_empty()) || self.is_being_removed(broker)
     }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_types::validate_topic_name;
 
 use super::broker_table::BrokerSetting;
-use super::table::{self, Bounds, Kind, Rule};
+use super::table::{self, Bounds, Kind};
 use super::{OffsetReset, group_setting, suggest};
 
 /// The longest value of a broker setting.
@@ -57,9 +57,7 @@ pub fn is_internal_topic(name: &str) -> bool {
 /// Checks a setting of a topic and returns the value to store.
 pub fn check_topic_setting(name: &str, value: &str) -> Result<String, SettingError> {
     let setting = table::topic_setting(name).ok_or_else(|| suggest::no_topic_setting(name))?;
-    let value = check_value(name, setting.kind, setting.bounds, value)?;
-    check_rule(setting, name, &value)?;
-    Ok(value)
+    check_value(name, setting.kind, setting.bounds, value)
 }
 
 /// Checks all settings of a topic together.
@@ -127,11 +125,7 @@ fn check_heartbeats(settings: &BTreeMap<String, String>, protocol: &str) -> Resu
 /// Checks a cluster default and returns the value to store.
 pub fn check_cluster_default(name: &str, value: &str) -> Result<String, SettingError> {
     let setting = table::cluster_setting(name).ok_or_else(|| suggest::no_cluster_setting(name))?;
-    let value = check_value(name, setting.kind, setting.bounds, value)?;
-    if let Some(topic_setting) = table::topic_default(name) {
-        check_rule(topic_setting, name, &value)?;
-    }
-    Ok(value)
+    check_value(name, setting.kind, setting.bounds, value)
 }
 
 /// Checks the value of a broker setting and returns the value to store.
@@ -156,17 +150,6 @@ pub fn check_node_default(name: &str, value: &str) -> Result<String, SettingErro
         });
     }
     check_cluster_default(name, value)
-}
-
-fn check_rule(setting: &table::TopicSetting, name: &str, value: &str) -> Result<(), SettingError> {
-    match setting.rule {
-        Rule::DefaultOnly(reason) if value != setting.default => Err(SettingError::Refused {
-            name: name.into(),
-            value: value.into(),
-            reason,
-        }),
-        Rule::Open | Rule::DefaultOnly(_) => Ok(()),
-    }
 }
 
 /// The value to store: trimmed, booleans in lower case, lists without spaces and duplicates.

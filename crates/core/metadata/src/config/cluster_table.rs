@@ -3,6 +3,7 @@
 use super::group_table::{DELIVERY_COUNTS, LOCK_DURATIONS, RECORD_LOCKS};
 use super::replication::{PRODUCER_EXPIRATION, SHARE_FACTOR, SHARE_MIN_ISR, TRANSACTIONS_MIN_ISR};
 use super::table::{Bounds, ClusterSetting, INT, Kind, POSITIVE};
+use super::tiers::{BACKUP_MAX_LOSS, BACKUP_RETENTION};
 
 /// The topic in which the schema registry stores its schemas.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
@@ -18,7 +19,12 @@ pub(super) const DELETED_PARTITIONS_MAX: &str = "klamm.deleted.topic.max.partiti
 pub fn survives_replacement(name: &str) -> bool {
     matches!(
         name,
-        HIGHEST_SCHEMA_ID | RECOVERY_HOLD | DELETED_RETENTION | DELETED_PARTITIONS_MAX
+        HIGHEST_SCHEMA_ID
+            | RECOVERY_HOLD
+            | DELETED_RETENTION
+            | DELETED_PARTITIONS_MAX
+            | BACKUP_MAX_LOSS
+            | BACKUP_RETENTION
     )
 }
 
@@ -74,22 +80,22 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         Kind::Boolean,
         "false",
         Bounds::Any,
-        "Whether the controller automatically rebuilds the replicas of lost brokers, gives new brokers their share \
-         and relieves nearly full disks.",
+        "Whether the controller automatically rebuilds the replicas of lost brokers and disks, gives new brokers their \
+         share and relieves nearly full disks.",
     ),
     cluster(
         "cluster.self.healing.delay.ms",
         Kind::Long,
         "900000",
         Bounds::Range(1000, i64::MAX),
-        "How long a broker must be down before self-healing rebuilds its replicas elsewhere.",
+        "How long a broker or a disk must be down before self-healing rebuilds its replicas elsewhere.",
     ),
     cluster(
         "cluster.self.healing.disk.percent",
         Kind::Int,
         "85",
         Bounds::Range(20, 100),
-        "The disk usage above which self-healing moves replicas off a broker.",
+        "The disk usage above which self-healing moves replicas off a disk.",
     ),
     cluster(
         "default.replication.factor",
@@ -188,6 +194,21 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         "30000",
         LOCK_DURATIONS,
         "The default for a group's share.record.lock.duration.ms.",
+    ),
+    cluster(
+        BACKUP_MAX_LOSS,
+        Kind::Long,
+        "-1",
+        Bounds::ValueOrRange(-1, 1000, i64::MAX),
+        "The most time whose writes a restore from the bucket may lose. The cluster takes recovery points often enough \
+         to keep this limit. -1 turns backups off.",
+    ),
+    cluster(
+        BACKUP_RETENTION,
+        Kind::Long,
+        "86400000",
+        Bounds::Range(0, i64::MAX),
+        "How long recovery points are kept, and so how far back a restore can go. The newest one is always kept.",
     ),
     cluster(
         DELETED_PARTITIONS_MAX,

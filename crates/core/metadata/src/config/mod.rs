@@ -16,10 +16,11 @@ pub mod suggest;
 mod table;
 #[cfg(test)]
 mod tests;
+mod tiers;
 mod tuning_table;
 
 pub use broker_table::{BROKER_SETTINGS, BrokerSetting, CORDONED_LOG_DIRS, broker_setting, broker_settings};
-pub use broker_table::{CLEANER_RATE, FOLLOWER_THROTTLED_RATE, LEADER_THROTTLED_RATE, LOG_LEVEL};
+pub use broker_table::{CLEANER_RATE, DIRECTORY_MOVE_RATE, FOLLOWER_THROTTLED_RATE, LEADER_THROTTLED_RATE, LOG_LEVEL};
 pub use brokers::{BrokerOverrides, ReplicaSet, ReplicationRates, ThrottledReplicas, compaction_rate};
 pub use check::{HISTORY_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 pub use check::{SettingError, check_broker_setting, check_cluster_default, check_group_setting, check_group_settings};
@@ -31,6 +32,7 @@ pub(crate) use replication::{SHARE_MIN_ISR, SYSTEM_TOPICS, TRANSACTIONS_MIN_ISR}
 pub(crate) use resolve::min_isr_for;
 pub use resolve::{ClusterConfig, Compression, Durability, GroupConfig, PlanConfig, TimestampType, TopicConfig};
 pub use share::{DEAD_LETTERS_ENABLE, DeadLetterTopicError, OffsetReset, ShareConfig, iso_duration};
-pub use table::{Bounds, ClusterSetting, Kind, LOG_LEVELS, Rule, TOPIC_SETTINGS, TopicSetting};
+pub use table::{Bounds, ClusterSetting, Kind, LOG_LEVELS, TOPIC_SETTINGS, TopicSetting};
 pub use table::{cluster_names, cluster_setting, topic_setting};
+pub use tiers::{BACKUP_ENABLE, BACKUP_MAX_LOSS, BACKUP_RETENTION, BackupConfig, REMOTE_STORAGE_ENABLE, TierConfig};
 pub use tuning_table::{TUNING_SETTINGS, reason_for_no_effect};

@@ -11,7 +11,7 @@ use klamm_types::NodeId;
 
 use super::cluster_table::{DELETED_PARTITIONS_MAX, DELETED_RETENTION};
 use super::replication::PRODUCER_EXPIRATION;
-use super::{SCHEMAS_TOPIC, table};
+use super::{SCHEMAS_TOPIC, TierConfig, table};
 use crate::image::{Image, PartitionState, Resource, Topic};
 
 /// The codec with which batches are stored.
@@ -66,6 +66,8 @@ pub struct TopicConfig {
     pub segment_index_bytes: i32,
     pub segment_jitter_ms: i64,
     pub segment_ms: i64,
+    /// `None` if the topic is not tiered.
+    pub tier: Option<TierConfig>,
     pub unclean_leader_election_enable: bool,
 }
 
@@ -281,9 +283,11 @@ impl Lookup<'_> {
         let policies = self.text("cleanup.policy");
         let cleanup_delete = policies.split(',').any(|policy| policy == "delete");
         let limit = |name| if cleanup_delete { self.value(name) } else { -1 };
+        let tier = self.image.tier_config(self.name);
         TopicConfig {
             cleanup_delete,
-            cleanup_compact: policies.split(',').any(|policy| policy == "compact"),
+            // A node's settings can change the default policy without the checks of a request.
+            cleanup_compact: tier.is_none() && policies.split(',').any(|policy| policy == "compact"),
             compression: match self.text("compression.type") {
                 "uncompressed" => Compression::Uncompressed,
                 "gzip" => Compression::Gzip,
@@ -319,6 +323,7 @@ impl Lookup<'_> {
             segment_index_bytes: self.value("segment.index.bytes"),
             segment_jitter_ms: self.value("segment.jitter.ms"),
             segment_ms: self.value("segment.ms"),
+            tier,
             unclean_leader_election_enable: self.value("unclean.leader.election.enable"),
         }
     }

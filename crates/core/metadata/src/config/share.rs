@@ -94,6 +94,12 @@ impl Image {
         if name.starts_with("klamm.deleted.topic.") {
             return self.lacks_deleted_topics();
         }
+        if ["klamm.backup.", "remote.copy.lag.", "log.remote.copy.lag."]
+            .iter()
+            .any(|prefix| name.starts_with(prefix))
+        {
+            return self.lacks_storage("tiered storage and backups");
+        }
         let prefixes = ["share.", "group.share.", "errors.deadletterqueue."];
         self.lacks_share_groups()
             .filter(|_| prefixes.iter().any(|prefix| name.starts_with(prefix)))

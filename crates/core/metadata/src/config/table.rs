@@ -1,4 +1,4 @@
-//! The table of settings: name, type, default, bounds, values that are not supported yet, and a description.
+//! The table of settings: name, type, default, bounds and a description.
 //!
 //! A topic setting with a cluster-wide default names the key of that default (Kafka's broker-level name), so that both
 //! are declared in one place.
@@ -78,14 +78,6 @@ impl Bounds {
     }
 }
 
-/// Values that are refused although they are within the bounds, because Klamm does not support what they promise.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rule {
-    Open,
-    /// Only the default is accepted, for the given reason.
-    DefaultOnly(&'static str),
-}
-
 /// A setting of topics.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct TopicSetting {
@@ -93,7 +85,6 @@ pub struct TopicSetting {
     pub kind: Kind,
     pub default: &'static str,
     pub bounds: Bounds,
-    pub rule: Rule,
     /// The key of its cluster-wide default.
     pub cluster_name: Option<&'static str>,
     pub doc: &'static str,
@@ -114,7 +105,6 @@ pub const LOG_LEVELS: &[&str] = &["off", "error", "warn", "info", "debug", "trac
 
 const LONG_MAX: &str = "9223372036854775807";
 pub(super) const INT: i64 = i32::MAX as i64;
-const NO_TIERS: &str = "tiered storage is not supported yet";
 
 const fn setting(name: &'static str, kind: Kind, default: &'static str, bounds: Bounds) -> TopicSetting {
     TopicSetting {
@@ -122,18 +112,12 @@ const fn setting(name: &'static str, kind: Kind, default: &'static str, bounds: 
         kind,
         default,
         bounds,
-        rule: Rule::Open,
         cluster_name: None,
         doc: "",
     }
 }
 
 impl TopicSetting {
-    const fn rule(mut self, rule: Rule) -> TopicSetting {
-        self.rule = rule;
-        self
-    }
-
     const fn cluster(mut self, name: &'static str) -> TopicSetting {
         self.cluster_name = Some(name);
         self
@@ -211,6 +195,9 @@ pub const TOPIC_SETTINGS: &[TopicSetting] = &[
     setting("index.interval.bytes", Kind::Int, "4096", Bounds::Range(0, INT))
         .cluster("log.index.interval.bytes")
         .doc("The approximate number of log bytes between two entries of the offset index."),
+    setting(super::BACKUP_ENABLE, Kind::Boolean, "true", Bounds::Any)
+        .cluster(super::BACKUP_ENABLE)
+        .doc("Whether backups include the topic's records. klamm.backup.max.loss.ms turns backups on."),
     setting(
         "klamm.durability",
         Kind::String,
@@ -232,16 +219,10 @@ pub const TOPIC_SETTINGS: &[TopicSetting] = &[
     .doc("The replicas to which leader.replication.throttled.rate applies."),
     setting("local.retention.bytes", Kind::Long, "-2", Bounds::Range(-2, i64::MAX))
         .cluster("log.local.retention.bytes")
-        .doc(
-            "The size limit for the local part of a tiered log. Accepted without effect, because Klamm has no tiered \
-             storage.",
-        ),
+        .doc("The size above which a tiered partition deletes uploaded segments from its disks. -2 means retention.bytes."),
     setting("local.retention.ms", Kind::Long, "-2", Bounds::Range(-2, i64::MAX))
         .cluster("log.local.retention.ms")
-        .doc(
-            "The age limit for the local part of a tiered log. Accepted without effect, because Klamm has no tiered \
-             storage.",
-        ),
+        .doc("How long a tiered partition keeps uploaded segments on its disks. -2 means retention.ms."),
     setting("max.compaction.lag.ms", Kind::Long, LONG_MAX, POSITIVE)
         .cluster("log.cleaner.max.compaction.lag.ms")
         .doc(
@@ -288,17 +269,18 @@ pub const TOPIC_SETTINGS: &[TopicSetting] = &[
     setting("preallocate", Kind::Boolean, "false", Bounds::Any)
         .cluster("log.preallocate")
         .doc("Whether to preallocate segment files. Accepted without effect, because files grow as they are written."),
-    setting("remote.log.copy.disable", Kind::Boolean, "false", Bounds::Any).doc(
-        "Whether a tiered log stops uploading segments. Accepted without effect, because Klamm has no tiered \
-             storage.",
-    ),
-    setting("remote.log.delete.on.disable", Kind::Boolean, "false", Bounds::Any).doc(
-        "Whether remote segments are deleted when tiering is turned off. Accepted without effect, because Klamm \
-             has no tiered storage.",
-    ),
-    setting("remote.storage.enable", Kind::Boolean, "false", Bounds::Any)
-        .rule(Rule::DefaultOnly(NO_TIERS))
-        .doc("Whether the topic uses tiered storage, which Klamm does not support."),
+    setting("remote.copy.lag.bytes", Kind::Long, "-1", MINUS_ONE_UP)
+        .cluster("log.remote.copy.lag.bytes")
+        .doc("A record's upload waits for remote.copy.lag.ms, or until this many newer bytes follow. -1 means the local limit."),
+    setting("remote.copy.lag.ms", Kind::Long, "0", MINUS_ONE_UP)
+        .cluster("log.remote.copy.lag.ms")
+        .doc("How long a record's upload waits, unless remote.copy.lag.bytes is reached first. -1 means the local limit."),
+    setting("remote.log.copy.disable", Kind::Boolean, "false", Bounds::Any)
+        .doc("Whether a tiered topic stops uploading. Its tiered records stay readable until they expire."),
+    setting("remote.log.delete.on.disable", Kind::Boolean, "false", Bounds::Any)
+        .doc("Whether remote.storage.enable may be turned off, which deletes the records that are only in the bucket."),
+    setting(super::REMOTE_STORAGE_ENABLE, Kind::Boolean, "false", Bounds::Any)
+        .doc("Whether the topic's records are uploaded to the bucket. A compacted topic cannot be tiered."),
     // Any negative number means "no limit", as in Kafka.
     setting("retention.bytes", Kind::Long, "-1", Bounds::Range(i64::MIN, i64::MAX))
         .cluster("log.retention.bytes")

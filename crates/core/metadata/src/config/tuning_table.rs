@@ -7,11 +7,10 @@ use super::table::{Bounds, INT, Kind, POSITIVE};
 const THREADS: &str = "Accepted without effect, because Klamm has its own threads.";
 const BUFFERS: &str = "Accepted without effect, because Klamm's coordinators size their own buffers.";
 const CLEANER: &str = "Accepted without effect, because Klamm has its own log cleaner.";
-const TIERS: &str = "Accepted without effect, because Klamm has no tiered storage.";
+const TIERS: &str = "Accepted without effect, because Klamm has its own uploads and cache.";
 const NO_JVM: &str = "Accepted without effect, because Klamm has no JVM; use the Prometheus metrics.";
 const ALWAYS_ON: &str = "Accepted without effect, because this safeguard is always on.";
 
-const LONG_MAX: &str = "9223372036854775807";
 const COUNT: Bounds = Bounds::Range(1, INT);
 const NON_NEGATIVE_INT: Bounds = Bounds::Range(0, INT);
 const BUFFER_BYTES: Bounds = Bounds::Range(524_288, INT);
@@ -38,7 +37,8 @@ const fn tuning(
 pub const TUNING_SETTINGS: &[BrokerSetting] = &[
     tuning("background.threads", Kind::Int, "10", COUNT,
         "Accepted without effect, because only the node's own background_threads counts."),
-    tuning("follower.fetch.last.tiered.offset.enable", Kind::Boolean, "false", Bounds::Any, TIERS),
+    tuning("follower.fetch.last.tiered.offset.enable", Kind::Boolean, "false", Bounds::Any,
+        "Accepted without effect, because a new replica always begins at the end of the tiered records."),
     tuning("group.coordinator.cached.buffer.max.bytes", Kind::Int, "1048588", BUFFER_BYTES, BUFFERS),
     tuning("group.share.assignment.interval.ms", Kind::Int, "1000", NON_NEGATIVE_INT,
         "Accepted without effect, because every change in a share group is assigned immediately."),
@@ -55,12 +55,9 @@ pub const TUNING_SETTINGS: &[BrokerSetting] = &[
     tuning("num.recovery.threads.per.data.dir", Kind::Int, "2", COUNT, THREADS),
     tuning("num.replica.fetchers", Kind::Int, "1", COUNT, THREADS),
     tuning("remote.fetch.max.wait.ms", Kind::Int, "500", COUNT, TIERS),
-    tuning("remote.list.offsets.request.timeout.ms", Kind::Long, "30000", POSITIVE, TIERS),
     tuning("remote.log.index.file.cache.total.size.bytes", Kind::Long, "1073741824", POSITIVE, TIERS),
     tuning("remote.log.manager.copier.thread.pool.size", Kind::Int, "10", COUNT, TIERS),
-    tuning("remote.log.manager.copy.max.bytes.per.second", Kind::Long, LONG_MAX, POSITIVE, TIERS),
     tuning("remote.log.manager.expiration.thread.pool.size", Kind::Int, "10", COUNT, TIERS),
-    tuning("remote.log.manager.fetch.max.bytes.per.second", Kind::Long, LONG_MAX, POSITIVE, TIERS),
     tuning("remote.log.manager.follower.thread.pool.size", Kind::Int, "2", COUNT, TIERS),
     tuning("remote.log.reader.threads", Kind::Int, "10", COUNT, TIERS),
     tuning("share.coordinator.cached.buffer.max.bytes", Kind::Int, "1048588", BUFFER_BYTES, BUFFERS),

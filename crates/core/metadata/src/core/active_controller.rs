@@ -280,6 +280,7 @@ impl ActiveController {
         if self.ticked && self.next_purge <= step.now.moment {
             self.next_purge = step.now.moment + PURGE_INTERVAL;
             decide::purge_expired(&mut overlay);
+            decide::note_backups(&mut overlay);
         }
         // The announcement must not delay anything, so it is written with other records or after the first tick.
         if self.ticked || !overlay.records().is_empty() {

@@ -110,6 +110,7 @@ pub(super) fn is_read_back(request: &Request, reply: &Reply) -> bool {
         (_, Reply::UnregisterBroker(reply)) => reply.error_code == 0,
         (_, Reply::SetUp(reply)) => reply.error_code == 0,
         (Request::AlterMirror(asked), Reply::AlterMirror(reply)) => !asked.validate_only && reply.error_code == 0,
+        (_, Reply::AlterDirectories(reply)) => reply.partitions.iter().any(|result| result.error_code == 0),
         _ => false,
     }
 }

@@ -163,6 +163,9 @@ fn check_members(
         if registered.in_controlled_shutdown && !state.isr.contains(&broker) {
             return ineligible(format!("broker {broker} is shutting down"));
         }
+        if overlay.image().is_replica_offline(state, broker) {
+            return ineligible(format!("the replica's directory on broker {broker} is offline"));
+        }
         let epoch = BrokerEpoch(member.broker_epoch);
         if registered.epoch != epoch && !(broker == leader && epoch == BrokerEpoch::NONE) {
             return ineligible(format!("broker {broker} has epoch {}, not {epoch}", registered.epoch));

@@ -10,7 +10,7 @@ use crate::config::{
     check_cluster_default, cluster_names, cluster_setting, suggest,
 };
 use crate::feature::SAFEGUARDS_LEVEL;
-use crate::image::{Image, Resource, config_message};
+use crate::image::{Image, Resource, config_message, is_same_path};
 
 /// The name under which a setting is stored. Broker settings have several spellings.
 pub(super) fn stored_name<'a>(resource: &Resource, name: &'a str) -> &'a str {
@@ -48,8 +48,31 @@ pub(super) fn check(image: &Image, resource: &Resource, name: &str, value: &str)
         Resource::ClusterDefaults if setting.name == CORDONED_LOG_DIRS => {
             invalid(format!("{name} can only be set for a single broker"))
         }
+        Resource::Broker(id) if setting.name == CORDONED_LOG_DIRS => {
+            let list = check_broker_setting(setting, value).map_err(refusal)?;
+            check_cordons(image, *id, &list).map(|()| list)
+        }
         _ => check_broker_setting(setting, value).map_err(refusal),
     }
+}
+
+/// With several directories, a misspelled path would cordon nothing.
+fn check_cordons(image: &Image, broker: NodeId, list: &str) -> Result<(), Refusal> {
+    let Some(state) = image.broker(broker).filter(|state| !state.directory_states.is_empty()) else {
+        return Ok(());
+    };
+    let old = image.config(&Resource::Broker(broker), CORDONED_LOG_DIRS).unwrap_or("");
+    let is_known =
+        |entry: &str| entry == "*" || state.directory_at(entry).is_some() || old.split(',').any(|one| one == entry);
+    let Some(unknown) = list.split_terminator(',').find(|entry| !is_known(entry)) else {
+        return Ok(());
+    };
+    let paths: Vec<&str> = state.directory_states.iter().map(|one| one.path.as_str()).collect();
+    let text = format!(
+        "{CORDONED_LOG_DIRS} names {unknown}, but the data directories of broker {broker} are {}",
+        paths.join(", ")
+    );
+    Err(Refusal::new(ErrorCode::InvalidRequest, text))
 }
 
 /// For an invalid value Kafka answers INVALID_REQUEST here (measured with 4.3.1; KAFKA-13609 describes it as a mistake
@@ -65,6 +88,34 @@ fn refusal(mut error: SettingError) -> Refusal {
         _ => ErrorCode::InvalidConfig,
     };
     Refusal::new(code, error.to_string())
+}
+
+/// Keeps new replicas out of a directory that a plan has emptied.
+pub(super) fn add_cordon(overlay: &mut Overlay, broker: NodeId, path: &str) {
+    edit_cordons(overlay, broker, |entries| {
+        if !entries.iter().any(|entry| entry == "*" || is_same_path(entry, path)) {
+            entries.push(path.to_owned());
+        }
+    });
+}
+
+/// Deletes the cordons of directories that the broker no longer has. Such an entry would cordon its last directory.
+pub(super) fn keep_cordons(overlay: &mut Overlay, broker: NodeId, paths: &[&str]) {
+    edit_cordons(overlay, broker, |entries| {
+        entries.retain(|entry| entry == "*" || paths.iter().any(|path| is_same_path(entry, path)));
+    });
+}
+
+fn edit_cordons(overlay: &mut Overlay, broker: NodeId, edit: impl FnOnce(&mut Vec<String>)) {
+    let resource = Resource::Broker(broker);
+    let old = overlay.image().config(&resource, CORDONED_LOG_DIRS).unwrap_or("");
+    let mut entries = old.split_terminator(',').map(str::to_owned).collect();
+    edit(&mut entries);
+    let new = entries.join(",");
+    if new != old {
+        let value = Some(new).filter(|list| !list.is_empty());
+        overlay.write(Record::Config(config_message(&resource, CORDONED_LOG_DIRS, value)));
+    }
 }
 
 /// Deletes an unregistered broker's settings, so that a new broker with its id is neither cordoned nor throttled.

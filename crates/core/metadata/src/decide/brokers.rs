@@ -6,17 +6,20 @@ use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{BrokerChange, Cause, UnregisterBroker};
 use klamm_metadata_records::requests::{
     self, ControlledShutdownReply, ControlledShutdownRequest, ReportDamageReply, ReportDamageRequest,
-    ReportDiskFullReply, ReportDiskFullRequest, UnregisterBrokerReply, UnregisterBrokerRequest,
+    ReportDiskFullReply, ReportDiskFullRequest, ReportStorageReply, ReportStorageRequest, UnregisterBrokerReply,
+    UnregisterBrokerRequest,
 };
 use klamm_metadata_records::{id_bytes, uuid};
 use klamm_types::{BrokerEpoch, DirectoryId, ErrorCode, NodeId, Timestamp, TopicPartition, counted};
 
 use super::broker_configs::forget_settings;
+use super::directories::{drop_dead_targets, fail_directories};
 use super::leadership::read_partition;
 use super::overlay::{Overlay, Refusal, Why, error_fields};
 use super::setup::forget_defaults;
 use super::successors::Successors;
-use crate::image::{Image, directory_bytes};
+use super::tiers::{KEY_BYTES_MAX, ensure_generation};
+use crate::image::{Directory, Image, PartitionState, directory_bytes};
 
 /// Writes a change of a registered broker's state. `edit` gets the state as it is.
 pub(super) fn change_broker(overlay: &mut Overlay, broker: NodeId, why: Why<'_>, edit: impl FnOnce(&mut BrokerChange)) {
@@ -30,7 +33,7 @@ pub(super) fn change_broker(overlay: &mut Overlay, broker: NodeId, why: Why<'_>,
         disk_full: state.disk_full,
         in_controlled_shutdown: state.in_controlled_shutdown,
         decision: Some(overlay.decision(why)),
-        working_directories: Vec::new(),
+        ..BrokerChange::default()
     };
     edit(&mut change);
     overlay.write(Record::BrokerChange(change));
@@ -161,25 +164,82 @@ fn mark_disk(overlay: &mut Overlay, request: &ReportDiskFullRequest) -> Result<(
         return Err(Refusal::new(ErrorCode::UnsupportedVersion, text));
     }
     overlay.check_broker_epoch(broker, BrokerEpoch(request.broker_epoch))?;
-    if overlay.image().is_disk_full(broker) == request.full {
+    let known = overlay
+        .image()
+        .broker(broker)
+        .map_or(&[][..], |state| &state.directory_states);
+    let mut directories = known.to_vec();
+    for directory in directories.iter_mut().filter(|directory| !directory.offline) {
+        let id = id_bytes(directory.id.as_bytes());
+        directory.full = request.full || request.full_directories.contains(&id);
+    }
+    if overlay.image().is_disk_full(broker) == request.full && directories == known {
         return Ok(());
     }
-    let cause = if request.full {
+    let has_filled = directories.iter().zip(known).any(|(new, old)| new.full && !old.full);
+    let cause = if request.full || has_filled {
         Cause::DiskFull
     } else {
         Cause::DiskFreed
     };
     let why = Why::new(cause, "").about(broker);
-    change_broker(overlay, broker, why, |change| change.disk_full = request.full);
-    let is_full = |leader| overlay.image().is_disk_full(leader);
-    let mut keys =
-        overlay.partitions_where(|_, state| state.leader.is_some_and(is_full) && state.isr.contains(&broker));
+    change_broker(overlay, broker, why, |change| {
+        change.disk_full = request.full;
+        change.directory_states = directories.iter().map(Directory::to_message).collect();
+    });
+    let is_full = |state: &PartitionState| {
+        state
+            .leader
+            .is_some_and(|id| overlay.image().is_replica_full(state, id))
+    };
+    let mut keys = overlay.partitions_where(|_, state| is_full(state) && state.isr.contains(&broker));
     // A group history that went first would return to its coordinator.
     keys.sort_by_cached_key(|&key| overlay.image().is_group_history(key));
     let mut successors = Successors::of(broker);
     for key in keys {
         let successor = successors.choose(overlay.image(), key);
         overlay.change(key, why, |draft| draft.prefer = successor);
+    }
+    Ok(())
+}
+
+pub(super) fn report_storage(overlay: &mut Overlay, request: &ReportStorageRequest) -> ReportStorageReply {
+    let (error_code, error_message) = error_fields(&complete_registration(overlay, request));
+    ReportStorageReply {
+        error_code,
+        error_message,
+    }
+}
+
+/// Adds the paths and the bucket that a registration below metadata level 9 could not store.
+fn complete_registration(overlay: &mut Overlay, request: &ReportStorageRequest) -> Result<(), Refusal> {
+    let broker = NodeId(request.broker);
+    if let Some(text) = overlay.image().lacks_storage("reports of directories and buckets") {
+        return Err(Refusal::new(ErrorCode::UnsupportedVersion, text));
+    }
+    overlay.check_broker_epoch(broker, BrokerEpoch(request.broker_epoch))?;
+    let Some(state) = overlay.image().broker(broker) else {
+        return Ok(());
+    };
+    let describe = |&id: &DirectoryId| {
+        let mut reported = request.directories.iter();
+        let reported = reported.find(|one| DirectoryId::from_slice(&one.directory_id) == Some(id))?;
+        Some(Directory::working(id, &reported.path, state.last_unfenced_epoch).to_message())
+    };
+    let lacks_paths = state.directory_states.is_empty() && state.directories.len() > 1;
+    let directories: Option<Vec<_>> = state.directories.iter().filter(|_| lacks_paths).map(describe).collect();
+    let directories = directories.unwrap_or_default();
+    let is_new = |url: &String| state.bucket_url.is_none() && url.len() <= KEY_BYTES_MAX;
+    let bucket_url = request.bucket_url.clone().filter(is_new);
+    // The cause of the last change decides how a fenced broker is unfenced, so it must stay.
+    let why = Why::new(state.cause, "");
+    if bucket_url.is_some() {
+        ensure_generation(overlay);
+    }
+    if bucket_url.is_some() || !directories.is_empty() {
+        change_broker(overlay, broker, why, |change| {
+            (change.directory_states, change.bucket_url) = (directories, bucket_url);
+        });
     }
     Ok(())
 }
@@ -220,6 +280,7 @@ pub(crate) fn unregister(overlay: &mut Overlay, id: NodeId) -> Result<(), Refusa
         forget_defaults(overlay, id);
     }
     forget_settings(overlay, id);
+    drop_dead_targets(overlay, id);
     if overlay.image().has_recovery_hold() {
         super::recover::elect_waiting(overlay);
     }
@@ -268,11 +329,22 @@ fn take_out_damaged(overlay: &mut Overlay, request: &ReportDamageRequest) -> Res
     let mut damaged = Vec::with_capacity(request.replicas.len());
     for replica in &request.replicas {
         let key = read_partition(&replica.topic_id, replica.partition)?;
-        damaged.push((key, replica.reason.as_str()));
+        damaged.push((
+            key,
+            DirectoryId::from_slice(&replica.directory_id),
+            replica.reason.as_str(),
+        ));
     }
     let mut failed = Vec::with_capacity(request.failed_directories.len());
     for directory in &request.failed_directories {
         failed.push(DirectoryId(uuid("failed_directories", directory)?));
+    }
+    if overlay
+        .image()
+        .broker(broker)
+        .is_some_and(|state| !state.directory_states.is_empty())
+    {
+        fail_directories(overlay, broker, &std::mem::take(&mut failed));
     }
     drop_directories(overlay, broker, &failed);
     let in_failed = overlay.partitions_where(|_, state| {
@@ -284,9 +356,16 @@ fn take_out_damaged(overlay: &mut Overlay, request: &ReportDamageRequest) -> Res
         let why = Why::new(Cause::Directory, evidence).about(broker);
         disqualify(overlay, key, broker, why);
     }
-    for (key, reason) in damaged {
-        let why = Why::new(Cause::Damage, reason).about(broker);
-        disqualify(overlay, key, broker, why);
+    for (key, directory, reason) in damaged {
+        // Errors of a failed disk say nothing about the log, which is checked when the disk returns.
+        let state = overlay.image().partition(key.topic, key.partition);
+        let is_in_use = state.is_some_and(|state| {
+            let is_same_copy = directory.is_none() || directory == state.directory_of(broker);
+            is_same_copy && !overlay.image().is_replica_offline(state, broker)
+        });
+        if is_in_use {
+            disqualify(overlay, key, broker, Why::new(Cause::Damage, reason).about(broker));
+        }
     }
     Ok(())
 }
@@ -302,8 +381,8 @@ fn disqualify(overlay: &mut Overlay, key: TopicPartition, broker: NodeId, why: W
     });
 }
 
-/// Removes failed directories from the broker until it registers again, so that they get no new replicas. The last
-/// directory is never removed.
+/// Below metadata level 9, failed directories are only removed from the broker until it registers again, so that they get
+/// no new replicas. The last directory is never removed.
 fn drop_directories(overlay: &mut Overlay, broker: NodeId, failed: &[DirectoryId]) {
     let Some(state) = overlay.image().broker(broker) else {
         return;

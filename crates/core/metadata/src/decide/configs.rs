@@ -14,11 +14,11 @@ use klamm_types::{ErrorCode, NodeId, TopicId, counted, validate_topic_name};
 
 use super::overlay::{Overlay, Refusal, Why, error_fields, repeated};
 use super::topics::check_unprotected;
-use super::{broker_configs, mirrors, recover, targets};
+use super::{backups, broker_configs, mirrors, recover, targets, tiers};
 use crate::config::{
-    HIGHEST_SCHEMA_ID, Kind, RECOVERY_HOLD, SCHEMAS_TOPIC, SHARE_MIN_ISR, SettingError, TRANSACTIONS_MIN_ISR,
-    broker_setting, check_group_setting, check_group_settings, check_topic_setting, check_topic_settings,
-    cluster_setting, group_setting, survives_replacement, topic_setting,
+    BACKUP_MAX_LOSS, HIGHEST_SCHEMA_ID, Kind, RECOVERY_HOLD, SCHEMAS_TOPIC, SHARE_MIN_ISR, SettingError,
+    TRANSACTIONS_MIN_ISR, broker_setting, check_group_setting, check_group_settings, check_topic_setting,
+    check_topic_settings, cluster_setting, group_setting, survives_replacement, topic_setting,
 };
 use crate::image::{Image, PartitionState, Resource, config_message};
 
@@ -54,7 +54,7 @@ pub(super) fn incremental_alter_configs(
 }
 
 /// Changes all given settings of the resource, or none. With `replace`, the others go back to their defaults.
-fn alter(overlay: &mut Overlay, asked: &AlterConfigsResource, replace: bool) -> Result<(), Refusal> {
+pub(super) fn alter(overlay: &mut Overlay, asked: &AlterConfigsResource, replace: bool) -> Result<(), Refusal> {
     let resource = find_resource(asked)?;
     let mut names = BTreeSet::new();
     let mut changes: BTreeMap<String, Option<String>> = BTreeMap::new();
@@ -96,9 +96,7 @@ fn alter(overlay: &mut Overlay, asked: &AlterConfigsResource, replace: bool) -> 
         .keys()
         .any(|name| concerns_elections(name))
         .then(|| election_rules(overlay.image()));
-    for (name, value) in changes {
-        overlay.write(Record::Config(config_message(&resource, &name, value)));
-    }
+    write_changes(overlay, &resource, changes);
     if let Some(before) = before {
         settle_partitions(overlay, &before);
     }
@@ -121,10 +119,20 @@ pub(super) fn follow_source(overlay: &mut Overlay, topic: &str, settings: &[Topi
     }
     check_together(overlay.image(), &resource, &changes)?;
     check_schemas_stay_compacted(overlay.image(), &resource, &changes)?;
-    for (name, value) in changes {
-        overlay.write(Record::Config(config_message(&resource, &name, value)));
-    }
+    write_changes(overlay, &resource, changes);
     Ok(())
+}
+
+fn write_changes(overlay: &mut Overlay, resource: &Resource, changes: BTreeMap<String, Option<String>>) {
+    let was_tiered = matches!(resource, Resource::Topic(topic) if overlay.image().is_tiered(topic));
+    for (name, value) in changes {
+        overlay.write(Record::Config(config_message(resource, &name, value)));
+    }
+    match resource {
+        Resource::Topic(topic) => tiers::follow_settings(overlay, topic, was_tiered),
+        Resource::ClusterDefaults => backups::note_backups(overlay),
+        Resource::Broker(_) | Resource::Group(_) => {}
+    }
 }
 
 fn find_resource(asked: &AlterConfigsResource) -> Result<Resource, Refusal> {
@@ -212,7 +220,11 @@ pub(super) fn check_level(image: &Image, name: &str) -> Result<(), Refusal> {
 }
 
 fn invalid_config(error: SettingError) -> Refusal {
-    Refusal::new(ErrorCode::InvalidConfig, error.to_string())
+    invalid_text(error.to_string())
+}
+
+pub(super) fn invalid_text(text: String) -> Refusal {
+    Refusal::new(ErrorCode::InvalidConfig, text)
 }
 
 /// The list that append and subtract change: the present value, or the default.
@@ -266,7 +278,8 @@ fn check_together(
     let check = match resource {
         Resource::Topic(_) => check_topic_settings,
         Resource::Group(_) => check_group_settings,
-        Resource::Broker(_) | Resource::ClusterDefaults => return Ok(()),
+        Resource::Broker(_) => return Ok(()),
+        Resource::ClusterDefaults => return check_defaults(image, changes).map_err(invalid_text),
     };
     let mut settings = image
         .configs()
@@ -279,7 +292,23 @@ fn check_together(
             None => settings.remove(name),
         };
     }
-    check(&settings).map_err(invalid_config)
+    check(&settings).map_err(invalid_config)?;
+    match resource {
+        Resource::Topic(topic) => image.check_tier_settings(topic, &settings).map_err(invalid_text),
+        _ => Ok(()),
+    }
+}
+
+fn check_defaults(image: &Image, changes: &BTreeMap<String, Option<String>>) -> Result<(), String> {
+    let policy = "log.cleanup.policy";
+    if let Some(new) = changes.get(policy) {
+        image.check_default_policy(new.as_deref().or(image.static_default(policy)).unwrap_or(""))?;
+    }
+    let wants_backups = matches!(changes.get(BACKUP_MAX_LOSS), Some(Some(limit)) if limit != "-1");
+    match image.lacks_bucket().filter(|_| wants_backups) {
+        Some(reason) => Err(format!("{BACKUP_MAX_LOSS} cannot be set: {reason}")),
+        None => Ok(()),
+    }
 }
 
 /// The schema registry's topic may have a cleanup policy of its own or inherit the cluster's.

@@ -1,13 +1,14 @@
 //! Keeps deleted topics, restores them and purges them. [`crate::image::DeletedTopic`] describes such a topic.
 
 use klamm_metadata_records::metadata::metadata_record::Record;
-use klamm_metadata_records::metadata::{Cause, FormerName, RemoveTopic, RenameTopic};
+use klamm_metadata_records::metadata::{Cause, FormerName, RenameTopic};
 use klamm_metadata_records::requests::{PurgeTopicsReply, PurgeTopicsRequest, RestoreTopicReply, RestoreTopicRequest};
 use klamm_metadata_records::{id_bytes, uuid};
 use klamm_types::{ErrorCode, TopicId};
 
 use super::mirrors;
 use super::overlay::{Overlay, Refusal, Why, error_fields};
+use super::tiers::remove_topic;
 use super::topics::{ClusterLimits, check_deletable, check_name};
 use crate::config::{SCHEMAS_TOPIC, is_internal_topic};
 use crate::image::{DeletedTopic, Image, deleted_name};
@@ -22,7 +23,7 @@ pub(super) fn delete(overlay: &mut Overlay, id: TopicId) {
         return;
     };
     if image.deleted_topic_retention_ms() == 0 || is_internal_topic(&name) {
-        return remove(overlay, id);
+        return remove_topic(overlay, id);
     }
     let mut record = rename(image, id, deleted_name(&name, id));
     record.former_names.retain(|former| former.name != name);
@@ -142,7 +143,7 @@ pub fn purge_expired(overlay: &mut Overlay) {
 fn purge(overlay: &mut Overlay, id: TopicId, reason: &str) {
     if let Some(deleted) = overlay.image().deleted_topic(id) {
         tracing::info!(topic = deleted.name, %id, reason, "purging a deleted topic");
-        remove(overlay, id);
+        remove_topic(overlay, id);
     }
 }
 
@@ -154,11 +155,6 @@ fn check_not_live(image: &Image, id: TopicId) -> Result<(), Refusal> {
         )),
         None => Ok(()),
     }
-}
-
-fn remove(overlay: &mut Overlay, id: TopicId) {
-    let topic_id = id_bytes(id.as_bytes());
-    overlay.write(Record::RemoveTopic(RemoveTopic { topic_id }));
 }
 
 fn rename(image: &Image, id: TopicId, name: String) -> RenameTopic {

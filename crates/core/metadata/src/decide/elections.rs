@@ -10,8 +10,10 @@ use klamm_metadata_records::requests::{
 use klamm_metadata_records::{Bytes, id_bytes};
 use klamm_types::{ErrorCode, NodeId, TopicPartition};
 
+use super::directories::relocate;
 use super::leadership::{furthest_log, read_partition};
 use super::overlay::{Overlay, Refusal, Why, error_fields};
+use super::placement::pick_directory;
 use crate::config::HISTORY_TOPIC;
 use crate::image::{Image, PartitionState};
 
@@ -47,7 +49,7 @@ pub(crate) fn elect_preferred(overlay: &mut Overlay, key: TopicPartition) -> Res
         ));
     }
     let Some(preferred) = preferred.filter(|&broker| can_take_over(overlay.image(), state, broker)) else {
-        let text = match preferred.is_some_and(|broker| overlay.image().is_disk_full(broker)) {
+        let text = match preferred.is_some_and(|broker| overlay.image().is_replica_full(state, broker)) {
             true => "the preferred replica's disk is full",
             false => "the preferred replica is not alive or not in sync",
         };
@@ -67,7 +69,7 @@ pub(crate) fn elect_preferred(overlay: &mut Overlay, key: TopicPartition) -> Res
 }
 
 fn can_take_over(image: &Image, state: &PartitionState, broker: NodeId) -> bool {
-    state.isr.contains(&broker) && image.may_lead(broker) && !image.is_disk_full(broker)
+    state.isr.contains(&broker) && image.may_lead(broker) && !image.is_replica_full(state, broker)
 }
 
 /// When leadership moves back to preferred leaders without a request.
@@ -135,9 +137,9 @@ fn operator_elect_one(overlay: &mut Overlay, asked: &OperatorElection) -> Result
             "the partition already has a leader",
         ));
     }
-    let alive = |broker: NodeId| overlay.image().may_lead(broker);
+    let alive = |broker: NodeId| overlay.image().may_replica_lead(state, broker);
     let chosen = if asked.leader >= 0 {
-        Some(NodeId(asked.leader)).filter(|broker| state.replicas.contains(broker) && alive(*broker))
+        Some(NodeId(asked.leader)).filter(|broker| state.replicas.contains(broker) && overlay.image().may_lead(*broker))
     } else {
         let in_order = || {
             state
@@ -154,7 +156,24 @@ fn operator_elect_one(overlay: &mut Overlay, asked: &OperatorElection) -> Result
         Refusal::new(ErrorCode::EligibleLeadersNotAvailable, text)
     })?;
     let why = Why::new(Cause::OperatorElection, "an operator chose the leader").about(chosen);
-    overlay.change(key, why, |draft| draft.force = Some(chosen));
+    if alive(chosen) {
+        overlay.change(key, why, |draft| draft.force = Some(chosen));
+        return Ok(());
+    }
+    // The operator has named a replica in an offline directory, and so gives up that disk's records.
+    let directory = pick_directory(overlay, chosen);
+    let working = overlay
+        .image()
+        .broker(chosen)
+        .and_then(|broker| broker.directory(directory));
+    if working.is_none_or(|directory| directory.offline) {
+        let text = format!("broker {chosen} has no working directory");
+        return Err(Refusal::new(ErrorCode::EligibleLeadersNotAvailable, text));
+    }
+    relocate(overlay, key, (chosen, directory), why, |draft| {
+        draft.disqualified.insert(chosen, None);
+        draft.force = Some(chosen);
+    });
     Ok(())
 }
 

@@ -108,8 +108,8 @@ impl Draft {
     }
 
     /// Whether this broker may become the leader.
-    fn may_lead(&self, image: &Image, broker: NodeId) -> bool {
-        image.may_lead(broker) && !self.disqualified.contains_key(&broker)
+    fn may_lead(&self, image: &Image, new: &PartitionState, broker: NodeId) -> bool {
+        image.may_replica_lead(new, broker) && !self.disqualified.contains_key(&broker)
     }
 
     /// The complete change; `None` if nothing changes and `settle` is not set.
@@ -118,6 +118,12 @@ impl Draft {
         new.isr = self.isr.clone();
         new.isr
             .retain(|member| new.replicas.contains(member) && !self.disqualified.contains_key(member));
+        // A companion's move may finish in the middle of the decision that takes a directory offline.
+        let online = new
+            .isr
+            .iter()
+            .filter(|&&member| !image.is_replica_offline(&new, member));
+        new.isr = online.copied().collect();
         let min_isr = image.effective_min_isr(topic, &new);
         self.settle_elr(old, &mut new, min_isr);
         let (possible_loss, cause) = match self.elect(image, topic, old, &new) {
@@ -221,17 +227,18 @@ impl Draft {
         let in_isr = |broker: &NodeId| new.isr.contains(broker);
         if let Some(preferred) = self
             .prefer
-            .filter(|broker| in_isr(broker) && self.may_lead(image, *broker))
+            .filter(|broker| in_isr(broker) && self.may_lead(image, new, *broker))
         {
             return Elected::Clean(Some(preferred));
         }
         let stays = old.leader.filter(|leader| in_isr(leader) && !self.depose);
-        let has_space =
-            |broker: &NodeId| in_isr(broker) && self.may_lead(image, *broker) && !image.is_disk_full(*broker);
+        let has_space = |broker: &NodeId| {
+            in_isr(broker) && self.may_lead(image, new, *broker) && !image.is_replica_full(new, *broker)
+        };
         if let Some(leader) = stays.iter().chain(&new.replicas).copied().find(has_space) {
             return Elected::Clean(Some(leader));
         }
-        if let Some(leader) = stays.filter(|&leader| self.may_lead(image, leader)) {
+        if let Some(leader) = stays.filter(|&leader| self.may_lead(image, new, leader)) {
             return Elected::Clean(Some(leader));
         }
         let in_elr = |broker: &NodeId| new.elr.contains(broker);
@@ -239,7 +246,7 @@ impl Draft {
             .replicas
             .iter()
             .copied()
-            .filter(|&broker| self.may_lead(image, broker));
+            .filter(|&broker| self.may_lead(image, new, broker));
         if let Some(leader) = may_lead.clone().find(in_isr).or_else(|| may_lead.find(in_elr)) {
             return Elected::Clean(Some(leader));
         }
@@ -247,7 +254,7 @@ impl Draft {
             .replicas
             .iter()
             .copied()
-            .find(|&broker| self.may_lead(image, broker));
+            .find(|&broker| self.may_lead(image, new, broker));
         if let Some(leader) = anybody.filter(|_| is_planted(Bug::ElectAnybody)) {
             return Elected::Clean(Some(leader));
         }
@@ -268,7 +275,7 @@ impl Draft {
             return Elected::Clean(None);
         }
         let furthest = furthest_log(new, |_| true).filter(|_| new.isr.is_empty() && new.elr.is_empty());
-        if let Some(leader) = furthest.filter(|&leader| image.may_lead(leader)) {
+        if let Some(leader) = furthest.filter(|&leader| image.may_replica_lead(new, leader)) {
             return Elected::WithLoss(leader, Cause::LastKnownElection);
         }
         // The holder of a moved log has just registered, and is about to be unfenced.
@@ -278,11 +285,11 @@ impl Draft {
         if (image.allows_unclean_election(&topic.name) && !is_held) || is_planted(Bug::ElectUncleanUnasked) {
             // A replica with a known log end goes before one without. A replica whose log does not count (damaged, new,
             // restored) is only elected by an operator.
-            let known = furthest_log(new, |broker| image.may_lead(broker));
+            let known = furthest_log(new, |broker| image.may_replica_lead(new, broker));
             let counts = |broker: &NodeId| new.last_known_elr.iter().all(|known| known.broker != *broker);
             // A replica that a move is adding may still be empty, so it comes last.
             let mut others = new.original().iter().copied().chain(new.adding());
-            let leader = known.or_else(|| others.find(|broker| self.may_lead(image, *broker) && counts(broker)));
+            let leader = known.or_else(|| others.find(|broker| self.may_lead(image, new, *broker) && counts(broker)));
             if let Some(leader) = leader {
                 return Elected::WithLoss(leader, Cause::UncleanElection);
             }
@@ -313,12 +320,13 @@ fn follow_coordinator(image: &Image, key: TopicPartition) -> Option<(TopicPartit
     let coordinator = image.partition(offsets.topic, offsets.partition)?.leader?;
     let state = image.partition(history.topic, history.partition)?;
     // A leader that has just been fenced is replaced later in the same decision, with the fence as the cause.
-    let is_apart = state
-        .leader
-        .is_some_and(|leader| leader != coordinator && image.is_alive(leader));
+    let is_apart = state.leader.is_some_and(|leader| {
+        leader != coordinator && image.is_alive(leader) && !image.is_replica_offline(state, leader)
+    });
     let mut draft = Draft::new(state);
     draft.prefer = Some(coordinator);
-    (is_apart && state.isr.contains(&coordinator) && image.may_lead(coordinator)).then_some((history, draft))
+    (is_apart && state.isr.contains(&coordinator) && image.may_replica_lead(state, coordinator))
+        .then_some((history, draft))
 }
 
 /// The partition that a request names.

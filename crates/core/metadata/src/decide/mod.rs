@@ -7,11 +7,13 @@
 
 mod access;
 mod alter_partition;
+mod backups;
 mod broker_configs;
 mod brokers;
 mod cluster;
 mod configs;
 mod deleted;
+mod directories;
 mod elections;
 mod leadership;
 mod mirrors;
@@ -27,11 +29,13 @@ mod successors;
 mod targets;
 #[cfg(test)]
 pub(crate) mod tests;
+mod tiers;
 mod topics;
 
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
 
+pub use backups::note_backups;
 pub use brokers::{Fence, fence, unfence};
 pub use cluster::{Elected, Ended, announce, bootstrap, record_first_level};
 pub use deleted::purge_expired;
@@ -84,5 +88,14 @@ pub fn decide(overlay: &mut Overlay, request: &Request, claim: Claim) -> Reply {
         Request::UpdateMirror(request) => Reply::UpdateMirror(mirrors::update(overlay, request)),
         Request::ReportMirror(request) => Reply::ReportMirror(mirrors::report(overlay, request)),
         Request::SetUp(request) => Reply::SetUp(setup::set_up(overlay, request)),
+        Request::AlterDirectories(request) => Reply::AlterDirectories(directories::alter_directories(overlay, request)),
+        Request::CommitDirectories(request) => {
+            Reply::CommitDirectories(directories::commit_directories(overlay, request))
+        }
+        Request::ReportStorage(request) => Reply::ReportStorage(brokers::report_storage(overlay, request)),
+        Request::ClaimBucket(request) => Reply::ClaimBucket(tiers::claim_bucket(overlay, request)),
+        Request::CommitTierPointers(request) => Reply::CommitTierPointers(tiers::commit_pointers(overlay, request)),
+        Request::FinishTierPurge(request) => Reply::FinishTierPurge(tiers::finish_purge(overlay, request)),
+        Request::UpdateBackup(request) => Reply::UpdateBackup(backups::update_backup(overlay, request)),
     }
 }

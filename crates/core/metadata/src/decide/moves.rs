@@ -270,9 +270,9 @@ impl Subject {
         in_sync.clone().count() >= minimum && in_sync.any(|broker| image.may_lead(broker))
     }
 
-    /// In the middle of a decision, a companion's ISR may still list a broker that has just been fenced.
+    /// In the middle of a decision, a companion's ISR may still list a replica that has just been lost.
     fn is_in_sync(&self, image: &Image, broker: NodeId) -> bool {
-        self.state.isr.contains(&broker) && image.is_alive(broker)
+        self.state.isr.contains(&broker) && image.is_alive(broker) && !image.is_replica_offline(&self.state, broker)
     }
 
     fn may_have_all_records(&self, broker: NodeId) -> bool {
@@ -290,8 +290,10 @@ impl Subject {
     fn assign(&self, overlay: &mut Overlay, replicas: Vec<NodeId>, lists: Option<Reassignment>, why: Why<'_>) {
         let mut draft = Draft::new(&self.state);
         let directory = |&broker| {
+            let target = overlay.image().directory_target(self.key, broker);
             self.state
                 .directory_of(broker)
+                .or(target.map(|target| target.directory))
                 .unwrap_or_else(|| pick_directory(overlay, broker))
         };
         draft.directories = replicas.iter().map(directory).collect();

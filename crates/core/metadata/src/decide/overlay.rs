@@ -1,11 +1,11 @@
 //! The image with the records decided so far, together with those records.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{Cause, Decision, MetadataBatch, MetadataRecord};
 use klamm_metadata_records::{BadField, Message};
-use klamm_types::{BrokerEpoch, ErrorCode, NodeId, Timestamp};
+use klamm_types::{BrokerEpoch, DirectoryId, ErrorCode, NodeId, Timestamp};
 
 use crate::image::{ApplyError, Image};
 use crate::record;
@@ -22,6 +22,8 @@ pub struct Overlay {
     now: Timestamp,
     random: u64,
     broken: Option<ApplyError>,
+    /// The replicas in each directory. They are counted once, when a placement first needs them.
+    directory_loads: Option<BTreeMap<DirectoryId, usize>>,
 }
 
 impl Overlay {
@@ -34,6 +36,7 @@ impl Overlay {
             now,
             random: (random >> 64) as u64 ^ random as u64,
             broken: None,
+            directory_loads: None,
         }
     }
 
@@ -96,6 +99,20 @@ impl Overlay {
 
     pub(crate) fn random_u128(&mut self) -> u128 {
         (u128::from(self.random()) << 64) | u128::from(self.random())
+    }
+
+    /// Counts a new replica in the candidate that has the fewest, and returns that directory.
+    pub(super) fn fill_emptiest(&mut self, candidates: &[DirectoryId]) -> Option<DirectoryId> {
+        let loads = self.directory_loads.get_or_insert_with(|| {
+            let mut loads = BTreeMap::new();
+            for &id in self.image.partitions().flat_map(|(_, _, state)| &state.directories) {
+                *loads.entry(id).or_default() += 1;
+            }
+            loads
+        });
+        let emptiest = *candidates.iter().min_by_key(|id| loads.get(id))?;
+        *loads.entry(emptiest).or_default() += 1;
+        Some(emptiest)
     }
 
     /// Checks that a request belongs to the broker's current registration.

@@ -217,47 +217,42 @@ fn refuse_list(what: &str) -> Result<(), Refusal> {
 ///
 /// Nothing is committed while the ISR is below its minimum, so the replicas that are down then start in the ELR.
 pub(super) fn new_partition(overlay: &mut Overlay, topic: &str, replicas: Vec<NodeId>) -> PartitionState {
-    let directories = replicas.iter().map(|&broker| pick_directory(overlay, broker)).collect();
-    let isr: Vec<NodeId> = replicas
-        .iter()
-        .copied()
-        .filter(|&id| overlay.image().may_lead(id))
-        .collect();
-    let image = overlay.image();
-    let mut elr = Vec::new();
-    if isr.len() < min_isr_for(image.min_insync_replicas(topic), &replicas) {
-        elr.extend(
-            replicas
-                .iter()
-                .filter(|id| !isr.contains(id) && image.broker(**id).is_some()),
-        );
-    }
-    PartitionState {
-        directories,
-        leader: isr.iter().copied().min_by_key(|&id| overlay.image().is_disk_full(id)),
-        reassignment: None,
-        former: Vec::new(),
-        isr,
-        elr,
-        last_known_elr: Vec::new(),
+    let mut state = PartitionState {
+        directories: replicas.iter().map(|&broker| pick_directory(overlay, broker)).collect(),
         leader_epoch: LeaderEpoch(0),
         partition_epoch: PartitionEpoch(0),
         replicas,
+        ..PartitionState::default()
+    };
+    let image = overlay.image();
+    let registered = state.replicas.iter().filter(|&&id| image.broker(id).is_some());
+    let (isr, others): (Vec<NodeId>, Vec<NodeId>) = registered.partition(|&&id| image.may_replica_lead(&state, id));
+    if isr.len() < min_isr_for(image.min_insync_replicas(topic), &state.replicas) {
+        state.elr = others;
     }
+    state.leader = isr.iter().copied().min_by_key(|&id| image.is_replica_full(&state, id));
+    state.isr = isr;
+    state
 }
 
-/// Picks one of the broker's directories at random, so that they fill evenly in the long run.
+/// Picks the working directory with the fewest replicas, among those that are neither cordoned nor full if there are any.
+/// A random starting point breaks ties.
 pub(super) fn pick_directory(overlay: &mut Overlay, broker: NodeId) -> DirectoryId {
     let random = overlay.random();
-    let directories = overlay
-        .image()
-        .broker(broker)
-        .map_or(&[][..], |state| &state.directories);
-    match directories.len() as u64 {
-        0 => DirectoryId::ZERO,
-        count => usize::try_from(random % count)
-            .ok()
-            .and_then(|position| directories.get(position).copied())
-            .unwrap_or(DirectoryId::ZERO),
+    let image = overlay.image();
+    let Some(state) = image.broker(broker).filter(|state| !state.directories.is_empty()) else {
+        return DirectoryId::ZERO;
+    };
+    if let [only] = state.directories[..] {
+        return only;
     }
+    let flaws = |&id: &DirectoryId| {
+        let is_full = state.directory(id).is_some_and(|directory| directory.full);
+        (image.is_directory_cordoned(broker, id), is_full)
+    };
+    let mut candidates = state.directories.clone();
+    candidates.rotate_left(usize::try_from(random % state.directories.len() as u64).unwrap_or(0));
+    let fewest = candidates.iter().map(flaws).min();
+    candidates.retain(|id| Some(flaws(id)) == fewest);
+    overlay.fill_emptiest(&candidates).unwrap_or(DirectoryId::ZERO)
 }

@@ -7,7 +7,9 @@ use klamm_metadata_records::node_ids;
 use klamm_metadata_records::requests::{UpdatePlanReply, UpdatePlanRequest};
 use klamm_types::{ErrorCode, NodeId};
 
+use super::broker_configs::add_cordon;
 use super::brokers::{change_broker, unregister};
+use super::directories::{clear_target, rebuild, set_target};
 use super::elections::elect_preferred;
 use super::leadership::read_partition;
 use super::moves::{cancel_move, start_move};
@@ -77,6 +79,17 @@ fn update(overlay: &mut Overlay, request: &UpdatePlanRequest) -> Result<(), Refu
     if plan.is_active() && !plan.message.is_empty() && is_new_wait {
         record(overlay, plan.id, "the plan is waiting", &plan.message);
     }
+    if let Some((broker, directory)) = overlay.image().drained_directory()
+        && plan.state() == PlanState::Done
+    {
+        let directory = overlay
+            .image()
+            .broker(broker)
+            .and_then(|state| state.directory(directory));
+        if let Some(path) = directory.filter(|one| !one.offline).map(|one| one.path.clone()) {
+            add_cordon(overlay, broker, &path);
+        }
+    }
     store(overlay, plan);
     Ok(())
 }
@@ -105,12 +118,14 @@ fn start(overlay: &mut Overlay, plan: &mut Plan, planned: &PlanMove) -> Result<(
     });
     let Some(state) = unchanged else { return Ok(()) };
     let from = state.original().iter().map(|id| id.0).collect();
-    start_move(
-        overlay,
-        key,
-        &node_ids(&planned.to),
-        &format!("plan {}: {}", plan.id, planned.reason),
-    )?;
+    match planned.within_broker() {
+        Some((broker, _)) if is_own || !state.replicas.contains(&broker) => return Ok(()),
+        Some((broker, directory)) if overlay.image().is_replica_offline(state, broker) => {
+            rebuild(overlay, key, broker, directory)?;
+        }
+        Some((broker, directory)) => set_target(overlay, key, broker, directory)?,
+        None => start_between_brokers(overlay, plan.id, planned)?,
+    }
     plan.moves.retain(|started| started.key() != key);
     plan.moves.push(PlanMove {
         from,
@@ -119,11 +134,35 @@ fn start(overlay: &mut Overlay, plan: &mut Plan, planned: &PlanMove) -> Result<(
     Ok(())
 }
 
+fn start_between_brokers(overlay: &mut Overlay, plan: i64, planned: &PlanMove) -> Result<(), Refusal> {
+    let key = planned.key();
+    let state = overlay.image().partition(key.topic, key.partition);
+    let is_new = |broker: &NodeId| state.is_some_and(|state| !state.replicas.contains(broker));
+    let arrivals: Vec<_> = planned.destinations().filter(|(broker, _)| is_new(broker)).collect();
+    for &(broker, directory) in &arrivals {
+        // If the directory has just failed, the usual placement chooses another one.
+        drop(set_target(overlay, key, broker, directory));
+    }
+    let evidence = format!("plan {plan}: {}", planned.reason);
+    let outcome = start_move(overlay, key, &node_ids(&planned.to), &evidence);
+    for (broker, _) in arrivals {
+        clear_target(overlay, key, broker);
+    }
+    outcome
+}
+
 fn cancel(overlay: &mut Overlay, plan: &mut Plan, moves: &[PlanMove]) {
     let evidence = format!("plan {} was cancelled", plan.id);
     let mut refused = false;
     for started in moves {
         let key = started.key();
+        if let Some((broker, directory)) = started.within_broker() {
+            let target = overlay.image().directory_target(key, broker);
+            if target.is_some_and(|target| target.directory == directory) {
+                clear_target(overlay, key, broker);
+            }
+            continue;
+        }
         let state = overlay.image().partition(key.topic, key.partition);
         if state.is_some_and(|state| state.is_moving() && state.target() == node_ids(&started.to)) {
             refused |= cancel_move(overlay, key, &evidence).is_err();

@@ -26,6 +26,8 @@ pub fn recover_quorum(overlay: &mut Overlay, raise_by: u16) {
     forget_processes(overlay, why);
     super::plans::pause_after_recovery(overlay);
     super::mirrors::pause_after_recovery(overlay);
+    super::tiers::begin_after_recovery(overlay);
+    super::backups::forget_after_recovery(overlay);
     for key in overlay.partitions_where(|_, _| true) {
         let Some(state) = overlay.image().partition(key.topic, key.partition) else {
             continue;

@@ -34,7 +34,7 @@ impl Successors {
             broker != self.leaving
                 && state.isr.contains(&broker)
                 && image.may_lead(broker)
-                && !image.is_disk_full(broker)
+                && !image.is_replica_full(state, broker)
         });
         let chosen = *candidates.min_by_key(|&broker| {
             let lacks_history = companion.is_some_and(|history| !history.isr.contains(broker));

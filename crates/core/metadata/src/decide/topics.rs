@@ -16,7 +16,7 @@ use klamm_metadata_records::requests::{
     DeleteTopicsReply, DeleteTopicsRequest, ReplicaAssignment, TopicSettingInEffect,
 };
 use klamm_metadata_records::{id_bytes, node_ids, uuid};
-use klamm_types::{ErrorCode, NodeId, TopicId, TopicNameError, Uuid, names_collide, validate_topic_name};
+use klamm_types::{ErrorCode, LeaderEpoch, NodeId, TopicId, TopicNameError, Uuid, names_collide, validate_topic_name};
 
 use super::moves::join_offsets;
 use super::overlay::{Overlay, Refusal, Why, error_fields, repeated};
@@ -85,6 +85,16 @@ pub(super) fn create(
     asked: &CreatableTopic,
     limits: &mut ClusterLimits,
 ) -> Result<TopicId, Refusal> {
+    create_at_epochs(overlay, asked, limits, &BTreeMap::new())
+}
+
+/// The partitions in `first_epochs` begin at these leader epochs instead of 0.
+pub(super) fn create_at_epochs(
+    overlay: &mut Overlay,
+    asked: &CreatableTopic,
+    limits: &mut ClusterLimits,
+    first_epochs: &BTreeMap<i32, LeaderEpoch>,
+) -> Result<TopicId, Refusal> {
     let wanted = TopicId::from_slice(&asked.topic_id).filter(|id| *id != TopicId::ZERO);
     let holder = wanted.and_then(|id| overlay.image().topic(id));
     if let (Some(id), Some(topic)) = (wanted, holder)
@@ -112,7 +122,8 @@ pub(super) fn create(
         overlay.write(Record::Config(config_message(&resource, &name, Some(value))));
     }
     for (replicas, number) in assignments.into_iter().zip(0..) {
-        let state = new_partition(overlay, &asked.name, replicas);
+        let mut state = new_partition(overlay, &asked.name, replicas);
+        state.leader_epoch = first_epochs.get(&number).copied().unwrap_or(state.leader_epoch);
         write_partition(overlay, id, number, &state);
     }
     if asked.replication_factor == -1 && asked.assignments.is_empty() {
@@ -182,6 +193,8 @@ fn read_settings(overlay: &Overlay, asked: &CreatableTopic) -> Result<BTreeMap<S
         settings.insert(name.clone(), stored);
     }
     check_topic_settings(&settings).map_err(invalid)?;
+    let tiers = overlay.image().check_tier_settings(&asked.name, &settings);
+    tiers.map_err(super::configs::invalid_text)?;
     Ok(settings)
 }
 

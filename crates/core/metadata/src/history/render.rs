@@ -151,6 +151,8 @@ fn sentence(cause: Cause, it: &str, its: &str) -> String {
         Cause::CoordinatorMoved => "the group history follows its coordinator".to_owned(),
         Cause::TopicDeleted => "the topic was deleted".to_owned(),
         Cause::MirrorSealing => "the mirror stopped copying to make the topic writable".to_owned(),
+        Cause::DirectoryChanged => format!("{its} replica moved to another directory"),
+        Cause::TierDisabled => "tiered storage was disabled for the topic".to_owned(),
         Cause::ControllerElected => "the quorum has a new leader".to_owned(),
     }
 }

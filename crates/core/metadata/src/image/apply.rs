@@ -6,6 +6,7 @@
 mod mirrors;
 mod partitions;
 mod parts;
+mod storage;
 mod topics;
 
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use klamm_types::{BrokerEpoch, ClusterId, DirectoryId, Incarnation, NodeId, Part
 use super::content::default_or_group;
 use super::plans::Plans;
 use super::setup::Setup;
-use super::{BrokerState, FeatureRange, Image, Listener, Resource};
+use super::{BrokerState, Directory, FeatureRange, Image, Listener, Resource};
 use crate::access::AccessRule;
 use crate::feature::{METADATA_LEVEL, METADATA_LEVEL_MAX, RECORD_VERSION};
 use crate::history::{BrokerEntry, ControllerEntry, Reason, Unreadable};
@@ -150,6 +151,12 @@ impl Image {
             Record::MirrorRule(rule) => self.apply_mirror_rule(rule),
             Record::MirrorTopic(topic) => self.apply_mirror_topic(topic),
             Record::MirrorPartition(partition) => self.apply_mirror_partition(partition),
+            Record::BucketOrigin(origin) => self.apply_bucket_origin(origin),
+            storage @ (Record::DirectoryTarget(_)
+            | Record::Generation(_)
+            | Record::PartitionTier(_)
+            | Record::TierPurge(_)
+            | Record::BackupState(_)) => self.apply_storage(storage),
             history => self.apply_history(history),
         }
     }
@@ -245,6 +252,8 @@ impl Image {
             http_port: u16::try_from(message.http_port).map_err(|_| misfit("has an HTTP port above 65535"))?,
             rack: message.rack.clone(),
             directories,
+            directory_states: directory_states(&message.directory_states)?,
+            bucket_url: message.bucket_url.clone(),
             features: message.features.iter().map(FeatureRange::from_message).collect(),
             last_unfenced_epoch: BrokerEpoch(message.last_unfenced_epoch),
             cause: cause_of(message.decision.as_ref()),
@@ -288,8 +297,17 @@ impl Image {
         if !working.is_empty() {
             broker.directories = working;
         }
+        if !message.directory_states.is_empty() {
+            broker.directory_states = directory_states(&message.directory_states)?;
+        }
+        if message.bucket_url.is_some() {
+            broker.bucket_url.clone_from(&message.bucket_url);
+        }
         if !broker.fenced {
             broker.last_unfenced_epoch = epoch;
+            for directory in broker.directory_states.iter_mut().filter(|one| !one.offline) {
+                directory.last_unfenced_epoch = epoch;
+            }
         }
         let step = BrokerEntry::step(&old, broker);
         self.note_broker(id, epoch, step, message.decision.as_ref());
@@ -442,6 +460,10 @@ fn directories(messages: &[klamm_metadata_records::Bytes]) -> Result<Vec<Directo
         .iter()
         .map(|bytes| uuid("directories", bytes).map(DirectoryId))
         .collect()
+}
+
+fn directory_states(messages: &[schema::Directory]) -> Result<Vec<Directory>, BadField> {
+    messages.iter().map(Directory::from_message).collect()
 }
 
 fn cause_of(decision: Option<&schema::Decision>) -> Cause {

@@ -9,7 +9,7 @@ use klamm_types::{
     BrokerEpoch, DirectoryId, Incarnation, LeaderEpoch, LogEndOffset, NodeId, PartitionEpoch, PartitionId, TopicId,
 };
 
-use super::Reassignment;
+use super::{Directory, Reassignment};
 
 /// A named address at which clients reach the broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,8 +44,11 @@ pub struct BrokerState {
     pub grpc_address: String,
     pub http_port: u16,
     pub rack: Option<String>,
-    /// In the order in which the broker reported them.
+    /// The working directories, in the order in which the broker reported them.
     pub directories: Vec<DirectoryId>,
+    /// All directories, including offline ones. Empty if the broker has only one, and below metadata level 9.
+    pub directory_states: Vec<Directory>,
+    pub bucket_url: Option<String>,
     pub features: Vec<FeatureRange>,
     /// The last broker epoch in which the broker was unfenced. A directory that stores an older one has missed writes.
     pub last_unfenced_epoch: BrokerEpoch,
@@ -68,6 +71,8 @@ impl BrokerState {
             http_port: u32::from(self.http_port),
             rack: self.rack.clone(),
             directories: directory_bytes(&self.directories),
+            directory_states: self.directory_states.iter().map(Directory::to_message).collect(),
+            bucket_url: self.bucket_url.clone(),
             features: self.features.iter().map(FeatureRange::to_message).collect(),
             fenced: self.fenced,
             disk_full: self.disk_full,
@@ -183,9 +188,14 @@ impl LogEnd {
         last_epoch: LeaderEpoch::NONE,
         end_offset: LogEndOffset(-2),
     };
+    /// The replica's directory is offline. The log counts again if the directory returns intact.
+    pub(crate) const OFFLINE: LogEnd = LogEnd {
+        last_epoch: LeaderEpoch::NONE,
+        end_offset: LogEndOffset(-3),
+    };
 
     pub fn is_missing(self) -> bool {
-        self == LogEnd::NEW_DISK || self == LogEnd::DELETED
+        [LogEnd::NEW_DISK, LogEnd::DELETED, LogEnd::OFFLINE].contains(&self)
     }
 }
 

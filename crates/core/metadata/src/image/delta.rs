@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use klamm_types::{NodeId, PartitionId, TopicId};
+use klamm_types::{NodeId, PartitionId, TopicId, TopicPartition};
 
 use super::{BrokerState, Image, PartitionState, Resource, Topic};
 
@@ -30,6 +30,10 @@ pub struct Delta {
     pub mirrors_changed: bool,
     /// The topics that exist in both images, with different mirror phases, or left out in only one of them.
     pub mirror_phases: Vec<TopicId>,
+    /// The partitions of the new image whose pointers differ. A change of pointer alone is not in `partitions`.
+    pub pointers: Vec<TopicPartition>,
+    /// The replicas whose directory targets differ. A change of target alone is not in `partitions`.
+    pub directory_targets: Vec<(TopicPartition, NodeId)>,
     pub features_changed: bool,
     pub cluster_id_changed: bool,
 }
@@ -107,7 +111,30 @@ impl Image {
         if self.setup.defaults != old.setup.defaults {
             delta.configs.insert(Resource::ClusterDefaults);
         }
+        if !Arc::ptr_eq(&self.tiers.pointers, &old.tiers.pointers) {
+            delta.pointers = self.changed_pointers(old);
+        }
+        if !Arc::ptr_eq(&self.directory_targets, &old.directory_targets) {
+            let (before, after) = (&old.directory_targets, &self.directory_targets);
+            let replicas: BTreeSet<_> = before.keys().chain(after.keys()).copied().collect();
+            let changed = replicas.into_iter().filter(|key| before.get(key) != after.get(key));
+            delta.directory_targets = changed.collect();
+        }
         delta
+    }
+
+    fn changed_pointers(&self, old: &Image) -> Vec<TopicPartition> {
+        let mut keys = Vec::new();
+        for (topic, before, after) in differences(&old.tiers.pointers, &self.tiers.pointers) {
+            let changed = differences(&before.unwrap_or_default(), &after.unwrap_or_default());
+            keys.extend(
+                changed
+                    .into_iter()
+                    .map(|(partition, ..)| TopicPartition { topic, partition }),
+            );
+        }
+        keys.retain(|key| self.partition(key.topic, key.partition).is_some());
+        keys
     }
 }
 

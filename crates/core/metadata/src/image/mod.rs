@@ -9,12 +9,14 @@ mod assignment;
 mod content;
 mod deleted;
 mod delta;
+mod directories;
 mod mirrors;
 mod plans;
 mod setup;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+mod tiers;
 mod validate;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -34,9 +36,13 @@ pub use content::{BrokerState, FeatureRange, LastKnown, Listener, LogEnd, Partit
 pub(crate) use content::{config_message, directory_bytes};
 pub use deleted::{DeletedTopic, deleted_name, is_deleted_name};
 pub use delta::{BrokerDelta, Delta, PartitionDelta};
+pub(crate) use directories::target_record;
+pub use directories::{Directory, DirectoryTarget, is_same_path};
 pub use setup::{CLUSTER_NAME_BYTES_MAX, InitialItem};
 pub use snapshot::SnapshotError;
 pub(crate) use snapshot::partition_message;
+pub(crate) use tiers::tier_record;
+pub use tiers::{Generation, TierPointer, TierPurge};
 pub use validate::Violation;
 
 /// Settings that were set explicitly, by name.
@@ -64,6 +70,8 @@ pub struct Image {
     setup: Arc<setup::Setup>,
     plans: Arc<plans::Plans>,
     mirrors: Arc<mirrors::Mirrors>,
+    directory_targets: Arc<directories::Targets>,
+    tiers: Arc<tiers::Tiers>,
     history: Arc<History>,
     /// The first parts of a batch that spans several entries.
     parts: Vec<BatchPart>,
@@ -119,6 +127,7 @@ impl Image {
             .is_some_and(|broker| !broker.fenced && !broker.in_controlled_shutdown)
     }
 
+    /// Whether all of the broker's working directories are full.
     pub fn is_disk_full(&self, id: NodeId) -> bool {
         self.broker(id).is_some_and(|broker| broker.disk_full)
     }

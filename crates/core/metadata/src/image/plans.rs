@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{GoalKind, Plan, PlanDecision, PlanState, RemovedBroker};
-use klamm_types::{NodeId, TopicPartition};
+use klamm_types::{DirectoryId, NodeId, TopicPartition};
 
 use super::Image;
 
@@ -95,6 +95,14 @@ impl Image {
     /// Whether the active plan removes this broker, but keeps its node as a voter.
     pub fn is_losing_broker_role(&self, broker: NodeId) -> bool {
         self.has_goal(GoalKind::RemoveBrokerRole, broker)
+    }
+
+    /// The directory that the active plan empties, with its broker.
+    pub fn drained_directory(&self) -> Option<(NodeId, DirectoryId)> {
+        let goal = self.active_plan()?.goal.as_ref();
+        let goal = goal.filter(|goal| goal.kind() == GoalKind::DrainDirectory)?;
+        let broker = NodeId(goal.broker);
+        Some((broker, self.broker(broker)?.directory_at(&goal.directory)?.id))
     }
 
     fn has_goal(&self, kind: GoalKind, broker: NodeId) -> bool {

@@ -9,7 +9,7 @@ use klamm_metadata_records::metadata::{self as schema, Decision, MetadataRecord,
 use klamm_types::TopicId;
 
 use super::content::ids;
-use super::{ApplyError, Image, PartitionState, Topic, config_message, directory_bytes};
+use super::{ApplyError, Image, PartitionState, Topic, config_message, directory_bytes, target_record};
 use crate::record;
 
 /// The largest size of a part in encoded bytes, approximately. Only a single larger record exceeds it.
@@ -111,6 +111,9 @@ impl Image {
         records.extend(self.setup.to_records().map(record));
         records.extend(self.plans.to_records().map(record));
         records.extend(self.mirrors.to_records().into_iter().map(record));
+        let targets = self.directory_targets();
+        records.extend(targets.map(|(key, broker, target)| record(target_record(key, broker, Some(target)))));
+        records.extend(self.tiers.to_records().into_iter().map(record));
         // These come late, because they replace the history entries that the records above produce when they are
         // applied.
         if self.keeps_history() {

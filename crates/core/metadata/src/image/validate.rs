@@ -112,6 +112,9 @@ impl Image {
         if isr.iter().any(|&member| !self.is_alive(member)) {
             return Err(violation("every ISR member is registered and not fenced"));
         }
+        if isr.iter().any(|&member| self.is_replica_offline(state, member)) {
+            return Err(violation("no ISR member is in an offline directory"));
+        }
         if state.leader.is_some_and(|leader| !isr.contains(&leader)) {
             return Err(violation("the leader is in the ISR"));
         }

@@ -10,7 +10,8 @@ use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{Cause, FeatureLevel};
 use klamm_types::{LeaderEpoch, NodeId, TopicPartition};
 
-use super::{Report, directories_of};
+use super::{Basis, OFFLINE, Report};
+use crate::decide::directories::with_directory;
 use crate::decide::leadership::Draft;
 use crate::decide::overlay::{Overlay, Why};
 use crate::feature::{METADATA_LEVEL, OPERATIONS_LEVEL, knows};
@@ -21,19 +22,22 @@ pub(super) fn settle_by_log(report: &Report, key: TopicPartition, state: &Partit
     let broker = report.broker;
     let mut draft = Draft::new(state);
     draft.leave_isr(broker);
-    let log = report.logs.get(&key);
-    draft.epoch_floor = log.map_or(LeaderEpoch::NONE, |log| log.highest_leader_epoch);
-    let has_directory = state
-        .directory_of(broker)
-        .is_some_and(|id| report.directories.contains_key(&id));
-    let (claim, evidence) = match log {
-        _ if report.damaged.contains(&key) => (None, "the replica was found damaged at startup"),
+    let assigned = state.directory_of(broker);
+    let is_offline = assigned.is_some_and(|id| report.waits_for_disk(key, id, &state.isr));
+    let found = report.find(key, assigned, Basis::Logs);
+    draft.epoch_floor = found.log.map_or(LeaderEpoch::NONE, |log| log.highest_leader_epoch);
+    let has_directory = assigned.is_some_and(|id| report.directories.contains_key(&id));
+    let (claim, evidence) = match found.log {
+        _ if found.is_damaged => (None, "the replica was found damaged at startup"),
         Some(log) => (Some(log.end), "the replica is ranked by its log end offset alone"),
+        None if is_offline => (Some(LogEnd::OFFLINE), OFFLINE),
         None if has_directory => (Some(LogEnd::DELETED), "the replica's log was moved or deleted"),
         None => (Some(LogEnd::NEW_DISK), "the replica's directory is new"),
     };
     draft.disqualified.insert(broker, claim);
-    draft.directories = directories_of(report, state);
+    if claim != Some(LogEnd::OFFLINE) {
+        draft.directories = with_directory(state, broker, found.directory);
+    }
     if state.isr.is_empty() {
         draft.candidate = Some(broker);
     }
@@ -63,14 +67,18 @@ pub(super) fn adopt_logs(overlay: &mut Overlay, report: &Report) {
     if !registration.is_some_and(|state| knows(&state.features, METADATA_LEVEL, OPERATIONS_LEVEL)) {
         return;
     }
-    for &key in report.logs.keys().filter(|key| !report.damaged.contains(key)) {
+    for key in report.logged_partitions() {
+        let found = report.find(key, None, Basis::Logs);
+        if found.is_damaged || found.log.is_none() {
+            continue;
+        }
         let state = overlay.image().partition(key.topic, key.partition);
         let Some(state) = state.filter(|state| can_adopt(overlay.image(), state, broker)) else {
             continue;
         };
         let (mut draft, mut why) = settle_by_log(report, key, state);
         why.evidence = "a broker holds a log that the recovered metadata did not list";
-        draft.directories.extend(report.directory_order.first());
+        draft.directories.push(found.directory);
         target_holders(&mut draft, state, [&state.replicas[..], &[broker]].concat());
         if !overlay.image().has_operations() {
             // A moved log proves that the cluster was upgraded after the backup.

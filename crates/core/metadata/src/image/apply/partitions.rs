@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use klamm_metadata_records::metadata as schema;
 use klamm_metadata_records::uuid;
-use klamm_types::{PartitionId, TopicId};
+use klamm_types::{PartitionId, TopicId, TopicPartition};
 
 use super::{Applied, Misfit, directories};
 use crate::history::Changed;
@@ -66,6 +66,7 @@ impl Image {
         if message.possible_loss {
             self.note_possible_loss(topic);
         }
+        self.end_targets(TopicPartition { topic, partition }, &old, &new);
         let changed = Changed {
             old: &old,
             new: &new,

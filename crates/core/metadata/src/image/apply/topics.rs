@@ -46,6 +46,7 @@ impl Image {
         if self.renamed.contains_key(&id) {
             Arc::make_mut(&mut self.renamed).remove(&id);
         }
+        self.forget_storage(id);
         Arc::make_mut(&mut self.history).topic_removed(id);
         Ok(())
     }

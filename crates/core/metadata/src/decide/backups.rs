@@ -1,0 +1,97 @@
+//! The state of backups. One broker takes recovery points in numbered rounds, and only the latest round may commit one.
+
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{BackupState, NoOp};
+use klamm_metadata_records::requests::update_backup_request::Update;
+use klamm_metadata_records::requests::{UpdateBackupReply, UpdateBackupRequest};
+use klamm_types::ErrorCode;
+
+use super::overlay::{Overlay, Refusal, error_fields, truncated};
+use super::tiers::KEY_BYTES_MAX;
+use crate::config::BACKUP_MAX_LOSS;
+
+const PROBLEM_BYTES_MAX: usize = 1000;
+
+pub(super) fn update_backup(overlay: &mut Overlay, request: &UpdateBackupRequest) -> UpdateBackupReply {
+    let (error_code, error_message) = error_fields(&update(overlay, request));
+    UpdateBackupReply {
+        error_code,
+        error_message,
+        requests: overlay.image().backup().requests,
+    }
+}
+
+fn update(overlay: &mut Overlay, request: &UpdateBackupRequest) -> Result<(), Refusal> {
+    if overlay.image().backup_config().is_none() {
+        let text = format!("Backups are off. Set the cluster setting {BACKUP_MAX_LOSS} to turn them on.");
+        return Err(Refusal::new(ErrorCode::PolicyViolation, text));
+    }
+    note_backups(overlay);
+    let mut state = overlay.image().backup().clone();
+    let is_current = |round| (round, request.broker) == (state.round, state.broker);
+    match &request.update {
+        // The sender relies on a committed entry, which proves that this controller still leads.
+        Some(Update::BeginRound(round)) if is_current(*round) => overlay.write(Record::NoOp(NoOp {})),
+        Some(Update::BeginRound(round)) if state.round.checked_add(1) == Some(*round) => {
+            (state.round, state.broker) = (*round, request.broker);
+        }
+        Some(Update::Commit(point)) if !(1..=KEY_BYTES_MAX).contains(&point.key.len()) => {
+            let text = "the recovery point's key is empty or too long";
+            return Err(Refusal::new(ErrorCode::InvalidRequest, text));
+        }
+        Some(Update::Commit(point)) if state.newest.as_ref() == Some(point) => {}
+        Some(Update::Commit(point)) if is_current(point.round) => {
+            state.newest = Some(point.clone());
+            (state.problem, state.bytes_uploaded, state.bytes_left) = (String::new(), 0, 0);
+        }
+        Some(Update::BeginRound(_) | Update::Commit(_)) => {
+            let text = format!("broker {} has begun round {}", state.broker, state.round);
+            return Err(Refusal::new(ErrorCode::InvalidUpdateVersion, text));
+        }
+        Some(Update::Report(progress)) => {
+            state.problem = truncated(&progress.problem, PROBLEM_BYTES_MAX);
+            (state.bytes_uploaded, state.bytes_left) = (progress.bytes_uploaded, progress.bytes_left);
+        }
+        Some(Update::RequestPoint(_)) => state.requests = state.requests.saturating_add(1),
+        None => return Err(Refusal::new(ErrorCode::InvalidRequest, "the update is unknown")),
+    }
+    store(overlay, state);
+    Ok(())
+}
+
+/// Records when backups were turned on, so that the possible loss grows even if no broker ever begins a round.
+pub fn note_backups(overlay: &mut Overlay) {
+    let (is_on, state) = (overlay.image().backup_config().is_some(), overlay.image().backup());
+    if is_on != (state.enabled_at_ms != 0) {
+        let enabled_at_ms = if is_on { overlay.now().0 } else { 0 };
+        let state = BackupState {
+            enabled_at_ms,
+            problem: String::new(),
+            bytes_uploaded: 0,
+            bytes_left: 0,
+            ..state.clone()
+        };
+        store(overlay, state);
+    }
+}
+
+/// The new generation has no recovery point yet. Skipping a round fences the round that was in progress.
+pub(super) fn forget_after_recovery(overlay: &mut Overlay) {
+    let old = overlay.image().backup();
+    if *old != BackupState::default() {
+        let state = BackupState {
+            round: old.round.saturating_add(1),
+            broker: -1,
+            requests: old.requests,
+            ..BackupState::default()
+        };
+        store(overlay, state);
+        note_backups(overlay);
+    }
+}
+
+fn store(overlay: &mut Overlay, state: BackupState) {
+    if *overlay.image().backup() != state {
+        overlay.write(Record::BackupState(state));
+    }
+}

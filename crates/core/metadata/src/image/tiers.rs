@@ -1,0 +1,284 @@
+//! What the metadata know about the bucket: the cluster's generation, one pointer per tiered partition, the prefixes
+//! that wait to be purged, and the newest recovery point. The lists of objects are in the bucket itself.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{self as schema, BackupState};
+use klamm_metadata_records::{BadField, Bytes, id_bytes, uuid};
+use klamm_types::{LeaderEpoch, LogStartOffset, NodeId, Offset, PartitionId, Timestamp, TopicId, TopicPartition, Uuid};
+
+use super::Image;
+use crate::decide::mix;
+
+/// The random id under which a cluster writes to its bucket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Generation {
+    pub id: Uuid,
+    /// The generations that quorum recoveries have ended, newest first. Their objects belong to this cluster.
+    pub ancestors: Vec<Uuid>,
+    pub created_at: Timestamp,
+    /// The key of an object that a broker must find before it writes, which proves that all brokers use the same store.
+    /// Empty until a broker has claimed the bucket. A recovery keeps the claim.
+    pub claim: String,
+}
+
+/// The committed state of a partition's tier.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TierPointer {
+    /// Counts the commits from 1, and starts again when tiering is disabled. The controller sets it.
+    pub revision: u64,
+    /// The cluster's generation at the commit. The controller sets it.
+    pub generation: Uuid,
+    /// Retention and DeleteRecords may move the log start beyond the tiered end.
+    pub log_start: LogStartOffset,
+    /// The offset after the last record in the bucket.
+    pub tiered_end: Offset,
+    /// The leader epoch of the last batch in the bucket.
+    pub last_epoch: LeaderEpoch,
+    pub bytes: u64,
+    pub max_timestamp: Timestamp,
+    /// The key of the manifest. Empty while there is none.
+    pub manifest: Arc<str>,
+}
+
+/// Objects that a broker must delete, because their topic is gone or no longer tiered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TierPurge {
+    pub topic: TopicId,
+    pub name: String,
+    /// Differs from the id of every other purge, also of the same topic.
+    pub id: u64,
+    pub since: Timestamp,
+    /// For each partition, the leader epoch in which tiering was disabled; only keys of lower epochs may be deleted.
+    /// Empty if the topic is gone, so that its whole prefix must be deleted.
+    pub below_epochs: Vec<LeaderEpoch>,
+}
+
+pub(super) type Pointers = BTreeMap<PartitionId, Arc<TierPointer>>;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Tiers {
+    pub generation: Option<Generation>,
+    pub pointers: Arc<BTreeMap<TopicId, Arc<Pointers>>>,
+    pub purges: Arc<BTreeMap<TopicId, Arc<TierPurge>>>,
+    pub backup: BackupState,
+}
+
+impl Tiers {
+    pub fn to_records(&self) -> Vec<Record> {
+        let mut records = Vec::new();
+        records.extend(
+            self.generation
+                .as_ref()
+                .map(|known| Record::Generation(known.to_message())),
+        );
+        for (&topic, pointers) in self.pointers.iter() {
+            for (&partition, pointer) in pointers.iter() {
+                records.push(tier_record(TopicPartition { topic, partition }, Some(pointer)));
+            }
+        }
+        records.extend(self.purges.values().map(|purge| Record::TierPurge(purge.to_message())));
+        if self.backup != BackupState::default() {
+            records.push(Record::BackupState(self.backup.clone()));
+        }
+        records
+    }
+}
+
+/// The record that sets or removes a partition's pointer.
+pub(crate) fn tier_record(key: TopicPartition, pointer: Option<&TierPointer>) -> Record {
+    Record::PartitionTier(schema::PartitionTier {
+        topic_id: id_bytes(key.topic.as_bytes()),
+        partition: key.partition.0,
+        pointer: pointer.map(TierPointer::to_message),
+    })
+}
+
+impl Generation {
+    pub fn parent(&self) -> Option<Uuid> {
+        self.ancestors.first().copied()
+    }
+
+    pub(crate) fn to_message(&self) -> schema::Generation {
+        schema::Generation {
+            id: id_bytes(&self.id.0),
+            ancestors: self.ancestors.iter().map(|id| id_bytes(&id.0)).collect(),
+            created_at_ms: self.created_at.0,
+            claim: self.claim.clone(),
+        }
+    }
+
+    pub(super) fn from_message(message: &schema::Generation) -> Result<Generation, BadField> {
+        let read = |bytes: &Bytes| uuid("ancestors", bytes);
+        Ok(Generation {
+            id: uuid("id", &message.id)?,
+            ancestors: message.ancestors.iter().map(read).collect::<Result<_, _>>()?,
+            created_at: Timestamp(message.created_at_ms),
+            claim: message.claim.clone(),
+        })
+    }
+}
+
+/// The pointer of a partition that has nothing in the bucket.
+impl Default for TierPointer {
+    fn default() -> TierPointer {
+        TierPointer {
+            revision: 0,
+            generation: Uuid::ZERO,
+            log_start: LogStartOffset(0),
+            tiered_end: Offset(0),
+            last_epoch: LeaderEpoch::NONE,
+            bytes: 0,
+            max_timestamp: Timestamp(-1),
+            manifest: Arc::from(""),
+        }
+    }
+}
+
+impl TierPointer {
+    /// Whether any record of the log is in the bucket.
+    pub fn has_records(&self) -> bool {
+        self.tiered_end.0 > self.log_start.0
+    }
+
+    pub fn to_message(&self) -> schema::TierPointer {
+        schema::TierPointer {
+            revision: self.revision,
+            generation: id_bytes(&self.generation.0),
+            log_start: self.log_start.0,
+            tiered_end: self.tiered_end.0,
+            last_epoch: self.last_epoch.0,
+            bytes: self.bytes,
+            max_timestamp: self.max_timestamp.0,
+            manifest: self.manifest.to_string(),
+        }
+    }
+
+    /// A missing generation becomes zero.
+    pub fn from_message(message: &schema::TierPointer) -> TierPointer {
+        TierPointer {
+            revision: message.revision,
+            generation: Uuid::from_slice(&message.generation).unwrap_or(Uuid::ZERO),
+            log_start: LogStartOffset(message.log_start),
+            tiered_end: Offset(message.tiered_end),
+            last_epoch: LeaderEpoch(message.last_epoch),
+            bytes: message.bytes,
+            max_timestamp: Timestamp(message.max_timestamp),
+            manifest: Arc::from(message.manifest.as_str()),
+        }
+    }
+}
+
+impl TierPurge {
+    pub fn is_topic_gone(&self) -> bool {
+        self.below_epochs.is_empty()
+    }
+
+    /// Whether the purge includes the keys that this leader epoch has written.
+    pub fn covers(&self, partition: PartitionId, epoch: LeaderEpoch) -> bool {
+        let below = usize::try_from(partition.0)
+            .ok()
+            .and_then(|index| self.below_epochs.get(index));
+        self.is_topic_gone() || below.is_some_and(|&below| epoch < below)
+    }
+
+    pub(crate) fn to_message(&self) -> schema::TierPurge {
+        schema::TierPurge {
+            topic_id: id_bytes(self.topic.as_bytes()),
+            name: self.name.clone(),
+            id: self.id,
+            since_ms: self.since.0,
+            below_epochs: self.below_epochs.iter().map(|epoch| epoch.0).collect(),
+            finished: false,
+        }
+    }
+
+    pub(super) fn from_message(message: &schema::TierPurge) -> Result<TierPurge, BadField> {
+        Ok(TierPurge {
+            topic: TopicId(uuid("topic_id", &message.topic_id)?),
+            name: message.name.clone(),
+            id: message.id,
+            since: Timestamp(message.since_ms),
+            below_epochs: message.below_epochs.iter().copied().map(LeaderEpoch).collect(),
+        })
+    }
+}
+
+impl Image {
+    /// `None` until a broker with a bucket has registered.
+    pub fn generation(&self) -> Option<&Generation> {
+        self.tiers.generation.as_ref()
+    }
+
+    /// Why the cluster cannot use a bucket now, and what to do.
+    pub fn lacks_bucket(&self) -> Option<String> {
+        if let Some(text) = self.lacks_storage("tiered storage and backups") {
+            return Some(text);
+        }
+        if self.brokers.values().all(|broker| broker.bucket_url.is_none()) {
+            return Some("no broker has a bucket; set bucket_url on every broker".to_owned());
+        }
+        let mut live = self.brokers.iter().filter(|(_, broker)| !broker.fenced);
+        let (id, _) = live.find(|(_, broker)| broker.bucket_url.is_none())?;
+        Some(format!("broker {id} has no bucket; set bucket_url on every broker"))
+    }
+
+    /// `None` until the partition's leader has committed a pointer, and whenever the topic is not tiered.
+    pub fn tier_pointer(&self, key: TopicPartition) -> Option<&Arc<TierPointer>> {
+        self.tiers.pointers.get(&key.topic)?.get(&key.partition)
+    }
+
+    /// Whether the pointer dates from before a quorum recovery. The leader must then commit the newest manifest of the
+    /// earlier generations before it serves or deletes anything tiered.
+    pub fn awaits_adoption(&self, key: TopicPartition) -> bool {
+        let current = self.generation().map(|generation| generation.id);
+        self.tier_pointer(key)
+            .is_some_and(|pointer| Some(pointer.generation) != current)
+    }
+
+    pub fn tier_purges(&self) -> impl ExactSizeIterator<Item = &Arc<TierPurge>> {
+        self.tiers.purges.values()
+    }
+
+    pub fn tier_purge(&self, topic: TopicId) -> Option<&Arc<TierPurge>> {
+        self.tiers.purges.get(&topic)
+    }
+
+    /// The broker that carries out the topic's purge.
+    pub fn purge_broker(&self, topic: TopicId) -> Option<NodeId> {
+        self.bucket_worker(u128::from_be_bytes(*topic.as_bytes()) as u64)
+    }
+
+    /// The broker that takes recovery points. `None` while backups are off.
+    pub fn backup_broker(&self) -> Option<NodeId> {
+        self.backup_config()?;
+        self.bucket_worker(0)
+    }
+
+    /// With rendezvous hashing, the loss of another broker does not move the work.
+    fn bucket_worker(&self, seed: u64) -> Option<NodeId> {
+        let candidates = self
+            .brokers
+            .iter()
+            .filter(|(id, broker)| broker.bucket_url.is_some() && self.may_lead(**id));
+        let ids = candidates.map(|(&id, _)| id);
+        ids.max_by_key(|id| mix(mix(seed) ^ u64::from(id.0.unsigned_abs())))
+    }
+
+    pub fn backup(&self) -> &BackupState {
+        &self.tiers.backup
+    }
+
+    /// How many milliseconds of writes a restore would lose now. Before the first recovery point, this is the time since
+    /// backups were turned on. `None` while backups are off.
+    pub fn backup_loss_ms(&self, now: Timestamp) -> Option<i64> {
+        self.backup_config()?;
+        let state = self.backup();
+        match state.newest.as_ref().map_or(state.enabled_at_ms, |point| point.time_ms) {
+            0 => Some(0),
+            since => Some(now.0.saturating_sub(since).max(0)),
+        }
+    }
+}
