@@ -22,7 +22,10 @@ pub enum PlanGoal {
     RemoveBrokerRole(NodeId),
     /// Change a topic's replication factor.
     ReplicationFactor { topic: String, replication_factor: i16 },
-    /// Rebuild the replicas of lost brokers. Only self-healing starts such plans.
+    /// Empty and cordon one of a broker's data directories. The replicas of an offline directory are copied again from
+    /// their leaders.
+    DrainDirectory { broker: NodeId, path: String },
+    /// Rebuild the replicas of lost brokers and disks. Only self-healing starts such plans.
     Rebuild,
     /// Move replicas off nearly full disks. Only self-healing starts such plans.
     RelieveDisks,
@@ -86,7 +89,8 @@ pub struct Plan {
     pub brokers: Vec<PlanBroker>,
 }
 
-/// A change of one partition's replicas. The first replica is the preferred leader.
+/// A change of one partition's replicas. The first replica is the preferred leader. If `from` equals `to`, a replica
+/// moves between the data directories of its broker, which `reason` names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlanMove {
     pub topic: String,
@@ -306,6 +310,11 @@ impl PlanGoal {
                 request.replication_factor = *replication_factor;
                 3
             }
+            PlanGoal::DrainDirectory { broker, path } => {
+                request.broker_id = broker.0;
+                request.directory = path;
+                121
+            }
             PlanGoal::Rebuild => 4,
             PlanGoal::RelieveDisks => 5,
         };
@@ -320,6 +329,10 @@ impl PlanGoal {
             3 => PlanGoal::ReplicationFactor {
                 topic: plan.topic.to_owned(),
                 replication_factor: plan.replication_factor,
+            },
+            121 => PlanGoal::DrainDirectory {
+                broker: NodeId(plan.broker_id),
+                path: plan.directory.to_owned(),
             },
             4 => PlanGoal::Rebuild,
             5 => PlanGoal::RelieveDisks,
@@ -340,6 +353,7 @@ impl fmt::Display for PlanGoal {
             } => {
                 write!(f, "set the replication factor of {topic} to {replication_factor}")
             }
+            PlanGoal::DrainDirectory { broker, path } => write!(f, "drain {path} of broker {broker}"),
             PlanGoal::Rebuild => f.write_str("rebuild lost replicas"),
             PlanGoal::RelieveDisks => f.write_str("relieve nearly full disks"),
             PlanGoal::Unknown => f.write_str("unknown"),

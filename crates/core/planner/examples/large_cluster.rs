@@ -45,6 +45,7 @@ fn cluster(used: usize) -> Cluster {
             in_sync: replicas.clone(),
             replicas,
             failed_targets: Vec::new(),
+            evicted: Vec::new(),
             replication_factor: 3,
             bytes: (1024 + u64::from(number) * 7919 % 1024) << (10 + topic % 12),
             weight: 1,
@@ -54,6 +55,7 @@ fn cluster(used: usize) -> Cluster {
     Cluster {
         brokers: brokers.collect(),
         partitions: partitions.collect(),
+        ..Cluster::default()
     }
 }
 

@@ -6,10 +6,11 @@ use std::time::Duration;
 use klamm_metadata::Image;
 use klamm_metadata_records::metadata::{Plan, PlanMove};
 use klamm_metadata_records::{id_bytes, node_ids};
-use klamm_types::{Moment, NodeId, TopicPartition, counted};
+use klamm_types::{DirectoryId, Moment, NodeId, TopicPartition, counted};
 
 use super::View;
 use super::brokers::delay;
+use super::disks::{self, Stage};
 use super::goal::Goal;
 use crate::layout::{self, Broker, Cluster, Move, Partition, Reason, Role};
 
@@ -21,8 +22,11 @@ pub(super) struct Backlog {
     plan: i64,
     computed: Moment,
     brokers: Vec<Broker>,
+    disks: Vec<(DirectoryId, Role)>,
     /// Includes the moves that have started since, so that the loss of a request or of a move is noticed.
     pub moves: Vec<PlanMove>,
+    /// The moves between the directories of one broker.
+    pub disk_moves: Vec<PlanMove>,
     /// Why a required move is impossible.
     pub obstacle: Option<String>,
     pub warnings: Vec<String>,
@@ -40,6 +44,12 @@ impl Backlog {
             .blocked
             .first()
             .map(|&index| obstacle(view.image, &cluster.partitions[index]));
+        let mut moves: Vec<_> = layout
+            .moves
+            .iter()
+            .map(|planned| to_message(cluster, goal, planned))
+            .collect();
+        let disk_moves = disks::plan(view.image, cluster, goal.scope(), &mut moves);
         let mut warnings: Vec<_> = cluster
             .brokers
             .iter()
@@ -57,16 +67,16 @@ impl Backlog {
                 counted(layout.racks_lost, "partition")
             ));
         }
+        let stuck = stuck_replica(view.image, cluster, goal);
+        warnings.extend(stuck.clone());
         Backlog {
             plan: plan.id,
             computed: view.now,
             brokers: cluster.brokers.clone(),
-            moves: layout
-                .moves
-                .iter()
-                .map(|planned| to_message(cluster, goal, planned))
-                .collect(),
-            obstacle,
+            disks: disk_roles(cluster),
+            moves,
+            disk_moves,
+            obstacle: obstacle.or(stuck),
             warnings,
             retry: false,
             elections: None,
@@ -87,7 +97,14 @@ impl Backlog {
             let state = view.image.partition(key.topic, key.partition);
             state.is_some_and(|state| state.is_moving() || state.replicas != node_ids(&planned.to))
         });
+        let is_unfinished =
+            |planned: &PlanMove| matches!(disks::stage(view.image, planned), Stage::Idle | Stage::Copying);
+        backlog.disk_moves.retain(is_unfinished);
         backlog
+    }
+
+    pub fn all_moves(&self) -> impl Iterator<Item = &PlanMove> {
+        self.moves.iter().chain(&self.disk_moves)
     }
 
     fn is_outdated(&self, view: &View<'_>, cluster: &Cluster) -> bool {
@@ -108,6 +125,7 @@ impl Backlog {
                 .any(|partition| !partition.failed_targets.is_empty());
         self.brokers.len() != cluster.brokers.len()
             || self.brokers.iter().zip(&cluster.brokers).any(differs)
+            || self.disks != disk_roles(cluster)
             || self.moves.iter().any(was_overtaken)
             || (is_blocked && view.now.since(self.computed) >= RETRY_INTERVAL.min(delay(view.image)))
     }
@@ -116,6 +134,33 @@ impl Backlog {
     pub fn targets(&self) -> BTreeSet<NodeId> {
         self.moves.iter().flat_map(added).collect()
     }
+}
+
+fn disk_roles(cluster: &Cluster) -> Vec<(DirectoryId, Role)> {
+    let disks = cluster.hosts.values().flat_map(|host| &host.disks);
+    disks.map(|disk| (disk.id, disk.role)).collect()
+}
+
+/// Why a disk cannot be emptied, even if there is room for its replicas.
+fn stuck_replica(image: &Image, cluster: &Cluster, goal: Goal<'_>) -> Option<String> {
+    if let Goal::Drain(id, _) = goal
+        && !image.is_alive(id)
+    {
+        return Some(format!("broker {id} is down"));
+    }
+    let is_leaderless = |key: TopicPartition| {
+        let state = image.partition(key.topic, key.partition);
+        state.is_some_and(|state| state.leader.is_none())
+    };
+    let stuck = cluster.hosts.values().find_map(|host| {
+        let must_leave = |disk: usize| host.disks[disk].role == Role::Draining;
+        let mut residents = host.residents.iter();
+        residents.find(|resident| resident.disk.is_some_and(must_leave) && is_leaderless(resident.key))
+    })?;
+    Some(format!(
+        "{} has no leader to copy from",
+        partition_name(image, stuck.key)
+    ))
 }
 
 /// The brokers that a move adds to its partition.
@@ -164,10 +209,12 @@ fn to_message(cluster: &Cluster, goal: Goal<'_>, planned: &Move) -> PlanMove {
         from: ids(&partition.replicas),
         to: ids(&planned.to),
         bytes: 0,
+        directories: Vec::new(),
         reason: match planned.reason {
             Reason::FailedTarget(id) => format!("broker {id} is down, cordoned or low on disk space"),
             Reason::Drain(id) if goal.removes(id) => format!("broker {id} is being removed"),
             Reason::Drain(id) => format!("broker {id} is lost"),
+            Reason::Evicted(id) => format!("no other disk of broker {id} has room"),
             Reason::ReplicationFactor => format!("the new replication factor is {}", partition.replication_factor),
             Reason::Relief(id) => format!("the disk of broker {id} is nearly full"),
             Reason::Racks => "replicas share a rack".to_owned(),

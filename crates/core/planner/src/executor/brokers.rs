@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_metadata::Image;
-use klamm_metadata_records::requests::ReportUsageRequest;
-use klamm_types::{BrokerEpoch, Moment, NodeId, PartitionId, TopicId, TopicPartition};
+use klamm_metadata_records::requests::{ReplicaUsage, ReportUsageRequest};
+use klamm_types::{BrokerEpoch, DirectoryId, Moment, NodeId, PartitionId, TopicId, TopicPartition};
 
 use super::{Executor, View};
 
@@ -27,6 +27,8 @@ pub(super) struct Brokers {
     usage: BTreeMap<NodeId, Usage>,
     /// Since when each controller has been responding without a live broker on its node.
     controller_only: BTreeMap<NodeId, Moment>,
+    /// Since when each directory has been offline.
+    offline: BTreeMap<DirectoryId, Moment>,
     /// The last time that at least half of the brokers were down.
     last_outage: Option<Moment>,
 }
@@ -43,13 +45,54 @@ struct Presence {
 pub(super) struct Usage {
     received: Moment,
     epoch: BrokerEpoch,
-    pub capacity_bytes: u64,
-    pub free_bytes: u64,
-    pub low_bytes: u64,
+    pub space: Space,
+    /// Empty for a broker with one directory.
+    pub directories: BTreeMap<DirectoryId, DirectoryUsage>,
     /// The size of replicas that have left, but whose files have not been deleted yet.
     pub releasing_bytes: u64,
     last_release: Moment,
     replicas: BTreeMap<TopicPartition, u64>,
+    future_replicas: BTreeMap<TopicPartition, u64>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Space {
+    /// 0 if unknown.
+    pub capacity_bytes: u64,
+    pub free_bytes: u64,
+    pub low_bytes: u64,
+}
+
+#[derive(Debug)]
+pub(super) struct DirectoryUsage {
+    pub space: Space,
+    pub file_system: u64,
+}
+
+impl Space {
+    fn capped(reported: [u64; 3]) -> Space {
+        let [capacity_bytes, free_bytes, low_bytes] = reported.map(|bytes| bytes.min(DISK_BYTES_MAX));
+        Space {
+            capacity_bytes,
+            free_bytes: if capacity_bytes == 0 {
+                DISK_BYTES_MAX
+            } else {
+                free_bytes
+            },
+            low_bytes,
+        }
+    }
+}
+
+fn sizes(replicas: &[ReplicaUsage]) -> BTreeMap<TopicPartition, u64> {
+    let sizes = replicas.iter().filter_map(|replica| {
+        let key = TopicPartition {
+            topic: TopicId::from_slice(&replica.topic_id)?,
+            partition: PartitionId(replica.partition),
+        };
+        Some((key, replica.bytes.min(REPLICA_BYTES_MAX)))
+    });
+    sizes.collect()
 }
 
 impl Usage {
@@ -63,7 +106,7 @@ impl Usage {
             self.last_release = before.last_release;
         }
         if self.received.since(self.last_release) < RELEASE_WAIT {
-            let freed = self.free_bytes.saturating_sub(before.free_bytes);
+            let freed = self.space.free_bytes.saturating_sub(before.space.free_bytes);
             self.releasing_bytes = (before.releasing_bytes + released).saturating_sub(freed);
         }
     }
@@ -76,25 +119,22 @@ pub(super) fn delay(image: &Image) -> Duration {
 
 impl Brokers {
     pub fn report(&mut self, now: Moment, report: &ReportUsageRequest) {
-        let replicas = report.replicas.iter().filter_map(|replica| {
-            let key = TopicPartition {
-                topic: TopicId::from_slice(&replica.topic_id)?,
-                partition: PartitionId(replica.partition),
+        let directories = report.directories.iter().filter_map(|one| {
+            let usage = DirectoryUsage {
+                space: Space::capped([one.capacity_bytes, one.free_bytes, one.low_bytes]),
+                file_system: one.file_system,
             };
-            Some((key, replica.bytes.min(REPLICA_BYTES_MAX)))
+            Some((DirectoryId::from_slice(&one.directory_id)?, usage))
         });
         let mut usage = Usage {
             received: now,
             epoch: BrokerEpoch(report.broker_epoch),
-            capacity_bytes: report.capacity_bytes.min(DISK_BYTES_MAX),
-            free_bytes: match report.capacity_bytes {
-                0 => DISK_BYTES_MAX,
-                _ => report.free_bytes.min(DISK_BYTES_MAX),
-            },
-            low_bytes: report.low_bytes.min(DISK_BYTES_MAX),
+            space: Space::capped([report.capacity_bytes, report.free_bytes, report.low_bytes]),
+            directories: directories.collect(),
             releasing_bytes: 0,
             last_release: now,
-            replicas: replicas.collect(),
+            replicas: sizes(&report.replicas),
+            future_replicas: sizes(&report.future_replicas),
         };
         let id = NodeId(report.broker);
         match self.usage(id) {
@@ -127,6 +167,12 @@ impl Brokers {
         let alone = view.quorum.alive.iter().filter(|&&id| !image.is_alive(id));
         let since = |id| self.controller_only.get(&id).copied().unwrap_or(now);
         self.controller_only = alone.map(|&id| (id, since(id))).collect();
+        let directories = image.brokers().values().flat_map(|broker| &broker.directory_states);
+        let since = |id| self.offline.get(&id).copied().unwrap_or(now);
+        self.offline = directories
+            .filter(|one| one.offline)
+            .map(|one| (one.id, since(one.id)))
+            .collect();
         self.usage
             .retain(|&id, usage| image.broker(id).is_some() && now.since(usage.received) <= REPORT_AGE_MAX);
         if !Executor::is_idle(image) && is_outage(image) {
@@ -167,6 +213,12 @@ impl Brokers {
                 .is_none_or(|outage| view.now.since(outage) >= delay(view.image))
     }
 
+    /// Whether self-healing should rebuild the directory's replicas.
+    pub fn is_directory_lost(&self, view: &View<'_>, id: DirectoryId) -> bool {
+        let since = self.offline.get(&id).filter(|_| view.image.plan_config().self_healing);
+        since.is_some_and(|&since| view.now.since(since) >= delay(view.image))
+    }
+
     /// A live broker whose first report should arrive shortly.
     pub fn awaited(&self, view: &View<'_>) -> Option<NodeId> {
         view.image.brokers().keys().copied().find(|&id| {
@@ -176,6 +228,17 @@ impl Brokers {
 
     pub fn usage(&self, id: NodeId) -> Option<&Usage> {
         self.usage.get(&id)
+    }
+
+    pub fn log_bytes(&self, key: TopicPartition, id: NodeId) -> u64 {
+        let bytes = self.usage(id).and_then(|usage| usage.replicas.get(&key));
+        bytes.copied().unwrap_or(0)
+    }
+
+    /// The bytes that the replica's move to another directory has copied.
+    pub fn future_bytes(&self, key: TopicPartition, id: NodeId) -> u64 {
+        let bytes = self.usage(id).and_then(|usage| usage.future_replicas.get(&key));
+        bytes.copied().unwrap_or(0)
     }
 
     /// The reported size of a replica, including its companion.

@@ -5,7 +5,7 @@ use std::fmt;
 use klamm_metadata::Image;
 use klamm_metadata::config::HISTORY_TOPIC;
 use klamm_metadata_records::metadata::{GoalKind, Plan};
-use klamm_types::{ErrorCode, NodeId, counted};
+use klamm_types::{DirectoryId, ErrorCode, NodeId, counted};
 
 use super::brokers::has_replicas;
 use super::{Refusal, View, refuse, voters};
@@ -18,6 +18,8 @@ pub(super) enum Goal<'a> {
     /// Remove the broker, but keep its node as a voter.
     RemoveRole(NodeId),
     ReplicationFactor(&'a str, usize),
+    /// Empty the broker's directory with this path.
+    Drain(NodeId, &'a str),
     Rebuild,
     RelieveDisks,
     Unknown,
@@ -35,6 +37,7 @@ impl Goal<'_> {
             }
             GoalKind::Rebuild => Goal::Rebuild,
             GoalKind::RelieveDisks => Goal::RelieveDisks,
+            GoalKind::DrainDirectory => Goal::Drain(NodeId(goal.broker), &goal.directory),
             GoalKind::Unknown => Goal::Unknown,
         }
     }
@@ -43,12 +46,17 @@ impl Goal<'_> {
         matches!(self, Goal::Remove(id) | Goal::RemoveRole(id) if id == broker)
     }
 
+    pub fn drains(self, image: &Image) -> Option<(NodeId, DirectoryId)> {
+        let Goal::Drain(broker, path) = self else { return None };
+        Some((broker, image.broker(broker)?.directory_at(path)?.id))
+    }
+
     pub fn scope(self) -> Scope {
         match self {
             Goal::Balance => Scope::Balance,
             Goal::Remove(_) | Goal::RemoveRole(_) | Goal::Rebuild => Scope::Leaders,
             Goal::RelieveDisks => Scope::Relief,
-            Goal::ReplicationFactor(..) | Goal::Unknown => Scope::Required,
+            Goal::ReplicationFactor(..) | Goal::Drain(..) | Goal::Unknown => Scope::Required,
         }
     }
 
@@ -69,6 +77,10 @@ impl Goal<'_> {
                     .iter()
                     .any(|state| state.is_moving() || state.replicas.len() != factor)
             }),
+            Goal::Drain(..) => self.drains(image).is_some_and(|(broker, directory)| {
+                let mut states = image.partitions().map(|(_, _, state)| state);
+                states.any(|state| state.directory_of(broker) == Some(directory))
+            }),
             _ => false,
         }
     }
@@ -86,9 +98,10 @@ impl Goal<'_> {
                 voters::check_kept_vote(view, id).map(|warning| vec![warning])
             }
             Goal::ReplicationFactor(topic, factor) => check_factor(view.image, topic, factor),
+            Goal::Drain(id, path) => check_drain(view.image, id, path),
             Goal::Rebuild | Goal::RelieveDisks | Goal::Unknown => refuse(
                 ErrorCode::InvalidRequest,
-                "the goal must be to balance the cluster, to remove a broker or to set a replication factor",
+                "the goal must be to balance the cluster, to remove a broker, to drain a directory or to set a replication factor",
             ),
         }
     }
@@ -134,6 +147,30 @@ fn check_removal(image: &Image, id: NodeId) -> Result<(), Refusal> {
         }
     }
     Ok(())
+}
+
+fn check_drain(image: &Image, id: NodeId, path: &str) -> Result<Vec<String>, Refusal> {
+    if let Some(reason) = image.lacks_storage("plans for directories") {
+        return refuse(ErrorCode::UnsupportedVersion, reason);
+    }
+    let Some(broker) = image.broker(id) else {
+        return refuse(
+            ErrorCode::BrokerIdNotRegistered,
+            format!("broker {id} is not registered"),
+        );
+    };
+    if broker.directory_states.is_empty() {
+        let message =
+            format!("broker {id} has only one data directory; `klamm cluster remove {id}` empties the broker");
+        return refuse(ErrorCode::InvalidRequest, message);
+    }
+    let Some(directory) = broker.directory_at(path) else {
+        let paths: Vec<&str> = broker.directory_states.iter().map(|one| one.path.as_str()).collect();
+        let message = format!("broker {id} has no data directory {path}, only {}", paths.join(", "));
+        return refuse(ErrorCode::LogDirNotFound, message);
+    };
+    let warning = format!("{path} is offline, so its replicas are given up and copied again from their leaders");
+    Ok(directory.offline.then_some(warning).into_iter().collect())
 }
 
 fn check_factor(image: &Image, name: &str, factor: usize) -> Result<Vec<String>, Refusal> {
@@ -184,6 +221,7 @@ impl fmt::Display for Goal<'_> {
             Goal::Remove(id) => write!(f, "remove broker {id}"),
             Goal::RemoveRole(id) => write!(f, "remove broker {id} but keep its vote"),
             Goal::ReplicationFactor(topic, factor) => write!(f, "set the replication factor of {topic} to {factor}"),
+            Goal::Drain(id, path) => write!(f, "drain {path} of broker {id}"),
             Goal::Rebuild => f.write_str("rebuild lost replicas"),
             Goal::RelieveDisks => f.write_str("relieve nearly full disks"),
             Goal::Unknown => f.write_str("reach an unknown goal"),

@@ -11,7 +11,7 @@ use super::brokers::{Brokers, delay, is_outage};
 use super::survey::survey;
 use super::update::{Update, propose};
 use super::{Executor, View};
-use crate::layout::{Broker, Cluster, Role};
+use crate::layout::{Broker, Cluster, Host, Role};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a new broker must be up before it gets its share, and how long disks get to free space after a plan.
@@ -114,7 +114,8 @@ impl Healer {
         let is_calm = self.waits.is_empty() && cluster.brokers.iter().all(is_steady);
         let needs = [
             lost_brokers(&loads, delay),
-            full_disks(&loads).filter(|_| rested >= settle_time),
+            lost_disks(&cluster, &loads, delay),
+            full_disks(&cluster, &loads).filter(|_| rested >= settle_time),
             underused_brokers(&loads).filter(|_| rested >= settle_time && is_calm),
         ];
         needs
@@ -136,7 +137,7 @@ impl Healer {
         let targets = backlog.targets();
         let helps = match need.goal {
             GoalKind::Balance => need.brokers.iter().any(|id| targets.contains(id)),
-            _ => !targets.is_empty(),
+            _ => !targets.is_empty() || !backlog.disk_moves.is_empty(),
         };
         if helps {
             return Some(Update::start(view.image, &plan, &need.reason));
@@ -166,8 +167,26 @@ fn lost_brokers(loads: &[(&Broker, usize)], delay: Duration) -> Option<Need> {
     need(GoalKind::Rebuild, lost, &format!("been down for more than {delay:?}"))
 }
 
-fn full_disks(loads: &[(&Broker, usize)]) -> Option<Need> {
-    let full = loads.iter().filter(|(broker, _)| broker.excess_bytes > 0);
+fn lost_disks(cluster: &Cluster, loads: &[(&Broker, usize)], delay: Duration) -> Option<Need> {
+    let has_lost = |host: &Host| {
+        let mut used = host.residents.iter().filter_map(|resident| resident.disk);
+        used.any(|disk| host.disks[disk].role == Role::Draining)
+    };
+    let lost = loads
+        .iter()
+        .filter(|(broker, _)| cluster.hosts.get(&broker.id).is_some_and(has_lost));
+    need(
+        GoalKind::Rebuild,
+        lost,
+        &format!("had a disk offline for more than {delay:?}"),
+    )
+}
+
+fn full_disks(cluster: &Cluster, loads: &[(&Broker, usize)]) -> Option<Need> {
+    let has_excess = |host: &Host| host.disks.iter().any(|disk| disk.excess_bytes > 0);
+    let full = loads
+        .iter()
+        .filter(|(broker, _)| broker.excess_bytes > 0 || cluster.hosts.get(&broker.id).is_some_and(has_excess));
     need(GoalKind::RelieveDisks, full, "a nearly full disk")
 }
 

@@ -12,6 +12,7 @@
 
 mod backlog;
 mod brokers;
+mod disks;
 mod goal;
 mod healing;
 mod manage;
@@ -114,7 +115,7 @@ impl Executor {
                 ..Gauges::default()
             };
         };
-        let queued = self.backlog.iter().flat_map(|backlog| &backlog.moves);
+        let queued = self.backlog.iter().flat_map(backlog::Backlog::all_moves);
         let remaining = progress::remaining(image, &self.brokers, plan, queued);
         let running = plan.state() == PlanState::Running;
         Gauges {

@@ -61,6 +61,12 @@ impl Brokers {
     }
 
     fn copied(&self, image: &Image, started: &PlanMove) -> u64 {
+        if let Some((broker, _)) = started.within_broker() {
+            return match image.directory_target(started.key(), broker) {
+                Some(_) => self.future_bytes(started.key(), broker),
+                None => self.log_bytes(started.key(), broker),
+            };
+        }
         added(started)
             .map(|id| self.replica_bytes(image, started.key(), id))
             .sum()
@@ -88,15 +94,19 @@ pub(super) fn remaining<'a>(
     plan: &'a Plan,
     queued: impl Iterator<Item = &'a PlanMove>,
 ) -> Vec<(&'a PlanMove, MoveProgress)> {
-    let in_progress: BTreeSet<_> = plan.moves.iter().map(PlanMove::key).collect();
+    let subject = |planned: &PlanMove| (planned.key(), planned.within_broker().map(|(broker, _)| broker));
+    let in_progress: BTreeSet<_> = plan.moves.iter().map(subject).collect();
     let all = plan
         .moves
         .iter()
-        .chain(queued.filter(|planned| !in_progress.contains(&planned.key())));
+        .chain(queued.filter(|planned| !in_progress.contains(&subject(planned))));
     all.filter_map(|planned| {
         let key = planned.key();
-        let started = in_progress.contains(&key);
-        let bytes = brokers.partition_bytes(image, key) * added(planned).count() as u64;
+        let started = in_progress.contains(&subject(planned));
+        let bytes = match planned.within_broker() {
+            Some(_) => planned.bytes,
+            None => brokers.partition_bytes(image, key) * added(planned).count() as u64,
+        };
         let progress = MoveProgress {
             topic: image.topic(key.topic)?.name.to_string(),
             partition: planned.partition,
@@ -126,10 +136,11 @@ pub(super) fn describe(
     let mut reply = totals(plan);
     let mut sent: BTreeMap<Option<NodeId>, u64> = BTreeMap::new();
     let mut received: BTreeMap<NodeId, u64> = BTreeMap::new();
-    for (planned, progress) in remaining(image, brokers, plan, backlog.moves.iter()) {
+    for (planned, progress) in remaining(image, brokers, plan, backlog.all_moves()) {
         let (key, left) = (planned.key(), progress.bytes - progress.bytes_done);
         let leader = image.partition(key.topic, key.partition).and_then(|state| state.leader);
-        *sent.entry(leader).or_default() += left;
+        let sender = planned.within_broker().map(|(broker, _)| broker).or(leader);
+        *sent.entry(sender).or_default() += left;
         for id in added(planned) {
             *received.entry(id).or_default() += left / added(planned).count() as u64;
         }

@@ -11,11 +11,11 @@ use super::backlog::{Backlog, added, obstacle, partition_name};
 use super::goal::Goal;
 use super::survey::survey;
 use super::update::Update;
-use super::{Action, Executor, View, voters};
+use super::{Action, Executor, View, disks, voters};
 use crate::layout::{Cluster, Partition, Scope};
 
 /// The most moves in progress, and the most final elections in one step. This keeps metadata entries small.
-const MOVES_MAX: usize = 200;
+pub(super) const MOVES_MAX: usize = 200;
 /// A broker can always receive this many replicas at once.
 const COPIES_MIN: usize = 2;
 /// It receives up to this many if they are small: together at most `BATCH_SECONDS` at the plan's rate, and at most
@@ -56,9 +56,16 @@ impl Executor {
     /// Adds the next piece of work to the update, or returns a change to the quorum.
     fn advance(&mut self, view: &View<'_>, goal: Goal<'_>, update: &mut Update) -> Option<Action> {
         let image = view.image;
+        if self.cancel_blocked_disk_moves(view, update) {
+            return None;
+        }
         let cluster = survey(view, &self.brokers, &update.plan);
         let backlog = Backlog::refresh(&mut self.backlog, view, &cluster, &update.plan);
-        let held_up = start_moves(image, &cluster, backlog, update);
+        let mut held_up = start_moves(image, &cluster, backlog, update);
+        let is_advancing = |one: &PlanMove| one.within_broker().is_none() && stall(image, &cluster, one).is_none();
+        if update.request.start.is_empty() && !update.plan.moves.iter().any(is_advancing) {
+            held_up = held_up.or(disks::start_moves(image, &backlog.disk_moves, update));
+        }
         let stalls: Vec<_> = update
             .plan
             .moves
@@ -95,11 +102,26 @@ impl Executor {
             return None;
         }
         let mut outcome = format!("{} completed", counted(update.plan.moves_done, "move"));
+        if let Goal::Drain(id, path) = goal {
+            outcome = format!("{outcome}; {path} of broker {id} is empty and takes no new replicas");
+        }
         if let Some(obstacle) = &backlog.obstacle {
             outcome = format!("{outcome}, but {obstacle}");
         }
         update.change_state(PlanState::Done, "finished", &outcome);
         None
+    }
+
+    /// Gives up the moves whose new directories can no longer take them, so that the next step plans afresh.
+    fn cancel_blocked_disk_moves(&mut self, view: &View<'_>, update: &mut Update) -> bool {
+        let is_blocked = |planned: &PlanMove| !disks::has_room(view, &self.brokers, planned);
+        let cancelled = update.plan.moves.extract_if(.., |started| is_blocked(started));
+        update.request.cancel.extend(cancelled);
+        let mut queued = self.backlog.iter().flat_map(|backlog| &backlog.disk_moves);
+        if !update.request.cancel.is_empty() || queued.any(is_blocked) {
+            self.backlog = None;
+        }
+        !update.request.cancel.is_empty()
     }
 
     fn finish_removal(&self, view: &View<'_>, id: NodeId, update: &mut Update) -> Option<Action> {
@@ -130,19 +152,9 @@ fn start_moves(image: &Image, cluster: &Cluster, backlog: &Backlog, update: &mut
         0 => BATCH_BYTES_MAX,
         rate => rate.saturating_mul(BATCH_SECONDS).min(BATCH_BYTES_MAX),
     };
-    let mut incoming: BTreeMap<NodeId, Incoming> = BTreeMap::new();
-    for started in update
-        .plan
-        .moves
-        .iter()
-        .filter(|started| stall(image, cluster, started).is_none())
-    {
-        for id in added(started) {
-            let target = incoming.entry(id).or_default();
-            target.copies += 1;
-            target.bytes += started.bytes;
-        }
-    }
+    let mut incoming = copies_in_progress(image, cluster, &update.plan);
+    let within_brokers = update.plan.moves.iter().filter(|one| one.within_broker().is_some());
+    let changing_disks: Vec<_> = within_brokers.map(PlanMove::key).collect();
     let mut held_up = None;
     for planned in &backlog.moves {
         let key = planned.key();
@@ -154,6 +166,7 @@ fn start_moves(image: &Image, cluster: &Cluster, backlog: &Backlog, update: &mut
         };
         let is_full = !state.is_moving() && update.plan.moves.len() + update.request.start.len() >= MOVES_MAX;
         if is_full
+            || changing_disks.contains(&key)
             || state.target() == node_ids(&planned.to)
             || added(planned).any(|id| incoming.get(&id).is_some_and(is_busy))
         {
@@ -195,6 +208,18 @@ fn start_moves(image: &Image, cluster: &Cluster, backlog: &Backlog, update: &mut
     held_up
 }
 
+fn copies_in_progress(image: &Image, cluster: &Cluster, plan: &Plan) -> BTreeMap<NodeId, Incoming> {
+    let mut incoming: BTreeMap<NodeId, Incoming> = BTreeMap::new();
+    for started in plan.moves.iter().filter(|one| stall(image, cluster, one).is_none()) {
+        for id in added(started) {
+            let target = incoming.entry(id).or_default();
+            target.copies += 1;
+            target.bytes += started.bytes;
+        }
+    }
+    incoming
+}
+
 fn target_problem(cluster: &Cluster, partition: &Partition, id: NodeId, incoming: Incoming) -> Option<String> {
     match cluster.broker(id).filter(|broker| broker.is_available()) {
         None => Some(format!("broker {id} is down")),
@@ -207,6 +232,9 @@ fn target_problem(cluster: &Cluster, partition: &Partition, id: NodeId, incoming
 
 /// Why a move in progress cannot advance.
 fn stall(image: &Image, cluster: &Cluster, started: &PlanMove) -> Option<String> {
+    if started.within_broker().is_some() {
+        return disks::stall(image, started);
+    }
     let key = started.key();
     let (partition, state) = (cluster.partition(key)?, image.partition(key.topic, key.partition)?);
     if state.leader.is_none() || !partition.failed_targets.is_empty() {

@@ -2,14 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use klamm_metadata::Image;
 use klamm_metadata::config::HISTORY_TOPIC;
+use klamm_metadata::image::PartitionState;
 use klamm_metadata_records::metadata::{Plan, PlanMove};
 use klamm_types::{NodeId, TopicPartition};
 
-use super::View;
-use super::brokers::Brokers;
+use super::brokers::{Brokers, Space};
 use super::goal::Goal;
-use crate::layout::{Broker, BrokerIndex, Cluster, Partition, Role};
+use super::{View, disks};
+use crate::layout::{Broker, BrokerIndex, Cluster, Partition, Role, Scope};
 
 /// Relief ends this far below the limit, and optional moves stay this far below it, so that replicas do not move back
 /// and forth.
@@ -26,7 +28,8 @@ pub(super) fn survey(view: &View<'_>, reports: &Brokers, plan: &Plan) -> Cluster
     let index: BTreeMap<NodeId, BrokerIndex> = ids.iter().copied().zip(0..).collect();
     let indexes = |ids: &[NodeId]| ids.iter().map(|id| index[id]).collect::<Vec<_>>();
     let mut brokers: Vec<_> = ids.iter().map(|&id| broker(view, reports, goal, id)).collect();
-    let planned_moves: BTreeSet<_> = plan.moves.iter().map(PlanMove::key).collect();
+    let between_brokers = plan.moves.iter().filter(|one| one.within_broker().is_none());
+    let planned_moves: BTreeSet<_> = between_brokers.map(PlanMove::key).collect();
     let mut partitions = Vec::new();
     for (topic, partition, state) in image.partitions() {
         let key = TopicPartition {
@@ -50,15 +53,12 @@ pub(super) fn survey(view: &View<'_>, reports: &Brokers, plan: &Plan) -> Cluster
             }
         }
         let role = |id: &NodeId| brokers[index[id]].role;
-        let is_low = |id| {
-            reports
-                .usage(id)
-                .is_some_and(|usage| usage.free_bytes < usage.low_bytes)
-        };
         let copying = state
             .adding()
             .filter(|id| planned_moves.contains(&key) && !state.isr.contains(id));
-        let failed: Vec<_> = copying.filter(|id| role(id) != Role::Open || is_low(*id)).collect();
+        let failed: Vec<_> = copying
+            .filter(|id| role(id) != Role::Open || lacks_disk(image, reports, state, *id))
+            .collect();
         let redirect = planned_moves.contains(&key)
             && (!failed.is_empty() || state.target().iter().any(|id| role(id) == Role::Draining));
         // Without a leader there is nothing to copy from, and a replica that is down may be the only complete one.
@@ -68,13 +68,31 @@ pub(super) fn survey(view: &View<'_>, reports: &Brokers, plan: &Plan) -> Cluster
             replicas: indexes(state.target()),
             in_sync: indexes(&state.isr),
             failed_targets: indexes(&failed),
+            evicted: Vec::new(),
             replication_factor: goal.replication_factor(&topic.name).unwrap_or(state.target().len()),
             bytes,
             weight: 1 + i64::from(companion.is_some()),
             movable: has_source && (!state.is_moving() || redirect),
         });
     }
-    Cluster { brokers, partitions }
+    let hosts = disks::survey(view, reports, goal);
+    let mut cluster = Cluster {
+        brokers,
+        partitions,
+        hosts,
+    };
+    account_for_disks(image, &mut cluster);
+    cluster
+}
+
+/// Whether the replica's disk is offline or low on space.
+fn lacks_disk(image: &Image, reports: &Brokers, state: &PartitionState, id: NodeId) -> bool {
+    let is_low = reports.usage(id).is_some_and(|usage| {
+        let directory = state.directory_of(id).and_then(|id| usage.directories.get(&id));
+        let space = directory.map_or(usage.space, |directory| directory.space);
+        space.free_bytes < space.low_bytes
+    });
+    is_low || image.is_replica_offline(state, id)
 }
 
 fn broker(view: &View<'_>, reports: &Brokers, goal: Goal<'_>, id: NodeId) -> Broker {
@@ -94,25 +112,62 @@ fn broker(view: &View<'_>, reports: &Brokers, goal: Goal<'_>, id: NodeId) -> Bro
         ..Broker::default()
     };
     let Some(usage) = reports.usage(id) else { return broker };
-    broker.capacity_bytes = usage.capacity_bytes;
-    // The margin lets partitions grow while they are copied.
-    let floor = usage.low_bytes + usage.low_bytes / 10;
-    if !image.is_disk_full(id) {
-        broker.room_bytes = usage.free_bytes.saturating_sub(floor);
-    }
-    let config = image.plan_config();
-    if config.self_healing {
-        let percent = usage.capacity_bytes / 100;
-        let free_min = usage
-            .low_bytes
-            .max(percent * 100_u64.saturating_sub(config.self_healing_disk_percent));
-        let free_wanted = free_min + percent * HYSTERESIS_PERCENT;
-        broker.reserved_bytes = free_wanted.saturating_sub(floor);
-        // Space that is about to be freed is no room for new replicas, but it makes further relief unnecessary.
-        let free_soon = usage.free_bytes + usage.releasing_bytes;
-        if free_soon < free_min && !broker.down {
-            broker.excess_bytes = free_wanted - free_soon;
+    let limits = Limits::of(image, usage.space, usage.releasing_bytes);
+    broker.capacity_bytes = usage.space.capacity_bytes;
+    broker.room_bytes = if image.is_disk_full(id) { 0 } else { limits.room_bytes };
+    broker.reserved_bytes = limits.reserved_bytes;
+    broker.excess_bytes = if broker.down { 0 } else { limits.excess_bytes };
+    broker
+}
+
+/// Limits each broker's room to that of its open disks, and marks the replicas that must leave their brokers.
+fn account_for_disks(image: &Image, cluster: &mut Cluster) {
+    for (index, broker) in cluster.brokers.iter_mut().enumerate() {
+        let Some(host) = cluster.hosts.get(&broker.id) else {
+            continue;
+        };
+        let room = host.room();
+        broker.room_bytes = broker.room_bytes.min(room.values().sum());
+        broker.disk_room_bytes = room.into_values().max();
+        for key in host.plan(Scope::Required).homeless {
+            let find = |key| cluster.partitions.binary_search_by_key(&key, |one| one.key).ok();
+            if let Some(position) = find(key).or_else(|| find(image.companion(key)?)) {
+                cluster.partitions[position].evicted.push(index);
+            }
         }
     }
-    broker
+}
+
+/// The room, the reserve and the excess of a [`Broker`] or of one disk.
+#[derive(Default)]
+pub(super) struct Limits {
+    pub room_bytes: u64,
+    pub reserved_bytes: u64,
+    pub excess_bytes: u64,
+}
+
+impl Limits {
+    pub fn of(image: &Image, space: Space, releasing_bytes: u64) -> Limits {
+        // The margin lets partitions grow while they are copied.
+        let floor = space.low_bytes + space.low_bytes / 10;
+        let mut limits = Limits {
+            room_bytes: space.free_bytes.saturating_sub(floor),
+            ..Limits::default()
+        };
+        let config = image.plan_config();
+        if config.self_healing {
+            let percent = space.capacity_bytes / 100;
+            let free_min = space
+                .low_bytes
+                .max(percent * 100_u64.saturating_sub(config.self_healing_disk_percent));
+            let free_wanted = free_min + percent * HYSTERESIS_PERCENT;
+            limits.reserved_bytes = free_wanted.saturating_sub(floor);
+            // Space that is about to be freed is no room for new replicas, but it makes further relief unnecessary.
+            let free_soon = space.free_bytes + releasing_bytes;
+            if free_soon < free_min {
+                limits.excess_bytes = free_wanted - free_soon;
+            }
+        }
+        limits
+    }
 }

@@ -7,6 +7,7 @@ use klamm_metadata_records::{id_bytes, node_ids};
 use klamm_types::TopicPartition;
 
 use super::View;
+use super::disks::{self, Stage};
 use super::goal::Goal;
 
 pub(super) struct Update {
@@ -37,6 +38,10 @@ impl Update {
             },
         };
         for started in std::mem::take(&mut update.plan.moves) {
+            if started.within_broker().is_some() {
+                update.follow_disk_move(image, started);
+                continue;
+            }
             let key = started.key();
             let state = image.partition(key.topic, key.partition);
             match state.filter(|state| state.target() == node_ids(&started.to)) {
@@ -52,6 +57,17 @@ impl Update {
         update
     }
 
+    fn follow_disk_move(&mut self, image: &Image, started: schema::PlanMove) {
+        match disks::stage(image, &started) {
+            Stage::Copying => self.plan.moves.push(started),
+            Stage::Done => {
+                self.plan.moves_done += 1;
+                self.plan.bytes_done += started.bytes;
+            }
+            Stage::Idle | Stage::Void => {}
+        }
+    }
+
     pub fn start(image: &Image, proposed: &Plan, reason: &str) -> Update {
         let mut update = Update::new(image, proposed);
         update.plan.id = image.latest_plan().map_or(0, |plan| plan.id) + 1;
@@ -64,7 +80,7 @@ impl Update {
         self.plan.message.clear();
         if !self.plan.is_active() {
             self.plan.message.push_str(reason);
-            self.request.cancel = std::mem::take(&mut self.plan.moves);
+            self.request.cancel.append(&mut self.plan.moves);
         }
         self.record(format!("{verb} the plan to {}", Goal::of(&self.plan)), reason);
     }

@@ -105,10 +105,14 @@ impl<'a> Draft<'a> {
 
     pub fn can_add(&self, partition: PartitionIndex, broker: BrokerIndex) -> bool {
         let before = &self.cluster.partitions[partition];
+        let disk_room = self.cluster.brokers[broker].disk_room_bytes;
+        let fits = before.bytes.cast_signed() < self.loads[broker].room_bytes
+            && disk_room.is_none_or(|room| before.bytes < room);
         self.cluster.brokers[broker].role == Role::Open
             && !self.replicas[partition].contains(&broker)
             && !before.failed_targets.contains(&broker)
-            && (before.bytes.cast_signed() < self.loads[broker].room_bytes || !self.needs_copy(partition, broker))
+            && !before.evicted.contains(&broker)
+            && (fits || !self.needs_copy(partition, broker))
     }
 
     /// Whether the replica can move without concentrating the partition in a rack.

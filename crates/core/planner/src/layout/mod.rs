@@ -5,14 +5,18 @@
 //! are merged into one move. Space that a move frees is never counted, so the moves can run in any order.
 
 mod balance;
+mod disks;
 mod draft;
 mod leaders;
 mod repair;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
+
 use klamm_types::{NodeId, TopicPartition};
 
+pub use disks::{Disk, DiskLayout, DiskMove, DiskReason, Host, Resident};
 use draft::Draft;
 
 /// An index into [`Cluster::brokers`].
@@ -26,6 +30,8 @@ pub struct Cluster {
     pub brokers: Vec<Broker>,
     /// Sorted by key.
     pub partitions: Vec<Partition>,
+    /// The disks of the live brokers that have several. [`Host::plan`] places the replicas within each broker.
+    pub hosts: BTreeMap<NodeId, Host>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -40,6 +46,8 @@ pub struct Broker {
     pub capacity_bytes: u64,
     /// Required moves must add less than this.
     pub room_bytes: u64,
+    /// With several disks, a replica must also be smaller than the largest room of one disk.
+    pub disk_room_bytes: Option<u64>,
     /// The part of the room that only required moves may use.
     pub reserved_bytes: u64,
     /// How much data must leave to relieve the disk.
@@ -65,6 +73,8 @@ pub struct Partition {
     pub in_sync: Vec<BrokerIndex>,
     /// Targets of the current move that cannot complete their copy.
     pub failed_targets: Vec<BrokerIndex>,
+    /// Replicas that must leave their disks, and fit on no other disk of their brokers.
+    pub evicted: Vec<BrokerIndex>,
     /// The replication factor to reach.
     pub replication_factor: usize,
     /// The size of one replica.
@@ -110,6 +120,7 @@ pub struct Move {
 pub enum Reason {
     FailedTarget(NodeId),
     Drain(NodeId),
+    Evicted(NodeId),
     ReplicationFactor,
     Relief(NodeId),
     Racks,

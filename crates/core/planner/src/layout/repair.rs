@@ -41,7 +41,11 @@ fn must_leave(draft: &Draft<'_>, partition: PartitionIndex, index: BrokerIndex) 
     if draft.cluster.partitions[partition].failed_targets.contains(&index) {
         return Some(Reason::FailedTarget(broker.id));
     }
-    (broker.role == Role::Draining).then_some(Reason::Drain(broker.id))
+    if broker.role == Role::Draining {
+        return Some(Reason::Drain(broker.id));
+    }
+    let is_evicted = draft.cluster.partitions[partition].evicted.contains(&index);
+    is_evicted.then_some(Reason::Evicted(broker.id))
 }
 
 fn set_replication_factor(draft: &mut Draft<'_>, partition: PartitionIndex) {

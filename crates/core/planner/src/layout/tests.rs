@@ -28,6 +28,7 @@ fn cluster(brokers: usize, partitions: impl IntoIterator<Item = (Vec<BrokerIndex
             },
             in_sync: replicas.clone(),
             failed_targets: Vec::new(),
+            evicted: Vec::new(),
             replication_factor: replicas.len(),
             replicas,
             bytes: size * MIB,
@@ -37,6 +38,7 @@ fn cluster(brokers: usize, partitions: impl IntoIterator<Item = (Vec<BrokerIndex
     Cluster {
         brokers: brokers.collect(),
         partitions: partitions.collect(),
+        ..Cluster::default()
     }
 }
 

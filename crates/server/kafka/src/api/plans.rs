@@ -16,6 +16,7 @@ use crate::context::Client;
 use crate::net::request::{Answer, Request};
 
 const TOPIC_BYTES_MAX: usize = 249;
+const PATH_BYTES_MAX: usize = 4096;
 
 pub(crate) async fn manage(client: &Client, request: &Request) -> Answer {
     let body = request.body();
@@ -64,6 +65,12 @@ fn check(client: &Client, asked: &ManagePlanRequest<'_>) -> Result<PlanAction, R
             format!("the topic name is longer than {TOPIC_BYTES_MAX} bytes"),
         );
     }
+    if asked.directory.len() > PATH_BYTES_MAX {
+        return refuse(
+            ErrorCode::InvalidRequest,
+            format!("the directory's path is longer than {PATH_BYTES_MAX} bytes"),
+        );
+    }
     match client.image().lacks_operations("plans") {
         Some(reason) if !matches!(action, PlanAction::Describe | PlanAction::ListDecisions) => {
             refuse(ErrorCode::UnsupportedVersion, reason)
@@ -80,6 +87,7 @@ fn to_controller(action: PlanAction, asked: &ManagePlanRequest<'_>) -> requests:
             broker: asked.broker_id,
             topic: asked.topic.to_owned(),
             replication_factor: asked.replication_factor.into(),
+            directory: asked.directory.to_owned(),
         }),
         rate: u64::try_from(asked.rate).ok(),
         plan: asked.plan_id,
@@ -128,6 +136,7 @@ fn plan_data<'a>(plan: &'a Plan, reply: &'a ManagePlanReply) -> Option<PlanData<
         goal: goal.kind() as i8,
         broker_id: goal.broker,
         topic: &goal.topic,
+        directory: &goal.directory,
         replication_factor: i16::try_from(goal.replication_factor).unwrap_or(i16::MAX),
         automatic: plan.automatic,
         state: plan.state() as i8,
