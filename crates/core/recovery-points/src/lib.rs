@@ -1,1 +1,17 @@
 //! The format of backups, and the decisions on how to take, keep and restore them.
+//!
+//! A *recovery point* is the state of a whole cluster at a consistent *cut*: each transaction has all its commit markers
+//! below the cut or none, and no group is ahead of its records. A restore therefore only aborts the open transactions.
+//!
+//! ```text
+//! cut ──► the quorum grants a round ──► upload ──► store the point ──► the quorum commits it ··· sweep
+//! ```
+
+pub mod cut;
+mod format;
+pub mod restore;
+pub mod schedule;
+pub mod sweep;
+pub mod upload;
+
+pub use format::*;
