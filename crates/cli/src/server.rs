@@ -177,7 +177,7 @@ async fn serve(
         return Ok(ExitCode::SUCCESS);
     };
     served.set_node(&node);
-    let (mut front_end, mut mirrors) = (None, None);
+    let (mut front_end, mut mirrors, mut backups) = (None, None, None);
     let early = match asked {
         true => Some(End::Asked),
         false => tokio::select! {
@@ -187,6 +187,7 @@ async fn serve(
     };
     if let (None, Some(bound), Some(backend)) = (&early, bound, node.backend()) {
         mirrors = klamm_mirror::Service::start(&node, served.mirrors.clone());
+        backups = node.backup_port().map(klamm_backup::Service::start);
         let serving = bound.serve(backend, data.clone());
         node.set_front_end(serving.inside());
         front_end = Some(serving);
@@ -203,7 +204,7 @@ async fn serve(
     }
     tracing::info!("stopping: moving leaders to other brokers first");
     node.hand_over().await;
-    drop(mirrors);
+    drop((mirrors, backups));
     if let Some(front_end) = front_end {
         tokio::time::sleep(FAREWELL).await;
         front_end.stop().await;

@@ -125,7 +125,7 @@ fn version_list(versions: &[ApiVersions]) -> String {
     } in versions.iter().filter(|api| {
         !matches!(
             api.name,
-            Some("ManagePlan" | "ManageMirror" | "ManageDeletedTopics" | "UndoOffsetReset")
+            Some("ManageBackups" | "ManagePlan" | "ManageMirror" | "ManageDeletedTopics" | "UndoOffsetReset")
         )
     }) {
         let range = if min == max {

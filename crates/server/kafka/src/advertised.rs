@@ -75,6 +75,7 @@ pub const ADVERTISED: &[ApiKey] = &[
     ApiKey::ManageMirror,
     ApiKey::ManageDeletedTopics,
     ApiKey::UndoOffsetReset,
+    ApiKey::ManageBackups,
 ];
 
 /// One row of the table of versions.
@@ -138,7 +139,7 @@ fn range(versions: VersionRange) -> String {
 fn remark(key: ApiKey) -> Option<&'static str> {
     match key {
         ApiKey::Produce => Some("as in Kafka (old librdkafka switches compression off otherwise)"),
-        ApiKey::ManagePlan | ApiKey::ManageMirror | ApiKey::ManageDeletedTopics | ApiKey::UndoOffsetReset => {
+        key if key.code() >= ApiKey::ManagePlan.code() => {
             Some("specific to Klamm, and listed only for clients with the software name `klamm`")
         }
         _ => None,
@@ -229,6 +230,7 @@ mod tests {
         (20001, 0, 1, 0),
         (20002, 0, 0, 0),
         (20003, 0, 0, 0),
+        (20010, 0, 0, 0),
     ];
 
     #[test]

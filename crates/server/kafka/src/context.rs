@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use klamm_broker::backend::{
-    Backend, Groups, LocalNode, Metadata, Mirrors, Producers, Quorum, Records, Shares, Transactions,
+    Backend, Backups, Groups, LocalNode, Metadata, Mirrors, Producers, Quorum, Records, Shares, Transactions,
 };
 use klamm_broker::connection_limit::ConnectionLimit;
 use klamm_coordinator::resets::Activity;
@@ -237,6 +237,10 @@ impl Client {
 
     pub fn mirrors(&self) -> Option<Arc<dyn Mirrors>> {
         self.shared.backend.mirrors().get()
+    }
+
+    pub fn backups(&self) -> Option<Arc<dyn Backups>> {
+        self.shared.backend.backups()
     }
 
     pub fn quorum(&self) -> &dyn Quorum {

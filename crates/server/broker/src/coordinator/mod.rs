@@ -14,8 +14,11 @@
 //! * `dead_letters`: writes the records that share groups have given up on to their dead-letter topics;
 //! * `markers`, `verification`: what leaders of partitions and coordinators of transactions ask each other, within this
 //!   broker or by `peers` and `service`;
-//! * `share_store`, `share_activity`, `share_messages`: the same for the coordinators of share groups.
+//! * `share_store`, `share_activity`, `share_messages`: the same for the coordinators of share groups;
+//! * `commit_gate`, `backups`: hold commits for a moment, and carry the steps of a recovery point.
 
+mod backups;
+mod commit_gate;
 mod dead_letters;
 mod groups;
 mod historian;
@@ -42,19 +45,19 @@ mod tests;
 #[cfg(test)]
 mod transaction_tests;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use klamm_coordinator::call::ListGroups;
 use klamm_coordinator::reply::{CommittedTopic, ListedGroup};
 use klamm_coordinator::transactions as txn;
-use klamm_coordinator::{Call, Marker, Reply, history};
+use klamm_coordinator::{Call, Marker, Outcome, Reply, history};
 use klamm_metadata::Image;
 use klamm_types::{ErrorCode, NodeId, TopicPartition};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc, watch};
 
-use crate::backend::{ShareActivities, TransactionalOffsets};
+use crate::backend::{Backups, ShareActivities, TransactionalOffsets};
 use crate::controllers::Controllers;
 use crate::partitions::Partitions;
 use crate::producer_ids::ProducerIds;
@@ -67,6 +70,7 @@ use shards::{Shards, leader_of, shard_number};
 use supervisor::led_partitions;
 use transactions::Transactions;
 
+pub use commit_gate::{CommitGate, ShardCommits};
 pub use klamm_metadata::config::{HISTORY_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 pub use metrics::Metrics;
 pub(crate) use service::PeerService;
@@ -124,6 +128,9 @@ pub(crate) struct Inner {
     producer_ids: ProducerIds,
     peers: Peers,
     dead_letters: DeadLetterWriter,
+    commit_gate: CommitGate,
+    /// Weak, because the implementation holds the coordinators.
+    backups: OnceLock<Weak<dyn Backups>>,
     stopping: watch::Sender<bool>,
     history: mpsc::Sender<history::Entry>,
     /// Held while somebody's question about a group is answered.
@@ -144,6 +151,8 @@ impl Coordinators {
             published: parts.published,
             internal_topics,
             dead_letters: DeadLetterWriter::new(parts.controllers),
+            commit_gate: CommitGate::default(),
+            backups: OnceLock::new(),
             groups: Shards::default(),
             transactions: Shards::default(),
             producer_ids: parts.producer_ids,
@@ -219,6 +228,10 @@ impl Coordinators {
     /// Sends a call to the shard of its transactional id, like [`Coordinators::call`].
     pub async fn call_transaction(&self, call: txn::Call) -> Result<txn::Reply, ErrorCode> {
         let id = call.id().unwrap_or_default().to_owned();
+        let _passing = match &call {
+            txn::Call::End(end) if end.outcome == Outcome::Commit => Some(self.0.commit_gate.pass().await),
+            _ => None,
+        };
         self.0.transactions.call(&self.0, &id, call).await
     }
 

@@ -1,4 +1,4 @@
-//! Requests about transactions and share groups to other brokers. Connections are kept open.
+//! Requests about transactions, share groups and backups to other brokers. Connections are kept open.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -171,6 +171,17 @@ impl Peers {
             client.describe_share_activity(request).await
         });
         Ok(described.await?.partitions.into_iter().map(activity_of).collect())
+    }
+
+    /// Sends a step of a recovery point to the broker that the request names.
+    pub async fn backup(
+        &self,
+        request: proto::BackupRequest,
+        timeout: Duration,
+    ) -> Result<proto::BackupReply, ErrorCode> {
+        let node = NodeId(request.node_id);
+        self.ask(node, timeout, async |mut client| client.backup(request).await)
+            .await
     }
 
     async fn ask<T>(

@@ -1,4 +1,4 @@
-//! Answers other brokers' requests about transactions and share groups.
+//! Answers other brokers' requests about transactions, share groups and backups.
 
 use std::sync::{Arc, OnceLock};
 
@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 use super::peers::MESSAGE_BYTES_MAX;
 use super::share_messages::{activity_message, outcome_message, request_of};
 use super::verification::Question;
-use super::{Coordinators, Inner, dead_letters, markers, share_activity, share_store, verification};
+use super::{Coordinators, Inner, backups, dead_letters, markers, share_activity, share_store, verification};
 
 /// The coordinators of a node, once they have been started.
 pub type Started = Arc<OnceLock<Coordinators>>;
@@ -41,6 +41,12 @@ impl PeerService {
 
 #[tonic::async_trait]
 impl Peer for PeerService {
+    async fn backup(&self, request: Request<proto::BackupRequest>) -> Result<Response<proto::BackupReply>, Status> {
+        let request = request.into_inner();
+        let inner = self.inner(request.node_id)?;
+        Ok(Response::new(backups::answer(inner, request).await))
+    }
+
     async fn write_markers(
         &self,
         request: Request<proto::WriteMarkersRequest>,

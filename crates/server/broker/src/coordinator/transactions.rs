@@ -11,6 +11,7 @@ use klamm_coordinator::transactions::{
 use klamm_coordinator::{Coordinator, Outcome, Serving};
 use tokio::sync::{mpsc, watch};
 
+use super::commit_gate::Tracker;
 use super::groups::Surroundings;
 use super::kind::Kind;
 use super::load::Source;
@@ -32,6 +33,8 @@ pub(super) struct Transactions {
     sender: mpsc::UnboundedSender<Event>,
     is_asking_for_ids: bool,
     ending: BTreeMap<String, Ending>,
+    /// `None` until the shard is loaded.
+    commits: Option<Tracker>,
 }
 
 /// A transaction whose markers are being written.
@@ -73,6 +76,7 @@ impl Transactions {
             sender,
             is_asking_for_ids: false,
             ending: BTreeMap::new(),
+            commits: None,
         }
     }
 
@@ -95,6 +99,9 @@ impl Transactions {
     }
 
     fn observe_record(&mut self, record: &Record) {
+        if let Some(commits) = &self.commits {
+            commits.record(&record.id, prepared(record.value.as_ref()) == Some(Outcome::Commit));
+        }
         // A transaction without partitions is complete at once, and not counted. If the next transaction has begun in the same step, there is no record of a complete state.
         self.observe_end(&record.id);
         if let Some(outcome) = prepared(record.value.as_ref()) {
@@ -163,7 +170,16 @@ impl Kind for Transactions {
         shard
     }
 
-    fn look(&mut self, _: &Source, shard: &Shard) {
+    fn look(&mut self, source: &Source, shard: &Shard) {
+        // The first look comes before the first decision.
+        if self.commits.is_none() {
+            let committing = shard
+                .transactions()
+                .filter(|(_, found)| found.state == State::PrepareCommit);
+            let ids = committing.map(|(id, _)| id.to_owned()).collect();
+            let gate = &self.inner.commit_gate;
+            self.commits = Some(gate.track(source.partition.partition, source.leader_epoch, ids));
+        }
         if shard.needs_producer_ids() && !self.is_asking_for_ids {
             self.ask_for_ids();
         }

@@ -61,10 +61,12 @@ decided! {
     IncrementalAlterConfigs: IncrementalAlterConfigsRequest, IncrementalAlterConfigsReply;
     ElectLeaders: ElectLeadersRequest, ElectLeadersReply;
     AlterReassignments: AlterReassignmentsRequest, AlterReassignmentsReply;
+    AlterDirectories: AlterDirectoriesRequest, AlterDirectoriesReply;
     UnregisterBroker: UnregisterBrokerRequest, UnregisterBrokerReply;
     OperatorElect: OperatorElectRequest, OperatorElectReply;
     ManagePlan: ManagePlanRequest, ManagePlanReply;
     AlterMirror: AlterMirrorRequest, AlterMirrorReply;
+    UpdateBackup: UpdateBackupRequest, UpdateBackupReply;
     UpdateFeatures: UpdateFeaturesRequest, UpdateFeaturesReply;
     AlterUserScramCredentials: AlterUserScramCredentialsRequest, AlterUserScramCredentialsReply;
     AlterClientQuotas: AlterClientQuotasRequest, AlterClientQuotasReply;

@@ -3,6 +3,7 @@
 pub(crate) mod acls;
 pub(crate) mod alter_configs;
 pub(crate) mod api_versions;
+pub(crate) mod backups;
 mod broker_configs;
 pub(crate) mod brokers;
 pub(crate) mod controller;

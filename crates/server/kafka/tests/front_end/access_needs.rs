@@ -333,6 +333,10 @@ fn of_the_cluster() -> Vec<Case> {
         RemoveRaftVoterRequest { voter_id: 1 } 0 needs Alter Cluster;
         ManagePlanRequest { action: 1 } 0 needs Describe Cluster;
         ManagePlanRequest { action: 2 } 0 needs Alter Cluster;
+        ManageBackupsRequest { action: 0 } 0 needs Describe Cluster;
+        ManageBackupsRequest { action: 1 } 0 needs Describe Cluster;
+        ManageBackupsRequest { action: 2 } 0 needs Alter Cluster;
+        ManageBackupsRequest { action: 3 } 0 needs Describe Cluster;
         ManageMirrorRequest { action: 2 } 0 needs Describe Cluster;
         ManageMirrorRequest { action: 4 } 0 needs Alter Cluster;
         ManageMirrorRequest { action: 5 } 0 needs Alter Cluster;

@@ -1,0 +1,148 @@
+//! Describes a cluster's backups, and asks for recovery points. Only Klamm has backups.
+
+use std::time::Duration;
+
+use klamm_types::{NodeId, Timestamp};
+use klamm_wire::{ManageBackupsRequest, ManageBackupsResponse};
+
+use super::{Admin, AdminError, Kind, accept, decode};
+
+const DESCRIBE: i8 = 0;
+const LIST: i8 = 1;
+const REQUEST_POINT: i8 = 2;
+
+/// The state of a cluster's backups.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BackupStatus {
+    /// `klamm.backup.max.loss.ms`; `None` while backups are off.
+    pub max_loss: Option<Duration>,
+    /// `klamm.backup.retention.ms`; `None` while backups are off.
+    pub retention: Option<Duration>,
+    /// The age of the newest recovery point. Before the first one, the time since backups were turned on.
+    pub possible_loss: Option<Duration>,
+    /// The broker that takes the recovery points.
+    pub broker: Option<NodeId>,
+    /// Why the last attempt at a recovery point has failed.
+    pub problem: Option<String>,
+    /// The progress of an attempt that takes long.
+    pub bytes_uploaded: u64,
+    /// An estimate.
+    pub bytes_left: u64,
+    pub newest: Option<NewestRecoveryPoint>,
+    /// The topics with `klamm.backup.enable=false` that this client may describe.
+    pub excluded_topics: Vec<String>,
+}
+
+/// The recovery point that a restore would use now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NewestRecoveryPoint {
+    /// The point has everything that was committed before this time.
+    pub time: Timestamp,
+    /// How long the point has taken.
+    pub duration: Duration,
+    pub partitions: u32,
+    /// The size of the records, including tiered ones.
+    pub bytes: u64,
+    /// The point fulfils the [requests](Admin::request_recovery_point) up to this number.
+    pub requests: u64,
+}
+
+/// A recovery point in the bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecoveryPoint {
+    /// A later point has a higher round.
+    pub round: u64,
+    /// The point has everything that was committed before this time.
+    pub time: Timestamp,
+    /// The point has nothing that was written after this time.
+    pub until: Timestamp,
+}
+
+impl BackupStatus {
+    /// Whether a restore would lose more than the operator has allowed.
+    pub fn is_late(&self) -> bool {
+        self.max_loss.is_some() && self.possible_loss > self.max_loss
+    }
+}
+
+impl Admin {
+    /// Describes the backups. Needs the permission Describe on the cluster.
+    ///
+    /// # Errors
+    /// The cluster can't be reached, or does not have this feature.
+    pub async fn backup_status(&self) -> Result<BackupStatus, AdminError> {
+        self.manage_backups("describing the backups", DESCRIBE, status).await
+    }
+
+    /// Lists the recovery points in the cluster's bucket, newest first; at most 100,000.
+    ///
+    /// # Errors
+    /// As [`Admin::backup_status`]; or the broker cannot list its bucket.
+    pub async fn list_recovery_points(&self) -> Result<Vec<RecoveryPoint>, AdminError> {
+        self.manage_backups("listing the recovery points", LIST, points).await
+    }
+
+    /// Asks for a recovery point, and returns the number of the request. [`NewestRecoveryPoint::requests`] reaches that
+    /// number once the point is stored. Needs the permission Alter on the cluster.
+    ///
+    /// # Errors
+    /// As [`Admin::backup_status`]; or backups are off.
+    pub async fn request_recovery_point(&self) -> Result<u64, AdminError> {
+        let number = |response: &ManageBackupsResponse<'_>| unsigned(response.requests);
+        self.manage_backups("asking for a recovery point", REQUEST_POINT, number)
+            .await
+    }
+
+    async fn manage_backups<T>(
+        &self,
+        what: &str,
+        action: i8,
+        read: fn(&ManageBackupsResponse<'_>) -> T,
+    ) -> Result<T, AdminError> {
+        let timeout_ms = self.timeout_ms();
+        // A second request for a recovery point does no harm, so every action is retried.
+        let reply = self
+            .call_any(Kind::Read, &ManageBackupsRequest { action, timeout_ms })
+            .await?;
+        let response = decode::<ManageBackupsRequest>(&reply)?;
+        accept(what, response.error_code, response.error_message)?;
+        Ok(read(&response))
+    }
+}
+
+fn status(response: &ManageBackupsResponse<'_>) -> BackupStatus {
+    let duration = |ms: i64| u64::try_from(ms).ok().map(Duration::from_millis);
+    BackupStatus {
+        max_loss: duration(response.max_loss_ms),
+        retention: duration(response.retention_ms),
+        possible_loss: duration(response.possible_loss_ms),
+        broker: (response.broker >= 0).then_some(NodeId(response.broker)),
+        problem: response.problem.map(str::to_owned),
+        bytes_uploaded: unsigned(response.bytes_uploaded),
+        bytes_left: unsigned(response.bytes_left),
+        newest: (response.newest_time_ms >= 0).then(|| NewestRecoveryPoint {
+            time: Timestamp(response.newest_time_ms),
+            duration: duration(response.newest_duration_ms).unwrap_or_default(),
+            partitions: u32::try_from(response.newest_partitions).unwrap_or(0),
+            bytes: unsigned(response.newest_bytes),
+            requests: unsigned(response.newest_requests),
+        }),
+        excluded_topics: response.excluded_topics.iter().map(|&name| name.to_owned()).collect(),
+    }
+}
+
+fn points(response: &ManageBackupsResponse<'_>) -> Vec<RecoveryPoint> {
+    let points = response.points.iter().map(|point| RecoveryPoint {
+        round: unsigned(point.round),
+        time: Timestamp(point.time_ms),
+        until: Timestamp(point.until_ms),
+    });
+    points.collect()
+}
+
+fn unsigned(number: i64) -> u64 {
+    u64::try_from(number).unwrap_or(0)
+}

@@ -1,0 +1,191 @@
+//! Every broker's part in a recovery point: answers the backup broker's steps for the partitions and shards that it leads.
+
+mod job;
+mod partition;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use klamm_broker::backend::{Backups, ListedPoint, RequestError};
+use klamm_broker::backup_port::{BackupPort, ShardCommits};
+use klamm_proto::peer::v1::backup_request::Step;
+use klamm_proto::peer::v1::{BackupPartitions, BackupReply, BackupRequest, BackupUploads};
+use klamm_recovery_points::{PointName, keys, schedule};
+use klamm_types::{EpochStarts, ErrorCode, NodeId, TopicPartition};
+use parking_lot::Mutex;
+
+use crate::messages::{partition_of, reading_at, reading_message, shard_message};
+use job::Job;
+use partition::Indexes;
+
+const LISTED_POINTS_MAX: usize = 100_000;
+
+pub(crate) struct Leader {
+    port: BackupPort,
+    attempt: Mutex<Option<Attempt>>,
+    indexes: Indexes,
+}
+
+/// Dropping it stops its uploads.
+struct Attempt {
+    id: u64,
+    /// As of the cut. Retention may remove some from the log before the upload.
+    epochs: BTreeMap<TopicPartition, EpochStarts>,
+    job: Option<Job>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error("its metadata do not name broker {0} as the backup broker")]
+    NotBackupBroker(NodeId),
+    #[error("it has restarted, or has begun another attempt")]
+    OtherAttempt,
+    #[error("it does not understand the request")]
+    Malformed,
+    #[error("it cannot start the bucket's threads: {0}")]
+    Threads(#[from] std::io::Error),
+}
+
+impl Leader {
+    pub fn new(port: BackupPort) -> Leader {
+        Leader {
+            port,
+            attempt: Mutex::default(),
+            indexes: Indexes::default(),
+        }
+    }
+
+    /// Backups were turned off.
+    pub fn forget(&self) {
+        if let Some(attempt) = self.attempt.lock().take() {
+            self.port.compaction_holds().release_all(attempt.id);
+        }
+        self.indexes.keep_only(&[]);
+    }
+
+    async fn step(&self, request: BackupRequest) -> Result<BackupReply, Refusal> {
+        let (id, sender) = (request.attempt, NodeId(request.backup_broker));
+        // A broker that is cut off from the quorum must not hold commits or stop the uploads of its successor.
+        if self.port.image().backup_broker() != Some(sender) {
+            return Err(Refusal::NotBackupBroker(sender));
+        }
+        let gate = self.port.commit_gate();
+        match request.step.ok_or(Refusal::Malformed)? {
+            Step::Begin(asked) => {
+                let partitions = partitions(&asked)?;
+                self.begin(id, &partitions);
+                self.read(id, &partitions).await
+            }
+            Step::HoldMs(ms) => {
+                let limit = Duration::from_millis(ms.into()).min(schedule::HOLD_MAX);
+                Ok(shards(&gate.hold(limit).await))
+            }
+            Step::Read(asked) => self.read(id, &partitions(&asked)?).await,
+            Step::Release(_) => Ok(shards(&gate.release())),
+            Step::Upload(uploads) => self.upload(id, uploads),
+            Step::Poll(_) => {
+                let progress = self.with(id, |attempt| attempt.job.as_ref().map(Job::poll))?;
+                Ok(BackupReply {
+                    progress: Some(progress.ok_or(Refusal::OtherAttempt)?.await),
+                    ..BackupReply::default()
+                })
+            }
+            Step::Abandon(_) => {
+                gate.release();
+                self.port.compaction_holds().release_all(id);
+                Ok(BackupReply::default())
+            }
+        }
+    }
+
+    fn begin(&self, id: u64, partitions: &[TopicPartition]) {
+        let (epochs, job) = (BTreeMap::new(), None);
+        let mut attempt = self.attempt.lock();
+        *attempt = Some(Attempt { id, epochs, job });
+        self.port.compaction_holds().hold(id, partitions);
+        self.indexes.keep_only(partitions);
+    }
+
+    async fn read(&self, id: u64, partitions: &[TopicPartition]) -> Result<BackupReply, Refusal> {
+        let positions = self.port.positions(partitions).await;
+        let readings = positions
+            .iter()
+            .map(|at| reading_message(at.partition, &reading_at(at)));
+        let reply = BackupReply {
+            readings: readings.collect(),
+            ..BackupReply::default()
+        };
+        let epochs = positions.into_iter().map(|at| (at.partition, at.epochs));
+        self.with(id, |attempt| attempt.epochs.extend(epochs))?;
+        Ok(reply)
+    }
+
+    fn upload(&self, id: u64, uploads: BackupUploads) -> Result<BackupReply, Refusal> {
+        let runtime = klamm_bucket::runtime()?;
+        let epochs = self.with(id, |attempt| std::mem::take(&mut attempt.epochs))?;
+        let orders = job::Orders::new(id, uploads, epochs).ok_or(Refusal::Malformed)?;
+        let job = Job::start(&runtime, self.port.clone(), self.indexes.clone(), orders);
+        self.with(id, |attempt| attempt.job = Some(job))?;
+        Ok(BackupReply::default())
+    }
+
+    fn with<T>(&self, id: u64, act: impl FnOnce(&mut Attempt) -> T) -> Result<T, Refusal> {
+        let mut attempt = self.attempt.lock();
+        let current = attempt.as_mut().filter(|attempt| attempt.id == id);
+        current.map(act).ok_or(Refusal::OtherAttempt)
+    }
+
+    async fn list(&self) -> Result<Vec<ListedPoint>, RequestError> {
+        let Some(generation) = self.port.image().generation().map(|generation| generation.id) else {
+            return Ok(Vec::new());
+        };
+        let listed = self.port.tier().bucket().list(&keys::points(generation)).await;
+        let listed = listed.map_err(storage_error)?;
+        let names = PointName::all(listed.iter().map(|object| object.key.as_str()));
+        let points = names.iter().rev().take(LISTED_POINTS_MAX).map(|name| ListedPoint {
+            round: name.round,
+            time: name.time,
+            until: name.until,
+        });
+        Ok(points.collect())
+    }
+}
+
+impl Backups for Leader {
+    fn answer(&self, request: BackupRequest) -> BoxFuture<'_, BackupReply> {
+        Box::pin(async move {
+            self.step(request).await.unwrap_or_else(|refusal| BackupReply {
+                refusal: refusal.to_string(),
+                ..BackupReply::default()
+            })
+        })
+    }
+
+    fn points(&self) -> BoxFuture<'_, Result<Vec<ListedPoint>, RequestError>> {
+        Box::pin(self.list())
+    }
+
+    fn probe(&self) -> BoxFuture<'_, Result<(), RequestError>> {
+        Box::pin(async move { self.port.tier().probe().await.map_err(storage_error) })
+    }
+}
+
+fn storage_error(error: impl ToString) -> RequestError {
+    RequestError {
+        code: ErrorCode::KafkaStorageError,
+        message: error.to_string(),
+    }
+}
+
+fn partitions(asked: &BackupPartitions) -> Result<Vec<TopicPartition>, Refusal> {
+    let partitions: Option<_> = asked.partitions.iter().map(partition_of).collect();
+    partitions.ok_or(Refusal::Malformed)
+}
+
+fn shards(commits: &[ShardCommits]) -> BackupReply {
+    BackupReply {
+        shards: commits.iter().map(shard_message).collect(),
+        ..BackupReply::default()
+    }
+}

@@ -1,0 +1,27 @@
+//! The requests that `klamm-backup` answers. That crate builds on the broker, so it registers itself when it starts.
+
+use futures_util::future::BoxFuture;
+use klamm_proto::peer::v1::{BackupReply, BackupRequest};
+use klamm_types::Timestamp;
+
+use super::RequestError;
+
+pub trait Backups: Send + Sync {
+    /// Carries out one step of the backup broker's attempt at a recovery point.
+    fn answer(&self, request: BackupRequest) -> BoxFuture<'_, BackupReply>;
+
+    /// Lists the recovery points in the bucket, newest first. The caller checks access.
+    fn points(&self) -> BoxFuture<'_, Result<Vec<ListedPoint>, RequestError>>;
+
+    /// Tries each kind of request on this broker's bucket. The caller checks access.
+    fn probe(&self) -> BoxFuture<'_, Result<(), RequestError>>;
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ListedPoint {
+    pub round: u64,
+    /// The point has everything that was committed before this time.
+    pub time: Timestamp,
+    /// The point has nothing that was written after this time.
+    pub until: Timestamp,
+}

@@ -1,0 +1,73 @@
+//! A backup's questions about partitions, in the caller's task. `BackupPort` describes them.
+
+use std::time::Duration;
+
+use klamm_log::Log;
+use klamm_replication::{Isolation, Replica, Role};
+use klamm_types::{EpochStarts, LeaderEpoch, Offset, TopicPartition};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+use super::Partitions;
+use super::state::command::{Command, Visitor};
+use super::state::compaction_holds::CompactionHolds;
+use super::state::health::Patience;
+
+/// The partitions of a worker that takes longer are left out.
+const ANSWER_MAX: Duration = Duration::from_secs(4);
+
+/// A leader's log at one moment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Position {
+    pub partition: TopicPartition,
+    pub leader_epoch: LeaderEpoch,
+    pub log_start: Offset,
+    pub local_start: Offset,
+    pub last_stable_offset: Offset,
+    /// At least the high watermark of every earlier leader.
+    pub high_watermark: Offset,
+    pub epochs: EpochStarts,
+    pub open_transactions: usize,
+    /// Below this offset, the log may lack expired tombstones and markers.
+    pub recopy_offset: Offset,
+    pub log_bytes: u64,
+}
+
+impl Partitions {
+    pub(crate) async fn positions(&self, partitions: &[TopicPartition]) -> Vec<Position> {
+        let (workers, deadline) = (&self.shared.workers, Instant::now() + ANSWER_MAX);
+        let mut asked = Vec::with_capacity(partitions.len());
+        for &partition in partitions {
+            let (reply, answer) = oneshot::channel();
+            let visitor: Visitor = Box::new(move |replica, log| drop(reply.send(position(partition, replica, log))));
+            asked.push((workers.owner(partition), answer));
+            workers.send(partition, Command::Visit(partition, visitor));
+        }
+        let mut positions = Vec::with_capacity(asked.len());
+        for (worker, answer) in asked {
+            let answered = timeout_at(deadline, workers.reply(worker, Patience::Read, answer)).await;
+            positions.extend(answered.ok().flatten().flatten());
+        }
+        positions
+    }
+
+    pub(crate) fn compaction_holds(&self) -> &CompactionHolds {
+        &self.shared.compaction_holds
+    }
+}
+
+fn position(partition: TopicPartition, replica: &Replica, log: &Log) -> Option<Position> {
+    let latest = replica.latest_offset_answer(Isolation::ReadUncommitted).ok()?;
+    matches!(replica.role(), Role::Leader { .. }).then(|| Position {
+        partition,
+        leader_epoch: latest.leader_epoch,
+        log_start: replica.log_start().into(),
+        local_start: replica.local_start().into(),
+        last_stable_offset: replica.last_stable_offset(),
+        high_watermark: latest.offset,
+        epochs: replica.epochs().iter().map(|at| (at.epoch, at.start)).collect(),
+        open_transactions: replica.producers().open_below(latest.offset).count(),
+        recopy_offset: log.recopy_offset(),
+        log_bytes: log.size_bytes(),
+    })
+}

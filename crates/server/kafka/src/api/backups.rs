@@ -1,0 +1,141 @@
+//! ManageBackups (20010), which only Klamm has. The state comes from the image, so any broker answers, also while the
+//! backup broker is down. Only the list of recovery points and the test of access use the bucket.
+
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use klamm_broker::backend::{Backups, ListedPoint, RequestError};
+use klamm_metadata::Image;
+use klamm_metadata::access::Operation;
+use klamm_metadata::config::{BACKUP_MAX_LOSS, is_internal_topic};
+use klamm_metadata_records::requests::UpdateBackupRequest;
+use klamm_metadata_records::requests::update_backup_request::Update;
+use klamm_types::{ErrorCode, Timestamp};
+use klamm_wire::manage_backups_response::RecoveryPointData;
+use klamm_wire::{ManageBackupsRequest, ManageBackupsResponse};
+
+use super::controller::{submit_within, timeout};
+use crate::access::Resource;
+use crate::context::Client;
+use crate::net::request::{Answer, Request};
+use crate::topics::{code_number, message};
+
+const DESCRIBE: i8 = 0;
+const LIST: i8 = 1;
+const REQUEST_POINT: i8 = 2;
+const PROBE: i8 = 3;
+
+/// What an action adds to the description.
+#[derive(Default)]
+struct Outcome {
+    points: Vec<ListedPoint>,
+    /// The number of the client's request for a recovery point.
+    request: Option<u64>,
+}
+
+pub(crate) async fn manage(client: &Client, request: &Request) -> Answer {
+    let body = request.body();
+    let asked: ManageBackupsRequest = request.decode(&body)?;
+    let outcome = match act(client, &asked).await {
+        Ok(outcome) => outcome,
+        Err(error) => {
+            return request.answer(&ManageBackupsResponse {
+                error_code: error.code.code(),
+                error_message: message(&error.message),
+                ..Default::default()
+            });
+        }
+    };
+    let (image, access) = (client.image(), client.access());
+    let mut response = description(&image);
+    let is_visible = |topic: &&str| access.is_visible(Resource::Topic(topic));
+    response.excluded_topics.retain(is_visible);
+    response.requests = outcome.request.map_or(response.requests, signed);
+    let points = outcome.points.iter().map(|point| RecoveryPointData {
+        round: signed(point.round),
+        time_ms: point.time.0,
+        until_ms: point.until.0,
+    });
+    response.points = points.collect();
+    request.answer(&response)
+}
+
+async fn act(client: &Client, asked: &ManageBackupsRequest) -> Result<Outcome, RequestError> {
+    let operation = match asked.action {
+        DESCRIBE | LIST | PROBE => Operation::Describe,
+        REQUEST_POINT => Operation::Alter,
+        other => return refuse(ErrorCode::InvalidRequest, format!("unknown action {other}")),
+    };
+    client.access().check(operation, Resource::Cluster)?;
+    let mut outcome = Outcome::default();
+    match asked.action {
+        LIST => outcome.points = within(asked.timeout_ms, backups(client)?.points()).await?,
+        PROBE => within(asked.timeout_ms, backups(client)?.probe()).await?,
+        REQUEST_POINT => outcome.request = Some(request_point(client, asked.timeout_ms).await?),
+        _ => {}
+    }
+    Ok(outcome)
+}
+
+fn backups(client: &Client) -> Result<Arc<dyn Backups>, RequestError> {
+    client.backups().ok_or_else(|| RequestError {
+        code: ErrorCode::ResourceNotFound,
+        message: "This broker has no bucket. Set bucket_url on every broker.".to_owned(),
+    })
+}
+
+async fn within<T>(timeout_ms: i32, asked: impl Future<Output = Result<T, RequestError>>) -> Result<T, RequestError> {
+    let answer = tokio::time::timeout(timeout(timeout_ms)?, asked).await;
+    answer.unwrap_or_else(|_| refuse(ErrorCode::RequestTimedOut, "The bucket has not answered.".to_owned()))
+}
+
+async fn request_point(client: &Client, timeout_ms: i32) -> Result<u64, RequestError> {
+    // The controller may be too old to know the request.
+    if client.image().backup_config().is_none() {
+        let text = format!("Backups are off. Set the cluster setting {BACKUP_MAX_LOSS} to turn them on.");
+        return refuse(ErrorCode::PolicyViolation, text);
+    }
+    let request = UpdateBackupRequest {
+        broker: -1,
+        update: Some(Update::RequestPoint(true)),
+    };
+    let reply = submit_within(client, request, timeout_ms).await?;
+    match ErrorCode::from_code(code_number(reply.error_code)) {
+        Some(ErrorCode::None) => Ok(reply.requests),
+        code => refuse(code.unwrap_or(ErrorCode::UnknownServerError), reply.error_message),
+    }
+}
+
+fn description(image: &Image) -> ManageBackupsResponse<'_> {
+    let (config, state) = (image.backup_config(), image.backup());
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = Timestamp(i64::try_from(now.as_millis()).unwrap_or(i64::MAX));
+    let names = image.live_topics().map(|topic| &*topic.name);
+    let excluded = names.filter(|name| config.is_some() && !is_internal_topic(name) && !image.is_backed_up(name));
+    let newest = state.newest.as_ref();
+    ManageBackupsResponse {
+        max_loss_ms: config.map_or(-1, |config| config.max_loss_ms),
+        retention_ms: config.map_or(-1, |config| config.retention_ms),
+        possible_loss_ms: image.backup_loss_ms(now).unwrap_or(-1),
+        broker: image.backup_broker().map_or(-1, |broker| broker.0),
+        problem: message(&state.problem),
+        bytes_uploaded: signed(state.bytes_uploaded),
+        bytes_left: signed(state.bytes_left),
+        requests: signed(state.requests),
+        newest_time_ms: newest.map_or(-1, |point| point.time_ms),
+        newest_duration_ms: newest.map_or(0, |point| signed(point.duration_ms)),
+        newest_partitions: newest.map_or(0, |point| i32::try_from(point.partitions).unwrap_or(i32::MAX)),
+        newest_bytes: newest.map_or(0, |point| signed(point.bytes)),
+        newest_requests: newest.map_or(0, |point| signed(point.requests)),
+        excluded_topics: excluded.collect(),
+        ..Default::default()
+    }
+}
+
+fn signed(number: u64) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
+}
+
+fn refuse<T>(code: ErrorCode, message: String) -> Result<T, RequestError> {
+    Err(RequestError { code, message })
+}
