@@ -1,0 +1,192 @@
+//! Builds and parses the keys of a bucket. A prefix ends with a slash.
+
+use std::fmt;
+use std::sync::Arc;
+
+use klamm_types::{LeaderEpoch, Offset, TopicId, TopicPartition, Uuid};
+
+/// S3's limit.
+pub const KEY_BYTES_MAX: usize = 1024;
+
+/// Where a data object is stored.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Address {
+    /// The URL of another bucket. `None` for the bucket that holds the list with this address.
+    pub bucket: Option<Arc<str>>,
+    pub key: Arc<str>,
+}
+
+/// The folder of one partition in one generation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PartitionPrefix {
+    pub generation: Uuid,
+    pub partition: TopicPartition,
+}
+
+/// What the last part of a key says about an object in a partition's folder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyName {
+    Data {
+        epoch: LeaderEpoch,
+        base: Offset,
+        end: Offset,
+    },
+    Page {
+        epoch: LeaderEpoch,
+        base: Offset,
+        end: Offset,
+    },
+    Manifest {
+        epoch: LeaderEpoch,
+        sequence: u64,
+    },
+}
+
+pub fn root(generation: Uuid) -> String {
+    format!("{generation}/root")
+}
+
+pub fn claim(generation: Uuid, random: u64) -> String {
+    format!("{generation}/claim-{random:016x}")
+}
+
+/// The prefix of a generation's backups.
+pub fn cluster_prefix(generation: Uuid) -> String {
+    format!("{generation}/cluster/")
+}
+
+/// The prefix of the objects with which brokers test their permissions.
+pub fn probe_prefix(generation: Uuid) -> String {
+    format!("{generation}/probes/")
+}
+
+pub fn topic_prefix(generation: Uuid, topic: TopicId) -> String {
+    format!("{generation}/{topic}/")
+}
+
+/// The key of the empty object that marks a topic as deleted while its other objects still exist.
+pub fn deleted_mark(generation: Uuid, topic: TopicId) -> String {
+    format!("{generation}/{topic}/deleted")
+}
+
+/// The generation that has written a key.
+pub fn generation_of(key: &str) -> Option<Uuid> {
+    key.split('/').next()?.parse().ok()
+}
+
+/// The manifest with the highest epoch, and then the highest sequence, among the keys of one partition.
+pub fn newest_manifest<'a>(keys: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    let rank = |key: &'a str| match KeyName::parse(key)? {
+        KeyName::Manifest { epoch, sequence } => Some((epoch, sequence, key)),
+        _ => None,
+    };
+    keys.into_iter().filter_map(rank).max().map(|(_, _, key)| key)
+}
+
+/// Whether a key from a bucket's contents stays inside that bucket's prefix.
+pub(super) fn is_valid(key: &str) -> bool {
+    let is_plain = |part: &str| !matches!(part, "" | "." | "..") && !part.contains(char::is_control);
+    key.len() <= KEY_BYTES_MAX && key.split('/').all(is_plain)
+}
+
+impl Address {
+    /// A key in the bucket of the list that names it.
+    pub fn own(key: impl Into<Arc<str>>) -> Address {
+        Address {
+            bucket: None,
+            key: key.into(),
+        }
+    }
+
+    /// The generation that has written the object.
+    pub fn generation(&self) -> Option<Uuid> {
+        generation_of(&self.key)
+    }
+
+    /// Converts an address from a list in the bucket `url` for a list in another bucket.
+    #[must_use]
+    pub fn listed_in(mut self, url: &Arc<str>) -> Address {
+        self.bucket.get_or_insert_with(|| Arc::clone(url));
+        self
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.bucket {
+            Some(url) => write!(f, "{}/{}", url.trim_end_matches('/'), self.key),
+            None => f.write_str(&self.key),
+        }
+    }
+}
+
+impl PartitionPrefix {
+    /// A new key. The random part keeps a repeated or late PUT from replacing another object.
+    pub fn key(&self, name: KeyName, random: u64) -> Arc<str> {
+        format!("{self}{}", name.with(random)).into()
+    }
+
+    /// The folder of a key; `None` for a key outside the partitions' folders.
+    pub fn of(key: &str) -> Option<PartitionPrefix> {
+        let mut parts = key.split('/');
+        let generation = parts.next()?.parse().ok()?;
+        let topic = parts.next()?.parse().ok()?;
+        let partition = klamm_types::PartitionId(parts.next()?.parse().ok()?);
+        parts.next()?;
+        let partition = TopicPartition { topic, partition };
+        Some(PartitionPrefix { generation, partition })
+    }
+}
+
+impl fmt::Display for PartitionPrefix {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let TopicPartition { topic, partition } = self.partition;
+        write!(f, "{}/{topic}/{partition}/", self.generation)
+    }
+}
+
+impl KeyName {
+    /// The last part of a key. Numbers are padded, so that a listing is in the order of epochs and offsets.
+    pub fn with(self, random: u64) -> String {
+        let range = |epoch, base, end| format!("{epoch:010}-{base:020}-{end:020}-{random:016x}");
+        match self {
+            KeyName::Data { epoch, base, end } => range(epoch, base, end) + ".data",
+            KeyName::Page { epoch, base, end } => range(epoch, base, end) + ".page",
+            KeyName::Manifest { epoch, sequence } => format!("{epoch:010}-{sequence:020}-{random:016x}.manifest"),
+        }
+    }
+
+    /// `None` for a key that Klamm has not written.
+    pub fn parse(key: &str) -> Option<KeyName> {
+        let (stem, extension) = key.rsplit('/').next()?.split_once('.')?;
+        let mut parts = stem.split('-');
+        let epoch = LeaderEpoch(parts.next()?.parse().ok()?);
+        let mut offset = || parts.next()?.parse().ok().map(Offset);
+        let name = match extension {
+            "data" => KeyName::Data {
+                epoch,
+                base: offset()?,
+                end: offset()?,
+            },
+            "page" => KeyName::Page {
+                epoch,
+                base: offset()?,
+                end: offset()?,
+            },
+            "manifest" => KeyName::Manifest {
+                epoch,
+                sequence: parts.next()?.parse().ok()?,
+            },
+            _ => return None,
+        };
+        u64::from_str_radix(parts.next()?, 16).ok()?;
+        parts.next().is_none().then_some(name)
+    }
+
+    /// The leader epoch of the writer.
+    pub fn epoch(self) -> LeaderEpoch {
+        match self {
+            KeyName::Data { epoch, .. } | KeyName::Page { epoch, .. } | KeyName::Manifest { epoch, .. } => epoch,
+        }
+    }
+}

@@ -1,0 +1,288 @@
+//! A manifest describes everything that one partition has in the bucket, and a pointer names the manifest that counts.
+//!
+//! ```text
+//! kept_from        log start                          end
+//! │ expired, but   │ objects without gaps or overlaps │
+//! │ not deleted    │                                  │
+//! ```
+//!
+//! Expired objects stay in the list while a reader or a backup may need them, so a new leader knows when to delete them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use klamm_types::{EpochStarts, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicPartition};
+
+use super::envelope::{FormatError, Kind};
+use super::keys::{Address, KeyName, PartitionPrefix};
+use super::listing::{Encoded, Listing, ObjectEntry, PAGE_ENTRIES, Page};
+use super::messages;
+
+const MANIFEST: Kind = Kind {
+    name: "manifest",
+    magic: *b"KLMF",
+    bytes_max: Manifest::BYTES_MAX as usize,
+    fields_max: 200_000,
+};
+
+/// One partition's objects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Manifest {
+    pub partition: TopicPartition,
+    pub topic: TopicDescription,
+    pub written_at: Timestamp,
+    /// The pointer's log start may be higher. A log start may lie inside an object, or above the end.
+    pub log_start: Offset,
+    /// The tiered end.
+    pub end: Offset,
+    /// The leader epochs of the batches from the log start to the end.
+    pub epochs: EpochStarts,
+    /// The bytes of batches in the objects that end above the log start.
+    pub bytes: u64,
+    /// The largest timestamp of the same objects.
+    pub max_timestamp: Timestamp,
+    /// Begins with expired objects, so look up offsets only from the log start on. The last object is never in a page.
+    pub listing: Listing,
+    /// A page may still name objects that end at or below this offset. They have been deleted.
+    pub kept_from: Offset,
+    /// Both fields rise.
+    pub expiries: Vec<Expiry>,
+    /// The folders of other generations from which the partition has inherited objects. Each key is a prefix.
+    pub origins: BTreeSet<Address>,
+}
+
+/// What another cluster needs to attach the topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TopicDescription {
+    pub name: String,
+    pub partition_count: i32,
+    /// The settings that the topic sets itself.
+    pub settings: BTreeMap<String, String>,
+}
+
+/// The objects that end at or below an offset had expired by this time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Expiry {
+    pub below: Offset,
+    pub at: Timestamp,
+}
+
+/// What the metadata holds about one partition's tier.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pointer {
+    pub log_start: Offset,
+    /// The tiered end. The bucket holds no record that is served if the log start has reached it.
+    pub end: Offset,
+    /// The leader epoch of the last tiered batch; `NONE` without one.
+    pub last_epoch: LeaderEpoch,
+    pub bytes: u64,
+    pub max_timestamp: Timestamp,
+    /// A key in the cluster's own bucket. `None` while only the log start has been committed.
+    pub manifest: Option<Arc<str>>,
+}
+
+/// The pointer of a partition that has committed nothing.
+impl Default for Pointer {
+    fn default() -> Pointer {
+        Pointer {
+            log_start: Offset(0),
+            end: Offset(0),
+            last_epoch: LeaderEpoch::NONE,
+            bytes: 0,
+            max_timestamp: Timestamp::NONE,
+            manifest: None,
+        }
+    }
+}
+
+impl Manifest {
+    pub const BYTES_MAX: u64 = 16 << 20;
+
+    /// A manifest without objects.
+    pub fn empty(partition: TopicPartition, topic: TopicDescription, log_start: Offset) -> Manifest {
+        Manifest {
+            partition,
+            topic,
+            written_at: Timestamp::NONE,
+            log_start,
+            end: log_start,
+            epochs: EpochStarts::default(),
+            bytes: 0,
+            max_timestamp: Timestamp::NONE,
+            listing: Listing::default(),
+            kept_from: Offset(0),
+            expiries: Vec::new(),
+            origins: BTreeSet::new(),
+        }
+    }
+
+    /// Fills an empty manifest with another cluster's objects, which must cover the offsets from the log start on.
+    /// Returns the pointer, and the pages and then the manifest, which must be stored in this order. `epoch` must be
+    /// below the epoch of the partition's first leader.
+    ///
+    /// # Errors
+    /// The objects have gaps or overlap.
+    pub fn inherit(
+        mut self,
+        (objects, epochs): (Vec<ObjectEntry>, EpochStarts),
+        (prefix, epoch): (PartitionPrefix, LeaderEpoch),
+        random: u64,
+    ) -> Result<(Pointer, Vec<Encoded>), FormatError> {
+        self.listing.objects = objects;
+        self.listing.drop_below(self.log_start);
+        self.end = self.listing.objects.last().map_or(self.log_start, |last| last.end);
+        self.epochs = epochs;
+        self.epochs.truncate(self.end);
+        self.epochs.advance_start(self.log_start);
+        self.validate()?;
+        let folder = |object: &ObjectEntry| {
+            Some(Address {
+                bucket: object.address.bucket.clone(),
+                key: PartitionPrefix::of(&object.address.key)?.to_string().into(),
+            })
+        };
+        self.origins = self.listing.objects.iter().filter_map(folder).collect();
+        self.count(None);
+        let mut written = self.listing.spill(PAGE_ENTRIES, |range| {
+            let (base, end) = (range.start, range.end);
+            prefix.key(KeyName::Page { epoch, base, end }, random)
+        });
+        let key = prefix.key(KeyName::Manifest { epoch, sequence: 0 }, random);
+        written.push((Arc::clone(&key), self.encode()));
+        Ok((self.pointer(key), written))
+    }
+
+    /// The pointer to this manifest.
+    pub fn pointer(&self, key: Arc<str>) -> Pointer {
+        Pointer {
+            log_start: self.log_start,
+            end: self.end,
+            last_epoch: self.epochs.before(self.end),
+            bytes: self.bytes,
+            max_timestamp: self.max_timestamp,
+            manifest: Some(key),
+        }
+    }
+
+    /// The object at the tiered end, unless it has been deleted.
+    pub fn last_object(&self) -> Option<&ObjectEntry> {
+        self.listing.objects.last().filter(|last| last.end == self.end)
+    }
+
+    /// The bytes and the largest timestamp of the objects that end above `log_start`. `front` is the first page that
+    /// ends above it. Without that page, its expired objects count too.
+    pub fn totals(&self, log_start: Offset, front: Option<&Page>) -> (u64, Timestamp) {
+        let pages = self.listing.pages_from(log_start).iter();
+        let pages = pages.skip(usize::from(front.is_some()));
+        let paged = front.map_or(&[][..], |page| page.objects_from(log_start));
+        let objects = paged.iter().chain(self.listing.objects_from(log_start));
+        let parts = pages.map(|page| (page.bytes, page.max_timestamp));
+        let parts = parts.chain(objects.map(|object| (object.bytes, object.max_timestamp)));
+        parts.fold((0, Timestamp::NONE), |(sum, largest), (bytes, timestamp)| {
+            (sum + bytes, largest.max(timestamp))
+        })
+    }
+
+    pub(crate) fn count(&mut self, front: Option<&Page>) {
+        (self.bytes, self.max_timestamp) = self.totals(self.log_start, front);
+    }
+
+    /// # Errors
+    /// An offset between the log start and the end is in no object, or in two.
+    pub fn validate(&self) -> Result<(), FormatError> {
+        let mut covered = None;
+        for range in self.listing.ranges().filter(|range| range.end > self.log_start) {
+            let follows = covered.map_or(range.start <= self.log_start, |end| range.start == end);
+            MANIFEST.require(follows, "its objects have a gap or overlap")?;
+            covered = Some(range.end);
+        }
+        let reaches_end = covered.map_or(self.end <= self.log_start, |end| end == self.end);
+        MANIFEST.require(reaches_end, "its objects do not reach its end")?;
+        MANIFEST.require(self.log_start.0 >= 0 && self.end.0 >= 0, "an offset is negative")
+    }
+
+    pub fn encode(&self) -> Bytes {
+        let messages::Listing { pages, objects } = self.listing.to_message();
+        let settings = self.topic.settings.iter().map(|(name, value)| messages::Setting {
+            name: name.clone(),
+            value: value.clone(),
+        });
+        let epochs = self.epochs.entries().iter().map(|entry| messages::EpochStart {
+            epoch: entry.epoch.0,
+            start: entry.start.0,
+        });
+        let expiries = self.expiries.iter().map(|expiry| messages::Expiry {
+            below: expiry.below.0,
+            at: expiry.at.0,
+        });
+        let origins = self.origins.iter().map(|origin| messages::Origin {
+            bucket: origin.bucket.as_deref().unwrap_or_default().to_owned(),
+            prefix: origin.key.to_string(),
+        });
+        MANIFEST.seal(&messages::Manifest {
+            topic_id: self.partition.topic.as_bytes().to_vec(),
+            partition: self.partition.partition.0,
+            topic_name: self.topic.name.clone(),
+            partition_count: self.topic.partition_count,
+            settings: settings.collect(),
+            written_at: self.written_at.0,
+            log_start: self.log_start.0,
+            end: self.end.0,
+            epochs: epochs.collect(),
+            bytes: self.bytes,
+            max_timestamp: self.max_timestamp.0,
+            pages,
+            objects,
+            kept_from: self.kept_from.0,
+            expiries: expiries.collect(),
+            origins: origins.collect(),
+        })
+    }
+
+    /// # Errors
+    /// The manifest is damaged or of a later version.
+    pub fn decode(bytes: &[u8]) -> Result<Manifest, FormatError> {
+        let found: messages::Manifest = MANIFEST.open(bytes)?;
+        let (pages, objects) = (found.pages, found.objects);
+        let settings = found.settings.into_iter().map(|setting| (setting.name, setting.value));
+        let epochs = found.epochs.iter();
+        let expiries = found.expiries.iter().map(|expiry| Expiry {
+            below: Offset(expiry.below),
+            at: Timestamp(expiry.at),
+        });
+        let origins = found.origins.into_iter().map(|origin| Address {
+            bucket: (!origin.bucket.is_empty()).then(|| origin.bucket.into()),
+            key: origin.prefix.into(),
+        });
+        let manifest = Manifest {
+            partition: TopicPartition {
+                topic: TopicId::from_slice(&found.topic_id).ok_or(MANIFEST.invalid("it has no topic id"))?,
+                partition: PartitionId(found.partition),
+            },
+            topic: TopicDescription {
+                name: found.topic_name,
+                partition_count: found.partition_count,
+                settings: settings.collect(),
+            },
+            written_at: Timestamp(found.written_at),
+            log_start: Offset(found.log_start),
+            end: Offset(found.end),
+            epochs: epochs
+                .map(|entry| (LeaderEpoch(entry.epoch), Offset(entry.start)))
+                .collect(),
+            bytes: found.bytes,
+            max_timestamp: Timestamp(found.max_timestamp),
+            listing: Listing::from_message(messages::Listing { pages, objects }, &MANIFEST)?,
+            kept_from: Offset(found.kept_from),
+            expiries: expiries.collect(),
+            origins: origins.collect(),
+        };
+        // A sweep deletes what it finds under an origin, so the prefix must be exactly one partition's folder.
+        let is_folder =
+            |origin: &Address| PartitionPrefix::of(&origin.key).is_some_and(|prefix| prefix.to_string() == *origin.key);
+        MANIFEST.require(manifest.origins.iter().all(is_folder), "an origin is not a folder")?;
+        manifest.validate()?;
+        Ok(manifest)
+    }
+}

@@ -1,0 +1,32 @@
+//! The objects in a bucket: their keys and their contents.
+//!
+//! ```text
+//! GENERATION/root                                          the cluster's id and the parent generation
+//! GENERATION/claim-RANDOM                                  shows every broker that it has the cluster's bucket
+//! GENERATION/cluster/…                                     backups
+//! GENERATION/TOPIC-ID/deleted                              the topic has been deleted
+//! GENERATION/TOPIC-ID/PARTITION/EPOCH-BASE-END-RANDOM.data
+//! GENERATION/TOPIC-ID/PARTITION/EPOCH-BASE-END-RANDOM.page
+//! GENERATION/TOPIC-ID/PARTITION/EPOCH-SEQUENCE-RANDOM.manifest
+//! ```
+//!
+//! Keys are relative to the prefix in the bucket's URL. `EPOCH` is the writer's leader epoch.
+
+pub mod envelope;
+pub mod keys;
+mod listing;
+mod manifest;
+mod messages;
+mod object;
+mod root;
+#[cfg(test)]
+mod tests;
+
+pub use envelope::FormatError;
+pub use keys::{Address, KeyName, PartitionPrefix};
+pub use listing::{Encoded, Listing, Located, ObjectEntry, PAGE_ENTRIES, Page, PageEntry};
+pub use manifest::{Expiry, Manifest, Pointer, TopicDescription};
+pub use object::{
+    BLOCK_BYTES, Block, BuiltObject, Footer, OBJECT_BYTES_MAX, ObjectBuilder, OpenTransaction, ProducerState,
+};
+pub use root::Root;

@@ -1,0 +1,72 @@
+//! The object that describes a generation.
+
+use bytes::Bytes;
+use klamm_types::{ClusterId, Timestamp, Uuid};
+
+use super::envelope::{FormatError, Kind};
+use super::messages;
+
+const ROOT: Kind = Kind {
+    name: "root object",
+    magic: *b"KLRT",
+    bytes_max: Root::BYTES_MAX as usize,
+    fields_max: 100,
+};
+
+/// A generation is one history of one cluster. A restore or a quorum recovery begins a new one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Root {
+    pub generation: Uuid,
+    pub cluster_id: ClusterId,
+    /// The generation before a quorum recovery. It has the manifests of the partitions that have none here yet.
+    pub parent: Option<Uuid>,
+    pub created_at: Timestamp,
+}
+
+impl Root {
+    pub const BYTES_MAX: u64 = 4096;
+
+    /// Where a generation with these ancestors looks for manifests to adopt, newest first. Recovering twice from the
+    /// same backup gives siblings, and the earlier sibling may have tiered more than their common parent.
+    pub fn adoption_order(generation: Uuid, ancestors: &[Uuid], roots: &[Root]) -> Vec<Uuid> {
+        let mut by_age: Vec<&Root> = roots.iter().filter(|root| root.generation != generation).collect();
+        by_age.sort_by_key(|root| root.created_at);
+        let mut order = ancestors.to_vec();
+        for root in by_age.iter().filter(|root| !ancestors.contains(&root.generation)) {
+            let Some(parent) = order.iter().position(|&known| Some(known) == root.parent) else {
+                continue;
+            };
+            let is_older = |known: &Uuid| {
+                let known = by_age.iter().find(|other| other.generation == *known);
+                known.is_some_and(|known| known.created_at < root.created_at)
+            };
+            order.insert(
+                order[..parent].iter().position(is_older).unwrap_or(parent),
+                root.generation,
+            );
+        }
+        order
+    }
+
+    pub fn encode(&self) -> Bytes {
+        ROOT.seal(&messages::Root {
+            generation: self.generation.0.to_vec(),
+            cluster_id: self.cluster_id.as_bytes().to_vec(),
+            parent: self.parent.map(|parent| parent.0.to_vec()).unwrap_or_default(),
+            created_at: self.created_at.0,
+        })
+    }
+
+    /// # Errors
+    /// The object is damaged or of a later version.
+    pub fn decode(bytes: &[u8]) -> Result<Root, FormatError> {
+        let root: messages::Root = ROOT.open(bytes)?;
+        let id = |bytes: &[u8]| Uuid::from_slice(bytes).ok_or(ROOT.invalid("an id does not have 16 bytes"));
+        Ok(Root {
+            generation: id(&root.generation)?,
+            cluster_id: ClusterId(id(&root.cluster_id)?),
+            parent: (!root.parent.is_empty()).then(|| id(&root.parent)).transpose()?,
+            created_at: Timestamp(root.created_at),
+        })
+    }
+}

@@ -1,0 +1,197 @@
+//! Loads the manifest that a new leader builds on, and the pages that retention and deletion need.
+//!
+//! After a quorum recovery the pointer may be stale, and its manifest gone. The leader then *adopts* the newest manifest
+//! of the earlier generations. That manifest may never have been committed, but it lists only committed records.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use klamm_types::{LeaderEpoch, Offset, Uuid};
+
+use super::Writer;
+use super::event::{StoreError, StoreReply, StoreRequest};
+use super::lane::{self, Lane};
+use crate::format::keys::newest_manifest;
+use crate::format::{Address, KeyName, Manifest, Page, PageEntry, PartitionPrefix};
+
+#[derive(Debug)]
+pub(super) struct Loader {
+    pub lane: Lane,
+    /// `None` unless an adoption has yet to be committed.
+    adoption: Option<Adoption>,
+    pub page_lane: Lane,
+    loading_page: Option<PageEntry>,
+    /// At most two: the first page, and the one at the log start. `None` for a page that is lost.
+    pages: BTreeMap<Arc<str>, Option<Page>>,
+}
+
+#[derive(Debug)]
+struct Adoption {
+    /// The generations that have not been searched yet.
+    generations: VecDeque<Uuid>,
+    found: Option<Arc<str>>,
+}
+
+impl Loader {
+    pub fn new(adopt_from: Vec<Uuid>, pause: Duration) -> Loader {
+        Loader {
+            lane: Lane::new(pause),
+            adoption: (!adopt_from.is_empty()).then(|| Adoption {
+                generations: adopt_from.into(),
+                found: None,
+            }),
+            page_lane: Lane::new(pause),
+            loading_page: None,
+            pages: BTreeMap::new(),
+        }
+    }
+
+    pub fn is_adopting(&self) -> bool {
+        self.adoption.is_some()
+    }
+
+    /// The leader epoch that has written the adopted manifest. `None` unless this is an adoption.
+    pub fn adopted_epoch(&self) -> Option<LeaderEpoch> {
+        let name = self.adoption.as_ref()?.found.as_deref().and_then(KeyName::parse);
+        Some(name.map_or(LeaderEpoch::NONE, KeyName::epoch))
+    }
+
+    pub fn finish_adoption(&mut self) {
+        self.adoption = None;
+    }
+
+    /// `None` until the store has answered, and `Some(None)` for a page that is lost.
+    pub fn page(&self, entry: &PageEntry) -> Option<Option<&Page>> {
+        self.pages.get(&entry.key).map(Option::as_ref)
+    }
+}
+
+impl Writer {
+    pub(super) fn load(&mut self) {
+        match self.manifest.clone() {
+            Some(manifest) => self.load_pages(&manifest),
+            None if self.loader.lane.is_free(self.now.moment) => self.load_manifest(),
+            None => {}
+        }
+    }
+
+    /// The first page that ends above `offset`, if there is one and it is loaded.
+    pub(super) fn first_page(&self, manifest: &Manifest, offset: Offset) -> Option<&Page> {
+        self.loader.page(manifest.listing.pages_from(offset).first()?)?
+    }
+
+    fn manifest_key(&self) -> Option<Arc<str>> {
+        match &self.loader.adoption {
+            Some(adoption) => adoption.found.clone(),
+            None => self.pointer.manifest.clone(),
+        }
+    }
+
+    fn load_manifest(&mut self) {
+        let unsearched = self
+            .loader
+            .adoption
+            .as_ref()
+            .and_then(|adoption| adoption.generations.front());
+        let request = match (self.manifest_key(), unsearched) {
+            (Some(key), _) => StoreRequest::Get {
+                key,
+                bytes_max: Manifest::BYTES_MAX,
+            },
+            (None, Some(&generation)) => {
+                let prefix = PartitionPrefix {
+                    generation,
+                    ..self.prefix
+                };
+                let folder = Address::own(prefix.to_string());
+                StoreRequest::List { folder }
+            }
+            (None, None) => return self.begin_empty(),
+        };
+        self.loader.lane.request = Some(self.ask(request));
+    }
+
+    fn begin_empty(&mut self) {
+        let manifest = Manifest::empty(self.prefix.partition, self.policy.topic.clone(), self.pointer.log_start);
+        self.manifest = Some(Arc::new(manifest));
+        self.loader.lane.succeed();
+    }
+
+    pub(super) fn on_loaded(&mut self, result: Result<StoreReply, StoreError>) {
+        let Some(key) = self.manifest_key() else {
+            return self.on_generation_listed(result);
+        };
+        match lane::decode(&key, result, Manifest::decode) {
+            Ok(manifest) if self.is_expected(&manifest) => {
+                self.manifest = Some(Arc::new(manifest));
+                self.loader.lane.succeed();
+            }
+            Ok(_) => {
+                let problem = format!("the manifest {key} does not match the partition's pointer");
+                self.loader.lane.fail(self.now.moment, problem);
+            }
+            // Nothing that the lost manifest lists is served any more.
+            Err(StoreError::Lost(_)) if !self.loader.is_adopting() && self.pointer.end <= self.pointer.log_start => {
+                self.begin_empty();
+            }
+            Err(error) => {
+                // A leader of the old generation may have replaced the manifest since it was listed.
+                if let Some(adoption) = &mut self.loader.adoption {
+                    adoption.found = None;
+                }
+                self.loader.lane.fail(self.now.moment, error);
+            }
+        }
+    }
+
+    fn is_expected(&self, manifest: &Manifest) -> bool {
+        let ends_at_pointer = manifest.end.max(self.pointer.log_start) == self.pointer.end;
+        manifest.partition == self.prefix.partition && (self.loader.is_adopting() || ends_at_pointer)
+    }
+
+    fn on_generation_listed(&mut self, result: Result<StoreReply, StoreError>) {
+        let Some(adoption) = &mut self.loader.adoption else {
+            return;
+        };
+        match result.map(lane::keys) {
+            Ok(keys) => {
+                adoption.found = newest_manifest(keys.iter().map(String::as_str)).map(Arc::from);
+                if adoption.found.is_none() {
+                    adoption.generations.pop_front();
+                }
+            }
+            Err(error) => self.loader.lane.fail(self.now.moment, error),
+        }
+    }
+
+    fn load_pages(&mut self, manifest: &Manifest) {
+        let at_start = manifest.listing.pages_from(self.pointer.log_start).first();
+        let oldest = manifest.listing.pages.first();
+        let wanted = || at_start.into_iter().chain(oldest);
+        self.loader.pages.retain(|key, _| wanted().any(|page| page.key == *key));
+        match wanted().find(|page| self.loader.page(page).is_none()) {
+            Some(missing) if self.loader.page_lane.is_free(self.now.moment) => {
+                let (key, bytes_max) = (Arc::clone(&missing.key), missing.size);
+                self.loader.page_lane.request = Some(self.ask(StoreRequest::Get { key, bytes_max }));
+                self.loader.loading_page = Some(missing.clone());
+            }
+            Some(_) => {}
+            None => self.loader.page_lane.succeed(),
+        }
+    }
+
+    pub(super) fn on_page(&mut self, result: Result<StoreReply, StoreError>) {
+        let Some(entry) = self.loader.loading_page.take() else {
+            return;
+        };
+        let page = match lane::decode(&entry.key, result, |bytes| Page::decode(bytes, &entry)) {
+            Ok(page) => Some(page),
+            // Its objects then expire together, and are deleted as orphans.
+            Err(StoreError::Lost(_)) => None,
+            Err(error) => return self.loader.page_lane.fail(self.now.moment, error),
+        };
+        self.loader.pages.insert(entry.key, page);
+        self.loader.page_lane.succeed();
+    }
+}
