@@ -29,7 +29,7 @@ use draft::{Draft, Orders};
 use steps::Steps;
 
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
-/// A single failure is normal, for example during an election.
+/// A few quick failures are normal, for example during an election.
 const FAILURES_UNREPORTED: u32 = 2;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// A point from further in the future shows that a clock has jumped, so its age is unknown.
@@ -44,6 +44,7 @@ pub(crate) struct Rounds {
     metadata: Option<(Arc<str>, Arc<Image>)>,
     /// Failed attempts in a row.
     failures: u32,
+    has_warned: bool,
     /// The holds that have run out since the last point.
     short_holds: u32,
     /// How long the last attempt has held commits, if its cut has failed.
@@ -65,6 +66,7 @@ impl Rounds {
             damage,
             metadata: None,
             failures: 0,
+            has_warned: false,
             short_holds: 0,
             held: Duration::ZERO,
         }
@@ -74,13 +76,13 @@ impl Rounds {
         loop {
             self.until_due().await;
             self.held = Duration::ZERO;
-            match self.attempt().await {
-                Ok(()) if self.failures > FAILURES_UNREPORTED => tracing::info!("recovery points are taken again"),
-                Ok(()) => {}
-                Err(failure) => {
-                    self.failed(&failure).await;
-                    continue;
-                }
+            let began = Instant::now();
+            if let Err(failure) = self.attempt().await {
+                self.failed(&failure, began.elapsed()).await;
+                continue;
+            }
+            if std::mem::take(&mut self.has_warned) {
+                tracing::info!("recovery points are taken again");
             }
             (self.failures, self.short_holds) = (0, 0);
         }
@@ -104,20 +106,21 @@ impl Rounds {
         }
     }
 
-    async fn failed(&mut self, failure: &Failure) {
+    async fn failed(&mut self, failure: &Failure, took: Duration) {
         self.failures = self.failures.saturating_add(1);
         let (problem, image) = (failure.to_string(), self.port.image());
-        if self.failures == FAILURES_UNREPORTED + 1 && !matches!(failure, Failure::Restoring) {
+        tracing::debug!(problem, "an attempt at a recovery point has failed");
+        let is_lasting = self.failures > FAILURES_UNREPORTED || took >= PROGRESS_INTERVAL;
+        if is_lasting && !matches!(failure, Failure::Restoring) && !std::mem::replace(&mut self.has_warned, true) {
             tracing::warn!(problem, "no recovery point can be taken; retrying");
-        } else {
-            tracing::debug!(problem, "an attempt at a recovery point has failed");
         }
-        if self.failures > FAILURES_UNREPORTED && image.backup().problem != problem {
-            self.report(BackupProgress {
+        let state = image.backup();
+        if is_lasting && (state.problem != problem || state.bytes_uploaded > 0 || state.bytes_left > 0) {
+            let progress = BackupProgress {
                 problem,
                 ..BackupProgress::default()
-            })
-            .await;
+            };
+            self.report(progress).await;
         }
         sleep(schedule::retry_wait(max_loss(&image), self.failures, self.held)).await;
     }

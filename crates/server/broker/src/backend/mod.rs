@@ -4,6 +4,7 @@
 //! is compiled once and its tests can provide a broker of their own. They use the types of [`crate::api`] and of the
 //! metadata, and know nothing of Kafka's encoding, connections or listeners.
 
+mod backups;
 mod groups;
 mod local_node;
 mod metadata;
@@ -14,8 +15,11 @@ mod records;
 mod shares;
 mod transactions;
 
+use std::sync::Arc;
+
 use klamm_types::ErrorCode;
 
+pub use backups::{Backups, ListedPoint};
 pub use groups::{Groups, ShareActivities, ShareActivity};
 pub use local_node::{DataDirectory, LocalNode, NodeSetting, SettingKind, StoredReplica};
 pub use metadata::Metadata;
@@ -33,6 +37,11 @@ pub trait Backend:
     LocalNode + Metadata + Records + Producers + Groups + Shares + Transactions + Quorum + 'static
 {
     fn mirrors(&self) -> &MirrorSlot;
+
+    /// `None` on a broker without a bucket.
+    fn backups(&self) -> Option<Arc<dyn Backups>> {
+        None
+    }
 }
 
 /// Why a whole request failed, or why its outcome is unknown.

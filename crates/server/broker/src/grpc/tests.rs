@@ -7,8 +7,8 @@ use futures_util::future::BoxFuture;
 use klamm_proto::peer::v1::peer_client::PeerClient;
 use klamm_proto::peer::v1::peer_server::{Peer, PeerServer};
 use klamm_proto::peer::v1::{
-    DescribeShareActivityReply, DescribeShareActivityRequest, StoreShareStateReply, StoreShareStateRequest,
-    WriteDeadLettersReply, WriteDeadLettersRequest,
+    BackupReply, BackupRequest, DescribeShareActivityReply, DescribeShareActivityRequest, StoreShareStateReply,
+    StoreShareStateRequest, WriteDeadLettersReply, WriteDeadLettersRequest,
 };
 use klamm_proto::peer::v1::{VerifyTransactionReply, VerifyTransactionRequest, WriteMarkersReply, WriteMarkersRequest};
 use klamm_proto::quorum::v1::IdentifyRequest;
@@ -45,6 +45,10 @@ impl Peer for Names {
     ) -> Result<Response<WriteMarkersReply>, Status> {
         let error_codes = vec![caller(&request).map_or(-1, |node| node.0)];
         Ok(Response::new(WriteMarkersReply { error_codes }))
+    }
+
+    async fn backup(&self, _: Request<BackupRequest>) -> Result<Response<BackupReply>, Status> {
+        Err(Status::unimplemented("not asked here"))
     }
 
     async fn write_dead_letters(
