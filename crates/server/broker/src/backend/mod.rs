@@ -23,6 +23,7 @@ pub use backups::{Backups, ListedPoint};
 pub use groups::{Groups, ShareActivities, ShareActivity};
 pub use local_node::{DataDirectory, LocalNode, NodeSetting, SettingKind, StoredReplica};
 pub use metadata::Metadata;
+pub use mirrors::{BucketChoice, BucketSource, Takeover};
 pub use mirrors::{
     MirrorPartitionStatus, MirrorPreview, MirrorScope, MirrorSlot, MirrorStatus, Mirrors, NotCopied, PreviewTopic,
 };
