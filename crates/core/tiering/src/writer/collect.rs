@@ -248,7 +248,11 @@ impl Writer {
                 self.collector.sweep_lane.succeed();
             }
             Err(error) => {
-                self.collector.sweep_at = Some(self.now.moment + self.limits.delete_delay);
+                // A lost page does not come back soon, and each search lists the whole folder.
+                self.collector.sweep_at = Some(match error {
+                    StoreError::Lost(_) => self.now.moment + self.limits.delete_delay,
+                    StoreError::Failed(_) => self.now.moment,
+                });
                 self.collector.sweep_lane.fail(self.now.moment, error);
             }
         }

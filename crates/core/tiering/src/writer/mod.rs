@@ -20,7 +20,7 @@ mod waiting;
 
 use std::sync::Arc;
 
-use klamm_types::{LeaderEpoch, Offset};
+use klamm_types::{LeaderEpoch, Moment, Offset};
 
 use crate::format::{KeyName, Manifest, PartitionPrefix, Pointer};
 use collect::Collector;
@@ -49,6 +49,8 @@ pub struct Writer {
     manifest: Option<Arc<Manifest>>,
     /// The log start to commit next.
     wanted_start: Offset,
+    /// A log start that retention has moved waits until then for an upload's manifest, which saves a PUT.
+    start_waits_until: Moment,
     loader: Loader,
     uploads: Uploads,
     publisher: Publisher,
@@ -76,6 +78,7 @@ impl Writer {
             revision: setup.revision,
             manifest: None,
             wanted_start: pointer.log_start,
+            start_waits_until: Moment(0),
             loader: Loader::new(setup.adopt_from, limits.retry_pause),
             uploads: Uploads::new(pointer.end, limits.retry_pause),
             publisher: Publisher::new(limits.retry_pause),

@@ -88,7 +88,7 @@ impl Writer {
         // The totals are exact only with the page at the log start.
         let has_new_start = base.log_start < self.pointer.log_start && self.loader.page_lane.request.is_none();
         is_probe_due
-            || has_new_start
+            || (has_new_start && self.now.moment >= self.start_waits_until)
             || self.uploads.has_stored()
             || base.topic != self.policy.topic
             || self.deletable_end(base).is_some()

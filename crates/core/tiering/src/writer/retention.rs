@@ -5,7 +5,7 @@ use klamm_types::{Offset, Timestamp};
 
 use super::Writer;
 use super::event::{LogView, Retention, Span};
-use crate::format::{ObjectEntry, PageEntry};
+use crate::format::{Manifest, ObjectEntry, PageEntry};
 
 impl Writer {
     /// Decides the log start to commit. Needs a view of the log that is as new as the pointer.
@@ -23,6 +23,12 @@ impl Writer {
             spans.extend_from_slice(&log.segments);
             let expired = expired_end(&spans, self.policy.retention, log, self.now.wall);
             wanted = wanted.max(expired.unwrap_or(wanted));
+        }
+        let is_noted = |manifest: &Manifest| manifest.log_start >= self.wanted_start;
+        if log.log_start > self.wanted_start {
+            self.start_waits_until = self.now.moment;
+        } else if self.manifest.as_deref().is_some_and(is_noted) {
+            self.start_waits_until = self.now.moment + self.limits.delete_delay / 10;
         }
         self.wanted_start = wanted;
     }

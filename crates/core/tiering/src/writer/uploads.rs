@@ -115,6 +115,7 @@ impl Writer {
             return;
         }
         let Some((up_to, bytes_max)) = self.due_range() else {
+            self.uploads.lane.problem = None;
             return;
         };
         let producers = match (self.uploads.producers.clone(), self.previous_object().cloned()) {

@@ -47,6 +47,21 @@ fn an_object_costs_two_puts_and_an_idle_partition_nothing() {
 }
 
 #[test]
+fn retention_shares_the_manifests_of_uploads() {
+    let (mut world, mut leader) = tiered(50);
+    world.policy.retention.ms = Some(5500);
+    world.policy.holds_deletions = true;
+    world.requests.clear();
+    for _ in 0..50 {
+        world.append(SEGMENT);
+        world.run(&mut leader, 2);
+    }
+    assert_eq!((world.tier(), world.count("put manifest")), (530..550, 50));
+    world.run(&mut leader, 10);
+    assert_eq!(world.manifest().unwrap().log_start, Offset(550));
+}
+
+#[test]
 fn an_open_segment_is_uploaded_when_an_object_is_full_or_a_record_has_waited() {
     let mut world = World::new();
     world.limits.object_bytes = 4 * batch_bytes() as usize;
@@ -299,7 +314,7 @@ fn after_a_quorum_recovery_the_leader_adopts_the_newest_manifest() {
     assert_eq!(world.tier(), 45..110);
     (world.log_start, world.policy.holds_deletions) = (Offset(80), true);
     world.run(&mut leader, SETTLE);
-    assert_eq!(world.oldest_stored(), Some(40));
+    assert_eq!(world.oldest_stored(), Some(45));
     world.policy.holds_deletions = false;
     world.run(&mut leader, 1);
     assert_eq!(world.oldest_stored(), Some(80));

@@ -1,0 +1,157 @@
+//! The task of one tiered partition's leader: feeds the writer, and carries out its effects.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use klamm_bucket::Bucket;
+use klamm_hosting::tier::{Term, policy, setup};
+use klamm_log::Bookmark;
+use klamm_tiering::writer::{Effect, Event, StoreError, StoreReply, StoreRequest, Time, Writer};
+use klamm_tiering::{Address, KeyName};
+use tokio::task::JoinSet;
+use tokio::time::MissedTickBehavior;
+
+use super::{LeaderShared, Tier, TierError};
+use crate::clock::Clock;
+
+const TICK: Duration = Duration::from_secs(1);
+
+pub(super) async fn run(tier: Tier, term: Term, shared: Arc<LeaderShared>) {
+    let task = Task { tier, term, shared };
+    loop {
+        match task.new_writer().await {
+            Ok(writer) => task.drive(writer).await,
+            Err(error) => task.shared.status.lock().problem = Some(error.to_string()),
+        }
+        // The next writer needs a newer image.
+        tokio::time::sleep(TICK).await;
+    }
+}
+
+struct Task {
+    tier: Tier,
+    term: Term,
+    shared: Arc<LeaderShared>,
+}
+
+impl Task {
+    async fn new_writer(&self) -> Result<Writer, TierError> {
+        let image = self.tier.image().ok_or(TierError::NoReplica)?;
+        let mut setup = setup(&image, self.term, self.tier.0.config.limits, rand::random());
+        drop(image);
+        if !setup.adopt_from.is_empty() {
+            setup.adopt_from = self.tier.adoption_order().await?;
+        }
+        Ok(Writer::new(setup))
+    }
+
+    /// Returns when the writer has ended. Its requests are cancelled then.
+    async fn drive(&self, mut writer: Writer) {
+        let (clock, mut bookmark) = (Clock::new(), Bookmark::default());
+        let (mut effects, mut running) = (Vec::new(), JoinSet::new());
+        let mut ticks = tokio::time::interval(TICK.min(self.tier.0.config.limits.upload_interval));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while !writer.has_ended() {
+            let answer = tokio::select! {
+                _ = ticks.tick() => None,
+                () = self.shared.wake.notified() => None,
+                Some(answer) = running.join_next() => Some(answer),
+            };
+            let event = match answer {
+                Some(answer) => answer.ok(),
+                None => self.tick(&writer, &mut bookmark).await,
+            };
+            let Some(event) = event else { return };
+            let (is_tick, now) = (matches!(event, Event::Tick { .. }), clock.now());
+            let (moment, wall) = (now.moment, now.wall);
+            writer.step(Time { moment, wall }, event, &mut effects);
+            for effect in effects.drain(..) {
+                running.spawn(perform(self.tier.clone(), self.term, effect));
+            }
+            if is_tick {
+                self.report(&writer);
+            }
+        }
+    }
+
+    async fn tick(&self, writer: &Writer, bookmark: &mut Bookmark) -> Option<Event> {
+        let (partition, port) = (self.term.prefix.partition, &self.tier.links().ok()?.partitions);
+        let log = port.log_view(self.term, writer.tiered_end(), *bookmark).await;
+        let log = log.map(|(log, moved)| {
+            *bookmark = moved;
+            log
+        });
+        let policy = Arc::new(policy(&*self.tier.image()?, partition)?);
+        Some(Event::Tick { policy, log })
+    }
+
+    fn report(&self, writer: &Writer) {
+        let status = writer.status();
+        let mut known = self.shared.status.lock();
+        // One line for the whole broker reports an outage.
+        if let Some(problem) = status.problem.as_ref().filter(|_| known.problem.is_none())
+            && self.tier.problem().is_none()
+        {
+            let name = self.tier.name_of(self.term.prefix.partition);
+            tracing::warn!(partition = name, problem, "tiering is delayed");
+        }
+        *known = status;
+    }
+}
+
+async fn perform(tier: Tier, term: Term, effect: Effect) -> Event {
+    match effect {
+        Effect::Build { id, order } => {
+            let built = tier.build(term.prefix.partition, term.epoch, order).await;
+            let result = built.map(Box::new).map_err(|error| error.to_string());
+            Event::Built { id, result }
+        }
+        Effect::Store { id, request } => {
+            let result = ask_store(&tier, request).await.map_err(|error| match error.is_lost() {
+                true => StoreError::Lost(error.to_string()),
+                false => StoreError::Failed(error.to_string()),
+            });
+            Event::Stored { id, result }
+        }
+        Effect::Commit(commit) => Event::Answered(tier.commit(term, commit).await),
+    }
+}
+
+/// In the wrong bucket, even a read misleads: the writer would take the cluster's objects for lost.
+async fn ask_store(tier: &Tier, request: StoreRequest) -> Result<StoreReply, TierError> {
+    tier.ready()
+        .await
+        .map_err(|error| TierError::NotReady(error.to_string()))?;
+    Ok(match request {
+        StoreRequest::Put { key, bytes } => {
+            match KeyName::parse(&key) {
+                Some(KeyName::Data { .. }) => tier.store_object(&key, bytes).await?,
+                _ => tier.bucket().put(&key, vec![bytes]).await?,
+            }
+            StoreReply::Done
+        }
+        StoreRequest::Get { key, bytes_max } => StoreReply::Bytes(tier.bucket().get(&key, bytes_max).await?),
+        StoreRequest::GetRange { address, range } => {
+            StoreReply::Bytes(tier.bucket_of(&address)?.get_range(&address.key, range).await?)
+        }
+        StoreRequest::List { folder } => {
+            let objects = tier.bucket_of(&folder)?.list(&folder.key).await?;
+            StoreReply::Keys(objects.into_iter().map(|object| object.key).collect())
+        }
+        StoreRequest::Delete { bucket, keys } => {
+            let key = keys.first().cloned().unwrap_or_default();
+            let keys = keys.iter().map(|key| key.to_string()).collect();
+            tier.delete(&tier.bucket_of(&Address { bucket, key })?, keys).await?;
+            StoreReply::Done
+        }
+    })
+}
+
+impl Tier {
+    pub(super) async fn delete(&self, bucket: &Bucket, keys: Vec<String>) -> Result<(), TierError> {
+        let metrics = &self.0.metrics;
+        metrics.delete_requests.add(keys.len() as u64);
+        let deleted = bucket.delete(keys).await;
+        Ok(deleted.inspect_err(|_| metrics.delete_errors.add(1))?)
+    }
+}
