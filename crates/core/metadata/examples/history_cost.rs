@@ -178,6 +178,7 @@ fn registration(broker: i32) -> Request {
         directories: vec![DirectoryReport {
             directory_id: id(broker + 10),
             stored_broker_epoch: -1,
+            ..DirectoryReport::default()
         }],
         features: supported(),
         ..RegisterBrokerRequest::default()

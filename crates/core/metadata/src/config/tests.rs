@@ -69,10 +69,6 @@ fn values_are_checked_and_refusals_say_why() {
         "cleanup.policy must be a list of compact, delete, not \"x\""
     );
     assert_eq!(
-        refusal("remote.storage.enable", "true"),
-        "remote.storage.enable=true is refused: tiered storage is not supported yet"
-    );
-    assert_eq!(
         refusal("max.message.bytes", "3000000000").split(',').next(),
         Some("max.message.bytes must be a number from 0 to 2147483647")
     );
@@ -115,6 +111,8 @@ const TAKEN_BY_KAFKA: &[(&str, &str)] = &[
     ("min.compaction.lag.ms", "1"),
     ("min.insync.replicas", "1"),
     ("preallocate", "true"),
+    ("remote.copy.lag.bytes", "1048576"),
+    ("remote.copy.lag.ms", "-1"),
     ("remote.log.copy.disable", "true"),
     ("remote.log.delete.on.disable", "true"),
     ("remote.storage.enable", "false"),

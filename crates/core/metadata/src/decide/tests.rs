@@ -12,6 +12,7 @@ mod quotas;
 mod registration;
 pub(crate) mod script;
 mod setup;
+mod storage;
 mod targets;
 mod topics;
 
@@ -171,7 +172,11 @@ fn check_step(before: &Image, after: &Image, story: &str) {
             );
         }
         if new.leader.is_none() {
-            let waiting = new.elr.iter().chain(&new.isr).any(|&broker| after.may_lead(broker));
+            let waiting = new
+                .elr
+                .iter()
+                .chain(&new.isr)
+                .any(|&broker| after.may_replica_lead(new, broker));
             assert!(!waiting, "an eligible live replica leads: {story}");
         }
     }

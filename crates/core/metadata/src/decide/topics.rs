@@ -103,7 +103,8 @@ pub(super) fn create_at_epochs(
         // The same request was carried out before, but its reply was lost.
         return Ok(id);
     }
-    let free = wanted.filter(|_| holder.is_none());
+    // The purge of an earlier topic with this id would delete the new topic's objects.
+    let free = wanted.filter(|&id| holder.is_none() && overlay.image().tier_purge(id).is_none());
     check_name(overlay.image(), &asked.name)?;
     let settings = read_settings(overlay, asked)?;
     let assignments = if asked.assignments.is_empty() {

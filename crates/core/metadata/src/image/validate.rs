@@ -53,6 +53,11 @@ impl Image {
                 return Err(violation(format!("settings of {name}"), "settings belong to a topic"));
             }
         }
+        for id in self.tiers.pointers.keys() {
+            if self.topic(*id).is_none_or(|topic| !self.is_tiered(&topic.name)) {
+                return Err(violation(format!("topic {id}"), "only tiered topics have pointers"));
+            }
+        }
         if self.access.len() != self.access.iter().count() {
             return Err(violation("ACLs".into(), "their number is known"));
         }

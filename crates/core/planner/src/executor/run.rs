@@ -243,9 +243,11 @@ fn stall(image: &Image, cluster: &Cluster, started: &PlanMove) -> Option<String>
     // Once the new replicas are in sync, a move can only be waiting for the other replicas of its target.
     let is_copied = state.adding().all(|id| state.isr.contains(&id));
     let mut needed = state.target().iter().filter(|&&id| is_copied || state.is_adding(id));
-    needed
-        .find(|&&id| !image.is_alive(id))
-        .map(|id| format!("broker {id} is down"))
+    needed.find_map(|&id| match image.replica_directory(state, id) {
+        _ if !image.is_alive(id) => Some(format!("broker {id} is down")),
+        Some(directory) if directory.offline => Some(format!("{} of broker {id} is offline", directory.path)),
+        _ => None,
+    })
 }
 
 fn final_elections(image: &Image, goal: Goal<'_>) -> Vec<TopicPartition> {

@@ -1,5 +1,6 @@
 //! Plans and self-healing from start to finish.
 
+mod disks;
 mod world;
 
 use klamm_metadata::config::{HISTORY_TOPIC, OFFSETS_TOPIC};

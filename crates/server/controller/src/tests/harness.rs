@@ -389,6 +389,7 @@ pub fn registration(broker: i32, incarnation: u128, address: &str) -> Asked {
         directories: vec![DirectoryReport {
             directory_id: (1000 + broker as u128).to_be_bytes().to_vec().into(),
             stored_broker_epoch: -1,
+            ..Default::default()
         }],
         features: klamm_metadata::feature::supported(),
         ..RegisterBrokerRequest::default()

@@ -383,8 +383,14 @@ impl Shell {
             | Record::RemoveMirrorLink(_)
             | Record::MirrorExclusion(_)
             | Record::MirrorRule(_)
+            | Record::BucketOrigin(_)
             | Record::MirrorTopic(_)
             | Record::MirrorPartition(_) => "mirror".into(),
+            Record::DirectoryTarget(_)
+            | Record::Generation(_)
+            | Record::PartitionTier(_)
+            | Record::TierPurge(_)
+            | Record::BackupState(_) => "storage".into(),
             Record::InitialItemCreated(item) => format!("created {}", item.key),
             Record::RemoveAccessRule(rule) => format!("no rule about {}", rule.resource_name),
         }

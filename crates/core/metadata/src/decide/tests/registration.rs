@@ -32,6 +32,7 @@ fn who_is_refused() {
     let foreign = DirectoryReport {
         directory_id: id_bytes(directory_id(1, 0).as_bytes()),
         stored_broker_epoch: 1,
+        ..DirectoryReport::default()
     };
     let log = ReplicaLog {
         topic_id: id_bytes(TopicId::from_u128(5).as_bytes()),

@@ -4,6 +4,7 @@
 //! and every partition that changed. The invariants are checked after each command.
 
 mod output;
+mod storage;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -53,6 +54,8 @@ pub(crate) struct World {
     /// Every entry so far, the first being entry 1.
     pub log: Vec<schema::MetadataBatch>,
     pub incarnations: u128,
+    /// The broker epoch on each disk of the brokers that `boot` has started.
+    stored: BTreeMap<DirectoryId, i64>,
     /// When the next decision is made.
     pub now: Timestamp,
 }
@@ -107,6 +110,7 @@ impl World {
             index: 0,
             log: Vec::new(),
             incarnations: 0,
+            stored: BTreeMap::new(),
             now: Timestamp(1_000),
         };
         world.decide(|overlay| bootstrap(overlay, None, level));
@@ -228,10 +232,10 @@ impl World {
                 self.decide(|overlay| recover_quorum(overlay, 100));
                 vec![]
             }
-            _ => {
+            _ => self.storage_command(arguments).unwrap_or_else(|| {
                 let request = self.read_request(arguments);
                 outcome(&self.request(request))
-            }
+            }),
         }
     }
 
@@ -257,6 +261,7 @@ impl World {
                 last_epoch: epoch,
                 log_end_offset: fields.next().expect("an end").parse().expect("a number"),
                 unflushed: fields.next() == Some("unflushed"),
+                ..Default::default()
             }
         });
         r::RegisterBrokerRequest {
@@ -277,12 +282,13 @@ impl World {
             directories: vec![r::DirectoryReport {
                 directory_id: id_bytes(directory_id(broker, directory).as_bytes()),
                 stored_broker_epoch: arguments.number("stored").unwrap_or(current),
+                ..Default::default()
             }],
             last_run: last_run.into(),
-            boot_id: String::new(),
             damaged: damaged.collect(),
             replica_logs: logs.collect(),
             features: supported(),
+            ..Default::default()
         }
     }
 
@@ -292,6 +298,7 @@ impl World {
             topic_id,
             partition,
             reason: "bad checksum".into(),
+            ..Default::default()
         }
     }
 
@@ -359,6 +366,7 @@ impl World {
                 broker: number(1),
                 broker_epoch: self.epoch(number(1)),
                 full: arguments.has("full"),
+                ..Default::default()
             }),
             other => panic!("no command {other}"),
         }

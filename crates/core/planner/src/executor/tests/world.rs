@@ -1,5 +1,7 @@
 //! The executor and the real metadata decisions, with brokers that copy a replica in one second.
 
+mod disks;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -29,6 +31,8 @@ pub struct World {
     pub slow: BTreeSet<i32>,
     /// Disks whose free space, in GiB, does not change when replicas leave.
     pub fixed_free: BTreeMap<i32, u64>,
+    /// The capacities of the disks of brokers that have several, in GiB.
+    disks: BTreeMap<i32, Vec<u64>>,
     now: Moment,
 }
 
@@ -58,6 +62,15 @@ impl World {
     }
 
     pub fn register(&mut self, broker: i32, directory: u8) {
+        let directory = DirectoryReport {
+            directory_id: id_bytes(&[directory; 16]),
+            stored_broker_epoch: -1,
+            ..Default::default()
+        };
+        self.register_with(broker, vec![directory]);
+    }
+
+    fn register_with(&mut self, broker: i32, directories: Vec<DirectoryReport>) {
         self.submit(Request::RegisterBroker(RegisterBrokerRequest {
             broker,
             incarnation: id_bytes(&u128::from(self.image.applied_index()).to_be_bytes()),
@@ -67,10 +80,7 @@ impl World {
                 port: 9092,
             }],
             grpc_address: "localhost:9190".into(),
-            directories: vec![DirectoryReport {
-                directory_id: id_bytes(&[directory; 16]),
-                stored_broker_epoch: -1,
-            }],
+            directories,
             features: feature::supported(),
             ..Default::default()
         }));
@@ -178,6 +188,7 @@ impl World {
         self.now = self.now + Duration::from_secs(1);
         self.report();
         self.catch_up();
+        self.copy_between_disks();
         self.executor.step(&View {
             now: self.now,
             image: &self.image,
@@ -208,7 +219,8 @@ impl World {
             let hosted = self
                 .image
                 .partitions()
-                .filter(|(_, _, state)| state.original().contains(&id) || state.isr.contains(&id));
+                .filter(|(_, _, state)| state.original().contains(&id) || state.isr.contains(&id))
+                .filter(|(_, _, state)| !self.image.is_replica_offline(state, id));
             let replicas: Vec<_> = hosted
                 .map(|(topic, partition, _)| ReplicaUsage {
                     topic_id: id_bytes(topic.id.as_bytes()),
@@ -228,6 +240,8 @@ impl World {
                     * GIB,
                 low_bytes: GIB,
                 replicas,
+                directories: self.disk_usage(id.0),
+                future_replicas: Vec::new(),
             };
             self.executor.report(self.now, &report);
         }
@@ -241,7 +255,7 @@ impl World {
                 topic: topic.id,
                 partition,
             }) == Some(0);
-            let can_copy = |id: NodeId| image.is_alive(id) && !self.slow.contains(&id.0) && !is_paused;
+            let can_copy = |id: NodeId| image.may_replica_lead(state, id) && !self.slow.contains(&id.0) && !is_paused;
             let members = state
                 .replicas
                 .iter()

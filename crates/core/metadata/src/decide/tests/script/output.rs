@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use klamm_metadata_records::requests::PartitionResult;
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_types::{ErrorCode, NodeId};
 
@@ -33,13 +34,20 @@ pub(crate) fn outcome(reply: &Reply) -> Vec<String> {
         }
         Reply::ElectLeaders(reply) => reply.partitions.iter().map(|one| one.error_code).collect(),
         Reply::AlterClientQuotas(reply) => reply.results.iter().map(|entry| entry.error_code).collect(),
-        Reply::AlterReassignments(reply) => {
-            let partitions = reply.partitions.iter().map(|partition| partition.error_code);
-            std::iter::once(reply.error_code).chain(partitions).collect()
-        }
+        Reply::AlterReassignments(reply) => with_partitions(reply.error_code, &reply.partitions),
         Reply::ReportDiskFull(reply) => vec![reply.error_code],
         Reply::AlterMirror(_) | Reply::UpdateMirror(_) | Reply::ReportMirror(_) => panic!("scripts have no mirrors"),
         Reply::ManagePlan(_) | Reply::ReportUsage(_) | Reply::UpdatePlan(_) => panic!("scripts have no plans"),
+        Reply::AlterDirectories(reply) => with_partitions(reply.error_code, &reply.partitions),
+        Reply::CommitDirectories(reply) => with_partitions(reply.error_code, &reply.partitions),
+        Reply::CommitTierPointers(reply) => {
+            let partitions = reply.partitions.iter().map(|partition| partition.error_code);
+            std::iter::once(reply.error_code).chain(partitions).collect()
+        }
+        Reply::ReportStorage(reply) => vec![reply.error_code],
+        Reply::ClaimBucket(reply) => vec![reply.error_code],
+        Reply::FinishTierPurge(reply) => vec![reply.error_code],
+        Reply::UpdateBackup(reply) => vec![reply.error_code],
         Reply::SetUp(reply) => vec![reply.error_code],
         Reply::ReportDamage(reply) => vec![reply.error_code],
         Reply::UpdateFeatures(reply) => vec![reply.error_code],
@@ -49,6 +57,11 @@ pub(crate) fn outcome(reply: &Reply) -> Vec<String> {
         Reply::DeleteAccessRules(reply) => reply.results.iter().map(|deleted| deleted.error_code).collect(),
     };
     codes_to_lines(codes)
+}
+
+fn with_partitions(code: i32, partitions: &[PartitionResult]) -> Vec<i32> {
+    let codes = partitions.iter().map(|partition| partition.error_code);
+    std::iter::once(code).chain(codes).collect()
 }
 
 fn codes_to_lines(codes: impl IntoIterator<Item = i32>) -> Vec<String> {
