@@ -148,6 +148,12 @@ enum Command {
     /// Mirror another cluster with its offsets preserved, for a migration or a standby.
     #[command(subcommand)]
     Mirror(commands::mirror::Command),
+    /// Show the state of the backups in the bucket, list the recovery points, or take one now.
+    #[command(subcommand)]
+    Backup(commands::backup::Command),
+    /// Check a bucket, or attach the bucket of another cluster.
+    #[command(subcommand)]
+    Bucket(commands::bucket::Command),
     /// Manage the quotas of users, client ids and IP addresses.
     #[command(subcommand)]
     Quota(commands::quota::Command),
@@ -160,7 +166,7 @@ enum Command {
     /// Generate TLS certificates.
     #[command(subcommand)]
     Security(security::Command),
-    /// Describe, balance and upgrade the cluster, and remove brokers.
+    /// Describe, balance, restore and upgrade the cluster, and drain brokers and disks.
     #[command(subcommand)]
     Cluster(commands::cluster::Command),
     /// Describe and change the controller quorum.
@@ -174,7 +180,7 @@ enum Command {
     Config(commands::config::Command),
     /// Show a live view of brokers, topics and groups, with throughput, lag and problems.
     Top(commands::top::Args),
-    /// Check the advertised addresses from here, and the disks, partitions, queues and mirrors.
+    /// Check the advertised addresses from here, and the disks, bucket, partitions, backups, queues and mirrors.
     Doctor(commands::doctor::Args),
     /// Benchmark any Kafka cluster.
     #[command(subcommand)]
@@ -234,6 +240,8 @@ fn run(common: &Common, command: Command) -> Result<ExitCode, Failure> {
         Command::Group(command) => runtime::block_on(commands::group::run(common, command)),
         Command::Transaction(command) => runtime::block_on(commands::transaction::run(common, command)),
         Command::Mirror(command) => runtime::block_on(commands::mirror::run(common, command)),
+        Command::Backup(command) => finish(commands::backup::run(common, command)),
+        Command::Bucket(command) => finish(commands::bucket::run(common, command)),
         Command::Quota(command) => runtime::block_on(commands::quota::run(common, command)),
         Command::User(command) => runtime::block_on(commands::user::run(common, command)),
         Command::Acl(command) => runtime::block_on(commands::acl::run(common, command)),
@@ -246,6 +254,11 @@ fn run(common: &Common, command: Command) -> Result<ExitCode, Failure> {
         Command::Verify(args) => runtime::block_on(commands::verify::run(common, args)),
         Command::Bench(command) => runtime::block_on(commands::bench::run(common, command)),
     }
+}
+
+/// Runs a command that has no exit code of its own.
+fn finish(command: impl Future<Output = Result<(), Failure>>) -> Result<ExitCode, Failure> {
+    runtime::block_on(async { command.await.map(|()| ExitCode::SUCCESS) })
 }
 
 #[cfg(test)]

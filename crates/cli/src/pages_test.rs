@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use klamm_http::metrics;
-use klamm_metadata::config::{BROKER_SETTINGS, Bounds, CLUSTER_SETTINGS, GROUP_SETTINGS, Kind, Rule, TOPIC_SETTINGS};
+use klamm_metadata::config::{BROKER_SETTINGS, Bounds, CLUSTER_SETTINGS, GROUP_SETTINGS, Kind, TOPIC_SETTINGS};
 use klamm_node::config::SETTINGS;
 
 /// Compares a page with the text that `update` makes of it. If `KLAMM_WRITE_DOCS` is set, writes the page instead.
@@ -114,10 +114,7 @@ fn settings_of_topics() {
     let rows = TOPIC_SETTINGS.iter().map(|setting| {
         let cluster = shown(setting.cluster_name.unwrap_or_default());
         let (name, default) = (setting.name, shown(setting.default));
-        let accepted = match setting.rule {
-            Rule::Open => accepted(setting.bounds, setting.kind),
-            Rule::DefaultOnly(_) => format!("only {}", setting.default),
-        };
+        let accepted = accepted(setting.bounds, setting.kind);
         format!("| `{name}` | {cluster} | {default} | {accepted} | {} |\n", setting.doc)
     });
     has_table(PAGE, head, rows.collect());

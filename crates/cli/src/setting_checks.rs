@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use klamm_client::ErrorCode;
 use klamm_client::admin::{Admin, AlterConfig, ConfigEntry, ConfigResource, ConfigSource};
-use klamm_metadata::config::{DEAD_LETTERS_ENABLE, DeadLetterTopicError, reason_for_no_effect};
+use klamm_metadata::config::{DEAD_LETTERS_ENABLE, DeadLetterTopicError, REMOTE_STORAGE_ENABLE, reason_for_no_effect};
 use klamm_metadata::config::{broker_setting, cluster_setting, group_setting, topic_setting};
 use klamm_types::NodeId;
 
@@ -57,6 +57,15 @@ const NEEDS_POLICY: [(&str, &str); 6] = [
     ("min.compaction.lag.ms", "compact"),
     ("retention.bytes", "delete"),
     ("retention.ms", "delete"),
+];
+
+/// Topic settings that apply only to tiered topics.
+const NEEDS_TIERING: [&str; 5] = [
+    "local.retention.bytes",
+    "local.retention.ms",
+    "remote.copy.lag.bytes",
+    "remote.copy.lag.ms",
+    "remote.log.copy.disable",
 ];
 
 /// The owner of the settings.
@@ -160,6 +169,15 @@ impl Review {
                     .push(format!("{name} has no effect while cleanup.policy lacks {policy}"));
             }
         }
+        if after
+            .get(REMOTE_STORAGE_ENABLE)
+            .is_some_and(|value| !value.eq_ignore_ascii_case("true"))
+        {
+            let idle = NEEDS_TIERING.into_iter().filter(|name| is_set(name));
+            review
+                .notes
+                .extend(idle.map(|name| format!("{name} has no effect while {REMOTE_STORAGE_ENABLE} is false")));
+        }
         for entry in entries.iter().filter(|entry| is_set(&entry.name)) {
             if let Some(reason) = entry.documentation.as_deref().and_then(reason_for_no_effect) {
                 review
@@ -209,6 +227,7 @@ fn is_checked(name: &str) -> bool {
     ];
     let mut pairs = ORDERED.iter().chain(&CAPPED).chain(&NEEDS_POLICY);
     name.starts_with("errors.deadletterqueue.")
+        || NEEDS_TIERING.contains(&name)
         || pairs.any(|(one, other)| name == *one || name == *other)
         || docs
             .into_iter()

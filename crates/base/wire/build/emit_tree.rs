@@ -74,6 +74,7 @@ pub fn responses(apis: &[Api]) -> String {
     }
     format!(
         "/// Reads the response of an API as a tree and leaves the reader after it.\n\
+         #[allow(clippy::too_many_lines, reason = \"one line per API\")]\n\
          pub fn read_response(key: ApiKey, version: i16, reader: &mut Reader<'_>) -> Result<Tree, DecodeError> {{\n    \
          Ok(match key {{\n{arms}    }})\n}}\n"
     )

@@ -10,7 +10,7 @@ use klamm_types::counted;
 use serde_json::json;
 
 use super::moves::{self, Moves};
-use super::{connect, plan, upgrade};
+use super::{connect, disks, plan, upgrade};
 use crate::Common;
 use crate::confirm::{Confirmation, Preview, print_dry_run};
 use crate::failure::Failure;
@@ -21,6 +21,18 @@ use crate::why;
 pub enum Command {
     /// Show the cluster id, and each broker with its leader and replica counts.
     Describe,
+    /// Show the brokers' data directories with their state and free space, and the moves between them.
+    Disks(disks::Args),
+    /// Empty and cordon a data directory, or rebuild the replicas of an offline one. Without --execute, only the plan is
+    /// shown.
+    Drain {
+        /// The broker's id.
+        broker: i32,
+        /// The directory's path, as `klamm cluster disks` shows it.
+        path: String,
+        #[command(flatten)]
+        options: plan::Options,
+    },
     /// Even out replicas, leaders and disk usage. Without --execute, only the plan is shown.
     Balance(plan::Options),
     /// Drain a broker, hand over its quorum vote and unregister it. Without --execute, only the plan is shown.
@@ -49,18 +61,14 @@ pub enum Command {
     },
     /// List the partitions that are moving between brokers.
     Moves,
-    /// Stop placing new replicas on a broker.
-    Cordon {
-        /// The broker's id.
-        broker: i32,
-    },
-    /// Allow new replicas on a cordoned broker again.
-    Uncordon {
-        /// The broker's id.
-        broker: i32,
-    },
+    /// Stop placing new replicas on a broker, or in one of its data directories.
+    Cordon(moves::Cordon),
+    /// Allow new replicas on a cordoned broker, or in a cordoned directory, again.
+    Uncordon(moves::Cordon),
     /// Explain when and why brokers were fenced or registered, controllers were elected and replicas were moved.
     Why(why::Args),
+    /// Fill this new, empty cluster from a recovery point in a bucket.
+    Restore(Box<super::mirror::Restore>),
     /// Finish an upgrade by raising the metadata level to the highest that all nodes support.
     Upgrade(upgrade::Args),
 }
@@ -98,6 +106,11 @@ impl Row {
 pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure> {
     match command {
         Command::Describe => describe(common).await?,
+        Command::Disks(args) => disks::run(common, &args).await?,
+        Command::Drain { broker, path, options } => {
+            let broker = NodeId(broker);
+            propose(common, &PlanGoal::DrainDirectory { broker, path }, &options).await?;
+        }
         Command::Balance(options) => propose(common, &PlanGoal::Balance, &options).await?,
         Command::Remove {
             broker,
@@ -136,9 +149,10 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
             })?;
         }
         Command::Moves => moves::list(common).await?,
-        Command::Cordon { broker } => moves::cordon(common, NodeId(broker)).await?,
-        Command::Uncordon { broker } => moves::uncordon(common, NodeId(broker)).await?,
+        Command::Cordon(args) => moves::cordon(common, &args).await?,
+        Command::Uncordon(args) => moves::uncordon(common, &args).await?,
         Command::Why(args) => why::cluster(common, &args).await?,
+        Command::Restore(args) => args.run(common).await?,
         Command::Upgrade(args) => upgrade::run(common, &args).await?,
     }
     Ok(ExitCode::SUCCESS)

@@ -1,17 +1,19 @@
 //! `klamm doctor`: checks step by step what a client would meet when connecting from this machine, and then the
-//! cluster's disks, partitions, queues and mirrors.
+//! cluster's disks, bucket, partitions, backups, queues and mirrors.
 //!
 //! The most common problem is that brokers advertise an address that clients cannot reach.
 
-use std::collections::BTreeMap;
+mod storage;
+
 use std::error::Error;
 use std::net::IpAddr;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use klamm_client::admin::{Admin, ClusterBroker, ConfigResource, LogDirDescription, Problem, Severity};
+use futures_util::future::join_all;
+use klamm_client::admin::{Admin, ClusterBroker, Problem, Severity};
 use klamm_client::{Client, ClientConfig, MetadataError};
-use klamm_types::{NodeId, counted};
+use klamm_types::counted;
 use serde::Serialize;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
@@ -20,8 +22,7 @@ use super::moves::Moves;
 use super::{client_config, connect, security};
 use crate::addresses::is_container_network;
 use crate::failure::Failure;
-use crate::units::{self, size};
-use crate::{Common, output};
+use crate::{Common, output, units};
 
 #[derive(clap::Args)]
 pub struct Args {
@@ -95,9 +96,12 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
     for broker in &cluster.brokers {
         findings.extend(check_broker(common, broker, &cluster.cluster_id, dial).await);
         if !broker.fenced {
-            findings.extend(check_disks(&admin, broker.id).await);
+            findings.extend(storage::check_disks(&admin, broker.id).await);
         }
     }
+    let live = cluster.brokers.iter().filter(|broker| !broker.fenced);
+    let buckets = join_all(live.map(|broker| storage::check_bucket(&admin, broker.id))).await;
+    findings.extend(buckets.into_iter().flatten());
     findings.push(check_controller(&admin).await);
     findings.push(check_partitions(&admin).await);
     match admin.find_problems().await {
@@ -285,162 +289,5 @@ async fn check_partitions(admin: &Admin) -> Finding {
             text,
             "start the brokers that hold these partitions; see `klamm topic describe`",
         ),
-    }
-}
-
-/// How many of the largest topics are listed when a disk is nearly full.
-const NAMED_MAX: usize = 5;
-
-/// Free space below which a broker warns (`low`) or refuses producers (`full`): the broker's settings, or Klamm's
-/// defaults.
-struct Marks {
-    low: u64,
-    full: u64,
-}
-
-async fn check_disks(admin: &Admin, broker: NodeId) -> Vec<Finding> {
-    let subject = format!("disk of broker {broker}");
-    let directories = match admin.describe_log_dirs(broker).await {
-        Ok(directories) => directories,
-        Err(error) => {
-            let advice = "check the broker's log: if a directory has failed, its replicas are offline";
-            return vec![Finding::wrong(
-                Level::Warning,
-                &subject,
-                format!("cannot be described: {error}"),
-                advice,
-            )];
-        }
-    };
-    let marks = marks(admin, broker).await;
-    let mut findings = Vec::new();
-    for directory in &directories {
-        let (Some(total), Some(usable)) = (directory.total_bytes, directory.usable_bytes) else {
-            continue;
-        };
-        let text = format!("{} free of {} at {}", size(usable), size(total), directory.path);
-        let level = level(&marks, total, usable);
-        findings.push(match level {
-            Level::Good => Finding::good(&subject, text),
-            _ => {
-                let (text, advice) = (
-                    format!("{text}, {}", consequence(level)),
-                    advice(admin, directory).await,
-                );
-                Finding::wrong(level, &subject, text, advice)
-            }
-        });
-    }
-    findings
-}
-
-async fn marks(admin: &Admin, broker: NodeId) -> Marks {
-    let entries = admin
-        .describe_configs(&ConfigResource::Broker(broker))
-        .await
-        .unwrap_or_default();
-    let value = |name: &str| {
-        let entry = entries.iter().find(|entry| entry.name == name)?;
-        entry.value.as_ref()?.parse().ok()
-    };
-    Marks {
-        low: value("disk.low.bytes").unwrap_or(5 << 30),
-        full: value("disk.full.bytes").unwrap_or(1 << 30),
-    }
-}
-
-fn level(marks: &Marks, total: u64, usable: u64) -> Level {
-    if usable < marks.full.min(total / 10) {
-        Level::Bad
-    } else if usable < marks.low.min(total / 5) {
-        Level::Warning
-    } else {
-        Level::Good
-    }
-}
-
-fn consequence(level: Level) -> &'static str {
-    match level {
-        Level::Bad => "too little to accept writes",
-        _ => "running low",
-    }
-}
-
-/// Lists the largest topics in the directory with their retention, and how to free space.
-async fn advice(admin: &Admin, directory: &LogDirDescription) -> String {
-    let mut named = Vec::new();
-    for (topic, bytes) in largest(directory) {
-        let retention = retention(admin, topic).await;
-        named.push(format!("{topic} {} ({retention})", size(bytes)));
-    }
-    if named.is_empty() {
-        return "this directory holds no topic data; check what else is filling the disk".to_owned();
-    }
-    format!(
-        "largest topics: {}; lower retention.ms or retention.bytes (`klamm topic alter NAME --config \
-         retention.bytes=SIZE`, per partition) or delete unused topics (`klamm topic delete NAME`)",
-        named.join(", ")
-    )
-}
-
-fn largest(directory: &LogDirDescription) -> Vec<(&str, u64)> {
-    let mut by_topic: BTreeMap<&str, u64> = BTreeMap::new();
-    for replica in &directory.replicas {
-        *by_topic.entry(&replica.topic).or_default() += replica.size_bytes;
-    }
-    let mut largest: Vec<_> = by_topic.into_iter().filter(|(_, bytes)| *bytes > 0).collect();
-    largest.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
-    largest.truncate(NAMED_MAX);
-    largest
-}
-
-async fn retention(admin: &Admin, topic: &str) -> String {
-    let entries = admin
-        .describe_configs(&ConfigResource::Topic(topic.to_owned()))
-        .await
-        .unwrap_or_default();
-    let value = |name: &str| {
-        let entry = entries.iter().find(|entry| entry.name == name);
-        let value = entry.and_then(|entry| entry.value.as_deref()).unwrap_or("unknown");
-        format!(
-            "{name} {}",
-            units::setting_text(name, value).as_deref().unwrap_or(value)
-        )
-    };
-    format!("{}, {}", value("retention.ms"), value("retention.bytes"))
-}
-
-#[cfg(test)]
-mod tests {
-    use klamm_client::admin::LogDirReplica;
-    use klamm_types::PartitionId;
-
-    use super::*;
-
-    #[test]
-    fn small_disks_have_smaller_marks() {
-        let marks = Marks { low: 500, full: 100 };
-        let found = [(10_000, 500), (10_000, 499), (10_000, 99), (1_000, 199), (1_000, 99)];
-        let levels = found.map(|(total, usable)| level(&marks, total, usable));
-        assert_eq!(
-            levels,
-            [Level::Good, Level::Warning, Level::Bad, Level::Warning, Level::Bad]
-        );
-    }
-
-    #[test]
-    fn the_largest_topics_come_first_and_empty_ones_not_at_all() {
-        let replica = |topic: &str, size_bytes| LogDirReplica {
-            topic: topic.to_owned(),
-            partition: PartitionId(0),
-            size_bytes,
-        };
-        let directory = LogDirDescription {
-            path: "/data".to_owned(),
-            total_bytes: None,
-            usable_bytes: None,
-            replicas: vec![replica("a", 5), replica("b", 4), replica("c", 0), replica("b", 4)],
-        };
-        assert_eq!(largest(&directory), [("b", 8), ("a", 5)]);
     }
 }

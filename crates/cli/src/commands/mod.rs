@@ -1,14 +1,17 @@
-//! The commands that use the Kafka protocol, through the client library. Apart from plans and mirrors, they work
+//! The commands that use the Kafka protocol, through the client library. Apart from plans, mirrors and backups, they work
 //! with any Kafka cluster.
 
 pub mod acl;
+pub mod backup;
 pub mod bench;
+pub mod bucket;
 pub mod cluster;
 pub mod config;
 pub mod consume;
 pub mod deadletter;
 mod delete_records;
 mod deleted_topics;
+mod disks;
 pub mod doctor;
 pub mod group;
 pub mod log_offsets;
@@ -23,6 +26,7 @@ pub mod registry;
 pub mod schema;
 pub mod set_aside;
 mod settings_args;
+mod tiers;
 pub mod top;
 pub mod topic;
 mod topic_args;

@@ -1,4 +1,4 @@
-//! Moves single partitions, lists moves and cordons brokers. Unlike plans, these commands use only Kafka's APIs.
+//! Moves single partitions, lists moves and cordons brokers and directories. Unlike plans, these commands use only Kafka's APIs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,6 +9,7 @@ use klamm_client::admin::{
 };
 use klamm_client::{ErrorCode, NodeId, RequestError, TopicPartition};
 use klamm_metadata::config::CORDONED_LOG_DIRS;
+use klamm_metadata::image::is_same_path;
 use serde_json::json;
 
 use super::plan::with_upgrade_hint;
@@ -37,6 +38,15 @@ pub struct Args {
     preview: Preview,
     #[command(flatten)]
     confirmation: Confirmation,
+}
+
+#[derive(clap::Args)]
+pub struct Cordon {
+    /// The broker's id.
+    broker: i32,
+    /// Only this data directory, as `klamm cluster disks` shows it.
+    #[arg(long, value_name = "PATH")]
+    directory: Option<String>,
 }
 
 /// The reassignments in progress, for commands that describe partitions.
@@ -217,7 +227,7 @@ async fn replica_sizes(
     let answers = join_all(
         hosted
             .iter()
-            .map(|(&broker, keys)| admin.describe_log_dirs_of(broker, keys)),
+            .map(|(&broker, keys)| admin.describe_disks_of(broker, keys)),
     )
     .await;
     let mut sizes = BTreeMap::new();
@@ -227,57 +237,88 @@ async fn replica_sizes(
             .flatten()
             .flat_map(|directory| directory.replicas)
         {
-            sizes.insert(
-                (broker, TopicPartition::new(replica.topic, replica.partition.0)),
-                replica.size_bytes,
-            );
+            sizes.insert((broker, replica.partition), replica.bytes);
         }
     }
     sizes
 }
 
-pub async fn cordon(common: &Common, broker: NodeId) -> Result<(), Failure> {
-    let change = AlterConfig::Set {
-        name: CORDONED_LOG_DIRS.to_owned(),
-        value: "*".to_owned(),
+pub async fn cordon(common: &Common, args: &Cordon) -> Result<(), Failure> {
+    let (admin, broker) = (connect(common).await?.admin(), NodeId(args.broker));
+    registered(&admin, broker).await?;
+    let (subject, entries) = match &args.directory {
+        None => (format!("broker {broker}"), vec!["*".to_owned()]),
+        Some(path) => (
+            format!("{path} of broker {broker}"),
+            cordons_with(&admin, broker, path, |_| true).await?,
+        ),
     };
-    alter_broker(common, broker, change).await?;
+    set_cordons(&admin, broker, &entries).await?;
     output::note(format_args!(
-        "cordoned broker {broker}, which keeps its replicas but gets no new ones"
+        "cordoned {subject}, which keeps its replicas but gets no new ones"
     ));
     Ok(())
 }
 
-pub async fn uncordon(common: &Common, broker: NodeId) -> Result<(), Failure> {
-    alter_broker(
-        common,
-        broker,
-        AlterConfig::Delete {
-            name: CORDONED_LOG_DIRS.to_owned(),
-        },
-    )
-    .await?;
-    output::note(format_args!("uncordoned broker {broker}"));
+pub async fn uncordon(common: &Common, args: &Cordon) -> Result<(), Failure> {
+    let (admin, broker) = (connect(common).await?.admin(), NodeId(args.broker));
+    registered(&admin, broker).await?;
+    let (subject, entries) = match &args.directory {
+        None => (format!("broker {broker}"), Vec::new()),
+        Some(path) => (
+            format!("{path} of broker {broker}"),
+            cordons_with(&admin, broker, path, |disk| !is_same_path(disk, path)).await?,
+        ),
+    };
+    set_cordons(&admin, broker, &entries).await?;
+    output::note(format_args!("uncordoned {subject}"));
     Ok(())
 }
 
-async fn alter_broker(common: &Common, broker: NodeId, change: AlterConfig) -> Result<(), Failure> {
-    let admin = connect(common).await?.admin();
-    registered(&admin, broker).await?;
-    Ok(admin.alter_configs(&ConfigResource::Broker(broker), &[change]).await?)
+/// The paths of the cordoned directories and of `path`, as far as `keep` accepts them. Fails if `path` is unknown.
+async fn cordons_with(
+    admin: &Admin,
+    broker: NodeId,
+    path: &str,
+    keep: impl Fn(&str) -> bool,
+) -> Result<Vec<String>, Failure> {
+    let disks = admin.describe_disks_of(broker, &BTreeSet::new()).await?;
+    if !disks.iter().any(|disk| is_same_path(&disk.path, path)) {
+        let paths: Vec<&str> = disks.iter().map(|disk| disk.path.as_str()).collect();
+        return Err(Failure::refused(format!(
+            "broker {broker} has no data directory {path}, only {}",
+            paths.join(", ")
+        )));
+    }
+    let named = disks
+        .into_iter()
+        .filter(|disk| disk.cordoned || is_same_path(&disk.path, path));
+    Ok(named.map(|disk| disk.path).filter(|path| keep(path)).collect())
 }
 
-/// Returns `None` if the broker does not respond in time or hides its settings from this user.
+async fn set_cordons(admin: &Admin, broker: NodeId, entries: &[String]) -> Result<(), AdminError> {
+    let (name, value) = (CORDONED_LOG_DIRS.to_owned(), entries.join(","));
+    let change = match entries.is_empty() {
+        true => AlterConfig::Delete { name },
+        false => AlterConfig::Set { name, value },
+    };
+    admin.alter_configs(&ConfigResource::Broker(broker), &[change]).await
+}
+
+/// Whether all of the broker's directories are cordoned. Returns `None` if the broker does not respond in time or hides
+/// its settings from this user.
 pub async fn is_cordoned(admin: &Admin, broker: NodeId) -> Option<bool> {
-    let resource = ConfigResource::Broker(broker);
-    let entries = tokio::time::timeout(SETTINGS_TIMEOUT, admin.describe_configs(&resource))
-        .await
-        .ok()?
-        .ok()?;
-    let entry = entries.into_iter().find(|entry| entry.name == CORDONED_LOG_DIRS);
-    Some(
-        entry
-            .and_then(|entry| entry.value)
-            .is_some_and(|value| !value.is_empty()),
-    )
+    let lookup = async {
+        let entries = admin.describe_configs(&ConfigResource::Broker(broker)).await.ok()?;
+        let entry = entries.into_iter().find(|entry| entry.name == CORDONED_LOG_DIRS);
+        match entry.and_then(|entry| entry.value).as_deref() {
+            None | Some("") => Some(false),
+            Some("*") => Some(true),
+            Some(_) => {
+                let disks = admin.describe_disks_of(broker, &BTreeSet::new()).await.ok()?;
+                Some(disks.iter().all(|disk| disk.cordoned || disk.failure.is_some()))
+            }
+        }
+    };
+    tokio::time::timeout(SETTINGS_TIMEOUT, lookup).await.ok()?
 }

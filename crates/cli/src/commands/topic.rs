@@ -13,7 +13,7 @@ use super::mirror::Mirrors;
 use super::moves::{self, Moves};
 use super::settings_args::{self, Change, Settings};
 use super::topic_args::{TopicArg, TopicArgs};
-use super::{SCHEMAS_TOPIC, connect, delete_records, deleted_topics, node_ids, nodes, plan};
+use super::{SCHEMAS_TOPIC, connect, delete_records, deleted_topics, node_ids, nodes, plan, tiers};
 use crate::Common;
 use crate::confirm::print_dry_run;
 use crate::failure::Failure;
@@ -55,6 +55,11 @@ pub enum Command {
     Describe {
         #[command(flatten)]
         names: TopicArgs,
+    },
+    /// Show which records of a topic are in the bucket, and which are on the leaders' disks.
+    Tiers {
+        #[command(flatten)]
+        name: TopicArg,
     },
     /// Change settings, add partitions, or change the replication factor.
     #[command(mut_group("Options", |options| options.requires("replication_factor").conflicts_with_all(IMMEDIATE_CHANGES)))]
@@ -126,6 +131,7 @@ pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure>
         Command::List { deleted: true, .. } => deleted_topics::list(common, &admin).await?,
         Command::List { internal, .. } => list(common, &admin, internal).await?,
         Command::Describe { names } => describe(common, &admin, &names.into_names()).await?,
+        Command::Tiers { name } => tiers::run(common, &admin, name.as_str()).await?,
         Command::Move(args) => moves::move_partition(common, &admin, &args).await?,
         Command::Alter {
             name,

@@ -4,15 +4,13 @@ use std::collections::BTreeSet;
 
 use klamm_types::{DirectoryId, NodeId, Offset, PartitionId, Timestamp};
 use klamm_wire::add_raft_voter_request::Listener;
-use klamm_wire::describe_log_dirs_request::DescribableLogDirTopic;
 use klamm_wire::describe_quorum_request::{PartitionData, TopicData};
 use klamm_wire::describe_quorum_response::ReplicaState;
 use klamm_wire::{
-    AddRaftVoterRequest, ApiKey, DescribeClusterRequest, DescribeLogDirsRequest, DescribeQuorumRequest,
-    RemoveRaftVoterRequest, VersionRange,
+    AddRaftVoterRequest, ApiKey, DescribeClusterRequest, DescribeQuorumRequest, RemoveRaftVoterRequest, VersionRange,
 };
 
-use super::{Admin, AdminError, Kind, accept, decode, failed, required};
+use super::{Admin, AdminError, Disk, Kind, accept, decode, failed, refused, required};
 use crate::consumer::TopicPartition;
 use crate::metadata::node;
 
@@ -228,12 +226,12 @@ pub struct LogDirReplica {
 }
 
 impl Admin {
-    /// The data directories of a broker, with their replicas.
+    /// The data directories of a broker, with their replicas. [`Admin::describe_disks`] also lists failed directories.
     ///
     /// # Errors
     /// The broker can't be reached, or one of its directories has failed (`KAFKA_STORAGE_ERROR`).
     pub async fn describe_log_dirs(&self, broker: NodeId) -> Result<Vec<LogDirDescription>, AdminError> {
-        self.log_dirs(broker, &DescribeLogDirsRequest { topics: None }).await
+        log_dirs(self.describe_disks(broker).await?)
     }
 
     /// Like [`Admin::describe_log_dirs`], with the replicas of these partitions only.
@@ -257,49 +255,30 @@ impl Admin {
         broker: NodeId,
         partitions: &BTreeSet<TopicPartition>,
     ) -> Result<Vec<LogDirDescription>, AdminError> {
-        let mut topics: Vec<DescribableLogDirTopic<'_>> = Vec::new();
-        for key in partitions {
-            match topics.last_mut().filter(|last| *last.topic == *key.topic) {
-                Some(topic) => topic.partitions.push(key.partition.0),
-                None => topics.push(DescribableLogDirTopic {
-                    topic: &key.topic,
-                    partitions: vec![key.partition.0],
-                }),
-            }
-        }
-        self.log_dirs(broker, &DescribeLogDirsRequest { topics: Some(topics) })
-            .await
+        log_dirs(self.describe_disks_of(broker, partitions).await?)
     }
+}
 
-    async fn log_dirs(
-        &self,
-        broker: NodeId,
-        request: &DescribeLogDirsRequest<'_>,
-    ) -> Result<Vec<LogDirDescription>, AdminError> {
-        let reply = self.call_node(broker, request).await?;
-        let response = decode::<DescribeLogDirsRequest<'_>>(&reply)?;
-        let what = "describing log directories";
-        accept(what, response.error_code, None)?;
-        let known = |bytes: i64| u64::try_from(bytes).ok();
-        let mut directories = Vec::new();
-        for found in &response.results {
-            accept(&format!("{what}: {}", found.log_dir), found.error_code, None)?;
-            let replicas = found.topics.iter().flat_map(|topic| {
-                topic.partitions.iter().map(|partition| LogDirReplica {
-                    topic: topic.name.to_owned(),
-                    partition: PartitionId(partition.partition_index),
-                    size_bytes: known(partition.partition_size).unwrap_or(0),
-                })
-            });
-            directories.push(LogDirDescription {
-                path: found.log_dir.to_owned(),
-                total_bytes: known(found.total_bytes),
-                usable_bytes: known(found.usable_bytes),
-                replicas: replicas.collect(),
-            });
+fn log_dirs(disks: Vec<Disk>) -> Result<Vec<LogDirDescription>, AdminError> {
+    let describe = |disk: Disk| {
+        if let Some(failure) = disk.failure {
+            let what = format!("describing log directories: {}", disk.path);
+            return Err(refused(&what, failure.code, None));
         }
-        Ok(directories)
-    }
+        let replicas = disk.replicas.iter().chain(&disk.future_replicas);
+        let replicas = replicas.map(|replica| LogDirReplica {
+            topic: replica.partition.topic.to_string(),
+            partition: replica.partition.partition,
+            size_bytes: replica.bytes,
+        });
+        Ok(LogDirDescription {
+            replicas: replicas.collect(),
+            path: disk.path,
+            total_bytes: disk.total_bytes,
+            usable_bytes: disk.usable_bytes,
+        })
+    };
+    disks.into_iter().map(describe).collect()
 }
 
 /// An API that a broker supports.

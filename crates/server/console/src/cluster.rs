@@ -6,7 +6,7 @@ use axum::extract::Path;
 use axum::routing::get;
 use axum::{Extension, Json, Router};
 use futures_util::future::join_all;
-use klamm_client::admin::{Admin, ClusterBroker, LogDirDescription, QuorumDescription, TopicDescription};
+use klamm_client::admin::{Admin, ClusterBroker, Disk, QuorumDescription, TopicDescription};
 use klamm_client::{Client, NodeId};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -40,13 +40,15 @@ pub async fn broker(client: &Client, id: i32) -> Result<ClusterBroker, Refusal> 
 /// Where a broker keeps its replicas, and how large each is.
 async fn directories_of(Extension(client): Extension<Client>, Path(id): Path<i32>) -> Result<Json<Value>, Refusal> {
     let broker = broker(&client, id).await?;
-    let found = client.admin().describe_log_dirs(broker.id).await;
-    let directory = |directory: LogDirDescription| {
+    let found = client.admin().describe_disks(broker.id).await;
+    let directory = |directory: Disk| {
         let replicas = directory.replicas.iter().map(|replica| {
-            json!({"topic": replica.topic, "partition": replica.partition.0, "bytes": replica.size_bytes.to_string()})
+            let key = &replica.partition;
+            json!({"topic": *key.topic, "partition": key.partition.0, "bytes": replica.bytes.to_string()})
         });
         json!({
             "path": directory.path,
+            "failure": directory.failure.as_ref().map(|failure| &failure.reason),
             "disk": directory.total_bytes.zip(directory.usable_bytes).map(disk_row),
             "replicas": replicas.collect::<Vec<_>>(),
         })
@@ -55,7 +57,7 @@ async fn directories_of(Extension(client): Extension<Client>, Path(id): Path<i32
     Ok(Json(json!({"directories": directories})))
 }
 
-fn disk_row((total, free): (u64, u64)) -> Value {
+pub fn disk_row((total, free): (u64, u64)) -> Value {
     json!({"total": total.to_string(), "free": free.to_string()})
 }
 
@@ -94,11 +96,11 @@ async fn cluster(Extension(client): Extension<Client>, asked: Asked) -> Result<J
 }
 
 /// `None` if the broker does not answer, or not to this user.
-async fn directories(admin: &Admin, broker: &ClusterBroker) -> Option<Vec<LogDirDescription>> {
+async fn directories(admin: &Admin, broker: &ClusterBroker) -> Option<Vec<Disk>> {
     if broker.fenced {
         return None;
     }
-    timeout(BROKER_PATIENCE, admin.describe_log_dirs(broker.id))
+    timeout(BROKER_PATIENCE, admin.describe_disks(broker.id))
         .await
         .ok()?
         .ok()
@@ -130,12 +132,14 @@ impl Held {
     }
 }
 
-fn row(broker: &ClusterBroker, held: &Held, directories: Option<&[LogDirDescription]>) -> Value {
+fn row(broker: &ClusterBroker, held: &Held, directories: Option<&[Disk]>) -> Value {
     let count = |counts: &BTreeMap<NodeId, usize>| counts.get(&broker.id).copied().unwrap_or(0);
-    let replicas = directories.map(|directories| directories.iter().flat_map(|directory| &directory.replicas));
-    let bytes = replicas.map(|replicas| replicas.map(|replica| replica.size_bytes).sum::<u64>());
-    // Directories may share a disk; then this counts it more than once. Klamm has one.
-    let sum = |size: fn(&LogDirDescription) -> Option<u64>| directories?.iter().map(size).sum::<Option<u64>>();
+    let bytes = directories.map(|directories| directories.iter().map(Disk::bytes).sum::<u64>());
+    // The protocol does not say which directories share a disk, so such a disk counts more than once.
+    let sum = |size: fn(&Disk) -> Option<u64>| {
+        let working = directories?.iter().filter(|directory| directory.failure.is_none());
+        working.map(size).sum::<Option<u64>>()
+    };
     let disk = sum(|directory| directory.total_bytes).zip(sum(|directory| directory.usable_bytes));
     json!({
         "id": broker.id.0,
@@ -167,8 +171,8 @@ fn quorum_row(quorum: &QuorumDescription) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use klamm_client::admin::{LogDirReplica, QuorumReplica};
-    use klamm_client::{Offset, PartitionId, Timestamp};
+    use klamm_client::admin::{DiskReplica, QuorumReplica};
+    use klamm_client::{Offset, Timestamp, TopicPartition};
 
     use super::*;
 
@@ -181,16 +185,12 @@ mod tests {
             rack: None,
             fenced: false,
         };
-        let directory = LogDirDescription {
-            path: "/data".to_owned(),
-            total_bytes: Some(1000),
-            usable_bytes: Some(400),
-            replicas: vec![LogDirReplica {
-                topic: "orders".to_owned(),
-                partition: PartitionId(0),
-                size_bytes: 9_007_199_254_740_993,
-            }],
-        };
+        let mut directory = Disk::default();
+        (directory.total_bytes, directory.usable_bytes) = (Some(1000), Some(400));
+        directory.replicas = vec![DiskReplica::new(
+            TopicPartition::new("orders", 0),
+            9_007_199_254_740_993,
+        )];
         let held = Held {
             leaders: [(NodeId(2), 3)].into(),
             replicas: [(NodeId(2), 7)].into(),

@@ -29,6 +29,7 @@ mod reassignments;
 mod refusal;
 mod settings;
 mod share_groups;
+mod storage;
 mod streams;
 mod topics;
 mod transactions;
@@ -111,6 +112,7 @@ pub fn routes(console: Console) -> Router {
         .merge(group_offsets::routes())
         .merge(group_resets::routes())
         .merge(cluster::routes())
+        .merge(storage::routes())
         .merge(problems::routes())
         .merge(plans::routes())
         .merge(reassignments::routes())

@@ -61,7 +61,7 @@ fn silent_voters(quorum: &QuorumDescription) -> Option<Vec<i32>> {
 async fn silent_brokers(admin: &Admin, brokers: &[ClusterBroker]) -> Vec<i32> {
     let probes = brokers.iter().filter(|broker| !broker.fenced).map(|broker| async move {
         let no_partitions = BTreeSet::new();
-        let response = timeout(BROKER_PATIENCE, admin.describe_log_dirs_of(broker.id, &no_partitions)).await;
+        let response = timeout(BROKER_PATIENCE, admin.describe_disks_of(broker.id, &no_partitions)).await;
         (!matches!(response, Ok(Ok(_)))).then_some(broker.id.0)
     });
     join_all(probes).await.into_iter().flatten().collect()

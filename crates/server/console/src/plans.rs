@@ -25,6 +25,7 @@ struct Wanted {
     broker: Option<i32>,
     topic: Option<String>,
     factor: Option<i16>,
+    directory: Option<String>,
     rate: Option<u64>,
 }
 
@@ -34,12 +35,17 @@ impl Wanted {
             ("balance", ..) => Ok(PlanGoal::Balance),
             ("remove", Some(broker), _) => Ok(PlanGoal::RemoveBroker(NodeId(broker))),
             ("remove-role", Some(broker), _) => Ok(PlanGoal::RemoveBrokerRole(NodeId(broker))),
+            ("drain", Some(broker), _) => Ok(PlanGoal::DrainDirectory {
+                broker: NodeId(broker),
+                path: self.directory.clone().unwrap_or_default(),
+            }),
             ("replicate", _, Some((topic, replication_factor))) => Ok(PlanGoal::ReplicationFactor {
                 topic,
                 replication_factor,
             }),
             _ => Err(Refusal::bad(
-                "The goal must be balance, remove or remove-role with a broker, or replicate with a topic and a factor",
+                "The goal must be balance, remove or remove-role with a broker, drain with a broker and a directory, or \
+                 replicate with a topic and a factor",
             )),
         }
     }
@@ -60,6 +66,7 @@ async fn preview(Extension(client): Extension<Client>, asked: Asked) -> Result<J
         broker: asked.read("broker")?,
         topic: asked.read("topic")?,
         factor: asked.read("factor")?,
+        directory: asked.read("directory")?,
         rate: asked.read("rate")?,
     };
     let plan = client.admin().preview_plan(&wanted.goal()?, rate(wanted.rate)).await;

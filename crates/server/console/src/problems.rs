@@ -1,4 +1,4 @@
-//! The problems with replicas, queues and mirrors that `klamm doctor` reports too.
+//! The problems with disks, backups, replicas, queues and mirrors that `klamm doctor` reports too.
 
 use axum::routing::get;
 use axum::{Extension, Json, Router};

@@ -133,16 +133,12 @@ impl Sizes {
 /// The sizes of the leaders' replicas. Whoever may not see them gets none.
 async fn bytes(admin: &Admin, led: &Led) -> BTreeMap<TopicPartition, u64> {
     let asked = led.iter().map(|(leader, partitions)| async move {
-        let directories = timeout(BROKER_PATIENCE, admin.describe_log_dirs_of(*leader, partitions)).await;
+        let directories = timeout(BROKER_PATIENCE, admin.describe_disks_of(*leader, partitions)).await;
         let directories = directories.ok().and_then(Result::ok).unwrap_or_default();
         let replicas = directories.into_iter().flat_map(|directory| directory.replicas);
-        let sizes = replicas.map(|replica| {
-            (
-                TopicPartition::new(replica.topic, replica.partition.0),
-                replica.size_bytes,
-            )
-        });
-        sizes.collect::<Vec<_>>()
+        replicas
+            .map(|replica| (replica.partition, replica.bytes))
+            .collect::<Vec<_>>()
     });
     join_all(asked).await.into_iter().flatten().collect()
 }

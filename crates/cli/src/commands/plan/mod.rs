@@ -59,7 +59,11 @@ pub async fn propose(common: &Common, admin: &Admin, goal: &PlanGoal, options: &
     if options.preview.is_dry_run() {
         let plan = admin.preview_plan(goal, rate).await.map_err(with_upgrade_hint)?;
         print(common, &plan, render::details)?;
-        if plan.moves_total > 0 || matches!(goal, PlanGoal::RemoveBroker(_) | PlanGoal::RemoveBrokerRole(_)) {
+        let does_more = matches!(
+            goal,
+            PlanGoal::RemoveBroker(_) | PlanGoal::RemoveBrokerRole(_) | PlanGoal::DrainDirectory { .. }
+        );
+        if plan.moves_total > 0 || does_more {
             output::note("nothing was changed; add --execute to carry out this plan");
         }
         return Ok(());

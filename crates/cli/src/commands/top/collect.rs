@@ -324,7 +324,7 @@ async fn ask(admin: &Admin, broker: &ClusterBroker, led: Option<&BTreeSet<TopicP
     let empty = BTreeSet::new();
     let ends = admin.list_offsets_at(broker.id, led.unwrap_or(&empty), OffsetSpec::Latest);
     let others = join(
-        answer(admin.describe_log_dirs(broker.id)),
+        answer(admin.describe_disks(broker.id)),
         answer(admin.list_groups_at(broker.id)),
     );
     let (ends, (directories, groups)) = join(answer(ends), others).await;
@@ -356,9 +356,11 @@ async fn ask(admin: &Admin, broker: &ClusterBroker, led: Option<&BTreeSet<TopicP
                 usable_bytes: one.usable_bytes + other.usable_bytes,
             });
             for replica in directories.iter().flat_map(|directory| &directory.replicas) {
-                let key = TopicPartition::new(replica.topic.as_str(), replica.partition.0);
-                answers.sizes.insert(key, replica.size_bytes);
+                answers.sizes.insert(replica.partition.clone(), replica.bytes);
             }
+            let offline = directories.iter().filter(|directory| directory.failure.is_some());
+            let troubles = offline.map(|directory| format!("broker {id}: {} is offline", directory.path));
+            answers.troubles.extend(troubles);
         }
         Err(reason) if answers.reached => answers.troubles.push(format!("broker {id}: {reason}")),
         Err(_) => {}

@@ -2,10 +2,11 @@
 
 mod recovery;
 mod rules;
+mod storage;
 
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join_all, join4};
+use futures_util::future::{BoxFuture, join_all, join5};
 use futures_util::{StreamExt, stream};
 use klamm_types::ErrorCode;
 use tokio::time::{Instant, timeout_at};
@@ -39,6 +40,8 @@ pub enum ProblemArea {
     Topic,
     Queue,
     Mirror,
+    Disk,
+    Backup,
 }
 
 /// How serious a problem is, beginning with the worst.
@@ -52,19 +55,22 @@ pub enum Severity {
 }
 
 impl ProblemArea {
-    /// "topic", "queue" or "mirror".
+    /// "topic", "queue", "mirror", "disk" or "backup".
     pub fn noun(self) -> &'static str {
         match self {
             ProblemArea::Topic => "topic",
             ProblemArea::Queue => "queue",
             ProblemArea::Mirror => "mirror",
+            ProblemArea::Disk => "disk",
+            ProblemArea::Backup => "backup",
         }
     }
 }
 
 impl Admin {
-    /// Partitions with too few replicas, set-aside records, an unfinished recovery, stalled queues and failed mirrors, the
-    /// worst first. Topics, groups and brokers that the user may not describe are not checked.
+    /// Offline disks, late backups, partitions with too few replicas, set-aside records, an unfinished recovery, stalled
+    /// queues and failed mirrors, the worst first. Topics, groups and brokers that the user may not describe are
+    /// not checked.
     ///
     /// ```no_run
     /// # async fn example(client: klamm_client::Client) -> Result<(), klamm_client::admin::AdminError> {
@@ -89,9 +95,15 @@ impl Admin {
                 topics,
                 deadline: Instant::now() + SURVEY_TIME_MAX,
             };
-            let (recovery, topics, queues, mirrors) =
-                join4(survey.recovery(), survey.topics(), survey.queues(), survey.mirrors()).await;
-            let mut problems = [recovery, topics, queues, mirrors].concat();
+            let (storage, recovery, topics, queues, mirrors) = join5(
+                survey.storage(),
+                survey.recovery(),
+                survey.topics(),
+                survey.queues(),
+                survey.mirrors(),
+            )
+            .await;
+            let mut problems = [storage, recovery, topics, queues, mirrors].concat();
             problems.sort_by_key(|problem| problem.severity);
             Ok(problems)
         })

@@ -17,6 +17,7 @@ import { Mirrors } from "./pages/mirrors";
 import { Quotas } from "./pages/quotas";
 import { SchemaPage } from "./pages/schema";
 import { Schemas } from "./pages/schemas";
+import { Storage } from "./pages/storage";
 import { TopicPage } from "./pages/topic";
 import { Topics } from "./pages/topics";
 import { Transactions } from "./pages/transactions";
@@ -87,6 +88,8 @@ function Page({ path }: { path: string[] }): JSX.Element {
       return name === undefined ? <Groups /> : <GroupPage key={name} id={name} />;
     case "cluster":
       return name === undefined ? <ClusterPage /> : <BrokerPage key={name} id={name} tab={tab ?? "settings"} />;
+    case "storage":
+      return <Storage tab={name ?? "disks"} />;
     case "balancing":
       return <Balancing tab={name ?? "plan"} />;
     case "mirrors":

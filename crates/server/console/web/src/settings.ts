@@ -26,6 +26,7 @@ export function shownValue(name: string, value: string): string {
 /** A setting belongs to the first section that matches its name. */
 const SECTIONS: readonly (readonly [string, RegExp])[] = [
   ["Retention", /^(log\.)?(retention|cleanup)\./],
+  ["Tiers and backups", /^(log\.)?(local\.retention|remote)\.|^(bucket|tier|klamm\.backup)\./],
   ["Share groups", /^(group\.)?share\./],
   ["Consumer groups", /^(group|consumer|offsets?)\./],
   ["Transactions", /^transaction/],

@@ -41,6 +41,6 @@ test("settings are grouped, and retention comes first", () => {
   const sections = bySection(names.map((name) => ({ name })));
   deepEqual(
     sections.map(([title, settings]) => `${title}: ${settings.map(({ name }) => name).join(" ")}`),
-    ["Retention: retention.ms retention.bytes", "Compaction: delete.retention.ms", "Storage: segment.ms", "Other: local.retention.ms unheard.of"],
+    ["Retention: retention.ms retention.bytes", "Tiers and backups: local.retention.ms", "Compaction: delete.retention.ms", "Storage: segment.ms", "Other: unheard.of"],
   );
 });

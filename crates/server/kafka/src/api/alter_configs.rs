@@ -19,7 +19,7 @@ use klamm_metadata::image::Resource;
 use klamm_metadata_records::requests::{
     self as schema, AlterConfigsResource, AlterConfigsResourceResult, AlterOperation, AlterableConfig,
 };
-use klamm_types::ErrorCode;
+use klamm_types::{ErrorCode, NodeId};
 use klamm_wire::{
     AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
     alter_configs_request, alter_configs_response, incremental_alter_configs_response,
@@ -280,14 +280,19 @@ fn answer_here(
             }
             let directory = node.iter().find(|setting| is_local && setting.name == "log.dirs");
             let directory = directory.and_then(|setting| setting.value.as_deref());
+            // The controller knows the paths of a broker with several directories, and checks them itself.
+            let image = client.image();
+            let state = name.parse().ok().and_then(|id| image.broker(NodeId(id)));
+            let lacks_paths = state.is_none_or(|state| state.directory_states.is_empty());
             let refused = |config: &AlterableConfig| {
-                not_for_broker(node, &config.name).or_else(|| wrong_directory(directory, config))
+                not_for_broker(node, &config.name)
+                    .or_else(|| wrong_directory(directory, config).filter(|_| lacks_paths))
             };
             if let Some(error) = set.clone().find_map(refused) {
                 return Some(Err(error));
             }
             // Below this level the controller may be too old to know broker settings, and there are none to delete.
-            let text = client.image().lacks_operations("broker settings")?;
+            let text = image.lacks_operations("broker settings")?;
             Some(
                 set.next()
                     .map_or(Ok(()), |_| Err(refusal(ErrorCode::InvalidRequest, text))),

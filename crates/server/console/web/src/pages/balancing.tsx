@@ -41,7 +41,7 @@ function CurrentPlan(): JSX.Element {
     <Show of={loaded}>
       {({ plan }) =>
         plan === null ? (
-          <Empty title="No plan has run yet">A plan balances the cluster, removes a broker or changes a replication factor.</Empty>
+          <Empty title="No plan has run yet">A plan balances the cluster, removes a broker, drains a disk or changes a replication factor.</Empty>
         ) : (
           <>
             {isActive(plan) && <PlanControls key={plan.id} plan={plan} onDone={loaded.reload} />}

@@ -6,7 +6,7 @@ import { get, path } from "../api";
 import { useLoaded } from "../load";
 import { bytes, compareNames, compareNumbers, count, sum } from "../numbers";
 import { downNodes } from "../parts/outage";
-import { Facts, Filter, Heading, Tabs } from "../parts/small";
+import { Badge, Facts, Filter, Heading, Tabs } from "../parts/small";
 import { Empty, Show } from "../parts/state";
 import { Table, type Column } from "../parts/table";
 import type { Broker, Place } from "../types";
@@ -17,6 +17,7 @@ type Replica = Place & { bytes: string };
 
 interface Directory {
   path: string;
+  failure?: string | null;
   disk: Broker["disk"];
   replicas: Replica[];
 }
@@ -67,7 +68,7 @@ function Replicas({ of }: { of: Directory }): JSX.Element {
         of={[
           ["Log directory", <code>{of.path}</code>],
           ["Replicas", `${count(of.replicas.length)}, totalling ${bytes(sum(of.replicas.map((replica) => replica.bytes)))}`],
-          ["Disk", <Disk of={of.disk} />],
+          ["Disk", of.failure ? <><Badge tone="bad">offline</Badge> {of.failure}</> : <Disk of={of.disk} />],
         ]}
       />
       <div class="bar">

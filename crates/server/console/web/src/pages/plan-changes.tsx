@@ -19,6 +19,7 @@ const GOALS = [
   ["balance", "Balance the cluster"],
   ["remove", "Remove a broker"],
   ["remove-role", "Remove a broker, keep its vote"],
+  ["drain", "Drain a data directory"],
   ["replicate", "Change a replication factor"],
 ] as const;
 
@@ -31,7 +32,7 @@ const dropsReplicas = (plan: Plan): boolean => plan.moves.some((move) => move.to
 const RATE = { label: "Rate per node", placeholder: "cluster default" };
 
 export function NewPlan(): JSX.Element {
-  const [form, setForm] = useState({ goal: "balance", broker: "", topic: "", factor: "", rate: "" });
+  const [form, setForm] = useState({ goal: "balance", broker: "", directory: "", topic: "", factor: "", rate: "" });
   const [previewedAt, setPreviewedAt] = useState<number>();
   const field = (name: keyof typeof form): { value: string; onChange: (value: string) => void } => ({
     value: form[name],
@@ -49,7 +50,8 @@ export function NewPlan(): JSX.Element {
     <>
       <form class="plan-form" onSubmit={submit}>
         <Select<string> isField label="Goal" of={GOALS} {...field("goal")} />
-        {removes(form.goal) && <Field label="Broker id" required type="number" min={0} {...field("broker")} />}
+        {(removes(form.goal) || form.goal === "drain") && <Field label="Broker id" required type="number" min={0} {...field("broker")} />}
+        {form.goal === "drain" && <Field label="Directory" required {...field("directory")} />}
         {form.goal === "replicate" && <Field label="Topic" required {...field("topic")} />}
         {form.goal === "replicate" && <Field label="Replication factor" required type="number" min={1} {...field("factor")} />}
         <RateField {...RATE} {...field("rate")} />
@@ -74,7 +76,7 @@ function Preview({ at, wanted }: { at: number; wanted: Wanted }): JSX.Element {
         <>
           <header class="heading">
             <h2>Preview: {plan.goal}</h2>
-            {(plan.movesTotal > 0 || isRemoval) && <Change look="primary" onClick={() => setConfirming(true)}>Execute…</Change>}
+            {(plan.movesTotal > 0 || isRemoval || wanted["goal"] === "drain") && <Change look="primary" onClick={() => setConfirming(true)}>Execute…</Change>}
           </header>
           <PlanDetails plan={plan} />
           {isConfirming && (

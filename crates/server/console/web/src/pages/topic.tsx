@@ -1,4 +1,4 @@
-// One topic: its messages, partitions, settings, groups, why its leaders changed, statistics, and ACLs.
+// One topic: its messages, partitions, tiers, settings, groups, why its leaders changed, statistics, and ACLs.
 
 import type { JSX } from "preact";
 import { useRef, useState } from "preact/hooks";
@@ -21,12 +21,14 @@ import { AddPartitions, DeleteRecords, Partitions, replicationFactor } from "./p
 import { Settings } from "./settings";
 import { Statistics } from "./statistics";
 import { DeletionNote } from "./deleted-topics";
+import { Tiers } from "./storage";
 import { CopyTopic, RecreateTopic } from "./topic-changes";
 import { Health } from "./topics";
 
 const TABS = [
   ["messages", "Messages"],
   ["partitions", "Partitions"],
+  ["tiers", "Tiers"],
   ["settings", "Settings"],
   ["groups", "Groups"],
   ["leaders", "Leaders"],
@@ -88,6 +90,7 @@ function Open({ name, tab, loaded }: { name: string; tab: string; loaded: Loaded
       <Tabs label="About this topic" of={tabs} address={path`#/topics/${name}`} open={tab} />
       {tab === "messages" && <Messages topic={name} partitions={loaded.data?.partitions.length} isReadOnly={Boolean(loaded.data?.mirror)} />}
       {tab === "partitions" && <Show of={loaded}>{(topic) => <Partitions topic={topic} />}</Show>}
+      {tab === "tiers" && <Tiers topic={name} />}
       {tab === "settings" && <Settings address={path`api/topics/${name}/settings`} />}
       {tab === "groups" && <GroupsOfTopic topic={name} />}
       {tab === "leaders" && <Leaders topic={name} />}

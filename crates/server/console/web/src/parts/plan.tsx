@@ -90,7 +90,7 @@ export function PlanDetails({ plan }: { plan: Plan }): JSX.Element {
         </p>
       ))}
       {plan.brokers.length > 0 && <Table label="Load before and after" columns={NODE_COLUMNS} rows={plan.brokers} keyOf={({ id }) => String(id)} />}
-      {plan.moves.length > 0 && <Table label="Planned moves" columns={PLAN_COLUMNS} rows={plan.moves} keyOf={moveKey} />}
+      {plan.moves.length > 0 && <Table label="Planned moves" columns={PLAN_COLUMNS} rows={plan.moves} keyOf={(move) => `${moveKey(move)} ${move.reason}`} />}
       {plan.moves.length > 0 && unlisted > 0 && <p class="note">The plan has {plural(unlisted, "more move")}.</p>}
     </div>
   );

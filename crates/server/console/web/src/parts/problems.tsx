@@ -1,4 +1,4 @@
-// Partitions with too few replicas, stalled queues and failed mirrors, as `klamm doctor` reports them.
+// Offline disks, late backups, partitions with too few replicas, stalled queues and failed mirrors, as `klamm doctor` reports them.
 
 import type { JSX } from "preact";
 import { get, path } from "../api";
@@ -7,7 +7,7 @@ import { plural } from "../numbers";
 import { Badge } from "./small";
 
 interface Problem {
-  area: "topic" | "queue" | "mirror";
+  area: "topic" | "queue" | "mirror" | "disk" | "backup";
   /** Null if the problem concerns the whole area. */
   name: string | null;
   severity: "critical" | "warning" | "unchecked";
@@ -18,7 +18,7 @@ interface Problem {
 const REFRESH_MS = 15_000;
 const BRIEF_MAX = 3;
 const TONES = { critical: "bad", warning: "warning", unchecked: "plain" } as const;
-const PAGES = { topic: "topics", queue: "groups", mirror: "mirrors" };
+const PAGES = { topic: "topics", queue: "groups", mirror: "mirrors", disk: "storage", backup: "storage" };
 
 /** A brief list has only the worst problems, and omits the checks that could not run. */
 export function Problems({ isBrief }: { isBrief?: boolean }): JSX.Element | null {

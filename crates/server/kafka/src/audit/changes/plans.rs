@@ -25,6 +25,11 @@ pub(super) fn manage_plan(exchange: &Exchange) -> Changes {
             asked.replication_factor,
             short(asked.topic)
         )),
+        Ok(GoalKind::DrainDirectory) => Some(format!(
+            "drain {} of broker {}",
+            short(asked.directory),
+            asked.broker_id
+        )),
         _ => None,
     };
     let answered = exchange.answered::<ManagePlanRequest<'_>>()?;

@@ -1,0 +1,176 @@
+// The disks of all brokers, the backups, and the tiers of one topic.
+
+import type { JSX } from "preact";
+import { get, path, reason, send, sentence } from "../api";
+import { useLoaded } from "../load";
+import { bytes, compareNumbers, count, difference, plural } from "../numbers";
+import { Change } from "../parts/changes";
+import { Badge, Facts, Heading, Tabs } from "../parts/small";
+import { Empty, Problem, Show } from "../parts/state";
+import { Table, type Column } from "../parts/table";
+import { showTime, tell } from "../state";
+import { duration } from "../time";
+import type { Broker } from "../types";
+import { Disk } from "./broker";
+
+const TABS = [
+  ["disks", "Disks"],
+  ["backups", "Backups"],
+] as const;
+const REFRESH_MS = 5000;
+
+export function Storage({ tab }: { tab: string }): JSX.Element {
+  return (
+    <>
+      <Heading title="Storage" />
+      <Tabs label="About storage" of={TABS} address="#/storage" open={tab} />
+      {tab === "disks" && <Disks />}
+      {tab === "backups" && <Backups />}
+    </>
+  );
+}
+
+interface Directory {
+  broker: number;
+  path: string;
+  failure: string | null;
+  cordoned: boolean;
+  disk: Broker["disk"];
+  replicas: number;
+  arriving: number;
+  bytes: string;
+}
+
+const DISK_COLUMNS: Column<Directory>[] = [
+  { id: "broker", name: "Node", width: "4em", cell: ({ broker }) => <a href={`#/cluster/${broker}/disk`}>{broker}</a> },
+  {
+    id: "path",
+    name: "Directory",
+    width: "38%",
+    cell: (row) => (
+      <>
+        <code>{row.path}</code> {row.failure !== null && <Badge tone="bad">offline</Badge>} {row.cordoned && <Badge tone="warning">cordoned</Badge>}{" "}
+        {row.arriving > 0 && <Badge tone="plain">{count(row.arriving)} arriving</Badge>}
+      </>
+    ),
+  },
+  { id: "replicas", name: "Replicas", isNumber: true, cell: (row) => (row.failure === null ? count(row.replicas) : "–") },
+  { id: "bytes", name: "Log size", isNumber: true, cell: (row) => (row.failure === null ? bytes(row.bytes) : "–") },
+  { id: "disk", name: "Disk", isExtra: true, width: "29%", cell: (row) => row.failure ?? <Disk of={row.disk} /> },
+];
+
+function Disks(): JSX.Element {
+  const loaded = useLoaded("disks", (signal) => get<{ disks: Directory[]; silent: number[] }>("api/disks", signal), REFRESH_MS);
+  return (
+    <Show of={loaded}>
+      {({ disks, silent }) => (
+        <>
+          {silent.length > 0 && <p class="note">The disks of nodes that are down are not listed: {silent.join(", ")}.</p>}
+          <Table isUneven label="Data directories" columns={DISK_COLUMNS} rows={disks} keyOf={(row) => `${row.broker} ${row.path}`} />
+          <p class="note">
+            A <a href="#/balancing/new">plan</a> evens out the disks, or drains one.
+          </p>
+        </>
+      )}
+    </Show>
+  );
+}
+
+interface BackupStatus {
+  maxLossMs: number | null;
+  retentionMs: number | null;
+  possibleLossMs: number | null;
+  isLate: boolean;
+  problem: string | null;
+  bytesUploaded: string;
+  bytesLeft: string;
+  newest: { at: number; durationMs: number; partitions: number; bytes: string } | null;
+  excludedTopics: string[];
+}
+
+function Backups(): JSX.Element {
+  const loaded = useLoaded("backups", (signal) => get<BackupStatus>("api/backups", signal), REFRESH_MS);
+  const request = (): void =>
+    void send("POST", "api/backups", {}).then(
+      () => tell("A recovery point has been requested."),
+      (error) => tell(reason(error), true),
+    );
+  return (
+    <Show of={loaded}>
+      {(status) =>
+        status.maxLossMs === null ? (
+          <Empty title="Backups are off">
+            Give the brokers a bucket, and set the cluster setting <code>klamm.backup.max.loss.ms</code>.
+          </Empty>
+        ) : (
+          <>
+            <div class="bar">
+              <Change onClick={request}>Take a recovery point</Change>
+            </div>
+            <BackupDetails of={status} limit={status.maxLossMs} />
+          </>
+        )
+      }
+    </Show>
+  );
+}
+
+function BackupDetails({ of, limit }: { of: BackupStatus; limit: number }): JSX.Element {
+  const { newest, problem, bytesLeft, bytesUploaded, excludedTopics } = of;
+  const loss = newest === null ? "everything" : duration(of.possibleLossMs ?? 0);
+  return (
+    <>
+      <Facts
+        of={[
+          ["A restore would lose", <Badge tone={of.isLate ? "bad" : newest === null ? "warning" : "good"}>{loss}</Badge>],
+          ["Limit", duration(limit)],
+          ["Newest recovery point", newest === null ? "none yet" : showTime(newest.at)],
+          ["Its records", newest === null ? "–" : `${bytes(newest.bytes)} in ${plural(newest.partitions, "partition")}`],
+          ["Points are kept for", duration(of.retentionMs ?? 0)],
+        ]}
+      />
+      {bytesLeft !== "0" && <p>Uploading: {bytes(bytesUploaded)} done, about {bytes(bytesLeft)} left.</p>}
+      {problem !== null && <Problem text={sentence(problem)} />}
+      {excludedTopics.length > 0 && <p class="note">The records of these topics are not backed up: {excludedTopics.join(", ")}.</p>}
+    </>
+  );
+}
+
+interface PartitionTiers {
+  partition: number;
+  offsets: { start: string; localStart: string; tieredEnd: string | null; end: string; waiting: string } | null;
+  localBytes: string | null;
+  tieredBytes: string | null;
+}
+
+/** `end` is exclusive. */
+const range = (start: string, end: string): string => (compareNumbers(start, end) < 0 ? `${count(start)} – ${count(difference(end, "1"))}` : "none");
+const size = (value: string | null): string => (value === null ? "–" : bytes(value));
+
+const TIER_COLUMNS: Column<PartitionTiers>[] = [
+  { id: "partition", name: "Partition", width: "6em", cell: ({ partition }) => partition },
+  { id: "tiered", name: "In the bucket", isNumber: true, cell: ({ offsets }) => (offsets ? range(offsets.start, offsets.tieredEnd ?? offsets.start) : "unknown") },
+  { id: "tieredBytes", name: "Bucket size", isNumber: true, isExtra: true, cell: (row) => size(row.tieredBytes) },
+  { id: "local", name: "On the leader's disk", isNumber: true, cell: ({ offsets }) => (offsets ? range(offsets.localStart, offsets.end) : "unknown") },
+  { id: "localBytes", name: "Disk size", isNumber: true, isExtra: true, cell: (row) => size(row.localBytes) },
+  { id: "waiting", name: "Not uploaded", isNumber: true, cell: ({ offsets }) => (offsets ? count(offsets.waiting) : "–") },
+];
+
+export function Tiers({ topic }: { topic: string }): JSX.Element {
+  const address = path`api/topics/${topic}/tiers`;
+  const loaded = useLoaded(address, (signal) => get<{ partitions: PartitionTiers[] }>(address, signal), REFRESH_MS);
+  return (
+    <Show of={loaded}>
+      {({ partitions }) => (
+        <>
+          {partitions.every(({ offsets }) => offsets?.tieredEnd === null) && (
+            <p class="note">
+              No records are in the bucket. A topic uploads while its setting <code>remote.storage.enable</code> is true.
+            </p>
+          )}
+          <Table label="Tiers" columns={TIER_COLUMNS} rows={partitions} keyOf={({ partition }) => String(partition)} />
+        </>
+      )}
+    </Show>
+  );
+}
