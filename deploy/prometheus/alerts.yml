@@ -120,6 +120,52 @@ groups:
         annotations:
           summary: "A flush on {{ $labels.instance }} has been blocked for {{ $value | humanizeDuration }}"
           description: The disk is not responding.
+      - alert: KlammDirectoryOffline
+        expr: klamm_directory_online == 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.path }} on {{ $labels.instance }} is offline"
+          description: The disk has failed, hangs or is not mounted. Its replicas are offline, and the other disks keep working.
+      - alert: KlammDirectoryLow
+        expr: klamm_directory_level{level="low"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.path }} on {{ $labels.instance }} is nearly full"
+          description: Writes are still accepted. klamm cluster balance evens out the disks.
+      - alert: KlammDirectoryFull
+        expr: klamm_directory_level{level=~"full|read-only"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.path }} on {{ $labels.instance }} is full ({{ $labels.level }})"
+          description: Partitions on this disk reject writes unless another broker can lead them.
+      - alert: KlammBucketUnusable
+        expr: klamm_bucket_usable == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its bucket"
+          description: Writes and recent reads continue, but the disks fill up and older records cannot be read. klamm doctor gives the cause.
+      - alert: KlammTierUploadsLate
+        expr: max by (topic) (klamm_tier_oldest_waiting_seconds) > 7200
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Records of {{ $labels.topic }} have waited more than two hours for their upload"
+          description: The bucket is unavailable, uploads are throttled, or a transaction hangs. Local retention cannot delete these records.
+      - alert: KlammTierDamaged
+        expr: increase(klamm_tier_fetch_damaged_total[15m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has found a missing or damaged object in the bucket"
+          description: Consumers cannot get past its records. The node's log names the object.
+      - alert: KlammBackupLate
+        expr: max(klamm_backup_possible_loss_seconds > klamm_backup_max_loss_seconds)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A restore would lose {{ $value | humanizeDuration }} of writes"
+          description: The newest recovery point is older than klamm.backup.max.loss.ms allows. klamm backup status gives the cause.
       - alert: KlammRequestsFailing
         expr: sum by (instance, api, error) (rate(klamm_kafka_errors_total{error=~"UNKNOWN_SERVER_ERROR|KAFKA_STORAGE_ERROR|CORRUPT_MESSAGE"}[5m])) > 0
         for: 1m

@@ -486,3 +486,82 @@ tests:
             exp_annotations:
               summary: a cannot store the state of share groups
               description: Acknowledgements fail. Check the partitions of __consumer_offsets.
+  - name: one disk of several fails, and another fills up
+    interval: 1m
+    input_series:
+      - {series: 'klamm_directory_online{instance="a",path="/d1"}', values: '1x10'}
+      - {series: 'klamm_directory_online{instance="a",path="/d2"}', values: '1x2 0x8'}
+      - {series: 'klamm_directory_level{instance="a",path="/d1",level="low"}', values: '1x4 0x6'}
+      - {series: 'klamm_directory_level{instance="a",path="/d1",level="full"}', values: '0x4 1x6'}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: KlammDirectoryOffline}
+      - {eval_time: 3m, alertname: KlammDirectoryFull}
+      - eval_time: 3m
+        alertname: KlammDirectoryOffline
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a, path: /d2}
+            exp_annotations:
+              summary: /d2 on a is offline
+              description: The disk has failed, hangs or is not mounted. Its replicas are offline, and the other disks keep working.
+      - eval_time: 3m
+        alertname: KlammDirectoryLow
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, path: /d1, level: low}
+            exp_annotations:
+              summary: /d1 on a is nearly full
+              description: Writes are still accepted. klamm cluster balance evens out the disks.
+      - eval_time: 6m
+        alertname: KlammDirectoryFull
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a, path: /d1, level: full}
+            exp_annotations:
+              summary: /d1 on a is full (full)
+              description: Partitions on this disk reject writes unless another broker can lead them.
+  - name: the bucket is down for long, or has lost an object
+    interval: 1m
+    input_series:
+      - {series: 'klamm_bucket_usable{instance="a"}', values: '0x10'}
+      - {series: 'klamm_bucket_usable{instance="b"}', values: '1x4 0x1 1x4'}
+      - {series: 'klamm_tier_oldest_waiting_seconds{instance="a",topic="stuck"}', values: '7200+60x10'}
+      - {series: 'klamm_tier_oldest_waiting_seconds{instance="b",topic="trickle"}', values: '3000+60x10'}
+      - {series: 'klamm_tier_fetch_damaged_total{instance="a"}', values: '0x5 3x5'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: KlammBucketUnusable}
+      - {eval_time: 4m, alertname: KlammTierDamaged}
+      - eval_time: 7m
+        alertname: KlammBucketUnusable
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: a cannot use its bucket
+              description: Writes and recent reads continue, but the disks fill up and older records cannot be read. klamm doctor gives the cause.
+      - eval_time: 7m
+        alertname: KlammTierUploadsLate
+        exp_alerts:
+          - exp_labels: {severity: warning, topic: stuck}
+            exp_annotations:
+              summary: Records of stuck have waited more than two hours for their upload
+              description: The bucket is unavailable, uploads are throttled, or a transaction hangs. Local retention cannot delete these records.
+      - eval_time: 7m
+        alertname: KlammTierDamaged
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: a has found a missing or damaged object in the bucket
+              description: Consumers cannot get past its records. The node's log names the object.
+  - name: recovery points stop
+    interval: 1m
+    input_series:
+      - {series: 'klamm_backup_possible_loss_seconds{instance="a"}', values: '20 50 10 60+60x7'}
+      - {series: 'klamm_backup_max_loss_seconds{instance="a"}', values: '60x10'}
+      - {series: 'klamm_backup_possible_loss_seconds{instance="b"}', values: '20 50 10 60+60x7'}
+      - {series: 'klamm_backup_max_loss_seconds{instance="b"}', values: '60x10'}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: KlammBackupLate}
+      - eval_time: 6m
+        alertname: KlammBackupLate
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: A restore would lose 4m 0s of writes
+              description: The newest recovery point is older than klamm.backup.max.loss.ms allows. klamm backup status gives the cause.

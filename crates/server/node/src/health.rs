@@ -225,7 +225,14 @@ pub(super) fn replicas(image: &Image, me: NodeId) -> Replicas {
             behind.insert(replica);
             match &mine {
                 _ if replica != me => {}
-                None => mine = Some(format!("the replica of {}-{partition} is not in sync", topic.name)),
+                None => {
+                    let offline = image.replica_directory(state, me).filter(|directory| directory.offline);
+                    let cause = offline.map_or_else(String::new, |one| format!(", because {} is offline", one.path));
+                    mine = Some(format!(
+                        "the replica of {}-{partition} is not in sync{cause}",
+                        topic.name
+                    ));
+                }
                 Some(_) => more += 1,
             }
         }

@@ -15,7 +15,7 @@ use klamm_security::Expiry;
 use klamm_types::{Offset, short_of_replicas};
 
 use super::group_lag::{self, Committed, committed, share_starts};
-use super::{Broker, Node, share_group_metrics};
+use super::{Broker, Node, share_group_metrics, storage_metrics};
 
 klamm_broker::definitions! {
     "klamm_";
@@ -75,13 +75,13 @@ klamm_broker::definitions! {
     LOG_BYTES = "broker_log_bytes": Gauge, "bytes", [];
     /// Bytes written but not yet flushed. With `klamm.durability=replicated` they may already be acknowledged.
     UNFLUSHED = "broker_unflushed_bytes": Gauge, "bytes", [];
-    /// Size of the disk that holds the data directory.
+    /// Total size of the disks that hold the working data directories.
     DISK_BYTES = "broker_disk_bytes": Gauge, "bytes", [];
-    /// Free space on the data disk, not counting the node's reserve.
+    /// Free space on these disks, not counting the node's reserve.
     DISK_FREE = "broker_disk_free_bytes": Gauge, "bytes", [];
     /// The free-space threshold of each level: `low` warns, `full` rejects producers, `read-only` stops all appends.
     DISK_MARK = "broker_disk_mark_bytes": Gauge, "bytes", ["level"];
-    /// 1 for the disk's current free-space level.
+    /// 1 for the disk's current free-space level; with several disks, for the level of the emptiest.
     DISK_LEVEL = "broker_disk_level": Gauge, "", ["level"];
     /// Age of the oldest unfinished flush; it grows when the disk stalls.
     OLDEST_FLUSH = "broker_oldest_flush_seconds": Gauge, "seconds", [];
@@ -124,8 +124,10 @@ pub fn definitions() -> Vec<&'static Definition> {
     DEFINITIONS
         .iter()
         .chain(share_group_metrics::DEFINITIONS)
+        .chain(storage_metrics::DEFINITIONS)
         .copied()
         .chain(counted)
+        .chain(klamm_broker::tier::definitions())
         .collect()
 }
 
@@ -135,6 +137,7 @@ impl Node {
         let image = self.published.image();
         let mut families = vec![with(&NODE, [(env!("CARGO_PKG_VERSION").to_owned(), 1)])];
         families.extend(metadata(&image, *self.committed.borrow()));
+        families.extend(storage_metrics::of_cluster(&image));
         if self.tracer.is_on() {
             let counts = self.tracer.counts();
             families.push(Family::single(&SPANS_SENT, Value::Count(counts.sent)));
@@ -148,6 +151,7 @@ impl Node {
         families.extend(found.iter().flat_map(room));
         if let Some(broker) = &self.broker {
             families.push(gauge(&FENCED, u64::from(!image.is_alive(self.id))));
+            families.extend(storage_metrics::of_broker(&image, self.id, &broker.partitions));
             let asked = tokio::time::timeout(ANSWER_MAX, broker.partitions.statuses());
             if let Ok(statuses) = asked.await {
                 let is_deleted = |status: &PartitionStatus| image.deleted_topic(status.partition.topic).is_some();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use klamm_controller::Controller;
 use klamm_metadata::Image;
-use klamm_types::TopicPartition;
+use klamm_types::{NodeId, TopicPartition};
 use serde::Serialize;
 
 use super::Node;
@@ -29,8 +29,20 @@ pub struct Status {
     /// The last entry of the metadata log that this node has applied.
     pub applied_index: u64,
     pub committed_index: u64,
+    pub directories: Vec<DirectoryView>,
+    /// Why the broker cannot use its bucket.
+    pub bucket_problem: Option<String>,
     pub partitions: Vec<PartitionView>,
     pub counters: Vec<CounterView>,
+}
+
+/// One of a broker's data directories.
+#[derive(Clone, Debug, Serialize)]
+pub struct DirectoryView {
+    pub path: String,
+    /// Why the directory is offline.
+    pub failure: Option<String>,
+    pub free_bytes: Option<u64>,
 }
 
 /// One partition on this node.
@@ -142,7 +154,7 @@ impl Node {
         };
         let partitions = match statuses {
             Err(_) => SeenPartitions::Silent,
-            Ok(statuses) => idle(&image, &statuses).map_or(SeenPartitions::Good, SeenPartitions::Idle),
+            Ok(statuses) => idle(&image, self.id, &statuses).map_or(SeenPartitions::Good, SeenPartitions::Idle),
         };
         Some(SeenBroker {
             membership,
@@ -178,6 +190,13 @@ impl Node {
             let groups = broker.backend.coordinators.metrics().families();
             counters = data.iter().chain(&groups).filter_map(CounterView::of).collect();
         }
+        let broker = self.broker.as_ref().map(|broker| &broker.partitions);
+        let directories = broker.into_iter().flat_map(|partitions| partitions.directories());
+        let directories = directories.map(|directory| DirectoryView {
+            path: directory.path.display().to_string(),
+            failure: directory.failure,
+            free_bytes: directory.room.map(|room| room.available),
+        });
         Status {
             node_id: self.id.0,
             cluster_id: image.cluster_id_text(),
@@ -188,18 +207,21 @@ impl Node {
             fenced: !image.is_alive(self.id),
             applied_index: image.applied_index(),
             committed_index: *self.committed.borrow(),
+            directories: directories.collect(),
+            bucket_problem: broker.and_then(|partitions| partitions.tier()?.problem()),
             partitions,
             counters,
         }
     }
 }
 
-/// Finds a partition that has a leader, but neither leads nor follows here.
-fn idle(image: &Image, statuses: &[PartitionStatus]) -> Option<String> {
+/// Finds a partition that has a leader, but neither leads nor follows here. An offline disk must not keep clients from
+/// the other disks.
+fn idle(image: &Image, node: NodeId, statuses: &[PartitionStatus]) -> Option<String> {
     statuses.iter().find_map(|status| {
         let TopicPartition { topic, partition } = status.partition;
         let state = image.partition(topic, partition)?;
-        if state.leader.is_none() || status.role != PartitionRole::None {
+        if state.leader.is_none() || status.role != PartitionRole::None || image.is_replica_offline(state, node) {
             return None;
         }
         let topic = image.live_topic(topic)?;
