@@ -1,5 +1,5 @@
-//! `klamm format`: sets the cluster id of a data directory before the first start, instead of letting the nodes agree
-//! on one.
+//! `klamm format`: sets the cluster id of a node's data directories before the first start, instead of letting the nodes
+//! agree on one. It also prepares a disk that replaces a failed one.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -17,13 +17,13 @@ use crate::output;
 
 #[derive(clap::Args)]
 pub struct Args {
-    /// The data directory of the new node.
+    /// The data directory of the new node, or a new disk of an existing node.
     #[arg(long, required_unless_present = "config")]
     data_dir: Option<PathBuf>,
     /// The node's id.
     #[arg(long, required_unless_present = "config")]
     node: Option<i32>,
-    /// Take the directory and the ids from the environment and this file: Kafka's properties, or FILE.toml.
+    /// Take the directories and the ids from the environment and this file: Kafka's properties, or FILE.toml.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// The cluster's id, any text [default: a new one; use it for the other nodes too].
@@ -36,19 +36,30 @@ pub struct Args {
 
 pub fn run(common: &Common, args: &Args) -> Result<ExitCode, Failure> {
     let config = node_config(args)?;
-    let path = args.data_dir.as_ref().unwrap_or(&config.data_dir);
+    let paths = args
+        .data_dir
+        .clone()
+        .map_or_else(|| config.data_dirs(), |path| vec![path]);
     let node = NodeId(args.node.unwrap_or(config.node_id));
-    let fresh = DirectoryId::from_u128(rand::random());
-    let directory = DataDirectory::open(path, node, fresh, &kernel_boot_id());
-    let mut directory = directory.context("opening the data directory")?;
-    let stored = stored_cluster(path).context("reading the data directory's cluster id")?;
-    let kept = stored.filter(|_| args.ignore_formatted);
+    let (mut directories, mut stored) = (Vec::new(), None);
+    for path in &paths {
+        let fresh = DirectoryId::from_u128(rand::random());
+        let directory = DataDirectory::open(path, node, fresh, &kernel_boot_id());
+        directories.push(directory.context("opening the data directory")?);
+        stored = stored.or(stored_cluster(path).context("reading the data directory's cluster id")?);
+    }
+    // A new disk joins the cluster of the node's other disks.
+    let has_new_disk = directories.iter().any(|directory| directory.cluster.is_none());
+    let kept = stored.filter(|_| args.ignore_formatted || (has_new_disk && args.cluster_id.is_none()));
     let cluster = kept.unwrap_or_else(|| cluster_to_join(args, &config));
-    // Refuses a directory that already belongs to another cluster.
-    directory
-        .join(cluster.clone())
-        .map_err(|error| Failure::new(Failure::REFUSED, error.into()))?;
-    let value = json!({"cluster_id": cluster.to_string(), "directory_id": directory.id.to_string()});
+    // A directory that already belongs to another cluster is refused, before any new one joins.
+    let directory_id = directories[0].id;
+    directories.sort_by_key(|directory| directory.cluster.is_none());
+    for directory in &mut directories {
+        let joined = directory.join(cluster.clone());
+        joined.map_err(|error| Failure::new(Failure::REFUSED, error.into()))?;
+    }
+    let value = json!({"cluster_id": cluster.to_string(), "directory_id": directory_id.to_string()});
     output::print(common.output, &value, |_| cluster.to_string())?;
     Ok(ExitCode::SUCCESS)
 }

@@ -14,6 +14,7 @@ mod flags;
 mod formatter;
 mod groups;
 pub mod install;
+mod log_dirs;
 mod offsets;
 mod producer;
 mod properties;
@@ -39,7 +40,7 @@ type Outcome = Result<ExitCode, Failure>;
 /// Takes the whole command line, including the program's name.
 type Tool = fn(&[OsString]) -> Outcome;
 
-const TOOLS: [(&str, Tool); 17] = [
+const TOOLS: [(&str, Tool); 18] = [
     ("kafka-topics", |line| block_on(topics::run(parse(line)))),
     ("kafka-console-producer", |line| block_on(producer::run(parse(line)))),
     ("kafka-console-consumer", |line| block_on(consumer::run(parse(line)))),
@@ -53,6 +54,7 @@ const TOOLS: [(&str, Tool); 17] = [
     }),
     ("kafka-acls", |line| block_on(acls::run(parse(line)))),
     ("kafka-reassign-partitions", |line| block_on(reassign::run(parse(line)))),
+    ("kafka-log-dirs", |line| block_on(log_dirs::run(parse(line)))),
     ("kafka-leader-election", |line| block_on(election::run(parse(line)))),
     ("kafka-get-offsets", |line| block_on(offsets::run(parse(line)))),
     ("kafka-broker-api-versions", |line| {
@@ -100,6 +102,7 @@ mod tests {
             configs::Args::command(),
             acls::Args::command(),
             reassign::Args::command(),
+            log_dirs::Args::command(),
             election::Args::command(),
             offsets::Args::command(),
             cluster::ApiVersionsArgs::command(),

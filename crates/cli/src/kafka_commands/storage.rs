@@ -72,7 +72,15 @@ pub struct Format {
 pub fn run(command: Command) -> Outcome {
     match command {
         Command::Format(args) => format(&args),
-        Command::Info { config } => info(&node_config(&config)?.data_dir),
+        Command::Info { config } => {
+            let mut exit_code = ExitCode::SUCCESS;
+            for directory in node_config(&config)?.data_dirs() {
+                if info(&directory)? != ExitCode::SUCCESS {
+                    exit_code = ExitCode::FAILURE;
+                }
+            }
+            Ok(exit_code)
+        }
         Command::RandomUuid => {
             // With the top bit clear, the id cannot start with a dash and be mistaken for a flag.
             outln!("{}", DirectoryId::from_u128(rand::random::<u128>() >> 1))?;

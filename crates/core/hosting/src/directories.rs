@@ -17,6 +17,10 @@ pub fn directory_name(topic: &str, partition: PartitionId) -> String {
     format!("{topic}-{partition}")
 }
 
+fn temporary_name(id: TopicPartition) -> Arc<str> {
+    directory_name(&format!("{TEMPORARY_PREFIX}{}", id.topic), id.partition).into()
+}
+
 /// Whether this text may precede the partition number in a directory name.
 pub fn is_directory_stem(stem: &str) -> bool {
     let is_temporary = stem
@@ -45,6 +49,8 @@ struct Directory {
     name: Arc<str>,
     renaming_to: Option<Arc<str>>,
     is_released: bool,
+    /// The directory is the copy of a move.
+    is_reserved: bool,
     /// The replicas that try again when this directory gives up a name.
     waiting: BTreeSet<TopicPartition>,
 }
@@ -71,11 +77,45 @@ impl Directories {
                 if directory.is_released {
                     return None;
                 }
-                name = directory_name(&format!("{TEMPORARY_PREFIX}{}", id.topic), id.partition).into();
+                name = temporary_name(id);
             }
         }
         self.insert(id, Arc::clone(&name));
         Some(name)
+    }
+
+    /// Takes a temporary name for a replica's copy from another disk; `None` while an earlier directory of the replica
+    /// exists. Until [`Directories::occupy`] the copy counts as released, so that a new replica waits for its removal.
+    pub fn reserve(&mut self, id: TopicPartition) -> Option<Arc<str>> {
+        if self.directories.contains_key(&id) {
+            return None;
+        }
+        self.insert(id, temporary_name(id));
+        self.directories.get_mut(&id)?.is_reserved = true;
+        self.begin_release(id)
+    }
+
+    /// The reserved copy has become the replica.
+    pub fn occupy(&mut self, id: TopicPartition) {
+        if let Some(directory) = self.directories.get_mut(&id) {
+            (directory.is_released, directory.is_reserved) = (false, false);
+        }
+    }
+
+    /// Ends the reservation of a copy whose original is lost, without waiting for its removal.
+    pub fn cancel(&mut self, id: TopicPartition) {
+        if self.is_reserved(id) {
+            self.end_release(&temporary_name(id));
+        }
+    }
+
+    pub fn is_reserved(&self, id: TopicPartition) -> bool {
+        self.directories.get(&id).is_some_and(|directory| directory.is_reserved)
+    }
+
+    /// The replica whose copy has this name.
+    pub fn reserver(&self, name: &str) -> Option<TopicPartition> {
+        self.holders.get(name).copied().filter(|&id| self.is_reserved(id))
     }
 
     /// Reserves another name for a directory. `None` if the directory has that name or cannot take it yet.

@@ -7,6 +7,8 @@
 //! A recreated topic, or a replica that moves back to this broker, needs the same directory name, so it waits until the
 //! old directory has been renamed.
 
+mod disks;
+mod orders;
 #[cfg(test)]
 mod roster_test;
 
@@ -18,93 +20,16 @@ use klamm_metadata::config::ThrottledReplicas;
 use klamm_metadata::image::{BrokerState, Delta, PartitionState, Resource, Topic, is_deleted_name};
 use klamm_replication::{PartitionView, Settings};
 use klamm_types::planted::{Bug, is_planted};
-use klamm_types::{BrokerEpoch, NodeId, PartitionId, TopicId, TopicPartition};
+use klamm_types::{BrokerEpoch, DirectoryId, NodeId, PartitionId, TopicId, TopicPartition};
 
-use crate::directories::{Directories, RenameOutcome, directory_name};
+use crate::directories::{RenameOutcome, directory_name};
+use crate::directory_move::Placement;
 use crate::rates::{Rates, ThrottleRules};
-use crate::view::{access_of, replication_settings, view_of};
+use crate::view::{access_of, replication_settings, tier_of, view_of};
+use disks::Disks;
 
-/// A partition and the name of its directory.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NamedPartition {
-    pub id: TopicPartition,
-    pub name: Arc<str>,
-}
-
-/// Where an image came from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ImageSource {
-    /// Records of the metadata stream were applied to the previous image: a missing topic was deleted.
-    Records,
-    /// A snapshot replaced the previous image: the directories of a missing topic are renamed and kept, not deleted.
-    Snapshot,
-}
-
-/// The fate of a released replica's directory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Disposal {
-    /// The metadata prove that the replica was deleted or has moved: the directory is deleted.
-    Delete,
-    /// The metadata lack that proof: the directory is kept under another name.
-    Stray,
-}
-
-/// An order for the shell. The orders for one partition MUST be carried out in sequence.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Order {
-    /// Create an empty log, and start a replica with this view.
-    Host(NamedPartition, Box<PartitionView>),
-    /// The partition's state or its topic's settings have changed.
-    Update(TopicPartition, Box<PartitionView>),
-    /// Give the directory this name while the replica keeps running. The shell MUST then call [`Roster::renamed`].
-    Rename(NamedPartition),
-    /// Stop the replica and rename its directory. The shell MUST then call [`Roster::released`], even if the log was
-    /// never open or the rename failed.
-    Release(NamedPartition, Disposal),
-}
-
-impl Order {
-    pub fn partition(&self) -> TopicPartition {
-        match self {
-            Order::Host(partition, _) | Order::Rename(partition) | Order::Release(partition, _) => partition.id,
-            Order::Update(partition, _) => *partition,
-        }
-    }
-}
-
-/// The consequences of one image for this broker.
-#[derive(Debug, Default)]
-pub struct Changes {
-    pub orders: Vec<Order>,
-    /// New replicas that wait for their directory names. [`Roster::released`] returns their orders later.
-    pub deferred: Vec<TopicPartition>,
-    /// Topics that are new, or whose effective settings may have changed.
-    pub configured: Vec<Arc<Topic>>,
-    pub deleted: Vec<TopicId>,
-    /// Brokers whose registration has changed.
-    pub brokers: Vec<NodeId>,
-    /// The broker's replication rates, if they have changed.
-    pub rates: Option<Rates>,
-    pub counts: LeaderCounts,
-}
-
-/// Changes to the partitions that this broker leads, for the metrics.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LeaderCounts {
-    pub leaderships: u64,
-    pub isr_shrinks: u64,
-    pub isr_expands: u64,
-}
-
-impl LeaderCounts {
-    fn add(&mut self, before: Option<&PartitionView>, after: &PartitionView) {
-        self.leaderships += u64::from(before.is_none_or(|before| before.leader_epoch != after.leader_epoch));
-        if let Some(before) = before {
-            self.isr_shrinks += u64::from(!before.isr.is_subset(&after.isr));
-            self.isr_expands += u64::from(!after.isr.is_subset(&before.isr));
-        }
-    }
-}
+pub use disks::{FoundLog, Switched};
+pub use orders::{Changes, Disposal, ImageSource, LeaderCounts, NamedPartition, Order};
 
 /// The replicas of one broker process.
 #[derive(Debug)]
@@ -118,7 +43,7 @@ pub struct Roster {
     /// The hosted partitions that are being reassigned.
     moving: BTreeSet<TopicPartition>,
     rates: Rates,
-    directories: Directories,
+    disks: Disks,
     /// Replicas in which recovery found damage, until the first registration has reported them.
     damaged: Vec<TopicPartition>,
 }
@@ -139,12 +64,40 @@ struct Entry {
     view: Option<PartitionView>,
     configured_at: u64,
     is_deferred: bool,
+    /// These two count only on a broker with several data directories.
+    directory: DirectoryId,
+    placement: Option<Placement>,
+}
+
+impl Entry {
+    fn new(name: Arc<str>) -> Entry {
+        Entry {
+            name,
+            view: None,
+            configured_at: 0,
+            is_deferred: false,
+            directory: DirectoryId::ZERO,
+            placement: None,
+        }
+    }
 }
 
 /// One pass over an image.
 struct Pass<'a> {
     image: &'a Image,
+    is_first: bool,
     changes: Changes,
+}
+
+impl<'a> Pass<'a> {
+    fn new(image: &'a Image, is_first: bool) -> Pass<'a> {
+        let changes = Changes::default();
+        Pass {
+            image,
+            is_first,
+            changes,
+        }
+    }
 }
 
 impl Roster {
@@ -157,21 +110,16 @@ impl Roster {
             replicas: BTreeMap::new(),
             moving: BTreeSet::new(),
             rates: Rates::default(),
-            directories: Directories::default(),
+            disks: Disks::default(),
             damaged: Vec::new(),
         }
     }
 
-    /// Adds a replica that recovery found on the disk, whether or not its log could be opened.
+    /// Adds a replica that recovery found in the only data directory, whether or not its log could be opened.
     pub fn recovered(&mut self, partition: NamedPartition) {
-        self.directories.insert(partition.id, Arc::clone(&partition.name));
-        let entry = Entry {
-            name: partition.name,
-            view: None,
-            configured_at: 0,
-            is_deferred: false,
-        };
-        self.replicas.insert(partition.id, entry);
+        let NamedPartition { id, name } = partition;
+        self.disks.names(DirectoryId::ZERO).insert(id, Arc::clone(&name));
+        self.replicas.insert(id, Entry::new(name));
     }
 
     /// Notes that recovery found damage in an open log.
@@ -207,10 +155,7 @@ impl Roster {
         }
         let before = self.image.replace(Arc::clone(image)).unwrap_or_default();
         let delta = image.changes_since(&before);
-        let mut pass = Pass {
-            image,
-            changes: Changes::default(),
-        };
+        let mut pass = Pass::new(image, is_first);
         let configured = self.configure(image, &delta);
         let rates = Rates::of(image, self.node);
         let old_rates = std::mem::replace(&mut self.rates, rates);
@@ -231,9 +176,16 @@ impl Roster {
         for topic in configured.iter().chain(in_new_phase) {
             self.compare_topic(&mut pass, topic);
         }
+        let own_targets = delta
+            .directory_targets
+            .iter()
+            .filter(|(_, broker)| *broker == self.node);
+        let mut others: Vec<TopicPartition> = own_targets.map(|&(id, _)| id).collect();
+        others.extend(&delta.pointers);
         if delta.plan_changed {
-            self.compare_moving(&mut pass);
+            others.extend(&self.moving);
         }
+        self.compare_each(&mut pass, others);
         if changes_views_of_brokers(&delta) || (rates.leader, rates.follower) != (old_rates.leader, old_rates.follower)
         {
             for topic in image.topics().values() {
@@ -250,27 +202,45 @@ impl Roster {
     }
 
     /// Frees the directory name of a released replica. Returns the orders for the replicas that wait for the name.
-    pub fn released(&mut self, name: &str) -> Vec<Order> {
-        let waiting = self.directories.end_release(name);
-        waiting.into_iter().filter_map(|id| self.take_name(id)).collect()
+    pub fn released(&mut self, directory: DirectoryId, name: &str) -> Vec<Order> {
+        let cancelled = self.disks.names(directory).reserver(name);
+        let waiting = self.disks.names(directory).end_release(name);
+        let mut orders = self.retry_names(waiting);
+        if let Some((id, image)) = cancelled.zip(self.image.clone()) {
+            // The replica may be misplaced, which does not show while it has a copy in its assigned directory.
+            let mut pass = Pass::new(&image, false);
+            self.compare_each(&mut pass, vec![id]);
+            orders.extend(pass.changes.orders);
+        }
+        orders
     }
 
     /// Ends an [`Order::Rename`]. Returns the orders for the replicas that wait for the old name. A failed rename is
     /// repeated at the next start.
-    pub fn renamed(&mut self, id: TopicPartition, outcome: RenameOutcome) -> Vec<Order> {
-        let waiting = self.directories.end_rename(id, outcome);
-        waiting.into_iter().filter_map(|id| self.take_name(id)).collect()
+    pub fn renamed(&mut self, directory: DirectoryId, id: TopicPartition, outcome: RenameOutcome) -> Vec<Order> {
+        let waiting = self.disks.names(directory).end_rename(id, outcome);
+        self.retry_names(waiting)
+    }
+
+    fn retry_names(&mut self, waiting: BTreeSet<TopicPartition>) -> Vec<Order> {
+        let mut orders = Vec::new();
+        for id in waiting {
+            let order = self.take_name(id);
+            let is_new = matches!(order, Some(Order::Host(..)));
+            orders.extend(order.into_iter().chain(self.waiting_move(id).filter(|_| is_new)));
+        }
+        orders
     }
 
     /// The order that creates a replica's directory or gives it the right name, if that is needed and possible now.
     fn take_name(&mut self, id: TopicPartition) -> Option<Order> {
         let entry = self.replicas.get_mut(&id)?;
         if !entry.is_deferred {
-            let name = self.directories.begin_rename(id, &entry.name)?;
+            let name = self.disks.names(entry.directory).begin_rename(id, &entry.name)?;
             return Some(Order::Rename(NamedPartition { id, name }));
         }
         let skips_wait = is_planted(Bug::HostBeforeRename) && self.moving.contains(&id);
-        let claimed = self.directories.claim(id, &entry.name);
+        let claimed = self.disks.names(entry.directory).claim(id, &entry.name);
         let name = claimed.or_else(|| skips_wait.then(|| Arc::clone(&entry.name)))?;
         entry.is_deferred = false;
         Some(Order::Host(NamedPartition { id, name }, Box::new(entry.view.clone()?)))
@@ -335,8 +305,8 @@ impl Roster {
         topics
     }
 
-    fn compare_moving(&mut self, pass: &mut Pass<'_>) {
-        for id in self.moving.clone() {
+    fn compare_each(&mut self, pass: &mut Pass<'_>, partitions: Vec<TopicPartition>) {
+        for id in partitions {
             if let Some(topic) = pass.image.topic(id.topic)
                 && let Some(state) = topic.partition(id.partition)
             {
@@ -359,9 +329,14 @@ impl Roster {
         };
         if let Some(disposal) = disposal_of(state, self.node) {
             // The log may hold the only copy of the records that an unclean election lost.
-            let is_needed = self.replicas.contains_key(&id) && pass.image.was_passed_over(id, self.node);
+            let has_log = self.replicas.contains_key(&id) || self.disks.found.contains_key(&id);
+            let is_needed = has_log && pass.image.was_passed_over(id, self.node);
             let disposal = if is_needed { Disposal::Stray } else { disposal };
+            self.discard_found(pass, id, disposal);
             return pass.changes.orders.extend(self.release(id, disposal));
+        }
+        if self.is_misplaced(id, state) {
+            pass.changes.orders.extend(self.release(id, Disposal::Stray));
         }
         let Some(configured) = self.topics.get(&topic.id) else {
             return;
@@ -383,6 +358,7 @@ impl Roster {
                 .image
                 .mirrored_partition(id)
                 .and_then(|mirrored| mirrored.sealing_epoch),
+            tier: tier_of(pass.image, id),
             ..view_of(pass.image, state, configured.settings)
         };
         let entry = self.replicas.get_mut(&id);
@@ -404,43 +380,40 @@ impl Roster {
             }
             None => {
                 let entry = Entry {
-                    name: directory_name(&topic.name, number).into(),
                     view: Some(view),
                     configured_at: configured.at,
                     is_deferred: true,
+                    ..Entry::new(directory_name(&topic.name, number).into())
                 };
-                self.replicas.insert(id, entry);
-                match self.take_name(id) {
-                    Some(order) => pass.changes.orders.push(order),
-                    None => pass.changes.deferred.push(id),
-                }
+                self.begin(pass, id, state, entry);
             }
         }
+        self.place(pass, id, state);
     }
 
     /// Removes a replica. A deferred replica has no directory yet, so it needs no order.
     fn release(&mut self, id: TopicPartition, disposal: Disposal) -> Option<Order> {
         self.moving.remove(&id);
-        self.replicas.remove(&id).filter(|entry| !entry.is_deferred)?;
-        let name = self.directories.begin_release(id)?;
+        let entry = self.replicas.remove(&id).filter(|entry| !entry.is_deferred)?;
+        let name = self.disks.names(entry.directory).begin_release(id)?;
         Some(Order::Release(NamedPartition { id, name }, disposal))
     }
 
     /// Releases the replicas whose partitions the image lacks. A topic that this broker knew as deleted has been purged.
     fn release_missing(&mut self, pass: &mut Pass<'_>, disposal: Disposal) {
         let mut missing = Vec::new();
-        for (&id, entry) in &self.replicas {
+        let found = self.disks.found.values().flatten().map(|log| &log.partition);
+        let hosted = self.replicas.iter().map(|(&id, entry)| (id, &entry.name));
+        for (id, name) in hosted.chain(found.map(|log| (log.id, &log.name))) {
             if pass.image.partition(id.topic, id.partition).is_none() {
-                let was_deleted = entry
-                    .name
-                    .rsplit_once('-')
-                    .is_some_and(|(topic, _)| is_deleted_name(topic));
+                let was_deleted = name.rsplit_once('-').is_some_and(|(topic, _)| is_deleted_name(topic));
                 // Recovered metadata may never have known the topic.
                 let is_purged = was_deleted && !pass.image.has_recovery_hold();
                 missing.push((id, if is_purged { Disposal::Delete } else { disposal }));
             }
         }
         for (id, disposal) in missing {
+            self.discard_found(pass, id, disposal);
             pass.changes.orders.extend(self.release(id, disposal));
         }
     }
@@ -461,7 +434,10 @@ fn disposal_of(state: &PartitionState, node: NodeId) -> Option<Disposal> {
 fn changes_views_of_brokers(delta: &Delta) -> bool {
     let standing = |state: &Option<Arc<BrokerState>>| {
         let state = state.as_ref();
-        state.map(|state| (state.epoch, state.fenced, state.in_controlled_shutdown, state.disk_full))
+        state.map(|state| {
+            let flags = (state.fenced, state.in_controlled_shutdown, state.disk_full);
+            (state.epoch, flags, state.directory_states.clone())
+        })
     };
     let mut brokers = delta.brokers.iter();
     brokers.any(|change| standing(&change.before) != standing(&change.after))

@@ -21,8 +21,8 @@ const GRANT_BYTES_MIN: u64 = 1 << 10;
 /// Even the smallest grant admits a whole batch, so each grant reserves at least this much disk space.
 const SPACE_BYTES_MIN: u64 = 1 << 20;
 
-/// The requests of one queue have the same rate, and agree on [`Throttle::is_incoming_move`].
-type Queue = (Rate, bool);
+/// The requests of one queue have the same rate. For an incoming move, the second value is its data directory's number.
+type Queue = (Rate, Option<usize>);
 
 /// The throttles of one broker. Call [`Throttles::grant`] after every change, and at [`Throttles::next_deadline`].
 #[derive(Debug, Default)]
@@ -33,8 +33,10 @@ pub struct Throttles {
     queues: BTreeMap<Queue, BTreeMap<u64, Request>>,
     places: BTreeMap<(TopicPartition, NodeId), (Queue, u64)>,
     arrivals: u64,
-    /// The disk space that incoming moves may use until the next measurement.
-    space_bytes: u64,
+    /// By data directory: the disk space that incoming moves may use until the next measurement.
+    space_bytes: BTreeMap<usize, u64>,
+    /// The replicas outside data directory 0.
+    directories: BTreeMap<TopicPartition, usize>,
 }
 
 #[derive(Debug)]
@@ -89,9 +91,17 @@ impl Throttles {
         }
     }
 
-    /// Sets the disk space that incoming moves may use until the next call.
-    pub fn set_space(&mut self, bytes: u64) {
-        self.space_bytes = bytes;
+    /// Sets the disk space that incoming moves may use in a data directory until the next call.
+    pub fn set_space(&mut self, directory: usize, bytes: u64) {
+        self.space_bytes.insert(directory, bytes);
+    }
+
+    /// Notes the data directory of a replica, until the replica is forgotten. The default is directory 0.
+    pub fn set_directory(&mut self, partition: TopicPartition, directory: usize) {
+        match directory {
+            0 => self.directories.remove(&partition),
+            _ => self.directories.insert(partition, directory),
+        };
     }
 
     /// Handles a message from one of the partition's subscriptions.
@@ -100,7 +110,8 @@ impl Throttles {
             ThrottleUse::Request { follower, subscription } => {
                 self.withdraw((partition, follower));
                 self.arrivals += 1;
-                let queue = (throttle.rate, throttle.is_incoming_move);
+                let directory = self.directories.get(&partition).copied().unwrap_or(0);
+                let queue = (throttle.rate, throttle.is_incoming_move.then_some(directory));
                 let request = Request {
                     partition,
                     follower,
@@ -116,6 +127,7 @@ impl Throttles {
 
     /// Drops the requests of a replica that was released.
     pub fn forget(&mut self, partition: TopicPartition) {
+        self.directories.remove(&partition);
         let followers = (partition, NodeId(i32::MIN))..=(partition, NodeId(i32::MAX));
         while let Some((&key, _)) = self.places.range(followers.clone()).next() {
             self.withdraw(key);
@@ -125,15 +137,16 @@ impl Throttles {
     /// Returns the grants that are due, each of at most `bytes_max`.
     pub fn grant(&mut self, now: Moment, bytes_max: u64) -> Vec<(TopicPartition, ThrottleGrant)> {
         let mut grants = Vec::new();
-        while let Some(((rate, is_incoming_move), request)) = self.take_due(now) {
+        while let Some(((rate, directory), request)) = self.take_due(now) {
             let limit = self
                 .buckets
                 .get(&rate)
                 .map_or(u64::MAX, |bucket| bucket.bytes_per_second);
             let mut bytes = (limit / GRANTS_PER_SECOND).max(GRANT_BYTES_MIN).min(bytes_max);
-            if is_incoming_move {
-                bytes = bytes.min(self.space_bytes);
-                self.space_bytes = self.space_bytes.saturating_sub(bytes.max(SPACE_BYTES_MIN));
+            let is_incoming_move = directory.is_some();
+            if let Some(space) = directory.and_then(|directory| self.space_bytes.get_mut(&directory)) {
+                bytes = bytes.min(*space);
+                *space = space.saturating_sub(bytes.max(SPACE_BYTES_MIN));
             }
             self.add_tokens(now, rate, -i128::from(bytes));
             let grant = ThrottleGrant {
@@ -163,8 +176,8 @@ impl Throttles {
         blocked.map(|(_, requests)| requests.len()).sum()
     }
 
-    fn lacks_space(&self, (_, is_incoming_move): Queue) -> bool {
-        is_incoming_move && self.space_bytes == 0
+    fn lacks_space(&self, (_, directory): Queue) -> bool {
+        directory.is_some_and(|directory| self.space_bytes.get(&directory).is_none_or(|&bytes| bytes == 0))
     }
 
     /// The first request of each queue that is not paused: its arrival number, its queue, and when it is due.

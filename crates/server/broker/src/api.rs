@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-pub use klamm_partition::{FetchPartition, FetchedData};
+pub use klamm_partition::{FetchPartition, FetchedData, TierProgress};
 pub use klamm_record::AbortedTransaction;
 use klamm_record::BadRecord;
 use klamm_replication::ReadFrom;

@@ -5,6 +5,7 @@
 pub mod access;
 pub mod api;
 pub mod backend;
+pub mod backup_port;
 pub(crate) mod clock;
 pub mod closing;
 pub mod connection_limit;
@@ -22,3 +23,4 @@ pub mod published_image;
 pub mod replica_streams;
 pub mod services;
 pub mod space;
+pub mod tier;

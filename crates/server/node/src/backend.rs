@@ -1,5 +1,6 @@
 //! [`Backend`] for a real node: requests from the front end go to the partitions, or to the active controller.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +33,7 @@ use klamm_types::{ErrorCode, LogStartOffset, NodeId, ProducerId, TopicPartition}
 use tokio::time::Instant;
 
 use crate::config::NodeConfig;
+use crate::lifecycle::directories::absolute;
 
 pub(crate) struct NodeBackend {
     pub identity: NodeIdentity,
@@ -49,9 +51,10 @@ pub(crate) struct NodeBackend {
 }
 
 impl NodeBackend {
-    fn data_directory(&self) -> String {
-        let path = &self.config.data_dir;
-        std::path::absolute(path).as_ref().unwrap_or(path).display().to_string()
+    fn log_dirs(&self) -> String {
+        let paths = self.config.data_dirs().into_iter();
+        let paths: Vec<_> = paths.map(|path| absolute(&path).display().to_string()).collect();
+        paths.join(",")
     }
 
     /// The node settings that tools look up under Kafka's names.
@@ -65,7 +68,7 @@ impl NodeBackend {
         };
         [
             alias("broker.rack", self.config.rack.clone(), "rack"),
-            alias("log.dirs", Some(self.data_directory()), "data_dir"),
+            alias("log.dirs", Some(self.log_dirs()), "data_dir and more_data_dirs"),
         ]
     }
 }
@@ -73,6 +76,10 @@ impl NodeBackend {
 impl Backend for NodeBackend {
     fn mirrors(&self) -> &MirrorSlot {
         &self.mirrors
+    }
+
+    fn backups(&self) -> Option<Arc<dyn klamm_broker::backend::Backups>> {
+        self.coordinators.backups()
     }
 }
 
@@ -103,25 +110,50 @@ impl LocalNode for NodeBackend {
             .collect()
     }
 
-    fn describe_data_directory(&self) -> BoxFuture<'static, DataDirectory> {
-        let partitions = self.partitions.clone();
-        let path = self.data_directory();
-        async move {
-            let statuses = partitions.statuses().await;
-            let replicas = statuses.iter().map(|status| StoredReplica {
-                partition: status.partition,
-                size_bytes: status.size_bytes,
-            });
-            let room = partitions.room();
-            DataDirectory {
-                path,
-                total_bytes: Some(room.capacity),
-                usable_bytes: Some(room.available),
-                replicas: replicas.collect(),
-            }
-        }
-        .boxed()
+    fn describe_data_directories(&self) -> BoxFuture<'static, Vec<DataDirectory>> {
+        describe_directories(self.partitions.clone()).boxed()
     }
+}
+
+async fn describe_directories(partitions: Partitions) -> Vec<DataDirectory> {
+    // The moves come first, so that a move that ends meanwhile is never missing from both of its directories.
+    let (moves, mut directories, mut lengths) = (partitions.directory_moves(), Vec::new(), BTreeMap::new());
+    for status in partitions.directories() {
+        let replicas = match status.id.filter(|_| status.failure.is_none()) {
+            Some(id) => partitions.statuses_in(id).await,
+            None => None,
+        };
+        let is_silent = || replicas.is_none().then(|| "the disk does not respond".to_owned());
+        let failure = status.failure.or_else(is_silent);
+        let replicas = replicas.into_iter().flatten().map(|replica| {
+            let length = replica.log_end_offset.0.abs_diff(replica.log_start_offset.0);
+            lengths.insert(replica.partition, length);
+            StoredReplica {
+                partition: replica.partition,
+                size_bytes: replica.size_bytes,
+                future_lag: None,
+            }
+        });
+        directories.push(DataDirectory {
+            id: status.id,
+            path: status.path.display().to_string(),
+            total_bytes: status.room.map(|room| room.capacity),
+            usable_bytes: status.room.map(|room| room.available),
+            replicas: replicas.collect(),
+            failure,
+        });
+    }
+    for directory in directories.iter_mut().filter(|directory| directory.failure.is_none()) {
+        let incoming = moves.iter().filter(|moving| Some(moving.target) == directory.id);
+        directory.replicas.extend(incoming.map(|moving| StoredReplica {
+            partition: moving.partition,
+            size_bytes: moving.copied_bytes,
+            future_lag: moving.lag.or(lengths.get(&moving.partition).copied()).or(Some(0)),
+        }));
+        directory.replicas.sort_by_key(|replica| replica.partition);
+        directory.replicas.dedup_by_key(|replica| replica.partition);
+    }
+    directories
 }
 
 impl Metadata for NodeBackend {

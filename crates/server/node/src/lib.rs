@@ -16,6 +16,7 @@ pub mod config;
 mod controller_requests;
 mod copy;
 mod described;
+mod directory_reports;
 mod disk_reports;
 mod group_lag;
 mod health;
@@ -36,6 +37,7 @@ mod shared_metrics;
 mod start;
 mod start_error;
 mod status;
+mod storage_metrics;
 mod suspects;
 pub mod why;
 
@@ -51,6 +53,7 @@ use klamm_broker::mirror_port::MirrorPort;
 use klamm_broker::partitions::{Partitions, Stopped};
 use klamm_broker::published_image::PublishedImage;
 use klamm_broker::space::Space;
+use klamm_bucket::Buckets;
 use klamm_controller::Controller;
 use klamm_metadata::Image;
 use klamm_metadata_records::requests::ControlledShutdownRequest;
@@ -69,7 +72,8 @@ pub use shared_metrics::{MetricsText, NoMetrics};
 pub use start_error::StartError;
 pub use status::{PartitionView, Status};
 
-use crate::lifecycle::directory::{DataDirectory, DirectoryError};
+use crate::lifecycle::directories::DataDirectories;
+use crate::lifecycle::directory::DirectoryError;
 use copy::MetadataCopy;
 
 /// A listener as it is advertised to clients. An empty host stands for the address at which a client connected.
@@ -116,6 +120,7 @@ pub struct Node {
     copy: Option<MetadataCopy>,
     /// Set on a node without the broker role; partitions have their own.
     space: Option<Arc<Space>>,
+    buckets: Buckets,
     tracer: Tracer,
     tls: NodeTls,
     inside: inside::Inside,
@@ -129,7 +134,7 @@ struct Broker {
     backend: Arc<backend::NodeBackend>,
     epoch: watch::Receiver<BrokerEpoch>,
     standing: watch::Receiver<Standing>,
-    goodbye: parking_lot::Mutex<Option<oneshot::Sender<oneshot::Sender<DataDirectory>>>>,
+    goodbye: parking_lot::Mutex<Option<oneshot::Sender<oneshot::Sender<DataDirectories>>>>,
 }
 
 /// How long moving the leaders may take at a clean stop.
@@ -150,6 +155,11 @@ impl Node {
     pub fn mirror_port(&self) -> Option<MirrorPort> {
         let backend = &self.broker.as_ref()?.backend;
         Some(MirrorPort::new(backend.partitions.clone(), backend.clone()))
+    }
+
+    /// This node's bucket, and the way to open others.
+    pub fn buckets(&self) -> &Buckets {
+        &self.buckets
     }
 
     /// The metadata that this node has published. On a broker it is that of [`Node::backend`].
@@ -290,10 +300,17 @@ async fn close(broker: &Broker) -> Result<(), StopError> {
     if !asked {
         return Err(StopError::NoMembership);
     }
-    let directory = tokio::time::timeout(GOODBYE_MAX, answered).await;
-    let directory = directory.ok().and_then(Result::ok).ok_or(StopError::NoMembership)?;
-    logs?;
-    Ok(directory.mark_clean()?)
+    let directories = tokio::time::timeout(GOODBYE_MAX, answered).await;
+    let mut directories = directories.ok().and_then(Result::ok).ok_or(StopError::NoMembership)?;
+    directories.drop_failed(broker.partitions.directories());
+    let ids = directories.online().map(|directory| directory.id);
+    let clean: Vec<_> = ids.filter(|&id| broker.partitions.is_closed_cleanly(id)).collect();
+    let marked = directories.update(move |one| match clean.contains(&one.id) {
+        true => one.mark_clean(),
+        false => Ok(()),
+    });
+    marked.await?;
+    logs
 }
 
 #[cfg(test)]

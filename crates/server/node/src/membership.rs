@@ -20,13 +20,14 @@ use klamm_broker::published_image::PublishedImage;
 use klamm_controller::{ControllerClient, Session, SessionError};
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
-use klamm_metadata_records::requests::{LastRun, RegisterBrokerRequest, ReplicaLog, SessionHeartbeat, SessionOpen};
+use klamm_metadata_records::requests::{RegisterBrokerRequest, ReplicaLog, SessionHeartbeat, SessionOpen};
 use klamm_metadata_records::{Bytes, id_bytes};
 use klamm_types::{BrokerEpoch, ClusterId, ErrorCode};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout_at};
 
-use crate::lifecycle::directory::DataDirectory;
+use crate::lifecycle::directories::DataDirectories;
+use crate::recovered::{enter_directories, optional_id};
 
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
 const REGISTER_PAUSE: Duration = Duration::from_millis(50);
@@ -62,20 +63,20 @@ pub(crate) struct Membership {
     pub controllers: Arc<dyn Controllers>,
     pub partitions: Partitions,
     pub published: PublishedImage,
-    pub directory: DataDirectory,
+    pub directories: DataDirectories,
     /// The first registration. Later ones update its epochs and log ends.
     pub registration: RegisterBrokerRequest,
     pub epoch: watch::Sender<BrokerEpoch>,
     pub standing: watch::Sender<Standing>,
-    /// Gets the request for a goodbye. The answer is the data directory, after the goodbye has been said.
-    pub goodbye: oneshot::Receiver<oneshot::Sender<DataDirectory>>,
+    /// Gets the request for a goodbye. The answer is the data directories, after the goodbye has been said.
+    pub goodbye: oneshot::Receiver<oneshot::Sender<DataDirectories>>,
 }
 
 enum SessionOver {
     /// Open another session under the same epoch.
     Again,
     RegisterAgain,
-    Goodbye(oneshot::Sender<DataDirectory>),
+    Goodbye(oneshot::Sender<DataDirectories>),
 }
 
 impl Membership {
@@ -93,7 +94,7 @@ impl Membership {
                     if !self.goodbye.is_terminated()
                         && let Ok(answer) = self.goodbye.await
                     {
-                        let _ = answer.send(self.directory);
+                        let _ = answer.send(self.directories);
                     }
                     return Ok(());
                 }
@@ -104,19 +105,36 @@ impl Membership {
                     SessionOver::Again => {}
                     SessionOver::RegisterAgain => break,
                     SessionOver::Goodbye(answer) => {
-                        let _ = answer.send(self.directory);
+                        let _ = answer.send(self.directories);
                         return Ok(());
                     }
                 }
             }
             self.wait_until_roles_end(epoch).await;
-            let statuses = self.partitions.statuses().await;
-            // Open replicas report their own damage. A log that could not be opened has no status, and is still damaged.
-            let open: BTreeSet<_> = statuses.iter().map(place_of).collect();
-            let damaged = &mut self.registration.damaged;
-            damaged.retain(|replica| !open.contains(&(replica.topic_id.clone(), replica.partition)));
-            renew(&mut self.registration.replica_logs, &statuses);
+            let statuses = self.partitions.complete_statuses().await;
+            self.renew_logs(&statuses);
         }
+    }
+
+    fn renew_logs(&mut self, statuses: &[PartitionStatus]) {
+        // Open replicas report their own damage. A log that could not be opened has no status, and is still damaged.
+        let open: BTreeMap<_, _> = statuses.iter().map(|one| (place_of(one), one.partition)).collect();
+        let damaged = &mut self.registration.damaged;
+        damaged.retain(|replica| !open.contains_key(&(replica.topic_id.clone(), replica.partition)));
+        // A log that no replica uses is still as recovery found it.
+        let unused = self.partitions.unused_logs().into_iter();
+        let unused = unused.map(|(at, id)| (id_bytes(at.topic.as_bytes()), at.partition.0, optional_id(Some(id))));
+        let unused: BTreeSet<_> = unused.collect();
+        let is_unused =
+            |log: &mut ReplicaLog| unused.contains(&(log.topic_id.clone(), log.partition, log.directory_id.clone()));
+        let logs = &mut self.registration.replica_logs;
+        let unchanged: Vec<_> = logs.extract_if(.., is_unused).collect();
+        renew(logs, statuses);
+        for log in logs.iter_mut().filter(|_| self.directories.count() > 1) {
+            let partition = open.get(&(log.topic_id.clone(), log.partition));
+            log.directory_id = optional_id(partition.and_then(|&at| self.partitions.directory_of(at)));
+        }
+        logs.extend(unchanged);
     }
 
     /// Waits until the partitions have applied an image without this registration. Until then their logs may grow, and an
@@ -134,11 +152,9 @@ impl Membership {
 
     async fn register(&mut self) -> Result<BrokerEpoch, MembershipError> {
         loop {
-            let stored = self.directory.stored_epoch.0;
-            for directory in &mut self.registration.directories {
-                directory.stored_broker_epoch = stored;
-            }
-            if let Some(cluster) = self.directory.cluster {
+            self.directories.drop_failed(self.partitions.directories());
+            enter_directories(&mut self.registration, &self.directories);
+            if let Some(cluster) = self.directories.first.cluster {
                 self.registration.cluster_id = id_bytes(cluster.as_bytes());
             }
             let request = Request::RegisterBroker(self.registration.clone());
@@ -151,7 +167,11 @@ impl Membership {
                 Ok(Reply::RegisterBroker(reply)) => {
                     let code = i16::try_from(reply.error_code).ok().and_then(ErrorCode::from_code);
                     match code.unwrap_or(ErrorCode::UnknownServerError) {
-                        ErrorCode::None => return self.registered(BrokerEpoch(reply.broker_epoch), &reply.cluster_id),
+                        ErrorCode::None => {
+                            return self
+                                .registered(BrokerEpoch(reply.broker_epoch), &reply.cluster_id)
+                                .await;
+                        }
                         // The session of the previous process has not ended yet, or the quorum is changing its leader.
                         code if code == ErrorCode::DuplicateBrokerRegistration || code.is_retriable() => {
                             tracing::info!(%code, message = reply.error_message, "retrying the registration shortly");
@@ -180,14 +200,18 @@ impl Membership {
     }
 
     /// Stores the new epoch durably, before it is used.
-    fn registered(&mut self, epoch: BrokerEpoch, cluster: &[u8]) -> Result<BrokerEpoch, MembershipError> {
+    async fn registered(&mut self, epoch: BrokerEpoch, cluster: &[u8]) -> Result<BrokerEpoch, MembershipError> {
         let cluster = ClusterId::from_slice(cluster)
-            .or(self.directory.cluster)
+            .or(self.directories.first.cluster)
             .unwrap_or_default();
-        self.directory.join(cluster)?;
-        self.directory.store_epoch(epoch)?;
-        // For another registration by this process: it has not died, and everything that it wrote is there.
-        self.registration.last_run = LastRun::DiedSameBoot.into();
+        self.directories.drop_failed(self.partitions.directories());
+        self.directories.join(cluster.into()).await?;
+        self.directories.update(move |one| one.store_epoch(epoch)).await?;
+        for offline in &self.directories.offline {
+            if let Some((id, reason)) = offline.id.zip(offline.failure.as_deref()) {
+                self.partitions.fail_directory(id, reason);
+            }
+        }
         tracing::info!(%epoch, "registered");
         drop(self.partitions.registered(cluster, epoch));
         self.epoch.send_replace(epoch);
@@ -301,6 +325,7 @@ fn renew(logs: &mut Vec<ReplicaLog>, statuses: &[PartitionStatus]) {
             last_epoch: status.last_epoch.0,
             log_end_offset: status.log_end_offset.0,
             unflushed: before.is_some_and(|log| log.unflushed),
+            ..Default::default()
         };
         known.insert(place, log);
     }
@@ -321,7 +346,7 @@ mod tests {
             highest_leader_epoch,
             last_epoch,
             log_end_offset,
-            unflushed: false,
+            ..Default::default()
         }
     }
 

@@ -11,22 +11,24 @@ use klamm_broker::controllers::Controllers;
 use klamm_broker::coordinator::{self, Coordinators, Started};
 use klamm_broker::grpc::kafka::FrontEnd;
 use klamm_broker::grpc::{self, NodeTls};
-use klamm_broker::partitions::{LastStop, Partitions, PartitionsConfig, RecoveryReport};
+use klamm_broker::partitions::{Partitions, PartitionsConfig, RecoveryReports};
 use klamm_broker::producer_ids::ProducerIds;
 use klamm_broker::published_image::PublishedImage;
 use klamm_broker::services::data_routes;
 use klamm_broker::space::{self, Marks, Space, SpaceConfig};
+use klamm_broker::tier::Tier;
+use klamm_bucket::Buckets;
 use klamm_controller::{Controller, ControllerClient, ControllerConfig, Timing};
 use klamm_log::RealDisk;
 use klamm_metadata::feature;
 use klamm_metadata::feature::{METADATA_LEVEL_MAX, supported};
 use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::metadata::Listener;
-use klamm_metadata_records::requests::{DirectoryReport, RegisterBrokerRequest};
+use klamm_metadata_records::requests::RegisterBrokerRequest;
 use klamm_replication::Limits;
 use klamm_trace::Tracer;
 use klamm_transport::{IdentityService, NodeIdentity};
-use klamm_types::{BrokerEpoch, DirectoryId, Incarnation, NodeId};
+use klamm_types::{BrokerEpoch, Incarnation, NodeId};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
@@ -39,7 +41,7 @@ use super::inside::Inside;
 use super::membership::{Membership, Standing};
 use super::quorum_port::QuorumPort;
 use super::reachability::Reachability;
-use super::recovered::{damaged, last_run, replica_log};
+use super::recovered;
 use super::setup::{Progress, Setup};
 use super::shared_metrics::MetricsService;
 use super::{
@@ -47,7 +49,8 @@ use super::{
 };
 use crate::config::{NodeConfig, Role};
 use crate::disk_reports::DiskReports;
-use crate::lifecycle::directory::{DataDirectory, LastRun, kernel_boot_id};
+use crate::lifecycle::directories::DataDirectories;
+use crate::lifecycle::directory::kernel_boot_id;
 use crate::lifecycle::foreign::check_standalone;
 
 /// What a broker is built from.
@@ -74,6 +77,7 @@ struct Starting {
     tracer: Tracer,
     tls: NodeTls,
     reachability: Arc<Reachability>,
+    buckets: Buckets,
 }
 
 impl Node {
@@ -102,20 +106,21 @@ impl Node {
 
 async fn start(
     first_level: u32,
-    config: NodeConfig,
+    mut config: NodeConfig,
     listeners: Vec<AdvertisedListener>,
     runtimes: Runtimes,
 ) -> Result<Node, StartError> {
     let (failure, failed) = watch::channel(None);
     let id = NodeId(config.node_id);
     let boot_id = kernel_boot_id();
-    let mut directory = DataDirectory::open(&config.data_dir, id, DirectoryId::from_u128(rand::random()), &boot_id)?;
+    let mut directories = config.open_directories(&boot_id).await?;
     if config.standalone {
         check_standalone(&config.data_dir, id).await?;
     }
     if let Ok(cluster) = config.cluster_id.parse::<ClusterName>() {
-        directory.join(cluster)?;
+        directories.join(cluster).await?;
     }
+    let directory = &directories.first;
     if let (Some(name), Some(id)) = (&directory.cluster_name, directory.cluster) {
         tracing::info!("the cluster id is {name}; messages between nodes call it {id}");
     }
@@ -128,6 +133,7 @@ async fn start(
     let tls = NodeTls::open(config.grpc_tls, config.grpc_tls_files())?;
     let starting = Starting {
         first_level,
+        buckets: config.broker_buckets()?,
         tracer: tracer(&config, &runtimes.control)?,
         reachability: Reachability::new(&config, identity.clone(), tls.dialer()),
         tls,
@@ -136,11 +142,11 @@ async fn start(
         runtimes,
         identity,
         cluster_name: directory.cluster_name.clone(),
-        was_registered: directory.stored_epoch != BrokerEpoch::NONE,
+        was_registered: directories.online().any(|one| one.stored_epoch != BrokerEpoch::NONE),
         boot_id,
         failure,
     };
-    let node = starting.assemble(id, directory, grpc, failed).await?;
+    let node = starting.assemble(id, directories, grpc, failed).await?;
     tokio::spawn(Arc::clone(&node.reachability).track_peers(node.published.clone(), node.stop_grpc.subscribe()));
     Ok(node)
 }
@@ -162,13 +168,13 @@ impl Starting {
     async fn assemble(
         self,
         id: NodeId,
-        directory: DataDirectory,
+        mut directories: DataDirectories,
         grpc: TcpListener,
         failure: watch::Receiver<Option<String>>,
     ) -> Result<Node, StartError> {
-        let directory_id = directory.id;
+        let directory_id = directories.first.id;
         let opened = match self.config.has_role(Role::Broker) {
-            true => Some(self.open_partitions(&directory).await?),
+            true => Some(self.open_partitions(&mut directories).await?),
             false => None,
         };
         // Before the controller's store is opened: on a full disk, the store may need the space of the reserve.
@@ -204,7 +210,7 @@ impl Starting {
             coordinators,
         };
         let (copy, setup) = (self.keep_copy(&following.published), self.set_up(&parts));
-        let broker = opened.map(|(partitions, report)| self.start_broker(partitions, &report, directory, parts));
+        let broker = opened.map(|(partitions, report)| self.start_broker(partitions, &report, directories, parts));
         Ok(Node {
             id,
             directory: directory_id,
@@ -220,6 +226,7 @@ impl Starting {
             stop_grpc,
             copy,
             space,
+            buckets: self.buckets,
             tracer: self.tracer,
             inside: Inside::new(front_end, self.tls.dialer(), &self.config.roles),
             tls: self.tls,
@@ -255,11 +262,15 @@ impl Starting {
     }
 
     /// Records the start of this run, then recovers every log on a thread that may block.
-    async fn open_partitions(&self, directory: &DataDirectory) -> Result<(Partitions, RecoveryReport), StartError> {
-        directory.mark_running(&self.boot_id)?;
+    async fn open_partitions(
+        &self,
+        directories: &mut DataDirectories,
+    ) -> Result<(Partitions, RecoveryReports), StartError> {
+        let boot_id = self.boot_id.clone();
+        directories.update(move |one| one.mark_running(&boot_id)).await?;
         let config = PartitionsConfig {
             node: NodeId(self.config.node_id),
-            data_dir: self.config.data_dir.clone(),
+            directory_hang_timeout: Duration::from_millis(self.config.data_dir_hang_timeout_ms),
             flush_threads: self.config.flush_threads,
             journal_bytes: self.config.journal_bytes,
             redirects_consumers: self.config.replica_selector_class.is_some(),
@@ -278,12 +289,10 @@ impl Starting {
             control_runtime: self.runtimes.control.clone(),
             data_threads: self.runtimes.data.clone(),
             dialer: self.tls.dialer(),
+            tier: Tier::new(self.config.tier_config(), self.buckets.clone()).map_err(StartError::BucketThreads)?,
         };
-        let last_stop = match directory.last_run {
-            LastRun::Clean => LastStop::Clean,
-            LastRun::DiedSameBoot | LastRun::DiedOtherBoot => LastStop::Unclean,
-        };
-        let started = move || Partitions::start(config, Arc::new(RealDisk), last_stop);
+        let (online, offline) = (directories.for_partitions(), directories.offline.clone());
+        let started = move || Partitions::start(config, &online, offline);
         let started = tokio::task::spawn_blocking(started).await;
         Ok(started.map_err(StartError::Thread)??)
     }
@@ -366,8 +375,8 @@ impl Starting {
     fn start_broker(
         &self,
         partitions: Partitions,
-        report: &RecoveryReport,
-        directory: DataDirectory,
+        report: &RecoveryReports,
+        directories: DataDirectories,
         parts: Parts,
     ) -> Broker {
         let id = NodeId(self.config.node_id);
@@ -382,8 +391,8 @@ impl Starting {
             controllers: parts.controllers.clone(),
             partitions: partitions.clone(),
             published: parts.published.clone(),
-            registration: self.registration(report, &directory),
-            directory,
+            registration: self.registration(report, &directories),
+            directories,
             epoch: epoch_sender,
             standing: standing_sender,
             goodbye: goodbye_wish,
@@ -407,7 +416,8 @@ impl Starting {
             published: parts.published.clone(),
             controllers: parts.controllers.clone(),
         };
-        reports.start();
+        reports.start(&self.config, self.failure.clone());
+        partitions.start_tier(parts.controllers.clone(), parts.published.watch());
         let producer_ids = ProducerIds::start(id, epoch.clone(), parts.controllers.clone());
         let coordinators = self.start_coordinators(&partitions, &parts, &producer_ids);
         tokio::spawn(suspects::carry(partitions.clone(), parts.client.clone()));
@@ -448,7 +458,7 @@ impl Starting {
         coordinators
     }
 
-    fn registration(&self, report: &RecoveryReport, directory: &DataDirectory) -> RegisterBrokerRequest {
+    fn registration(&self, report: &RecoveryReports, directories: &DataDirectories) -> RegisterBrokerRequest {
         let http_port = self
             .config
             .http_bind
@@ -462,24 +472,15 @@ impl Starting {
         });
         RegisterBrokerRequest {
             broker: self.config.node_id,
-            cluster_id: directory
-                .cluster
-                .map(|cluster| id_bytes(cluster.as_bytes()))
-                .unwrap_or_default(),
             incarnation: id_bytes(self.identity.incarnation().as_bytes()),
             listeners: listeners.collect(),
             grpc_address: self.config.grpc_address(),
             http_port: http_port.unwrap_or(0),
             rack: self.config.rack.clone(),
-            directories: vec![DirectoryReport {
-                directory_id: id_bytes(directory.id.as_bytes()),
-                stored_broker_epoch: directory.stored_epoch.0,
-            }],
-            last_run: last_run(directory.last_run).into(),
             boot_id: self.boot_id.clone(),
-            damaged: report.replicas.iter().filter_map(damaged).collect(),
-            replica_logs: report.replicas.iter().map(replica_log).collect(),
             features: supported(),
+            bucket_url: self.config.bucket_url.as_ref().map(ToString::to_string),
+            ..recovered::logs(report, directories)
         }
     }
 }

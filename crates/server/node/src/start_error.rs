@@ -34,6 +34,10 @@ pub enum StartError {
     Partitions(#[from] PartitionsError),
     #[error("watching the free space on the disk of the data directory")]
     Space(#[source] std::io::Error),
+    #[error("opening the bucket")]
+    Bucket(#[from] klamm_bucket::OpenError),
+    #[error("starting the threads for the bucket")]
+    BucketThreads(#[source] std::io::Error),
     #[error("starting the controller")]
     Controller(#[from] ControllerStartError),
     #[error("reading the data directory: the worker thread exited")]

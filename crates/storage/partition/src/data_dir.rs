@@ -68,7 +68,7 @@ impl DataDir {
     /// Creates the directory and the log of a new replica.
     pub fn create(&self, partition: &NamedPartition, config: LogConfig, now: Timestamp) -> Opened {
         self.checkpoints.forget(&[partition.id])?;
-        // Recovery must never find two directories of one partition.
+        // Recovery must never find two directories of one partition in one data directory.
         if self
             .location(partition.id)
             .is_some_and(|earlier| earlier.name() != partition.name)
@@ -146,7 +146,7 @@ impl DataDir {
         location
     }
 
-    fn location(&self, id: TopicPartition) -> Option<Arc<Location>> {
+    pub(crate) fn location(&self, id: TopicPartition) -> Option<Arc<Location>> {
         self.locations.lock().get(&id).cloned()
     }
 

@@ -1,9 +1,9 @@
 //! The directories of partitions: their names, `partition.metadata`, and how they are created, renamed and deleted.
 //!
-//! `<data>/<topic>-<partition>/` is a partition, `….<topic id>-delete` one that waits for its removal, and `…-stray`
-//! one that is not in the metadata and is kept for an operator to inspect. Except for `partition.metadata`, the files
-//! in a directory belong to the log. Other things in the data directory, such as the `lost+found` of a mounted file
-//! system, are left alone.
+//! `<data>/<topic>-<partition>/` is a partition, `….<topic id>-delete` one that waits for its removal, `…-future`
+//! an incomplete copy from another data directory, and `…-stray` one that is not in the metadata and is kept for an
+//! operator to inspect. Except for `partition.metadata`, the files in a directory belong to the log. Other things in
+//! the data directory, such as the `lost+found` of a mounted file system, are left alone.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,6 +15,7 @@ use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{PartitionId, TopicId, TopicPartition};
 
 const DELETE_SUFFIX: &str = "-delete";
+const FUTURE_SUFFIX: &str = "-future";
 pub(crate) const STRAY_SUFFIX: &str = "-stray";
 /// The longest file name that common file systems accept.
 const NAME_BYTES_MAX: usize = 255;
@@ -36,7 +37,7 @@ pub enum Found {
         name: String,
         partition: TopicPartition,
     },
-    /// Renamed by an earlier run, to be removed.
+    /// Renamed by an earlier run, or copied only in part. It is to be removed.
     Deleted {
         name: String,
     },
@@ -58,7 +59,7 @@ pub fn list(disk: &dyn Disk, data: &Path) -> Result<Vec<Found>, DirectoryError> 
         if entry.kind != EntryKind::Directory || entry.name.ends_with(STRAY_SUFFIX) {
             continue;
         }
-        if is_deleted(&entry.name) {
+        if is_marked(&entry.name, DELETE_SUFFIX) || is_marked(&entry.name, FUTURE_SUFFIX) {
             found.push(Found::Deleted { name: entry.name });
         } else if entry.name.ends_with(crate::set_aside::UNFINISHED_SUFFIX) {
             found.push(Found::Unfinished { name: entry.name });
@@ -184,6 +185,26 @@ fn put_aside(
     topic: TopicId,
     suffix: &str,
 ) -> Result<PathBuf, DirectoryError> {
+    let (from, to) = (data.join(name), unused_path(disk, data, name, topic, suffix));
+    disk.rename(&from, &to).map_err(failed("renaming", &from))?;
+    Ok(to)
+}
+
+/// An unused path for the copy of a replica from another data directory.
+pub fn future_path(disk: &dyn Disk, data: &Path, name: &str, topic: TopicId) -> PathBuf {
+    unused_path(disk, data, name, topic, FUTURE_SUFFIX)
+}
+
+/// Frees a name. A directory that has it, left by a failed rename, is kept as a stray.
+pub fn vacate(disk: &dyn Disk, data: &Path, name: &str) -> Result<(), DirectoryError> {
+    let path = data.join(name);
+    if disk.list(&path).is_ok() {
+        mark_stray(disk, data, name, read_topic_id(disk, &path)?.unwrap_or(TopicId::ZERO))?;
+    }
+    Ok(())
+}
+
+fn unused_path(disk: &dyn Disk, data: &Path, name: &str, topic: TopicId, suffix: &str) -> PathBuf {
     let mut to = with_ending(name, &format!(".{topic}{suffix}"));
     let mut attempt = 1;
     while disk.list(&data.join(&to)).is_ok() {
@@ -191,9 +212,7 @@ fn put_aside(
         to = with_ending(name, &format!(".{topic}.{attempt}{suffix}"));
         attempt += 1;
     }
-    let (from, to) = (data.join(name), data.join(to));
-    disk.rename(&from, &to).map_err(failed("renaming", &from))?;
-    Ok(to)
+    data.join(to)
 }
 
 /// Appends `ending` to a partition's name. Like Kafka, shortens the topic's name if the result would be too long.
@@ -203,9 +222,9 @@ pub(crate) fn with_ending(name: &str, ending: &str) -> String {
     format!("{topic:.room$}{number}{ending}")
 }
 
-/// Whether [`mark_deleted`] made this name. Other directories may be called `old-delete`, for example.
-fn is_deleted(name: &str) -> bool {
-    let Some((partition, mark)) = name.strip_suffix(DELETE_SUFFIX).and_then(|name| name.rsplit_once('.')) else {
+/// Whether [`unused_path`] made this name. Other directories may be called `old-delete`, for example.
+fn is_marked(name: &str, suffix: &str) -> bool {
+    let Some((partition, mark)) = name.strip_suffix(suffix).and_then(|name| name.rsplit_once('.')) else {
         return false;
     };
     // A number follows the id if the same partition was deleted before.

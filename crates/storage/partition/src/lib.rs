@@ -11,6 +11,9 @@ mod cut;
 mod data_dir;
 mod directory;
 mod flusher;
+mod future;
+#[cfg(test)]
+mod future_tests;
 mod journals;
 mod location;
 mod marks;
@@ -22,6 +25,7 @@ mod recovery;
 mod retention;
 pub mod set_aside;
 mod step;
+pub mod tier;
 mod write;
 
 #[cfg(test)]
@@ -33,12 +37,14 @@ pub use cut::{Cut, CutError};
 pub use data_dir::{DataDir, HostError, Opened};
 pub use directory::{DirectoryError, is_partition_name};
 pub use flusher::{DiskJob, DiskResult, FlushTask, Flusher, Logs};
+pub use future::{FutureError, FutureReplica, HeldLog};
 pub use journals::{JournalLayout, LastStop, UsableJournal};
 pub use marks::Marks;
 pub use open::OpenError;
 pub use read::{
     Budget, ColdFetch, ColdRead, Consumer, FetchPartition, FetchRead, Fetched, FetchedData, Fitting, Read, ReadFailure,
-    Reader, Records, ShareBatches, ShareQuery, Sizes,
+    Reader, Records, Search, SearchTarget, Searched, ShareBatches, ShareQuery, ShareRead, Sizes, TierProgress,
+    TieredFetch, TieredRead, TieredSearch,
 };
 pub use recovery::{Recovered, RecoveredReplica, Recovery, RecoveryReport, Scan};
 pub use retention::{Expired, delete_expired, log_config_for};

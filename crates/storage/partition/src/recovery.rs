@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use klamm_hosting::{NamedPartition, Roster};
+use klamm_hosting::{FoundLog, NamedPartition, Roster};
 use klamm_log::{Disk, DiskError, LogConfig};
-use klamm_types::{LeaderEpoch, Offset, Timestamp, TopicId, TopicPartition};
+use klamm_types::{DirectoryId, LeaderEpoch, Offset, Timestamp, TopicId, TopicPartition};
 
 use crate::chain;
 use crate::data_dir::{DataDir, Opened};
@@ -114,22 +114,50 @@ impl Recovery {
         Ok((log, state))
     }
 
-    /// Enters the replicas in the roster. All clones of this value MUST have been dropped.
+    /// Enters the replicas of a broker's only data directory in the roster. All clones of this value MUST have been
+    /// dropped.
     pub fn finish(self, logs: &[(NamedPartition, Opened)], roster: &mut Roster) -> Result<Recovered, DiskError> {
+        let recovered = self.conclude(logs)?;
+        for (partition, opened) in logs {
+            roster.recovered(partition.clone());
+            if opened.as_ref().is_ok_and(|(_, state)| state.damaged_from.is_some()) {
+                roster.damaged(partition.id);
+            }
+        }
+        Ok(recovered)
+    }
+
+    /// Like [`Recovery::finish`], for one of several data directories. The logs wait for the roster's orders, and the
+    /// journals drop the batches of a log that no replica runs, so the caller MUST have flushed each log.
+    pub fn finish_in(
+        self,
+        directory: DirectoryId,
+        logs: &[(NamedPartition, Opened)],
+        roster: &mut Roster,
+    ) -> Result<Recovered, DiskError> {
+        let recovered = self.conclude(logs)?;
+        for ((partition, _), replica) in logs.iter().zip(&recovered.report.replicas) {
+            roster.found(FoundLog {
+                partition: partition.clone(),
+                directory,
+                last_epoch: replica.last_epoch,
+                end: replica.log_end_offset,
+                is_damaged: replica.damage.is_some(),
+            });
+        }
+        Ok(recovered)
+    }
+
+    fn conclude(self, logs: &[(NamedPartition, Opened)]) -> Result<Recovered, DiskError> {
         // Checkpoints above a recovered log end must be lowered on the disk before anything new is appended.
         self.dir.checkpoints.write()?;
         let (mut report, mut unopened) = (RecoveryReport::default(), Vec::new());
         for (partition, opened) in logs {
             report.replicas.push(describe(partition.id, opened, &self.journals));
-            roster.recovered(partition.clone());
-            match opened {
-                Ok((_, state)) if state.damaged_from.is_some() => roster.damaged(partition.id),
-                Ok(_) => {}
-                Err(error) => {
-                    let error = chain(error);
-                    tracing::error!(partition = &*partition.name, error, "a partition cannot be recovered");
-                    unopened.push(partition.id);
-                }
+            if let Err(error) = opened {
+                let error = chain(error);
+                tracing::error!(partition = &*partition.name, error, "a partition cannot be recovered");
+                unopened.push(partition.id);
             }
         }
         Ok(Recovered {
@@ -165,8 +193,8 @@ fn describe(partition: TopicPartition, opened: &Opened, journals: &OldJournals) 
             damage: opened
                 .damaged_from
                 .map(|from| format!("the log is damaged from offset {from} on")),
-            highest_leader_epoch: log.epochs().last().map_or(LeaderEpoch::NONE, |last| last.epoch),
-            last_epoch: log.last_epoch().unwrap_or(LeaderEpoch::NONE),
+            highest_leader_epoch: opened.epochs.latest().unwrap_or(LeaderEpoch::NONE),
+            last_epoch: opened.epochs.latest().unwrap_or(LeaderEpoch::NONE),
             log_end_offset: log.log_end_offset(),
             unflushed: opened.unflushed_mark || journals.is_damaged(),
         },

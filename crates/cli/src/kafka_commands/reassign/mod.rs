@@ -1,12 +1,14 @@
-//! `kafka-reassign-partitions`. A Klamm broker has one log directory, so this tool moves replicas only between brokers.
+//! `kafka-reassign-partitions`.
 
 pub mod file;
+mod log_dirs;
 mod placement;
 mod throttles;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{anyhow, bail, ensure};
 use klamm_client::TopicPartition;
@@ -21,7 +23,7 @@ use super::text::{self, join, outln};
 use crate::commands::nodes;
 use crate::failure::Failure;
 
-/// Move partitions between brokers.
+/// Move partitions between brokers, and between the log directories of a broker.
 #[derive(clap::Parser)]
 #[command(group = clap::ArgGroup::new("action").required(true))]
 // In this tool, --broker-list is not an old name of --bootstrap-server.
@@ -54,9 +56,9 @@ pub struct Args {
     generation: Generation,
     #[command(flatten)]
     execution: Execution,
-    /// Accepted and ignored: the timeout applies only to moves between log directories.
-    #[arg(long = "timeout", value_name = "MS")]
-    _timeout: Option<i64>,
+    /// How long to wait until the moves between log directories have started.
+    #[arg(long, value_name = "MS", default_value_t = 10_000)]
+    timeout: i64,
 }
 
 #[derive(clap::Args)]
@@ -117,11 +119,17 @@ async fn perform(args: &Args) -> Result<(), Failure> {
     let Some(wanted) = wanted else {
         return list(&admin).await;
     };
+    let timeout = Duration::from_millis(args.timeout.try_into().unwrap_or(0));
     if args.execute {
-        return execute(&admin, &wanted, &args.execution).await;
+        execute(&admin, &wanted, &args.execution).await?;
+        return log_dirs::start(&admin, &wanted.directories, timeout).await;
     }
     let finished = match args.cancel {
-        true => cancel(&admin, &wanted.replicas).await.map(|()| true)?,
+        true => {
+            cancel(&admin, &wanted.replicas).await?;
+            log_dirs::cancel(&admin, &wanted, timeout).await?;
+            true
+        }
         false => verify(&admin, &wanted).await?,
     };
     if finished && !args.preserve_throttles {
@@ -170,7 +178,7 @@ async fn generate(admin: &Admin, path: &Path, args: &Generation) -> anyhow::Resu
         settled.entry(key).and_modify(|replicas| *replicas = moving.target());
     }
     let proposal = to_json(&placement::propose(&settled, &brokers)?, &Directories::new())?;
-    let current = to_json(&current, &directories(admin, &current).await?)?;
+    let current = to_json(&current, &log_dirs::locate(admin, &current).await?.current)?;
     outln!(
         "Current partition replica assignment\n{current}\n\nProposed partition reassignment configuration\n{proposal}"
     )
@@ -196,7 +204,7 @@ async fn execute(admin: &Admin, wanted: &Assignment, args: &Execution) -> Result
     outln!(
         "Current partition replica assignment\n\n{}\n\nSave this to use as the --reassignment-json-file option during \
          rollback",
-        to_json(&current, &directories(admin, &current).await?)?
+        to_json(&current, &log_dirs::locate(admin, &current).await?.current)?
     )?;
     // A negative rate means no throttle.
     let [rate, log_dir_rate] =
@@ -228,9 +236,6 @@ async fn execute(admin: &Admin, wanted: &Assignment, args: &Execution) -> Result
         plural(targets.len()),
         join(targets.keys(), ",")
     )?;
-    for ((broker, key), path) in &wanted.directories {
-        outln!("Successfully started moving log directory to {path} for replica {key} with broker {broker} ")?;
-    }
     Ok(())
 }
 
@@ -245,27 +250,13 @@ fn check_lists(targets: &Replicas) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks that the target brokers are live, and that each named log directory is its broker's only directory.
+/// Checks that the target brokers are live, and have the named log directories.
 async fn check_brokers(admin: &Admin, wanted: &Assignment) -> anyhow::Result<()> {
     let live = live_brokers(admin).await?;
     for broker in wanted.replicas.values().flatten() {
         ensure!(live.contains_key(broker), "Unknown broker id {broker}");
     }
-    let named: BTreeSet<_> = wanted
-        .directories
-        .iter()
-        .map(|((broker, _), path)| (*broker, path))
-        .collect();
-    for (broker, path) in named {
-        let found = admin.describe_log_dirs_of(broker, &BTreeSet::new()).await?;
-        ensure!(
-            matches!(&found[..], [only] if Path::new(&only.path) == Path::new(path)),
-            "broker {broker} stores its logs in {}, and moves between log directories are not supported: replace \
-             {path:?} with \"any\"",
-            join(found.iter().map(|directory| &directory.path), ", ")
-        );
-    }
-    Ok(())
+    log_dirs::check(admin, &wanted.directories).await
 }
 
 /// Returns whether the whole cluster is without reassignments, since all reassignments share the brokers' throttles.
@@ -287,22 +278,7 @@ async fn verify(admin: &Admin, wanted: &Assignment) -> Result<bool, Failure> {
             )?;
         }
     }
-    let actual = match wanted.directories.is_empty() {
-        true => Directories::new(),
-        false => directories(admin, &wanted.replicas).await?,
-    };
-    let lines = wanted
-        .directories
-        .iter()
-        .map(|(replica @ (broker, key), path)| match actual.get(replica) {
-            Some(found) if found == path => format!("Reassignment of replica {key}-{broker} completed successfully."),
-            Some(found) => {
-                format!("Partition {key} on broker {broker} is not being moved from log dir {found} to {path}.")
-            }
-            None => format!("Partition {key} cannot be found in any live log directory on broker {broker}."),
-        });
-    outln!("{}", join(lines, "\n"))?;
-    Ok(active.is_empty())
+    Ok(log_dirs::verify(admin, wanted).await? && active.is_empty())
 }
 
 async fn cancel(admin: &Admin, targets: &Replicas) -> Result<(), Failure> {
@@ -326,7 +302,7 @@ async fn cancel(admin: &Admin, targets: &Replicas) -> Result<(), Failure> {
             join(requests.keys(), ",")
         )?;
     }
-    Ok(outln!("None of the specified partition moves are active.")?)
+    Ok(())
 }
 
 /// Lists the refused partitions under a heading, which may depend on their number.
@@ -358,24 +334,6 @@ async fn all_replicas(admin: &Admin) -> Result<Replicas, AdminError> {
         }
     }
     Ok(replicas)
-}
-
-/// The log directories of these replicas, except for the replicas on brokers that are down.
-async fn directories(admin: &Admin, replicas: &Replicas) -> Result<Directories, AdminError> {
-    let mut found = Directories::new();
-    for broker in live_brokers(admin).await?.into_keys() {
-        let hosted = replicas.iter().filter(|(_, list)| list.contains(&broker));
-        let hosted = hosted.map(|(key, _)| key.clone()).collect();
-        for directory in admin.describe_log_dirs_of(broker, &hosted).await? {
-            for replica in directory.replicas {
-                found.insert(
-                    (broker, TopicPartition::new(replica.topic, replica.partition.0)),
-                    directory.path.clone(),
-                );
-            }
-        }
-    }
-    Ok(found)
 }
 
 async fn live_brokers(admin: &Admin) -> Result<Brokers, AdminError> {

@@ -9,6 +9,7 @@ use klamm_types::Durability;
 use super::*;
 
 const NOTHING: [&str; 0] = [];
+const ONLY: DirectoryId = DirectoryId::ZERO;
 
 /// Broker 1 and the metadata that it follows.
 struct Stage {
@@ -54,6 +55,11 @@ fn describe(order: &Order) -> String {
     match order {
         Order::Host(partition, _) => format!("host {topic} in {}", partition.name),
         Order::Rename(partition) => format!("rename {topic} to {}", partition.name),
+        Order::Adopt(partition, _) => format!("adopt {topic} in {}", partition.name),
+        Order::Discard(directory, _, disposal) => {
+            format!("discard {topic} on {}: {disposal:?}", directory.as_bytes()[15])
+        }
+        Order::Place(..) => format!("place {topic}"),
         Order::Update(..) => format!("update {topic}"),
         Order::Release(partition, disposal) => format!("release {topic} in {}: {disposal:?}", partition.name),
     }
@@ -150,7 +156,7 @@ fn a_recreated_topic_waits_for_its_directory_name() {
     assert_eq!(stage.apply([set("a", "klamm.durability", "replicated")]), NOTHING);
     assert!(stage.roster.is_deferred(id(3)));
 
-    let Some(Order::Host(partition, view)) = stage.roster.released("a-0").pop() else {
+    let Some(Order::Host(partition, view)) = stage.roster.released(ONLY, "a-0").pop() else {
         panic!("the waiting replica is hosted");
     };
     assert_eq!(
@@ -158,7 +164,7 @@ fn a_recreated_topic_waits_for_its_directory_name() {
         (id(3), Durability::Replicated)
     );
     assert_eq!(stage.apply([delete(3)]), ["release 3 in a-0: Delete"]);
-    assert_eq!(stage.roster.released("a-0"), []);
+    assert_eq!(stage.roster.released(ONLY, "a-0"), []);
     assert_eq!(stage.apply([create(4, "a", 1)]), ["host 4 in a-0"]);
 }
 
@@ -210,11 +216,11 @@ fn directories_follow_their_topics_and_no_replica_waits_for_a_rename() {
     );
     assert_eq!(stage.apply([rename(1, "c")]), ["update 1"]);
     assert_eq!(
-        described(stage.roster.renamed(id(1), RenameOutcome::Failed)),
+        described(stage.roster.renamed(ONLY, id(1), RenameOutcome::Failed)),
         ["rename 1 to c-0"]
     );
     assert_eq!(
-        described(stage.roster.renamed(id(1), RenameOutcome::Renamed)),
+        described(stage.roster.renamed(ONLY, id(1), RenameOutcome::Renamed)),
         ["rename 2 to a-0"]
     );
 
@@ -224,8 +230,8 @@ fn directories_follow_their_topics_and_no_replica_waits_for_a_rename() {
         stage.apply([delete(1), create(3, "d", 1)]),
         ["release 1 in c-0: Delete"]
     );
-    assert_eq!(stage.roster.renamed(id(1), RenameOutcome::Renamed), []);
-    assert_eq!(described(stage.roster.released("c-0")), ["host 3 in d-0"]);
+    assert_eq!(stage.roster.renamed(ONLY, id(1), RenameOutcome::Renamed), []);
+    assert_eq!(described(stage.roster.released(ONLY, "c-0")), ["host 3 in d-0"]);
 }
 
 #[test]
@@ -235,4 +241,144 @@ fn a_missed_purge_leaves_no_stray() {
     stage.apply([create(1, &name, 1)]);
     stage.source = ImageSource::Snapshot;
     assert_eq!(stage.apply([delete(1)]), [format!("release 1 in {name}-0: Delete")]);
+}
+
+fn disk(number: u8) -> DirectoryId {
+    DirectoryId::from_slice(&[number; 16]).unwrap()
+}
+
+impl Stage {
+    /// Broker 1 with these working disks. Each log is given as its topic, its disk and its end offset.
+    fn with_disks(working: &[u8], logs: &[(u128, u8, i64)]) -> Stage {
+        let working: Vec<_> = working.iter().copied().map(disk).collect();
+        let mut stage = Stage::new();
+        stage.roster = Roster::with_directories(NodeId(1), &working);
+        stage.roster.registered(BrokerEpoch(1));
+        for &(topic, number, end) in logs {
+            let (id, name) = (id(topic), format!("t{topic}-0").into());
+            stage.roster.found(FoundLog {
+                partition: NamedPartition { id, name },
+                directory: disk(number),
+                last_epoch: klamm_types::LeaderEpoch(0),
+                end: klamm_types::Offset(end),
+                is_damaged: false,
+            });
+        }
+        stage
+    }
+}
+
+/// Puts the only replica of a topic on a disk.
+fn assign(topic: u128, number: u8, isr: &[i32], epoch: i32) -> Vec<Record> {
+    vec![Record::PartitionChange(records::PartitionChange {
+        topic_id: id_bytes(id(topic).topic.as_bytes()),
+        directories: vec![id_bytes(&[number; 16])],
+        leadership: Some(records::Leadership {
+            leader: isr.first().copied().unwrap_or(-1),
+            leader_epoch: epoch,
+            partition_epoch: epoch,
+            isr: isr.to_vec(),
+            ..Default::default()
+        }),
+        ..Default::default()
+    })]
+}
+
+#[test]
+fn the_metadata_choose_between_two_copies() {
+    let logs = [(1, 1, 9), (1, 2, 9), (2, 1, 5), (2, 2, 9), (3, 2, 9), (4, 2, 9)];
+    let mut stage = Stage::with_disks(&[1, 2], &logs);
+    let topics = (1..4).map(|topic| create(topic, &format!("t{topic}"), 1));
+    assert_eq!(
+        stage.apply(topics.chain([register(1, 1)])),
+        [
+            "discard 4 on 2: Stray",
+            "discard 1 on 2: Delete",
+            "adopt 1 in t1-0",
+            "discard 2 on 2: Stray",
+            "adopt 2 in t2-0",
+            "adopt 3 in t3-0",
+        ]
+    );
+    let directories = [1, 2, 3].map(|topic| stage.roster.directory_of(id(topic)));
+    assert_eq!(directories, [1, 1, 2].map(|number| Some(disk(number))));
+}
+
+#[test]
+fn a_replica_on_an_offline_disk_is_not_created_elsewhere() {
+    let mut stage = Stage::with_disks(&[2], &[(1, 2, 9)]);
+    assert_eq!(
+        stage.apply([register(1, 1), create(1, "t1", 1), create(2, "t2", 1)]),
+        NOTHING
+    );
+    assert_eq!(
+        stage.apply([assign(1, 2, &[], 1), assign(2, 2, &[], 1)]),
+        ["adopt 1 in t1-0", "host 2 in t2-0"]
+    );
+}
+
+#[test]
+fn a_replica_that_was_lost_with_its_disk_never_starts_empty_while_it_is_trusted() {
+    let mut stage = Stage::with_disks(&[1, 2], &[]);
+    assert_eq!(stage.apply([register(1, 1), create(1, "t1", 1)]), ["host 1 in t1-0"]);
+    assert!(stage.roster.reserve(id(1), disk(2)).is_some());
+    assert_eq!(stage.roster.directory_failed(disk(1)), [id(1)]);
+    assert_eq!(stage.roster.wrongly_trusted(), []);
+    assert_eq!(stage.apply([assign(1, 2, &[1], 1)]), NOTHING);
+    assert_eq!(stage.roster.wrongly_trusted(), [id(1)]);
+    assert_eq!(stage.apply([assign(1, 2, &[], 2)]), NOTHING);
+    assert_eq!(stage.roster.wrongly_trusted(), []);
+    assert!(
+        stage.roster.reserve(id(1), disk(2)).is_some(),
+        "the first reservation has ended"
+    );
+}
+
+#[test]
+fn a_replica_moves_back_only_after_its_old_folder_is_gone() {
+    let mut stage = Stage::with_disks(&[1, 2], &[]);
+    stage.apply([register(1, 1), create(1, "t1", 1)]);
+    assert!(stage.roster.reserve(id(1), disk(2)).is_some());
+    let switched = stage.roster.switch(id(1), (disk(1), disk(2)));
+    let orders: Vec<_> = switched.orders.iter().map(describe).collect();
+    assert_eq!(
+        (&*switched.original.unwrap().name, orders),
+        ("t1-0", vec!["rename 1 to t1-0".to_owned()])
+    );
+    assert_eq!(stage.roster.reserve(id(1), disk(1)), None);
+    assert_eq!(stage.roster.released(disk(1), "t1-0"), []);
+    assert!(stage.roster.reserve(id(1), disk(1)).is_some());
+}
+
+#[test]
+fn a_replica_that_has_returned_to_another_disk_starts_again_there() {
+    let on_disk = |number: u8| {
+        let mut records = create(1, "t1", 2);
+        if let Record::Partition(partition) = &mut records[1] {
+            partition.replicas.push(1);
+            partition.directories.push(id_bytes(&[number; 16]));
+        }
+        records
+    };
+    let again = ["release 1 in t1-0: Stray", "host 1 in t1-0"];
+    for has_copy in [false, true] {
+        let mut stage = Stage::with_disks(&[1, 2], &[]);
+        assert_eq!(
+            stage.apply([register(1, 1), register(2, 2), on_disk(1)]),
+            ["host 1 in t1-0"]
+        );
+        let copy = has_copy.then(|| stage.roster.reserve(id(1), disk(2)).unwrap());
+        let mut orders = stage.apply([delete(1), on_disk(2)]);
+        if let Some(copy) = copy {
+            assert_eq!(orders, NOTHING);
+            orders = stage
+                .roster
+                .released(disk(2), &copy.name)
+                .iter()
+                .map(describe)
+                .collect();
+        }
+        assert_eq!(orders, again);
+        assert_eq!(stage.roster.directory_of(id(1)), Some(disk(2)));
+    }
 }

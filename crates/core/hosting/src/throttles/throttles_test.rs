@@ -31,7 +31,7 @@ fn rates(follower: Option<u64>) -> Rates {
 fn waiting(count: i32, rate: Option<u64>) -> Throttles {
     let mut throttles = Throttles::default();
     throttles.set_rates(Moment(0), rates(rate));
-    throttles.set_space(u64::MAX);
+    throttles.set_space(0, u64::MAX);
     for number in 0..count {
         throttles.handle(Moment(0), partition(number), MOVE, REQUEST);
     }
@@ -90,9 +90,9 @@ fn only_incoming_moves_wait_for_disk_space() {
         ..MOVE
     };
     throttles.handle(now, partition(3), returning, REQUEST);
-    throttles.set_space(5 * MIB);
+    throttles.set_space(0, 5 * MIB);
     assert_eq!(granted(&mut throttles, now), [(0, 4 * MIB), (1, MIB), (3, 4 * MIB)]);
     assert_eq!((throttles.waiting_for_space(), throttles.next_deadline()), (1, None));
-    throttles.set_space(MIB);
+    throttles.set_space(0, MIB);
     assert_eq!(granted(&mut throttles, now), [(2, MIB)]);
 }

@@ -2,9 +2,9 @@
 
 use futures_util::future::BoxFuture;
 use klamm_trace::Tracer;
-use klamm_types::{NodeId, TopicPartition};
+use klamm_types::{DirectoryId, NodeId, TopicPartition};
 
-/// This node's identity, tracer, settings and data directory.
+/// This node's identity, tracer, settings and data directories.
 pub trait LocalNode: Send + Sync {
     /// This node's id.
     fn node_id(&self) -> NodeId;
@@ -20,8 +20,8 @@ pub trait LocalNode: Send + Sync {
     /// The settings of this node's process, in the order of their reference.
     fn node_settings(&self) -> Vec<NodeSetting>;
 
-    /// Where this node keeps its replicas, and how large they are, ordered by topic id and partition.
-    fn describe_data_directory(&self) -> BoxFuture<'static, DataDirectory>;
+    /// Where this node keeps its replicas, and how large they are. Offline directories are listed too.
+    fn describe_data_directories(&self) -> BoxFuture<'static, Vec<DataDirectory>>;
 }
 
 /// One setting of this node, as DescribeConfigs shows it.
@@ -38,12 +38,17 @@ pub struct NodeSetting {
 /// A directory with the replicas in it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DataDirectory {
+    /// `None` if the directory has never been usable.
+    pub id: Option<DirectoryId>,
     /// The absolute path, for people and tools.
     pub path: String,
+    /// Why the directory is offline, or does not respond.
+    pub failure: Option<String>,
     /// The size of its disk.
     pub total_bytes: Option<u64>,
     /// Free space there, without the reserve.
     pub usable_bytes: Option<u64>,
+    /// Ordered by topic id and partition.
     pub replicas: Vec<StoredReplica>,
 }
 
@@ -53,6 +58,8 @@ pub struct StoredReplica {
     pub partition: TopicPartition,
     /// The size of all segments together.
     pub size_bytes: u64,
+    /// For the copy of a replica that is moving to this directory: the number of offsets that it lacks.
+    pub future_lag: Option<u64>,
 }
 
 /// The type of a setting, in Kafka's terms.

@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use klamm_hosting::{Changes, ImageSource, Order, Roster};
 use klamm_metadata::Image;
-use klamm_replication::PartitionView;
+use klamm_replication::{Event, PartitionView};
 
 use crate::partitions::replicate::throttle;
-use crate::partitions::state::command::{Applying, Command, Host, Release, ViewChange};
+use crate::partitions::state::command::{Applying, Command, Host, HostedLog, Release, ViewChange};
+use crate::partitions::state::hosting::Assigned;
 use crate::partitions::state::shared::Shared;
 use crate::partitions::topic::settings::TopicSettings;
 
@@ -32,7 +33,7 @@ pub(crate) fn apply(shared: &Arc<Shared>, image: &Arc<Image>, source: ImageSourc
     shared.metrics.isr_shrinks.add(changes.counts.isr_shrinks);
     shared.metrics.isr_expands.add(changes.counts.isr_expands);
     for order in changes.orders {
-        send(shared, order, Some(Arc::clone(applying)));
+        send(shared, assigned, order, Some(Arc::clone(applying)));
     }
     assigned
         .deferred
@@ -45,13 +46,19 @@ pub(crate) fn apply(shared: &Arc<Shared>, image: &Arc<Image>, source: ImageSourc
 /// Tells the roster that a directory has given up its name, and sends the orders that have waited for the name.
 pub(crate) fn name_freed(shared: &Shared, report: impl FnOnce(&mut Roster) -> Vec<Order>) {
     let mut assigned = shared.hosting.assigned.lock();
-    for order in report(&mut assigned.roster) {
+    let orders = report(&mut assigned.roster);
+    send_all(shared, &mut assigned, orders);
+}
+
+/// Sends orders that no new image has caused.
+pub(crate) fn send_all(shared: &Shared, assigned: &mut Assigned, orders: Vec<Order>) {
+    for order in orders {
         let applying = assigned.deferred.remove(&order.partition());
-        send(shared, order, applying);
+        send(shared, assigned, order, applying);
     }
 }
 
-fn send(shared: &Shared, order: Order, applying: Option<Applying>) {
+fn send(shared: &Shared, assigned: &mut Assigned, order: Order, applying: Option<Applying>) {
     let id = order.partition();
     let change = |view: Box<PartitionView>, applying| {
         let settings = shared.hosting.topic_settings(id.topic);
@@ -63,18 +70,52 @@ fn send(shared: &Shared, order: Order, applying: Option<Applying>) {
             applying,
         })
     };
+    let release = |partition, disposal, applying| {
+        Box::new(Release {
+            partition,
+            disposal,
+            applying,
+        })
+    };
+    let directory = assigned.roster.directory_of(id);
+    if matches!(order, Order::Host(..) | Order::Adopt(..)) {
+        let directory = directory.and_then(|directory| shared.directory(directory));
+        shared.workers.route(id, directory.map(|directory| directory.number));
+    }
     let command = match order {
         Order::Host(partition, view) => {
             let view = change(view, applying);
             Command::Host(Box::new(Host { partition, view }))
         }
+        Order::Adopt(partition, view) => {
+            let opened = directory.and_then(|directory| assigned.found.remove(&(id, directory)));
+            // The broker is stopping, and has closed the log.
+            let Some(opened) = opened else { return };
+            let is_damaged = opened.as_ref().is_ok_and(|(_, state)| state.damaged_from.is_some());
+            let hosted = Command::Hosted(Box::new(HostedLog { partition, opened }));
+            shared.workers.send(id, hosted);
+            if is_damaged {
+                // The registration has reported it.
+                shared.workers.send(id, Command::event(id, Event::DamageReported));
+            }
+            Command::View(change(view, applying))
+        }
+        Order::Discard(directory, partition, disposal) => {
+            assigned.found.remove(&(id, directory));
+            if let Some(directory) = shared.directory(directory) {
+                let discard = Command::Discard(release(partition, disposal, applying));
+                let _ = shared.workers.inboxes()[directory.workers.start].push(discard);
+            }
+            return;
+        }
         Order::Update(_, view) => Command::View(change(view, applying)),
+        Order::Place(_, placement) => Command::Place(id, Box::new(placement)),
         Order::Rename(partition) => Command::Rename(Box::new(partition)),
-        Order::Release(partition, disposal) => Command::Release(Box::new(Release {
-            partition,
-            disposal,
-            applying,
-        })),
+        Order::Release(partition, disposal) => {
+            let release = Command::Release(release(partition, disposal, applying));
+            shared.workers.send(id, release);
+            return shared.workers.route(id, None);
+        }
     };
     shared.workers.send(id, command);
 }

@@ -8,9 +8,11 @@
 //!                                                                    └──► replica streams, callers, controller
 //! ```
 //!
-//! Each partition belongs to one worker, a task on a data thread, and nothing else touches it, so logs need no locks. Decisions
-//! belong in the pure core, where the simulation can test them.
+//! Each partition belongs to one worker, and nothing else touches it, so logs need no locks. Each data directory has its
+//! own workers and disk threads. Decisions belong in the pure core, where the simulation can test them.
 
+mod backup;
+mod directories;
 mod metadata;
 mod read;
 mod replicate;
@@ -18,6 +20,8 @@ mod requests;
 mod share;
 mod start;
 mod state;
+mod stop;
+mod tier_port;
 mod to_controller;
 mod topic;
 mod upkeep;
@@ -27,13 +31,12 @@ mod write;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, mpsc};
-use std::thread::JoinHandle;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use klamm_metadata::Image;
-use klamm_partition::chain;
 use klamm_replication::event::TransactionVerified;
 use klamm_replication::{AlterPartition, Event, VerificationAttempt};
 use klamm_transport::Dialer;
@@ -42,25 +45,30 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
-use crate::api::{PartitionRole, PartitionStatus};
+use crate::api::PartitionRole;
 use crate::clock::Clock;
 use crate::metrics::Metrics;
 use crate::replica_streams::{Identity, ReplicaService};
-use crate::space::{Level, Room};
-use start::join;
-use state::command::{Command, applying, applying_for_thread};
+use state::command::{Command, applying};
+use state::health::{Health, Patience};
 use state::workers::Pulse;
+use stop::Housekeeper;
 
+pub use backup::Position;
+pub use directories::DirectoryMoveStatus;
 pub use klamm_hosting::ImageSource;
-pub use klamm_partition::{LastStop, RecoveredReplica, RecoveryReport, is_partition_name};
+pub use klamm_partition::{LastStop, RecoveredReplica, RecoveryReport, chain, is_partition_name};
 pub use klamm_replication::AlterOutcome;
 pub use requests::produce::{CoordinatorTicket, Ticket};
-pub use start::StartError;
+pub use start::{RecoveryReports, StartError};
 pub use state::command::AcceptedAt;
-pub use state::config::PartitionsConfig;
+pub use state::compaction_holds::CompactionHolds;
+pub use state::config::{DirectoryConfig, PartitionsConfig};
+pub use state::directory::DirectoryStatus;
 pub use state::shared::Shared;
 pub use state::shares::{DeadLetterCall, ShareStatus, ShareStoreCall, ShareStoreId};
 pub use state::unverified::Unverified;
+pub use stop::Stopped;
 pub use to_controller::requests::{AlterAnswer, ControllerRequests, Damage, ReplaceRequest};
 pub use to_controller::suspects::Suspicion;
 pub use topic::check::{ProduceRules, TopicCompression, TopicKeys};
@@ -70,31 +78,28 @@ pub use topic::settings::TopicSettings;
 #[derive(Clone)]
 pub struct Partitions {
     shared: Arc<Shared>,
-    running: Arc<Mutex<Option<Running>>>,
-}
-
-struct Running {
-    threads: Vec<JoinHandle<()>>,
-    stop: mpsc::Sender<()>,
+    running: Arc<Mutex<Option<Vec<Housekeeper>>>>,
 }
 
 /// Resolves when every affected partition has applied an image or a registration.
 #[derive(Debug)]
-pub struct Applied(oneshot::Receiver<()>);
-
-impl Applied {
-    pub async fn wait(self) {
-        // Nothing is ever sent: dropping the guard is the signal.
-        let _ = self.0.await;
-    }
+pub struct Applied {
+    done: oneshot::Receiver<()>,
+    /// The working directories, if the broker has several.
+    healths: Vec<Arc<Health>>,
 }
 
-/// Whether the data path stopped cleanly.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stopped {
-    /// Every log is closed and the checkpoints are written, so the stop may be recorded as clean.
-    Clean,
-    Unclean,
+impl Applied {
+    /// Does not wait for a disk that stalls, because the other disks' clients need the image.
+    pub async fn wait(self) {
+        let stalls = self.healths.iter().map(|health| health.exhausted(Patience::Read));
+        let mut stalls: FuturesUnordered<_> = stalls.collect();
+        tokio::select! {
+            // Nothing is ever sent: dropping the guard is the signal.
+            _ = self.done => {}
+            Some(()) = stalls.next() => {}
+        }
+    }
 }
 
 impl Partitions {
@@ -120,7 +125,9 @@ impl Partitions {
     pub fn apply(&self, image: Arc<Image>, source: ImageSource) -> Applied {
         let (guard, done) = applying();
         metadata::apply(&self.shared, &image, source, &guard);
-        Applied(done)
+        let watched = self.shared.working().filter(|_| self.shared.has_several_directories());
+        let healths = watched.map(|directory| Arc::clone(&directory.health)).collect();
+        Applied { done, healths }
     }
 
     /// The image last given to `apply`.
@@ -189,16 +196,6 @@ impl Partitions {
         self.shared.workers.send_events(events, None, None);
     }
 
-    /// The free space on the disk.
-    pub fn room(&self) -> Room {
-        self.shared.space.room()
-    }
-
-    /// Changes whenever the level of the free disk space does.
-    pub fn disk_level(&self) -> watch::Receiver<Level> {
-        self.shared.space.watch()
-    }
-
     /// This broker's role in a partition; `None` if it is not hosted.
     pub fn role(&self, partition: TopicPartition) -> Option<PartitionRole> {
         self.shared.hosting.roles.role(partition)
@@ -234,18 +231,13 @@ impl Partitions {
         self.shared.clock
     }
 
-    /// The status of every hosted partition.
-    pub async fn statuses(&self) -> Vec<PartitionStatus> {
-        self.shared.workers.statuses().await
-    }
-
     /// Whether a worker has been at one command for so long, such as a write that the disk holds up.
     pub fn is_held_up(&self, worker: usize, time: Duration) -> bool {
         let since = self.shared.workers.pulses().get(worker).and_then(Pulse::busy_since);
         since.is_some_and(|since| self.shared.clock.moment().since(since) >= time)
     }
 
-    /// The thread of the worker that owns a partition.
+    /// The data thread for work on a partition. With one data directory, the partition's worker runs there too.
     pub(crate) fn thread_of(&self, partition: TopicPartition) -> &Handle {
         let worker = self.shared.workers.owner(partition);
         self.shared.config.data_threads.of_worker(worker)
@@ -266,35 +258,11 @@ impl Partitions {
     /// How long the oldest flush has been waiting or running. A stalled disk shows up here.
     pub fn oldest_flush(&self) -> Option<Duration> {
         let now = self.shared.clock.moment();
-        let writes = self.shared.workers.writes().iter().filter_map(Pulse::busy_since);
+        let workers = self.shared.working().flat_map(|directory| directory.workers.clone());
+        let writes = workers.filter_map(|worker| self.shared.workers.writes()[worker].busy_since());
         let oldest_write = writes.map(|since| now.since(since)).max();
-        self.shared.threads.flushes.oldest().max(oldest_write)
-    }
-
-    /// Ends the streams, closes every log cleanly, writes the checkpoints, and joins the threads. Blocks. A second call
-    /// does nothing and returns `Unclean`.
-    pub fn stop(&self) -> Stopped {
-        let Some(running) = self.running.lock().take() else {
-            return Stopped::Unclean;
-        };
-        self.shared.threads.ending.store(true, Ordering::Relaxed);
-        self.shared.streams.followers.end_all();
-        self.shared.streams.links.end_all(self.shared.as_ref());
-        let (guard, done) = applying_for_thread();
-        self.shared.workers.send_all(|| Command::Stop {
-            stopped: Arc::clone(&guard),
-        });
-        drop(guard);
-        drop(running.stop);
-        // Returns when the last log is closed.
-        let _ = done.recv();
-        let has_released_logs = !worker::retiring::finish(&self.shared);
-        join(running.threads);
-        let written = self.shared.data.checkpoints.write();
-        if let Err(error) = &written {
-            tracing::error!(error = chain(error), "writing the checkpoints failed");
-        }
-        let unclean = self.shared.unclean.load(Ordering::Relaxed) || has_released_logs || written.is_err();
-        if unclean { Stopped::Unclean } else { Stopped::Clean }
+        let directories = self.shared.working();
+        let oldest_flush = directories.filter_map(|directory| directory.threads.flushes.oldest());
+        oldest_flush.max().max(oldest_write)
     }
 }

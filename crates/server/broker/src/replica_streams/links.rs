@@ -12,10 +12,11 @@ use std::time::Duration;
 use klamm_proto::replica::v1::{Acknowledgement, Open, Subscription, Unsubscription};
 use klamm_replication::{Event, Lane, SubscriptionNumber};
 use klamm_transport::Dialer;
-use klamm_types::{BrokerEpoch, ClusterId, NodeId, TopicPartition};
+use klamm_types::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicPartition};
 use parking_lot::Mutex;
 
 use super::StreamHost;
+use super::convert::{SubscriptionKey, to_unsubscription};
 use super::dial::{self, LinkError};
 use super::outbox::{Outbox, ToLeader};
 use crate::data_threads::DataThreads;
@@ -217,6 +218,27 @@ impl Links {
         for link in links {
             lose(host, &link);
         }
+    }
+
+    /// Ends the subscriptions of some partitions, and keeps the links for the others.
+    pub fn unsubscribe_where(&self, host: &impl StreamHost, is_ended: impl Fn(TopicPartition) -> bool) {
+        let slots = self.slots.lock();
+        let links: Vec<_> = slots.by_leader.values().filter_map(|slot| slot.link.clone()).collect();
+        drop(slots);
+        let mut events = Vec::new();
+        for link in links {
+            let (leader, subscriptions) = (link.target.leader, link.state.lock().subscriptions.clone());
+            for (partition, subscription) in subscriptions.into_iter().filter(|&(id, _)| is_ended(id)) {
+                let key = SubscriptionKey {
+                    partition,
+                    number: subscription,
+                    leader_epoch: LeaderEpoch::NONE,
+                };
+                link.unsubscribe(partition, to_unsubscription(key));
+                events.push((partition, Event::StreamLost { leader, subscription }));
+            }
+        }
+        host.tell(events);
     }
 
     /// The broker's metadata changed, so it may have restarted: the next connection is made without a pause.

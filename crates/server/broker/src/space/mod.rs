@@ -65,6 +65,22 @@ pub struct Room {
     pub marks: Marks,
 }
 
+impl Room {
+    /// Two disks together, at the level of the emptier one.
+    pub fn plus(self, other: Room) -> Room {
+        Room {
+            level: self.level.min(other.level),
+            capacity: self.capacity.saturating_add(other.capacity),
+            available: self.available.saturating_add(other.available),
+            marks: Marks {
+                low: self.marks.low.saturating_add(other.marks.low),
+                full: self.marks.full.saturating_add(other.marks.full),
+                read_only: self.marks.read_only.saturating_add(other.marks.read_only),
+            },
+        }
+    }
+}
+
 /// The free space on one data directory's disk.
 #[derive(Debug)]
 pub struct Space {

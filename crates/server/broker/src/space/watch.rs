@@ -67,10 +67,11 @@ impl Watch {
         let (from, to) = (self.told.name(), room.level.name());
         let (available_mib, capacity_mib) = (room.available >> 20, room.capacity >> 20);
         let consequence = self.user.consequence(room.level);
+        let path = space.data_dir.display();
         if room.level > self.told {
-            tracing::warn!(from, to, available_mib, capacity_mib, "disk space: {consequence}");
+            tracing::warn!(%path, from, to, available_mib, capacity_mib, "disk space: {consequence}");
         } else {
-            tracing::info!(from, to, available_mib, capacity_mib, "disk space: {consequence}");
+            tracing::info!(%path, from, to, available_mib, capacity_mib, "disk space: {consequence}");
         }
         self.told = room.level;
         Some(room)

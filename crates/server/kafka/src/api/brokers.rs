@@ -173,12 +173,12 @@ impl LeaderState {
     }
 }
 
-/// Replicas that clients of this listener cannot reach.
+/// Replicas that clients of this listener cannot reach, and those in offline directories.
 pub(crate) fn offline(client: &Client, image: &Image, state: &PartitionState) -> Vec<i32> {
     let offline = state
         .replicas
         .iter()
-        .filter(|&&replica| !is_reachable(client, image, replica));
+        .filter(|&&replica| !is_reachable(client, image, replica) || image.is_replica_offline(state, replica));
     offline.map(|replica| replica.0).collect()
 }
 

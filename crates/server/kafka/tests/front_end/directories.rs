@@ -18,12 +18,14 @@ fn stored() -> DataDirectory {
             partition: PartitionId(partition),
         },
         size_bytes,
+        future_lag: None,
     };
     DataDirectory {
         path: "/data/klamm".to_owned(),
         total_bytes: Some(1000),
         usable_bytes: Some(400),
         replicas: vec![replica(1, 0, 100), replica(1, 1, u64::MAX), replica(9, 0, 7)],
+        ..Default::default()
     }
 }
 
@@ -45,6 +47,7 @@ fn directory(topics: Vec<DescribeLogDirsTopic<'static>>) -> Vec<DescribeLogDirsR
         total_bytes: 1000,
         usable_bytes: 400,
         is_cordoned: false,
+        failure: None,
     }]
 }
 
@@ -54,6 +57,7 @@ fn partition(partition_index: i32, partition_size: i64) -> DescribeLogDirsPartit
         partition_size,
         offset_lag: 0,
         is_future_key: false,
+        tiered_bytes: -1,
     }
 }
 

@@ -244,9 +244,9 @@ impl LocalNode for FakeBackend {
         ]
     }
 
-    fn describe_data_directory(&self) -> BoxFuture<'static, DataDirectory> {
+    fn describe_data_directories(&self) -> BoxFuture<'static, Vec<DataDirectory>> {
         let directory = self.0.with(|state| state.data_directory.clone());
-        std::future::ready(directory).boxed()
+        std::future::ready(vec![directory]).boxed()
     }
 }
 

@@ -1,7 +1,7 @@
 //! The data directory's own files: who owns it, which broker epoch it saw last, and how the last run ended.
 //!
 //! ```text
-//!   identity.json   cluster, node, directory id, last broker epoch   rewritten and fsynced at each registration
+//!   identity.json   ids, last broker epoch, sibling directories       rewritten and fsynced at each registration
 //!   boot-id         the kernel's boot id of the current run           written before the first write of a run
 //!   clean-stop      empty; the last thing a clean run writes          removed, directory synced, before the first write
 //!   lock            held while a process uses the directory
@@ -21,8 +21,8 @@ use serde::{Deserialize, Serialize};
 use super::foreign::kafka_file;
 use crate::ClusterName;
 
-/// How the run before this one ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// How the run before this one ended, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LastRun {
     /// There was no earlier run, or it closed everything and recorded that.
     Clean,
@@ -67,10 +67,17 @@ pub enum DirectoryError {
          and copy the topics, for example with MirrorMaker 2"
     )]
     OfKafka { path: PathBuf, file: PathBuf },
+    #[error("the data directories {} and {} {problem}", paths.0.display(), paths.1.display())]
+    NotDistinct {
+        paths: (PathBuf, PathBuf),
+        problem: &'static str,
+    },
+    #[error("the data directory {path} holds this node's metadata, but {reason}")]
+    FirstOffline { path: PathBuf, reason: String },
 }
 
 #[derive(Serialize, Deserialize)]
-struct Stored {
+pub(super) struct Stored {
     version: u32,
     /// Empty until the node belongs to a cluster.
     cluster_id: String,
@@ -78,11 +85,37 @@ struct Stored {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cluster_name: Option<String>,
     node_id: i32,
-    directory_id: String,
-    broker_epoch: i64,
+    pub directory_id: String,
+    pub broker_epoch: i64,
     /// A run ended because its machine went down, and no registration has reported that yet.
     #[serde(default)]
     unreported_other_boot: bool,
+    /// All directories of a node that has several, the quorum's first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub siblings: Vec<Sibling>,
+}
+
+impl Stored {
+    pub fn cluster(&self) -> Option<ClusterName> {
+        self.cluster_name.as_ref().unwrap_or(&self.cluster_id).parse().ok()
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Sibling {
+    pub directory_id: String,
+    pub path: PathBuf,
+}
+
+impl Sibling {
+    pub fn new(id: DirectoryId, path: PathBuf) -> Sibling {
+        let directory_id = id.to_string();
+        Sibling { directory_id, path }
+    }
+
+    pub fn id(&self) -> Option<DirectoryId> {
+        self.directory_id.parse().ok()
+    }
 }
 
 /// The lock file. Closing it would not be enough to unlock it: a child that another thread is starting has it open, too.
@@ -108,6 +141,7 @@ pub struct DataDirectory {
     pub stored_epoch: BrokerEpoch,
     /// The worst end of a run that no registration has reported yet.
     pub last_run: LastRun,
+    pub(super) siblings: Vec<Sibling>,
     _lock: Lock,
 }
 
@@ -151,6 +185,7 @@ impl DataDirectory {
             cluster_name: None,
             stored_epoch: BrokerEpoch::NONE,
             last_run: last_run(path, boot_id).map_err(failed("checking for a clean shutdown"))?,
+            siblings: Vec::new(),
             _lock: lock,
         };
         match stored {
@@ -184,6 +219,7 @@ impl DataDirectory {
             self.cluster = Some(stored.cluster_id.parse().map_err(|_| damaged())?);
         }
         self.cluster_name.clone_from(&stored.cluster_name);
+        self.siblings.clone_from(&stored.siblings);
         self.stored_epoch = BrokerEpoch(stored.broker_epoch);
         if stored.unreported_other_boot {
             // The run since then may have ended cleanly, but what was lost before it is still lost.
@@ -215,6 +251,23 @@ impl DataDirectory {
                 self.write_identity()
             }
         }
+    }
+
+    /// Like [`Self::join`], but a directory that no broker has used gives up its own cluster. `klamm format` makes one up
+    /// for a new disk unless it is told the id.
+    pub(super) fn follow(&mut self, cluster: ClusterName) -> Result<(), DirectoryError> {
+        if self.stored_epoch == BrokerEpoch::NONE && self.cluster != Some(cluster.id()) {
+            (self.cluster, self.cluster_name) = (None, None);
+        }
+        self.join(cluster)
+    }
+
+    pub(super) fn list_siblings(&mut self, siblings: &[Sibling]) -> Result<(), DirectoryError> {
+        if self.siblings == siblings {
+            return Ok(());
+        }
+        self.siblings = siblings.to_vec();
+        self.write_identity()
     }
 
     /// Stores the epoch that the quorum has granted, durably; called before the broker asks to be unfenced. The
@@ -254,6 +307,7 @@ impl DataDirectory {
             directory_id: self.id.to_string(),
             broker_epoch: self.stored_epoch.0,
             unreported_other_boot: self.last_run == LastRun::DiedOtherBoot,
+            siblings: self.siblings.clone(),
         };
         self.io("writing its identity", || {
             let text = serde_json::to_vec_pretty(&stored).map_err(io::Error::other)?;
@@ -279,7 +333,7 @@ pub fn kernel_boot_id() -> String {
 /// The cluster that a data directory belongs to, according to its files. Does not lock or change the directory.
 pub fn stored_cluster(path: &Path) -> io::Result<Option<ClusterName>> {
     Ok(match read_identity(path)? {
-        Found::Identity(stored) => stored.cluster_name.unwrap_or(stored.cluster_id).parse().ok(),
+        Found::Identity(stored) => stored.cluster(),
         Found::Nothing | Found::Damaged => None,
     })
 }
@@ -292,13 +346,13 @@ pub fn stored_ids(path: &Path) -> io::Result<Option<(DirectoryId, NodeId)>> {
     })
 }
 
-enum Found {
+pub(super) enum Found {
     Identity(Stored),
     Nothing,
     Damaged,
 }
 
-fn read_identity(path: &Path) -> io::Result<Found> {
+pub(super) fn read_identity(path: &Path) -> io::Result<Found> {
     match fs::read(path.join(IDENTITY)) {
         Ok(bytes) => Ok(serde_json::from_slice(&bytes).map_or(Found::Damaged, Found::Identity)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Found::Nothing),

@@ -1,5 +1,6 @@
-//! The life cycle of a data directory: its owner, its broker epochs, and how runs end.
+//! The life cycle of data directories: their owner, their broker epochs, and how runs end.
 
 pub mod credentials;
+pub mod directories;
 pub mod directory;
 pub(crate) mod foreign;

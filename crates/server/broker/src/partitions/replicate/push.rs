@@ -18,7 +18,7 @@ pub(crate) fn start(ctx: &Context, hosted: &Hosted, log: &Log, push: Push) -> Op
         Ok(Read::Cold(cold)) => {
             ctx.shared.metrics.cold_reads.add(1);
             let (partition, inbox) = (hosted.id, ctx.inbox());
-            let submitted = ctx.shared.threads.background.submit(move || {
+            let submitted = ctx.directory.threads.background.submit(move || {
                 let result = cold.run();
                 // The worker may have ended.
                 let _ = inbox.push(Command::PushRead(Box::new(PushReadOutcome {

@@ -20,9 +20,16 @@ pub(crate) fn answer(ctx: &Context, hosted: &mut Hosted, answer: AnswerSubscribe
     };
     let key = hosted.key(answer.subscription, answer.leader_epoch);
     let message = convert::to_answer(key, &answer.answer);
-    for lane in [Lane::InSync, Lane::CatchUp] {
-        let message = message.clone();
-        pair.outbox(lane).put(|queue| queue.push_answer(hosted.id, message));
+    if matches!(answer.answer, SubscribeAnswer::Tiered(_)) {
+        // No batches follow, and the other lane must not wait for megabytes of producer state.
+        let parts = crate::replica_streams::answer_parts::split(message);
+        let outbox = pair.outbox(Lane::CatchUp);
+        outbox.put(|queue| parts.into_iter().for_each(|part| queue.push_answer(hosted.id, part)));
+    } else {
+        for lane in [Lane::InSync, Lane::CatchUp] {
+            let message = message.clone();
+            pair.outbox(lane).put(|queue| queue.push_answer(hosted.id, message));
+        }
     }
     if matches!(answer.answer, SubscribeAnswer::Recopy { .. }) {
         ctx.shared.metrics.recopies.add(1);
@@ -82,7 +89,7 @@ pub(crate) fn subscribe(ctx: &Context, hosted: &mut Hosted, to: SubscribeTo) -> 
     let message = convert::to_subscription(key, to.next_offset, to.last_epoch, credit);
     let target = ctx.shared.target(to.leader);
     // No link is opened while the disk is too full to store new batches.
-    let target = target.filter(|_| ctx.shared.space.level() < Level::ReadOnly);
+    let target = target.filter(|_| ctx.directory.space.level() < Level::ReadOnly);
     let link = target.and_then(|target| ctx.shared.streams.links.link(&target, &ctx.shared));
     match link {
         Some(link) if link.subscribe(hosted.id, to.subscription, message) => {

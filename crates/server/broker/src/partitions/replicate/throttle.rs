@@ -6,8 +6,8 @@ use klamm_hosting::Throttles;
 use klamm_replication::{Event, Rate, Throttle, ThrottleUse};
 use klamm_types::{Moment, TopicPartition};
 
+use crate::partitions::state::directory::Directory;
 use crate::partitions::state::shared::Shared;
-use crate::space::Level;
 
 /// The size of a grant is never limited to less than this.
 const GRANT_LIMIT_BYTES_MIN: u64 = 16 << 10;
@@ -24,19 +24,20 @@ pub(crate) fn handle(shared: &Arc<Shared>, partition: TopicPartition, throttle: 
             shared.metrics.reassignment_bytes_in.add(bytes);
         }
     }
+    let directory = shared.directory_of(partition).number;
     update(shared, |throttles, now| {
-        throttles.handle(now, partition, throttle, message)
+        throttles.set_directory(partition, directory);
+        throttles.handle(now, partition, throttle, message);
     });
 }
 
-/// Lets incoming moves use the measured free space above the low mark.
-pub(crate) fn space_measured(shared: &Arc<Shared>) {
-    let room = shared.space.room();
-    let bytes = match room.level {
-        Level::Ample => room.available.saturating_sub(room.marks.low),
-        Level::Low | Level::Full | Level::ReadOnly => 0,
-    };
-    update(shared, |throttles, _| throttles.set_space(bytes));
+/// Lets incoming moves use the measured free space above the low mark. Directories on one file system share it.
+pub(crate) fn space_measured(shared: &Arc<Shared>, directory: &Directory) {
+    let neighbours = shared
+        .working()
+        .filter(|other| other.file_system == directory.file_system);
+    let bytes = directory.spare_bytes() / neighbours.count().max(1) as u64;
+    update(shared, |throttles, _| throttles.set_space(directory.number, bytes));
 }
 
 /// Applies `change`, and delivers the grants that are due.
@@ -66,8 +67,9 @@ fn timer_fired(shared: &Arc<Shared>, due: Moment) {
 
 /// Granted bytes may still arrive after a pause for low disk space, so all grants together must fit above the full mark.
 fn grant_bytes_max(shared: &Shared) -> u64 {
-    let marks = shared.space.room().marks;
-    let margin = marks.low.saturating_sub(marks.full) / 2 / shared.hosting.roles.count().max(1) as u64;
+    let marks = shared.working().map(|directory| directory.space.room().marks);
+    let narrowest = marks.map(|marks| marks.low.saturating_sub(marks.full)).min();
+    let margin = narrowest.unwrap_or(0) / 2 / shared.hosting.roles.count().max(1) as u64;
     let credit = shared.credit_share().min(shared.config.limits.credit_bytes);
     credit.min(margin.max(GRANT_LIMIT_BYTES_MIN))
 }

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use crate::api::PartitionError;
 use crate::clock::wall;
 use crate::disk_threads::DiskThreads;
-use crate::partitions::state::threads::Threads;
+use crate::partitions::state::threads::Checks;
 use crate::partitions::topic::check::{self, Accepted, ProduceRules};
 
 /// The limit on a data thread, after decompression. It covers the default batch sizes of Kafka's clients.
@@ -23,11 +23,7 @@ const ORDINARY_BYTES_MAX: usize = 8 << 20;
 /// After a longer check, the other tasks of the data thread get their turn.
 const YIELD_AFTER: Duration = Duration::from_micros(200);
 
-pub(super) async fn accept(
-    threads: &Threads,
-    records: &Bytes,
-    rules: ProduceRules,
-) -> Result<Accepted, PartitionError> {
+pub(super) async fn accept(threads: &Checks, records: &Bytes, rules: ProduceRules) -> Result<Accepted, PartitionError> {
     if !check::recompresses(records, &rules) {
         let start = Instant::now();
         let outcome = check::accept_within(records.clone(), &rules, wall(), INLINE_BYTES_MAX);
@@ -40,9 +36,9 @@ pub(super) async fn accept(
     }
     let (first, second) = (records.clone(), records.clone());
     let ordinary = move || check::accept_within(first, &rules, wall(), ORDINARY_BYTES_MAX);
-    match run(&threads.checks, ordinary).await? {
+    match run(&threads.ordinary, ordinary).await? {
         Some(accepted) => Ok(accepted),
-        None => run(&threads.large_checks, move || check::accept(second, &rules, wall())).await?,
+        None => run(&threads.large, move || check::accept(second, &rules, wall())).await?,
     }
 }
 

@@ -5,16 +5,26 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::Poll;
+use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use futures_util::future::select_all;
 use klamm_replication::RequestId;
+use klamm_types::ErrorCode;
 use tokio::sync::oneshot;
 
-use crate::api::{FetchPartition, FetchRequest, FetchedPartition};
+use crate::api::{FetchPartition, FetchRequest, FetchedData, FetchedPartition, TierProgress};
 use crate::partitions::Partitions;
 use crate::partitions::state::command::Command;
 use crate::partitions::state::fetches::{Fetch, FetchPart, FetchTerms, size_of};
+use crate::partitions::state::health::Patience;
 use crate::partitions::state::workers::Workers;
+
+/// A response without any records waits at least this long for downloads, like Kafka's `remote.fetch.max.wait.ms`.
+const DOWNLOAD_WAIT_MIN: Duration = Duration::from_millis(500);
+/// The same for a request that allows no wait. Its sender takes an empty response for the end of the records, so it gets
+/// an error after this time.
+const ONE_LOOK_WAIT_MAX: Duration = Duration::from_secs(5);
 
 static NEXT_FETCH: AtomicU64 = AtomicU64::new(1);
 
@@ -22,13 +32,51 @@ impl Partitions {
     /// Reads from several partitions. Returns at once if `min_bytes` are available, a partition reports an error, a
     /// redirect or a diverging epoch, or no wait is allowed; otherwise when enough data has arrived or `max_wait` is
     /// over. Results have the order of the request.
-    pub async fn fetch(&self, request: FetchRequest) -> Vec<FetchedPartition> {
+    pub async fn fetch(&self, mut request: FetchRequest) -> Vec<FetchedPartition> {
+        request.partitions = last_of_each(request.partitions);
+        let Some(tier) = &self.shared.tier else {
+            return self.fetch_once(&request).await;
+        };
+        let (began, is_one_look) = (self.shared.clock.moment(), request.max_wait.is_zero());
+        let mut answer = self.fetch_once(&request).await;
+        if lacks_downloads(&answer) {
+            let patience = if is_one_look {
+                ONE_LOOK_WAIT_MAX
+            } else {
+                DOWNLOAD_WAIT_MIN
+            };
+            (request.min_bytes, request.max_wait) = (1, (began + patience).since(self.shared.clock.moment()));
+            if !request.max_wait.is_zero() {
+                answer = self.fetch_once(&request).await;
+            }
+        }
+        let (is_misleading, mut has_delivered) = (is_one_look && lacks_downloads(&answer), false);
+        for fetched in &mut answer {
+            match fetched.result.as_ref().map(|data| &data.tier) {
+                Ok(TierProgress::Read(receipt)) => {
+                    tier.delivered(receipt);
+                    has_delivered = true;
+                }
+                // Kafka uses this code while a partition's tier is not ready, and clients retry quietly.
+                Ok(TierProgress::Downloading) if is_misleading => {
+                    fetched.result = Err(ErrorCode::ReplicaNotAvailable.into());
+                }
+                _ => {}
+            }
+        }
+        if has_delivered {
+            tier.start_downloads();
+        }
+        answer
+    }
+
+    async fn fetch_once(&self, request: &FetchRequest) -> Vec<FetchedPartition> {
         let terms = FetchTerms {
             id: RequestId(NEXT_FETCH.fetch_add(1, Ordering::Relaxed)),
             isolation: request.isolation,
             from: request.followers.into(),
             nearby: match self.shared.config.redirects_consumers {
-                true => request.nearby,
+                true => request.nearby.clone(),
                 false => Vec::new(),
             },
             min_bytes: request.min_bytes,
@@ -38,14 +86,14 @@ impl Partitions {
             found_bytes: AtomicUsize::new(0),
             is_over: AtomicBool::new(request.max_wait.is_zero()),
         };
-        let wanted = last_of_each(request.partitions);
-        let mut pending = Pending::send(&self.shared.workers, Arc::new(terms), &wanted);
+        let wanted = &request.partitions;
+        let mut pending = Pending::send(&self.shared.workers, Arc::new(terms), wanted);
         let mut results = vec![None; wanted.len()];
         while !pending.replies.is_empty() {
             pending.receive(|part| results[part.index] = part.result).await;
             pending.end_waits();
         }
-        // A result is missing if its worker has ended, or if the background threads are overloaded.
+        // A result is missing if its worker has ended, if its disk stalls, or if the background threads are overloaded.
         let answer = wanted.iter().zip(results).map(|(wanted, result)| FetchedPartition {
             partition: wanted.partition,
             result: result.unwrap_or_else(|| Err(self.shared.hosting.not_hosted(wanted.partition))),
@@ -71,6 +119,7 @@ impl<'a> Pending<'a> {
                 result: None,
                 seen: wanted.fetch_offset,
                 is_follower: false,
+                error_held_until: None,
             };
             by_worker.entry(workers.owner(wanted.partition)).or_default().push(part);
         }
@@ -82,10 +131,13 @@ impl<'a> Pending<'a> {
                 parts,
                 counted_bytes: 0,
                 parked_at: None,
+                wakes_at: terms.deadline,
                 reply,
             };
-            // If the worker has ended, the fetch is dropped and the receiver fails.
-            let _ = workers.inboxes()[worker].push(Command::Fetch(Box::new(fetch)));
+            // If the worker has ended or its disk stalls, the fetch is dropped and the receiver fails.
+            if !workers.exhausts(worker, Patience::Read) {
+                let _ = workers.inboxes()[worker].push(Command::Fetch(Box::new(fetch)));
+            }
             replies.push((worker, receiver));
         }
         Pending {
@@ -97,7 +149,11 @@ impl<'a> Pending<'a> {
 
     /// Waits for at least one more reply, and passes the partitions of the new replies to `take`.
     async fn receive(&mut self, mut take: impl FnMut(FetchPart)) {
-        let before = self.replies.len();
+        let (before, workers) = (self.replies.len(), self.workers);
+        let healths = self.replies.iter().filter_map(|&(worker, _)| workers.health(worker));
+        let stalls: Vec<_> = healths
+            .map(|health| Box::pin(health.exhausted(Patience::Read)))
+            .collect();
         let received = std::future::poll_fn(|cx| {
             self.replies.retain_mut(|(_, receiver)| {
                 let reply = receiver.poll_unpin(cx);
@@ -110,7 +166,14 @@ impl<'a> Pending<'a> {
                 false => Poll::Pending,
             }
         });
-        received.await;
+        if stalls.is_empty() {
+            return received.await;
+        }
+        tokio::select! {
+            biased;
+            () = received => {}
+            _ = select_all(stalls) => self.replies.retain(|&(worker, _)| !workers.exhausts(worker, Patience::Read)),
+        }
     }
 
     fn end_waits(&self) {
@@ -129,6 +192,13 @@ impl Drop for Pending<'_> {
     }
 }
 
+/// Whether the answer has no records only because they are still being downloaded.
+fn lacks_downloads(answer: &[FetchedPartition]) -> bool {
+    let results = || answer.iter().filter_map(|fetched| fetched.result.as_ref().ok());
+    let is_downloading = |data: &FetchedData| data.tier == TierProgress::Downloading;
+    results().any(is_downloading) && results().all(|data| data.records.is_empty())
+}
+
 /// If a partition is named more than once, only the last entry is answered.
 fn last_of_each(mut partitions: Vec<FetchPartition>) -> Vec<FetchPartition> {
     let mut seen = HashSet::with_capacity(partitions.len());
@@ -144,9 +214,10 @@ fn bounded(mut answer: Vec<FetchedPartition>, max_bytes: usize) -> Vec<FetchedPa
     for fetched in &mut answer {
         if let Ok(data) = &mut fetched.result {
             let size = size_of(data);
-            if bytes > 0 && bytes + size > max_bytes {
+            if bytes > 0 && size > 0 && bytes + size > max_bytes {
                 data.records.clear();
                 data.aborted.clear();
+                data.tier = TierProgress::Unused;
             } else {
                 bytes += size;
             }

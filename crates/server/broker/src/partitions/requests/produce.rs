@@ -1,6 +1,7 @@
 //! Produce, in the caller's task: checks the batch, queues it for the partition's worker, and returns a ticket to wait
 //! on.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_record::Batch;
@@ -15,6 +16,7 @@ use crate::api::{
 };
 use crate::partitions::Partitions;
 use crate::partitions::state::command::{AcceptedAt, Command, ProduceCommand, ProduceReply};
+use crate::partitions::state::health::{Health, Patience, patiently};
 use crate::partitions::state::inbox::Admission;
 use crate::partitions::state::produce_trace::{self, ProduceTrace};
 use crate::partitions::topic::check;
@@ -26,7 +28,7 @@ pub struct Ticket(State);
 #[derive(Debug)]
 enum State {
     Refused(Box<ProduceError>),
-    Waiting(Outcome, Box<PartitionError>),
+    Waiting(Outcome, Box<PartitionError>, Option<Arc<Health>>),
 }
 
 type Outcome = oneshot::Receiver<Result<Produced, ProduceError>>;
@@ -36,8 +38,11 @@ impl Ticket {
     pub async fn wait(self) -> Result<Produced, ProduceError> {
         match self.0 {
             State::Refused(error) => Err(*error),
-            // No answer means that the partition is no longer hosted here, or the broker is stopping.
-            State::Waiting(answer, otherwise) => answer.await.unwrap_or_else(|_| Err((*otherwise).into())),
+            // No answer means that the partition is no longer hosted here, its disk hangs, or the broker is stopping.
+            State::Waiting(answer, otherwise, health) => {
+                let answer = patiently(health.as_deref(), Patience::Write, answer).await;
+                answer.and_then(Result::ok).unwrap_or_else(|| Err((*otherwise).into()))
+            }
         }
     }
 
@@ -56,7 +61,11 @@ pub struct CoordinatorTicket {
 impl CoordinatorTicket {
     /// The offsets given to the batch; `None` if it was refused. The ticket then holds the error.
     pub async fn accepted(&mut self) -> Option<AcceptedAt> {
-        (&mut self.accepted).await.ok()
+        let health = match &self.ticket.0 {
+            State::Waiting(_, _, health) => health.as_deref(),
+            State::Refused(_) => None,
+        };
+        patiently(health, Patience::Write, &mut self.accepted).await?.ok()
     }
 
     /// The ticket that resolves when the batch is committed or refused.
@@ -77,7 +86,7 @@ impl Partitions {
         let Some(settings) = self.shared.hosting.topic_settings(partition.topic) else {
             return self.refuse(self.shared.hosting.not_hosted(partition));
         };
-        let accepted = match checking::accept(&self.shared.threads, &request.records, settings.produce).await {
+        let accepted = match checking::accept(&self.shared.checks, &request.records, settings.produce).await {
             Ok(accepted) => accepted,
             Err(error) if check::is_one_batch(request.records) => return self.refuse_batch(partition, error).await,
             Err(error) => return self.refuse(error),
@@ -115,7 +124,6 @@ impl Partitions {
     pub async fn append_as_coordinator(&self, request: ProduceRequest, leader_epoch: LeaderEpoch) -> CoordinatorTicket {
         let partition = request.partition;
         let (accepted_sender, accepted) = oneshot::channel();
-        let worker = self.shared.workers.inbox_of(partition);
         let batch = match Batch::parse(request.records) {
             Ok(batch) => batch,
             Err(error) => {
@@ -133,7 +141,12 @@ impl Partitions {
             let ticket = self.refuse(ErrorCode::MessageTooLarge.into());
             return CoordinatorTicket { accepted, ticket };
         }
-        let Ok(admission) = worker.admit(batch.size()).await else {
+        let Ok(admission) = self
+            .shared
+            .workers
+            .admit(partition, batch.size(), Patience::Write)
+            .await
+        else {
             let ticket = self.refuse(self.shared.hosting.not_hosted(partition));
             return CoordinatorTicket { accepted, ticket };
         };
@@ -152,7 +165,12 @@ impl Partitions {
         let Ok(batch) = Batch::parse(request.records) else {
             return self.refuse(ErrorCode::InvalidRecord.into());
         };
-        let Ok(admission) = self.shared.workers.inbox_of(partition).admit(batch.size()).await else {
+        let Ok(admission) = self
+            .shared
+            .workers
+            .admit(partition, batch.size(), Patience::Write)
+            .await
+        else {
             return self.refuse(self.shared.hosting.not_hosted(partition));
         };
         let origin = Origin::Marker {
@@ -168,7 +186,8 @@ impl Partitions {
         if !self.shared.workers.send(partition, Command::Produce(Box::new(command))) {
             return self.refuse(otherwise);
         }
-        Ticket(State::Waiting(answer, Box::new(otherwise)))
+        let health = self.shared.workers.health_of(partition).cloned();
+        Ticket(State::Waiting(answer, Box::new(otherwise), health))
     }
 
     /// Refuses an invalid batch. If this broker does not lead the partition, the client gets that error instead: it

@@ -16,6 +16,7 @@ use crate::backend::{ShareActivity, ShareFetch, ShareRequest, ShareResult};
 use crate::partitions::Partitions;
 use crate::partitions::share::continue_route;
 use crate::partitions::state::command::Command;
+use crate::partitions::state::health::Patience;
 use crate::partitions::state::share_call::{ShareCall, Stage, Stop};
 use crate::partitions::state::shares::{
     DeadLetterCall, Finished, ShareCommand, ShareKey, ShareStatus, ShareStoreCall, ShareStoreId,
@@ -104,16 +105,19 @@ impl Partitions {
             partition,
             ShareCommand::Activity(ShareKey::new(&group.into(), partition), reply),
         );
-        answer.await.unwrap_or_default()
+        let workers = &self.shared.workers;
+        let answer = workers.reply(workers.owner(partition), Patience::Read, answer).await;
+        answer.unwrap_or_default()
     }
 
     /// The loaded share-partitions, summed by group and topic.
     pub async fn share_statuses(&self) -> BTreeMap<(Arc<str>, TopicId), ShareStatus> {
         let mut statuses = BTreeMap::new();
-        for inbox in self.shared.workers.inboxes() {
+        for (worker, inbox) in self.shared.workers.inboxes().iter().enumerate() {
             let (reply, answer) = oneshot::channel();
             let _ = inbox.push(Command::share(ShareCommand::Survey(reply)));
-            for (key, gauges) in answer.await.unwrap_or_default() {
+            let answer = self.shared.workers.reply(worker, Patience::Read, answer).await;
+            for (key, gauges) in answer.unwrap_or_default() {
                 let counters = self.shared.sharing.totals(&key).lock().counters;
                 let status: &mut ShareStatus = statuses.entry((key.group, key.partition.topic)).or_default();
                 status.counters = counters;

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use klamm_hosting::{Disposal, NamedPartition};
+use klamm_hosting::{Disposal, NamedPartition, Placement};
 use klamm_log::{CompactedTo, Journal, Log, LogConfig, ReadError};
 use klamm_partition::{CutError, DiskResult, Opened, ReadFailure, Records};
 use klamm_record::Batch;
@@ -46,6 +46,8 @@ pub(crate) fn applying_for_thread() -> (Applying, mpsc::Receiver<()>) {
     (Arc::new(ApplyingGuard::Thread(sender)), receiver)
 }
 
+pub(crate) type Visitor = Box<dyn FnOnce(&klamm_replication::Replica, &Log) + Send>;
+
 pub(crate) enum Command {
     /// Start hosting a partition. Its log is created in the background.
     Host(Box<Host>),
@@ -61,6 +63,14 @@ pub(crate) enum Command {
     Rename(Box<NamedPartition>),
     /// Stop hosting a partition, and rename its directory.
     Release(Box<Release>),
+    /// Rename the directory of a recovered log that no replica uses.
+    Discard(Box<Release>),
+    /// Start, redirect, cancel or finish the move of a replica to another data directory.
+    Place(TopicPartition, Box<Placement>),
+    /// A job of such a move has ended, or the throttle admits the next one.
+    ContinueMove(TopicPartition),
+    /// Take over a replica that has moved to this worker's data directory.
+    Arrive(TopicPartition),
     /// A background thread has finished cutting a log and gives it back.
     LogReturned(Box<LogReturned>),
     /// Events from replica streams, and answers to the partitions' requests.
@@ -74,6 +84,8 @@ pub(crate) enum Command {
     Fetch(Box<Fetch>),
     /// A fetch must stop waiting here, because another worker has replied to it or its caller is gone.
     EndWait(RequestId),
+    /// Records of this partition have arrived from the bucket.
+    Downloaded(TopicPartition),
     Share(Box<ShareCommand>),
     ListOffset(Box<ListOffsetCommand>),
     EpochEnd(Box<EpochEndCommand>),
@@ -93,6 +105,8 @@ pub(crate) enum Command {
     Statuses {
         reply: oneshot::Sender<Vec<PartitionStatus>>,
     },
+    /// Shows a replica and its log to a function, or drops the function if the log is not open.
+    Visit(TopicPartition, Visitor),
     /// Advance recovery points, and hand marks to the checkpoint files.
     Checkpoint {
         applying: Applying,

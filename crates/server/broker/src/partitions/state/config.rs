@@ -1,22 +1,37 @@
 //! The settings of the data path, as the node passes them in.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_log::Disk;
+use klamm_partition::LastStop;
 use klamm_replication::Limits;
 use klamm_transport::Dialer;
-use klamm_types::NodeId;
+use klamm_types::{DirectoryId, NodeId};
 use tokio::runtime::Handle;
 
 use crate::data_threads::DataThreads;
 use crate::space::SpaceConfig;
+use crate::tier::Tier;
+
+/// A data directory that belongs to this broker.
+#[derive(Clone, Debug)]
+pub struct DirectoryConfig {
+    pub id: DirectoryId,
+    pub path: PathBuf,
+    pub disk: Arc<dyn Disk>,
+    pub last_stop: LastStop,
+    /// Directories with the same number share their space.
+    pub file_system: u64,
+}
 
 /// The configuration of one broker's data path.
 #[derive(Clone, Debug)]
 pub struct PartitionsConfig {
     pub node: NodeId,
-    /// Where the partitions' directories are.
-    pub data_dir: PathBuf,
+    /// One of several data directories has failed if its disk answers nothing for this long.
+    pub directory_hang_timeout: Duration,
     /// Whether leaders redirect consumers to a follower in the consumer's rack.
     pub redirects_consumers: bool,
     pub flush_threads: usize,
@@ -47,4 +62,6 @@ pub struct PartitionsConfig {
     pub data_threads: DataThreads,
     /// Connects to other brokers.
     pub dialer: Dialer,
+    /// `None` without a bucket.
+    pub tier: Option<Tier>,
 }

@@ -13,6 +13,7 @@ use klamm_types::{BrokerEpoch, Moment, TopicPartition};
 use tokio::task::JoinSet;
 
 use crate::partitions::state::command::Command;
+use crate::partitions::state::directory::Directory;
 use crate::partitions::state::fetches::WaitingFetches;
 use crate::partitions::state::hosted::Hosted;
 use crate::partitions::state::inbox::Inbox;
@@ -35,6 +36,7 @@ pub(crate) struct WorkerRing {
 /// What a worker's functions need besides the partition that they work on.
 pub(crate) struct Context {
     pub shared: Arc<Shared>,
+    pub directory: Arc<Directory>,
     pub index: usize,
     /// When the current command was started.
     pub now: Now,
@@ -58,10 +60,11 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    pub fn new(shared: Arc<Shared>, index: usize) -> Context {
+    pub fn new(shared: Arc<Shared>, directory: Arc<Directory>, index: usize) -> Context {
         Context {
             now: shared.clock.now(),
             shared,
+            directory,
             index,
             flusher: Flusher::new(syncs::Limits::default()),
             ring: None,
@@ -73,7 +76,7 @@ impl Context {
             touched: Vec::new(),
             touched_before: 0,
             deadlines: BTreeSet::new(),
-            next_request: 0,
+            next_request: (index as u64) << 48,
             effects: Vec::new(),
         }
     }
@@ -89,7 +92,7 @@ impl Context {
         self.shared.workers.pulses()[self.index].idle();
     }
 
-    /// A request id that is unique within this worker.
+    /// A request id that is unique among all workers, because a replica may move to another one.
     pub fn next_request(&mut self) -> RequestId {
         self.next_request += 1;
         RequestId(self.next_request)

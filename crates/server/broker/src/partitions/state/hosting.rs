@@ -2,11 +2,13 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use klamm_hosting::Roster;
 use klamm_metadata::Image;
-use klamm_types::{ErrorCode, NodeId, TopicId, TopicPartition};
+use klamm_partition::Opened;
+use klamm_types::{DirectoryId, ErrorCode, TopicId, TopicPartition};
 use parking_lot::{Mutex, RwLock};
 
 use crate::api::{LeaderHint, PartitionError};
@@ -26,23 +28,31 @@ pub(crate) struct Assigned {
     pub roster: Roster,
     /// For each replica that waits for its directory name, the guard of the image that assigned it.
     pub deferred: HashMap<TopicPartition, Applying>,
+    /// With several data directories: the recovered logs that wait for an order.
+    pub found: HashMap<(TopicPartition, DirectoryId), Opened>,
 }
 
 impl Hosting {
-    pub fn new(node: NodeId) -> Hosting {
+    pub fn new(roster: Roster) -> Hosting {
         Hosting {
             image: ArcSwap::default(),
             settings: RwLock::default(),
             roles: Roles::default(),
             assigned: Mutex::new(Assigned {
-                roster: Roster::new(node),
+                roster,
                 deferred: HashMap::new(),
+                found: HashMap::new(),
             }),
         }
     }
 
     pub fn topic_settings(&self, topic: TopicId) -> Option<Arc<TopicSettings>> {
         self.settings.read().get(&topic).cloned()
+    }
+
+    pub fn replica_lag_time_max(&self) -> Duration {
+        let ms = self.image.load().cluster_config().replica_lag_time_max_ms;
+        Duration::from_millis(u64::try_from(ms).unwrap_or(0))
     }
 
     /// The error for a client whose partition is not hosted here, or is not available at the moment.

@@ -142,6 +142,11 @@ impl<T> Inbox<T> {
         }
     }
 
+    /// Lets `change` take items out of the queue. It MUST NOT add any.
+    pub fn edit<R>(&self, change: impl FnOnce(&mut VecDeque<T>) -> R) -> R {
+        change(&mut self.state.lock().queue)
+    }
+
     pub fn is_empty(&self) -> bool {
         self.state.lock().queue.is_empty()
     }

@@ -3,8 +3,10 @@
 //! A module may use only the groups above its own; `tests/structure` checks that.
 
 // Values and queues that know nothing of workers.
+pub(crate) mod compaction_holds;
 pub(crate) mod config;
 pub(crate) mod fetches;
+pub(crate) mod health;
 pub(crate) mod inbox;
 pub(crate) mod log_starts;
 pub(crate) mod mailbox;
@@ -22,6 +24,10 @@ pub(crate) mod hosted;
 pub(crate) mod hosting;
 pub(crate) mod threads;
 pub(crate) mod workers;
+
+// The state of one data directory, and of the moves between directories.
+pub(crate) mod directory;
+pub(crate) mod directory_moves;
 
 // The state of the whole broker.
 pub(crate) mod shared;

@@ -1,27 +1,28 @@
 //! State shared by the workers, streams and callers of one broker's data path. Each part belongs to one subject.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use klamm_hosting::{NamedPartition, Throttles};
-use klamm_log::Log;
-use klamm_partition::DataDir;
+use klamm_hosting::Throttles;
 use klamm_replication::{Event, SubscriptionNumber};
-use klamm_types::{BrokerEpoch, Moment, NodeId, TopicPartition};
+use klamm_types::{BrokerEpoch, DirectoryId, Moment, NodeId, TopicPartition};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use crate::clock::Clock;
 use crate::metrics::Metrics;
 use crate::pace::turns::Turns;
-use crate::partitions::state::command::Release;
+use crate::partitions::state::compaction_holds::CompactionHolds;
 use crate::partitions::state::config::PartitionsConfig;
-use crate::partitions::state::hosted::MarkGate;
+use crate::partitions::state::directory::{Directory, DirectoryStatus};
+use crate::partitions::state::directory_moves::DirectoryMoves;
+use crate::partitions::state::health::Patience;
 use crate::partitions::state::hosting::Hosting;
-use crate::partitions::state::log_starts::LogStarts;
 use crate::partitions::state::mailbox::Mailbox;
 use crate::partitions::state::shares::Sharing;
-use crate::partitions::state::threads::Threads;
+use crate::partitions::state::threads::Checks;
 use crate::partitions::state::unverified::Unverified;
 use crate::partitions::state::workers::Workers;
 use crate::partitions::to_controller::ToController;
@@ -29,7 +30,8 @@ use crate::partitions::to_controller::suspects::Suspicion;
 use crate::replica_streams::followers::{FollowerPair, Followers};
 use crate::replica_streams::links::{Links, Target};
 use crate::replica_streams::{Identity, StreamHost, Streams};
-use crate::space::Space;
+use crate::space::{Level, Room};
+use crate::tier::Tier;
 
 /// The least credit for one partition, however many there are: enough for an ordinary batch or two.
 const CREDIT_BYTES_MIN: usize = 64 << 10;
@@ -45,43 +47,31 @@ pub(crate) struct Throttling {
     pub timer: Option<Moment>,
 }
 
-/// A change to a replica's directory that waits for a background thread.
-pub(crate) enum DirectoryJob {
-    Rename(NamedPartition),
-    Retire(Retiring),
-}
-
-/// A released replica whose directory has not been renamed yet.
-pub(crate) struct Retiring {
-    pub release: Box<Release>,
-    /// `None` if the log could not be opened.
-    pub log: Option<(Box<Log>, Arc<MarkGate>)>,
-    pub delete_delay: Duration,
-}
-
 /// Shared by everything on the data path.
 pub struct Shared {
     pub(crate) config: PartitionsConfig,
     pub(crate) clock: Clock,
     pub(crate) metrics: Metrics,
-    pub(crate) data: Arc<DataDir>,
-    pub(crate) space: Space,
-    pub(crate) log_starts: LogStarts,
-    /// A log was not closed cleanly.
-    pub(crate) unclean: AtomicBool,
+    /// Never empty. The first directory also holds the quorum.
+    pub(crate) directories: Vec<Arc<Directory>>,
+    /// The directories that have been offline since the start.
+    pub(crate) unopened: Vec<DirectoryStatus>,
+    /// With several directories: the level of the emptiest.
+    pub(crate) level: watch::Sender<Level>,
+    pub(crate) moves: DirectoryMoves,
     /// The moment until which local producers count as active, so that mirrors yield to them.
     pub(crate) producers_active_until: AtomicU64,
     pub(crate) hosting: Hosting,
     pub(crate) workers: Workers,
-    pub(crate) threads: Threads,
+    pub(crate) checks: Checks,
     pub(crate) streams: Streams,
     pub(crate) credit_turns: Mutex<Turns<Grantee>>,
     pub(crate) throttling: Mutex<Throttling>,
-    /// The queue of the job that renames and retires directories; `None` while no such job runs.
-    pub(crate) retiring: Mutex<Option<Vec<DirectoryJob>>>,
     pub(crate) to_controller: ToController,
     pub(crate) unverified: Mailbox<Unverified>,
     pub(crate) sharing: Sharing,
+    pub(crate) compaction_holds: CompactionHolds,
+    pub(crate) tier: Option<Tier>,
 }
 
 impl Shared {
@@ -122,17 +112,45 @@ impl Shared {
         });
     }
 
-    /// Runs `job` after `delay` on the thread that removes files. If the broker stops first, it does not run.
-    pub(crate) fn remove_later(self: &Arc<Self>, delay: Duration, job: impl FnOnce(&Arc<Shared>) + Send + 'static) {
-        self.after(delay, move |shared| {
-            let here = Arc::clone(shared);
-            shared.threads.removals.submit_owed(move || job(&here));
-        });
+    pub(crate) fn has_several_directories(&self) -> bool {
+        self.directories.len() + self.unopened.len() > 1
     }
 
-    /// Notes that a log was not closed cleanly.
-    pub(crate) fn stopped_unclean(&self) {
-        self.unclean.store(true, Ordering::Relaxed);
+    pub(crate) fn directory(&self, id: DirectoryId) -> Option<&Arc<Directory>> {
+        self.directories.iter().find(|directory| directory.id == id)
+    }
+
+    /// The data directory of a replica; the first one if the replica is not hosted.
+    pub(crate) fn directory_of(&self, partition: TopicPartition) -> &Arc<Directory> {
+        &self.directories[self.workers.directory_of(partition).unwrap_or(0)]
+    }
+
+    /// The directories that have not failed.
+    pub(crate) fn working(&self) -> impl Iterator<Item = &Arc<Directory>> {
+        let directories = self.directories.iter();
+        directories.filter(|directory| !directory.health.has_failed())
+    }
+
+    /// The space of all working directories, in which a shared file system counts once.
+    pub(crate) fn room(&self) -> Room {
+        let by_file_system = self.working().map(|one| (one.file_system, one.space.room()));
+        let rooms = by_file_system.collect::<BTreeMap<_, _>>().into_values();
+        let total = rooms.reduce(Room::plus);
+        total.unwrap_or_else(|| self.directories[0].space.room())
+    }
+
+    /// Notifies the watchers that a directory has changed its level or has failed.
+    pub(crate) fn announce_directories(&self) {
+        self.level.send_modify(|level| *level = self.room().level);
+    }
+
+    /// Ends the subscriptions of a directory's followers, so that their leaders stop waiting for them.
+    pub(crate) fn unsubscribe(&self, directory: &Directory) {
+        let is_inside = |partition| self.workers.directory_of(partition) == Some(directory.number);
+        match self.has_several_directories() {
+            true => self.streams.links.unsubscribe_where(self, is_inside),
+            false => self.streams.links.drop_all(self),
+        }
     }
 }
 
@@ -155,7 +173,8 @@ impl StreamHost for Shared {
 
     async fn tell_admitted(&self, events: Vec<(TopicPartition, Event)>, pair: &Arc<FollowerPair>, bytes: usize) {
         if let Some((first, _)) = events.first() {
-            let admission = self.workers.inbox_of(*first).admit(bytes).await.ok();
+            // The stream also carries the partitions of other disks, so it does not wait for a stalled one.
+            let admission = self.workers.admit(*first, bytes, Patience::Read).await.ok();
             self.workers.send_events(events, Some(pair), admission);
         }
     }

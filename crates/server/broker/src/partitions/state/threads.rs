@@ -25,6 +25,7 @@ pub(crate) struct Flushing {
     pub inbox: Arc<Inbox<Command>>,
 }
 
+/// The threads of one data directory.
 pub(crate) struct Threads {
     pub flushes: DiskThreads,
     /// Rounds of the journals, where io_uring can't write them. One thread for each: a journal writes one round at a time.
@@ -38,25 +39,13 @@ pub(crate) struct Threads {
     pub removals: DiskThreads,
     /// One thread, because compaction is never urgent and its memory is then limited to that of one run.
     pub compactions: DiskThreads,
-    /// Checks and recompresses produced batches that are too much work for a data thread.
-    pub checks: DiskThreads,
-    /// One thread for invalid batches and the largest ones, so that they delay only each other and only one at a time is
-    /// decompressed in memory.
-    pub large_checks: DiskThreads,
     pub background_pace: Mutex<BackgroundPace>,
-    /// Set when the broker stops: compaction and removals end early.
+    /// Set when the broker stops or the directory fails: compaction and removals end early.
     pub ending: AtomicBool,
 }
 
 impl Threads {
     pub fn start(config: &PartitionsConfig, workers: usize) -> std::io::Result<Threads> {
-        let pool = |name, threads, open_max| {
-            DiskThreads::start(DiskThreadsConfig {
-                name,
-                threads,
-                open_max,
-            })
-        };
         Ok(Threads {
             flushes: pool("klamm-flush", config.flush_threads, usize::MAX)?,
             journal: pool("klamm-journal", workers, usize::MAX)?,
@@ -65,10 +54,34 @@ impl Threads {
             background: pool("klamm-background", config.background_threads, BACKGROUND_OPEN_MAX)?,
             removals: pool("klamm-removal", 1, usize::MAX)?,
             compactions: pool("klamm-compaction", 1, COMPACTIONS_OPEN_MAX)?,
-            checks: pool("klamm-check", 2 * workers, usize::MAX)?,
-            large_checks: pool("klamm-large", 1, usize::MAX)?,
             background_pace: Mutex::new(BackgroundPace::new(config.compaction_bytes_per_second)),
             ending: AtomicBool::new(false),
         })
     }
+}
+
+/// The threads that check produced batches.
+pub(crate) struct Checks {
+    /// Checks and recompresses batches that are too much work for a data thread.
+    pub ordinary: DiskThreads,
+    /// One thread for invalid batches and the largest ones, so that they delay only each other and only one at a time is
+    /// decompressed in memory.
+    pub large: DiskThreads,
+}
+
+impl Checks {
+    pub fn start(data_threads: usize) -> std::io::Result<Checks> {
+        Ok(Checks {
+            ordinary: pool("klamm-check", 2 * data_threads, usize::MAX)?,
+            large: pool("klamm-large", 1, usize::MAX)?,
+        })
+    }
+}
+
+fn pool(name: &'static str, threads: usize, open_max: usize) -> std::io::Result<DiskThreads> {
+    DiskThreads::start(DiskThreadsConfig {
+        name,
+        threads,
+        open_max,
+    })
 }

@@ -1,52 +1,157 @@
-//! The workers as others see them: their queues, and since when each is busy.
+//! The workers as others see them: their queues, the partitions that each owns, and since when each is busy.
+//!
+//! Every data directory has the same number of workers, and a hash chooses among them.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use foldhash::HashMap;
 use klamm_replication::Event;
 use klamm_types::{Moment, TopicPartition};
+use parking_lot::RwLock;
 use tokio::sync::oneshot;
 
 use crate::api::PartitionStatus;
 use crate::partitions::state::command::{Command, Events};
+use crate::partitions::state::health::{Health, Patience, patiently};
 use crate::partitions::state::inbox::{Admission, Closed, Inbox};
 use crate::replica_streams::followers::FollowerPair;
+
+/// The number of each hosted replica's data directory. The first directory answers for all other partitions.
+type Routes = HashMap<TopicPartition, usize>;
 
 pub(crate) struct Workers {
     inboxes: Vec<Arc<Inbox<Command>>>,
     pulses: Vec<Pulse>,
     writes: Vec<Pulse>,
+    per_directory: usize,
+    /// `None` with one directory. A sender holds the lock until its command is queued, so that no command of a
+    /// replica that moves overtakes another.
+    routes: Option<RwLock<Routes>>,
+    /// By directory; empty with one directory.
+    healths: Vec<Arc<Health>>,
 }
 
 impl Workers {
     /// `inbox_bytes_max`: the most bytes of produced batches that may wait in front of one worker.
-    pub fn new(count: usize, inbox_bytes_max: usize) -> Workers {
+    pub fn new(per_directory: usize, healths: Vec<Arc<Health>>, inbox_bytes_max: usize) -> Workers {
+        let count = per_directory * healths.len().max(1);
         Workers {
             inboxes: (0..count).map(|_| Arc::new(Inbox::new(inbox_bytes_max))).collect(),
             pulses: (0..count).map(|_| Pulse::default()).collect(),
             writes: (0..count).map(|_| Pulse::default()).collect(),
+            per_directory,
+            routes: (!healths.is_empty()).then(RwLock::default),
+            healths,
         }
     }
 
     /// The number of the worker that owns a partition.
     pub fn owner(&self, partition: TopicPartition) -> usize {
-        (hash_of(partition) % self.inboxes.len() as u64) as usize
+        self.owner_by(self.routes.as_ref().map(RwLock::read).as_deref(), partition)
+    }
+
+    fn owner_by(&self, routes: Option<&Routes>, partition: TopicPartition) -> usize {
+        let directory = routes.and_then(|routes| routes.get(&partition).copied());
+        directory.unwrap_or(0) * self.per_directory + self.owner_within_directory(partition)
+    }
+
+    pub fn owner_within_directory(&self, partition: TopicPartition) -> usize {
+        (hash_of(partition) % self.per_directory as u64) as usize
+    }
+
+    /// The number of a replica's data directory. With several directories, `None` if the replica is not hosted.
+    pub fn directory_of(&self, partition: TopicPartition) -> Option<usize> {
+        match &self.routes {
+            Some(routes) => routes.read().get(&partition).copied(),
+            None => Some(0),
+        }
+    }
+
+    /// Sends a partition's commands to this directory from now on.
+    pub fn route(&self, partition: TopicPartition, directory: Option<usize>) {
+        match (&self.routes, directory) {
+            (Some(routes), Some(directory)) => routes.write().insert(partition, directory),
+            (Some(routes), None) => routes.write().remove(&partition),
+            (None, _) => None,
+        };
+    }
+
+    /// Like `route`, for a running replica. `hand_over` gets the new owner's inbox while no sender can queue a command,
+    /// and MUST NOT send any other way.
+    pub fn reroute(&self, partition: TopicPartition, directory: usize, hand_over: impl FnOnce(&Inbox<Command>)) {
+        let Some(mut routes) = self.routes.as_ref().map(RwLock::write) else {
+            return;
+        };
+        routes.insert(partition, directory);
+        hand_over(&self.inboxes[self.owner_by(Some(&routes), partition)]);
+    }
+
+    /// The health of a worker's directory, if the broker has several.
+    pub fn health(&self, worker: usize) -> Option<&Arc<Health>> {
+        self.healths.get(worker / self.per_directory)
+    }
+
+    pub fn health_of(&self, partition: TopicPartition) -> Option<&Arc<Health>> {
+        self.healths.get(self.directory_of(partition).unwrap_or(0))
+    }
+
+    /// Whether a caller with this patience should not even queue a command.
+    pub fn exhausts(&self, worker: usize, patience: Patience) -> bool {
+        self.health(worker).is_some_and(|health| health.exhausts(patience))
+    }
+
+    /// Waits for a worker's reply; `None` if the worker has dropped the request, or its disk hangs.
+    pub async fn reply<T>(&self, worker: usize, patience: Patience, reply: oneshot::Receiver<T>) -> Option<T> {
+        let health = self.health(worker).map(Arc::as_ref);
+        patiently(health, patience, reply).await?.ok()
     }
 
     /// Waits until a producer's batch may be queued for a partition.
     pub async fn admit_produced(&self, partition: TopicPartition, bytes: usize) -> Result<Admission, Closed> {
-        self.inbox_of(partition).admit_produced(hash_of(partition), bytes).await
+        let worker = self.owner(partition);
+        let admitted = self.inboxes[worker].admit_produced(hash_of(partition), bytes);
+        self.unless_held_up(worker, Patience::Write, admitted).await
+    }
+
+    /// Like `admit_produced`, for the broker's own batches and for messages of followers.
+    pub async fn admit(
+        &self,
+        partition: TopicPartition,
+        bytes: usize,
+        patience: Patience,
+    ) -> Result<Admission, Closed> {
+        let worker = self.owner(partition);
+        self.unless_held_up(worker, patience, self.inboxes[worker].admit(bytes))
+            .await
+    }
+
+    async fn unless_held_up(
+        &self,
+        worker: usize,
+        patience: Patience,
+        admitted: impl Future<Output = Result<Admission, Closed>>,
+    ) -> Result<Admission, Closed> {
+        if self.exhausts(worker, patience) {
+            return Err(Closed);
+        }
+        let health = self.health(worker).map(Arc::as_ref);
+        patiently(health, patience, admitted).await.unwrap_or(Err(Closed))
     }
 
     pub fn inboxes(&self) -> &[Arc<Inbox<Command>>] {
         &self.inboxes
     }
 
-    /// The inbox of the worker that owns a partition.
-    pub fn inbox_of(&self, partition: TopicPartition) -> &Inbox<Command> {
-        &self.inboxes[self.owner(partition)]
+    pub fn of_directory(&self, directory: usize) -> &[Arc<Inbox<Command>>] {
+        &self.inboxes[self.numbers_in(directory)]
+    }
+
+    fn numbers_in(&self, directory: usize) -> Range<usize> {
+        directory * self.per_directory..(directory + 1) * self.per_directory
     }
 
     pub fn pulses(&self) -> &[Pulse] {
@@ -60,7 +165,9 @@ impl Workers {
 
     /// Sends a command to the worker that owns the partition. Returns false if the worker has ended.
     pub fn send(&self, partition: TopicPartition, command: Command) -> bool {
-        self.inbox_of(partition).push(command).is_ok()
+        let routes = self.routes.as_ref().map(RwLock::read);
+        let inbox = &self.inboxes[self.owner_by(routes.as_deref(), partition)];
+        inbox.push(command).is_ok()
     }
 
     /// Sends a command to each worker that has not ended.
@@ -70,23 +177,45 @@ impl Workers {
         }
     }
 
-    /// The status of every hosted partition.
-    pub async fn statuses(&self) -> Vec<PartitionStatus> {
-        let mut asked = Vec::new();
-        for worker in &self.inboxes {
-            let (reply, answer) = oneshot::channel();
-            let _ = worker.push(Command::Statuses { reply });
-            asked.push(answer);
+    /// Like `send_all`, for the workers of one directory.
+    pub fn send_to_directory(&self, directory: usize, command: impl Fn() -> Command) {
+        for inbox in self.of_directory(directory) {
+            let _ = inbox.push(command());
         }
+    }
+
+    /// The statuses of the partitions in all directories that respond.
+    pub async fn statuses(&self, patience: Patience) -> Vec<PartitionStatus> {
         let mut statuses = Vec::new();
-        for answer in asked {
-            statuses.extend(answer.await.unwrap_or_default());
+        for directory in 0..self.healths.len().max(1) {
+            statuses.extend(self.statuses_in(directory, patience).await.unwrap_or_default());
         }
-        statuses.sort_by_cached_key(|status| status.partition);
+        statuses.sort_by_key(|status| status.partition);
+        // A replica that has just moved may have been listed by both directories.
+        statuses.dedup_by_key(|status| status.partition);
         statuses
     }
 
+    /// `None` if a worker of the directory has ended or does not respond.
+    pub async fn statuses_in(&self, directory: usize, patience: Patience) -> Option<Vec<PartitionStatus>> {
+        let mut asked = Vec::new();
+        for worker in self.numbers_in(directory) {
+            let (reply, answer) = oneshot::channel();
+            if !self.exhausts(worker, patience) {
+                let _ = self.inboxes[worker].push(Command::Statuses { reply });
+            }
+            asked.push((worker, answer));
+        }
+        let mut statuses = Vec::new();
+        for (worker, answer) in asked {
+            statuses.extend(self.reply(worker, patience, answer).await?);
+        }
+        statuses.sort_by_cached_key(|status| status.partition);
+        Some(statuses)
+    }
+
     /// Sends events to the workers that own their partitions, in order. `pair`: the streams on which they arrived.
+    /// The admission belongs to the worker of the first event.
     pub fn send_events(
         &self,
         events: impl IntoIterator<Item = (TopicPartition, Event)>,
@@ -95,18 +224,21 @@ impl Workers {
     ) {
         let mut by_worker: Vec<VecDeque<(TopicPartition, Event)>> = Vec::new();
         by_worker.resize_with(self.inboxes.len(), VecDeque::new);
+        let (routes, mut first) = (self.routes.as_ref().map(RwLock::read), None);
         for (partition, event) in events {
-            by_worker[self.owner(partition)].push_back((partition, event));
+            let worker = self.owner_by(routes.as_deref(), partition);
+            first.get_or_insert(worker);
+            by_worker[worker].push_back((partition, event));
         }
-        for (inbox, events) in self.inboxes.iter().zip(by_worker) {
+        for (worker, events) in by_worker.into_iter().enumerate() {
             if !events.is_empty() {
                 let events = Events {
                     events,
                     pair: pair.cloned(),
-                    admission: admission.take(),
+                    admission: admission.take_if(|_| first == Some(worker)),
                 };
                 // The worker may have ended.
-                let _ = inbox.push(Command::Events(Box::new(events)));
+                let _ = self.inboxes[worker].push(Command::Events(Box::new(events)));
             }
         }
     }

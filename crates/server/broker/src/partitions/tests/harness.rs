@@ -12,7 +12,7 @@ use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{self as schema, MetadataBatch, MetadataRecord};
 use klamm_replication::{AlterPartition, Limits};
 use klamm_transport::Dialer;
-use klamm_types::{BrokerEpoch, ClusterId, NodeId, PartitionId, TopicId, TopicPartition};
+use klamm_types::{BrokerEpoch, ClusterId, DirectoryId, NodeId, PartitionId, TopicId, TopicPartition};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -25,7 +25,8 @@ use crate::data_threads::DataThreads;
 use crate::grpc::kafka::FrontEnd;
 use crate::grpc::{self, NodeTls};
 use crate::partitions::{
-    AlterOutcome, ControllerRequests, ImageSource, LastStop, Partitions, PartitionsConfig, RecoveryReport, Stopped,
+    AlterOutcome, ControllerRequests, DirectoryConfig, ImageSource, LastStop, Partitions, PartitionsConfig,
+    RecoveryReport, Stopped,
 };
 use crate::space::SpaceConfig;
 
@@ -36,6 +37,11 @@ pub fn partition(topic: u128, number: i32) -> TopicPartition {
         topic: TopicId::from_u128(topic),
         partition: PartitionId(number),
     }
+}
+
+/// The id of a broker's data directory; the first has number 1.
+pub fn directory_id(number: u8) -> DirectoryId {
+    DirectoryId(klamm_types::Uuid([number; 16]))
 }
 
 /// The metadata, as a controller would write it.
@@ -182,7 +188,8 @@ impl Node {
     pub async fn start(id: i32, storage: &Storage, last_stop: LastStop) -> Node {
         let config = PartitionsConfig {
             node: NodeId(id),
-            data_dir: storage.path.clone(),
+            directory_hang_timeout: Duration::from_secs(30),
+            tier: None,
             flush_threads: 2,
             journal_bytes: storage.journal_bytes,
             catch_up_disk_percent: 50,
@@ -202,9 +209,18 @@ impl Node {
             data_threads: DataThreads::new(Handle::current(), vec![Handle::current(); storage.data_threads - 1]),
             dialer: Dialer::default(),
         };
-        let disk = Arc::clone(&storage.disk);
-        let starting = tokio::task::spawn_blocking(move || Partitions::start(config, disk, last_stop).unwrap());
-        let (partitions, report) = starting.await.unwrap();
+        let disks = std::iter::once(&storage.disk).chain(&storage.more_disks);
+        let directory = |(disk, number): (&Arc<dyn Disk>, u8)| DirectoryConfig {
+            id: directory_id(number),
+            path: storage.path.clone(),
+            disk: Arc::clone(disk),
+            last_stop,
+            file_system: number.into(),
+        };
+        let directories: Vec<_> = disks.zip(1..).map(directory).collect();
+        let start = move || Partitions::start(config, &directories, Vec::new()).unwrap();
+        let (partitions, mut reports) = tokio::task::spawn_blocking(start).await.unwrap();
+        let (_, report) = reports.swap_remove(0);
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let (shutdown, stopping) = watch::channel(false);
@@ -244,9 +260,11 @@ impl Node {
 /// Where a broker keeps its logs.
 pub struct Storage {
     disk: Arc<dyn Disk>,
+    /// Each has a data directory at the same path.
+    pub more_disks: Vec<Arc<dyn Disk>>,
     pub path: PathBuf,
     checkpoint_interval: Duration,
-    journal_bytes: u64,
+    pub journal_bytes: u64,
     pub data_threads: usize,
     /// The directory is removed when this is dropped.
     _dir: Option<tempfile::TempDir>,
@@ -261,6 +279,7 @@ impl Storage {
             checkpoint_interval: Duration::from_millis(50),
             journal_bytes: 1 << 20,
             data_threads: 2,
+            more_disks: Vec::new(),
             _dir: Some(dir),
         }
     }
@@ -273,11 +292,12 @@ impl Storage {
             checkpoint_interval: self.checkpoint_interval,
             journal_bytes: self.journal_bytes,
             data_threads: self.data_threads,
+            more_disks: self.more_disks.clone(),
             _dir: None,
         }
     }
 
-    fn simulated(disk: &Arc<SimDisk>) -> Storage {
+    pub fn simulated(disk: &Arc<SimDisk>) -> Storage {
         let path = PathBuf::from("/data");
         disk.create_dir(&path).unwrap();
         disk.sync_dir(Path::new("/")).unwrap();
@@ -287,6 +307,7 @@ impl Storage {
             checkpoint_interval: Duration::from_millis(50),
             journal_bytes: 0,
             data_threads: 2,
+            more_disks: Vec::new(),
             _dir: None,
         }
     }
@@ -332,7 +353,7 @@ impl Cluster {
         Cluster::on(disks.iter().map(quiet).collect()).await
     }
 
-    async fn on(storage: Vec<Storage>) -> Cluster {
+    pub async fn on(storage: Vec<Storage>) -> Cluster {
         let count = storage.len() as i32;
         let mut cluster = Cluster {
             meta: Arc::default(),

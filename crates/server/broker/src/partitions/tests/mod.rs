@@ -2,6 +2,7 @@
 
 mod asking;
 mod deletions;
+mod disks;
 mod faults;
 mod fetches;
 mod full;

@@ -228,7 +228,7 @@ async fn a_replica_that_moves_back_waits_for_the_rename_and_survives_a_power_cut
     produce(cluster.node(0), ORDERS, "a").await.unwrap();
     // A queue without a job holds up the rename.
     let shared = Arc::clone(&cluster.node(2).partitions.shared);
-    *shared.retiring.lock() = Some(Vec::new());
+    *shared.directories[0].retiring.lock() = Some(Vec::new());
     let publish = || {
         cluster
             .node(2)
@@ -246,7 +246,7 @@ async fn a_replica_that_moves_back_waits_for_the_rename_and_survives_a_power_cut
     assert!(futures_util::FutureExt::now_or_never(requests).is_none());
     assert!(shared.hosting.assigned.lock().roster.is_deferred(ORDERS));
 
-    retiring::schedule(&shared);
+    retiring::schedule(&shared, &shared.directories[0]);
     hosted.wait().await;
     cluster.wait_for_isr(ORDERS, &[0, 1, 2]).await;
     produce(cluster.node(0), ORDERS, "c").await.unwrap();

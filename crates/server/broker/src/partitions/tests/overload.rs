@@ -15,7 +15,8 @@ async fn a_flood_waits_for_the_disk_and_keeps_its_order() {
     let shared = &node.partitions.shared;
     let stall = |_| {
         let (resume, stalled) = mpsc::channel::<()>();
-        shared.threads.flushes.submit_owed(move || stalled.recv().unwrap_or(()));
+        let flushes = &shared.directories[0].threads.flushes;
+        flushes.submit_owed(move || stalled.recv().unwrap_or(()));
         resume
     };
     let stalls: Vec<_> = (0..shared.config.flush_threads).map(stall).collect();
@@ -47,7 +48,7 @@ async fn a_batch_that_expands_hugely_waits_only_for_others_of_its_kind() {
         .change(|meta| meta.create_topic(1, "orders", &[0], &settings))
         .await;
     led(node, ORDERS).await;
-    let pool = &node.partitions.shared.threads.large_checks;
+    let pool = &node.partitions.shared.checks.large;
     let (resume, stalled) = mpsc::channel::<()>();
     pool.submit_owed(move || stalled.recv().unwrap_or(()));
 

@@ -137,6 +137,7 @@ fn damaged_replica((partition, damage): (&TopicPartition, &Damage)) -> DamagedRe
             Damage::From(from) => format!("the log is damaged from offset {from} on"),
             Damage::Disk => "the disk has failed".to_owned(),
         },
+        ..Default::default()
     }
 }
 

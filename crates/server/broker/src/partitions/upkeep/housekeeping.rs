@@ -1,4 +1,4 @@
-//! The housekeeping thread: checkpoints, retention, compaction, and free disk space.
+//! The housekeeping thread of a data directory: checkpoints, retention, compaction, and free disk space.
 
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
@@ -8,6 +8,7 @@ use klamm_metadata::config::BrokerOverrides;
 use super::set_aside;
 use crate::partitions::replicate::throttle;
 use crate::partitions::state::command::{Command, applying_for_thread};
+use crate::partitions::state::directory::Directory;
 use crate::partitions::state::shared::Shared;
 use crate::partitions::write::deletions;
 use crate::space::{self, Level, User, Watch};
@@ -27,66 +28,76 @@ struct Due {
     set_aside: Instant,
 }
 
-/// Runs until it is told to stop.
-pub(crate) fn keep_house(shared: &Arc<Shared>, stopped: &mpsc::Receiver<()>) {
+/// Runs until it is told to stop, or the directory has failed.
+pub(crate) fn keep_house(shared: &Arc<Shared>, directory: &Directory, stopped: &mpsc::Receiver<()>) {
     let now = Instant::now();
     let mut due = Due {
         checkpoint: now + shared.config.checkpoint_interval,
         retention: now + shared.config.retention_interval,
         compaction: now + COMPACTION_INTERVAL,
-        set_aside: set_aside::measure(shared),
+        set_aside: set_aside::measure(shared, directory),
     };
     let mut watch = Watch::new(User::Broker);
     let pause = shared.config.checkpoint_interval.min(space::INTERVAL);
     loop {
         match stopped.recv_timeout(pause) {
-            Err(mpsc::RecvTimeoutError::Timeout) => {}
-            Ok(()) | Err(mpsc::RecvTimeoutError::Disconnected) => return,
+            Err(mpsc::RecvTimeoutError::Timeout) if !directory.health.has_failed() => {}
+            _ => return,
         }
-        look_at_the_room(shared, &mut watch, &mut due);
-        throttle::space_measured(shared);
+        look_at_the_room(shared, directory, &mut watch, &mut due);
+        throttle::space_measured(shared, directory);
         if is_due(&mut due.checkpoint, shared.config.checkpoint_interval) {
-            gather_marks(shared);
-            deletions::write(shared);
+            gather_marks(shared, directory);
+            deletions::write(shared, directory);
         }
         if due.set_aside <= Instant::now() {
-            due.set_aside = set_aside::measure(shared);
+            due.set_aside = set_aside::measure(shared, directory);
         }
         let overrides = shared.hosting.image.load().broker_overrides(shared.config.node);
-        set_paces(shared, &overrides);
+        set_paces(shared, directory, &overrides);
         let interval = overrides
             .retention_check_interval
             .unwrap_or(shared.config.retention_interval);
         // A shortened interval applies without waiting for the old one to end.
         due.retention = due.retention.min(Instant::now() + interval);
-        let level = shared.space.level();
-        let retention = match level >= Level::Full {
+        let level = directory.space.level();
+        let retention = match level >= urgent_level(shared) {
             true => interval.min(RETENTION_INTERVAL_FULL),
             false => interval,
         };
         if is_due(&mut due.retention, retention) {
-            shared.workers.send_all(|| Command::RetainAll);
+            shared
+                .workers
+                .send_to_directory(directory.number, || Command::RetainAll);
         }
         // Compaction writes new files before it deletes old ones.
         if level < Level::ReadOnly && is_due(&mut due.compaction, COMPACTION_INTERVAL) {
-            shared.workers.send_all(|| Command::Compact);
+            shared.workers.send_to_directory(directory.number, || Command::Compact);
         }
     }
 }
 
+/// The level from which retention runs often. With a bucket, a low disk already drops uploaded segments.
+fn urgent_level(shared: &Shared) -> Level {
+    match shared.tier {
+        Some(_) => Level::Low,
+        None => Level::Full,
+    }
+}
+
 /// Applies the rates that can be changed at run time.
-fn set_paces(shared: &Shared, overrides: &BrokerOverrides) {
+fn set_paces(shared: &Shared, directory: &Directory, overrides: &BrokerOverrides) {
     let config = &shared.config;
     let rate = overrides
         .catch_up_bytes_per_second
         .unwrap_or(config.catch_up_bytes_per_second);
     shared.credit_turns.lock().set_rate(rate);
     let percent = overrides.catch_up_disk_percent.unwrap_or(config.catch_up_disk_percent);
-    shared.threads.catch_up_flushes.lock().set_percent(percent);
+    directory.threads.catch_up_flushes.lock().set_percent(percent);
     let rate = overrides
         .compaction_bytes_per_second
         .unwrap_or(config.compaction_bytes_per_second);
-    shared.threads.background_pace.lock().set_rate(rate);
+    directory.threads.background_pace.lock().set_rate(rate);
 }
 
 fn is_due(due: &mut Instant, interval: Duration) -> bool {
@@ -98,23 +109,27 @@ fn is_due(due: &mut Instant, interval: Duration) -> bool {
     is_due
 }
 
-fn look_at_the_room(shared: &Arc<Shared>, watch: &mut Watch, due: &mut Due) {
-    let Some(room) = watch.look(&shared.space) else { return };
-    if room.level >= Level::Full {
+fn look_at_the_room(shared: &Shared, directory: &Directory, watch: &mut Watch, due: &mut Due) {
+    let Some(room) = watch.look(&directory.space) else {
+        return;
+    };
+    if room.level >= urgent_level(shared) {
         due.retention = Instant::now();
     }
     if room.level == Level::ReadOnly {
         // Leaders need not send batches that would be refused.
-        shared.streams.links.drop_all(shared.as_ref());
+        shared.unsubscribe(directory);
     }
 }
 
-/// Asks every worker for the marks of the partitions it has written to, and waits at most `MARKS_WAIT_MAX` for them.
-fn gather_marks(shared: &Shared) {
+/// Asks every worker of the directory for the marks of the partitions it has written to, and waits at most `MARKS_WAIT_MAX` for them.
+fn gather_marks(shared: &Shared, directory: &Directory) {
     let (guard, done) = applying_for_thread();
-    shared.workers.send_all(|| Command::Checkpoint {
-        applying: Arc::clone(&guard),
-    });
+    shared
+        .workers
+        .send_to_directory(directory.number, || Command::Checkpoint {
+            applying: Arc::clone(&guard),
+        });
     drop(guard);
     let _ = done.recv_timeout(MARKS_WAIT_MAX);
 }

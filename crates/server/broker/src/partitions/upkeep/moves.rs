@@ -7,6 +7,7 @@ use std::time::Duration;
 use klamm_hosting::{Convergence, directory_name};
 
 use crate::api::{PartitionRole, PartitionStatus};
+use crate::partitions::state::health::Patience;
 use crate::partitions::state::shared::Shared;
 use crate::space::Level;
 
@@ -20,7 +21,7 @@ pub(crate) async fn watch(shared: Weak<Shared>) {
         let Some(shared) = shared.upgrade() else { return };
         let has_moves = shared.hosting.assigned.lock().roster.has_moves();
         let statuses = if has_moves {
-            shared.workers.statuses().await
+            shared.workers.statuses(Patience::Read).await
         } else {
             Vec::new()
         };
@@ -44,12 +45,10 @@ pub(crate) async fn watch(shared: Weak<Shared>) {
 
 /// The throttles cannot count these replicas: on a read-only disk, a replica does not even subscribe.
 fn waiting_for_space(shared: &Shared, statuses: &[PartitionStatus]) -> usize {
-    if shared.space.level() == Level::Ample {
-        return 0;
-    }
     let (image, node) = (shared.hosting.image.load(), shared.config.node);
     let states = statuses
         .iter()
+        .filter(|status| shared.directory_of(status.partition).space.level() != Level::Ample)
         .filter_map(|status| image.partition(status.partition.topic, status.partition.partition));
     states
         .filter(|state| state.is_adding(node) && !state.isr.contains(&node))

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use klamm_log::RemoveJob;
 use klamm_partition::chain;
 
-use crate::partitions::state::shared::Shared;
+use crate::partitions::state::directory::Directory;
 use crate::space::Level;
 
 /// How much longer than a piece the pause after it takes.
@@ -20,9 +20,9 @@ const BEHIND_MIN: Duration = Duration::from_secs(30);
 /// The least at half of the highest pace, which is 16 MiB/s; twice as much at a quarter of it, and so on.
 const REST_MIN_SLOW: Duration = Duration::from_millis(250);
 
-impl Shared {
-    /// Removes a directory that was marked deleted. If the broker stops first, the next start removes it.
-    pub(crate) fn remove_directory(&self, path: &Path) {
+impl Directory {
+    /// Removes a folder that was marked deleted. If the broker stops first, the next start removes it.
+    pub(crate) fn remove_folder(&self, path: &Path) {
         if !self.ends() {
             self.data.remove(path, &mut self.rests());
         }
@@ -61,11 +61,9 @@ impl Shared {
         }
     }
 
-    /// At startup: removes a directory that an earlier run marked deleted.
+    /// Removes a folder that no reader uses, such as one that an earlier run marked deleted.
     pub(crate) fn remove_leftover(self: &Arc<Self>, path: PathBuf) {
-        let shared = Arc::clone(self);
-        self.threads
-            .removals
-            .submit_owed(move || shared.remove_directory(&path));
+        let here = Arc::clone(self);
+        self.threads.removals.submit_owed(move || here.remove_folder(&path));
     }
 }

@@ -9,7 +9,6 @@ use klamm_replication::{Judge, Looks, ReplaceReason, isr_without};
 use klamm_types::{NodeId, TopicPartition};
 
 use crate::partitions::state::shared::Shared;
-use crate::partitions::state::workers::Pulse;
 use crate::partitions::to_controller::requests::ReplaceRequest;
 
 const LOOKS: Looks = Looks {
@@ -33,8 +32,15 @@ pub(crate) async fn watch(shared: Weak<Shared>) {
 /// Returns the time until the next check.
 fn look(shared: &Arc<Shared>, judge: &mut Judge) -> Duration {
     let image = shared.hosting.image.load_full();
-    let busy: Vec<_> = shared.workers.pulses().iter().map(Pulse::busy_since).collect();
-    let lag = Duration::from_millis(u64::try_from(image.cluster_config().replica_lag_time_max_ms).unwrap_or(0));
+    let mut busy = vec![None; shared.workers.pulses().len()];
+    for directory in shared.working() {
+        for worker in directory.workers.clone() {
+            // A probe that hangs also moves the leaders of idle partitions.
+            let pulses = [&shared.workers.pulses()[worker], &directory.probe];
+            busy[worker] = pulses.iter().filter_map(|pulse| pulse.busy_since()).min();
+        }
+    }
+    let lag = shared.hosting.replica_lag_time_max();
     let held_up = judge.held_up(shared.clock.moment(), lag, &busy);
     if busy.iter().all(Option::is_none) {
         return judge.rest(lag);

@@ -1,16 +1,28 @@
 //! The worker's side of its flusher: starts the flusher's jobs, and passes their results back.
 
+use klamm_log::Journal;
 use klamm_partition::{DiskResult, FlushTask};
 
 use super::Worker;
 use crate::partitions::state::hosted::Slot;
-use crate::partitions::write::flush;
+use crate::partitions::write::{flush, ring};
 
 impl Worker {
     /// Starts the flushes that replicas have requested, or that waited for the journal.
     pub(super) fn start_flushes(&mut self) {
         self.ctx.flusher.start(self.ctx.now.moment, &self.slots);
         self.run_flush_tasks();
+    }
+
+    pub(super) fn use_journal(&mut self, journal: Journal) {
+        ring::prepare(&mut self.ctx);
+        self.ctx.flusher.use_journal(self.ctx.now.moment, journal, &self.slots);
+    }
+
+    pub(super) fn ring_ready(&mut self) {
+        if let Some(spare) = ring::finished(&mut self.ctx) {
+            self.flushed(DiskResult::Round(Ok(spare)));
+        }
     }
 
     pub(super) fn flushed(&mut self, result: DiskResult) {
@@ -24,7 +36,14 @@ impl Worker {
                 metrics.journal_flushes.add(self.ctx.flusher.round_size() as u64);
                 None
             }
-            DiskResult::Flush(_, Err(_)) | DiskResult::Sync(_, Err(_)) | DiskResult::Round(Err(_)) => None,
+            DiskResult::Flush(_, Err(_)) | DiskResult::Sync(_, Err(_)) => {
+                self.ctx.directory.health.suspect();
+                None
+            }
+            DiskResult::Round(Err(error)) => {
+                self.ctx.directory.health.fail_for("writing the journal", error);
+                None
+            }
         };
         self.ctx.flusher.finished(self.ctx.now.moment, result, &mut self.slots);
         if let Some(Slot::Ready(hosted, log)) = synced.and_then(|partition| self.slots.get_mut(&partition)) {

@@ -15,8 +15,8 @@ use klamm_types::TopicPartition;
 use super::{Worker, retiring};
 use crate::clock::wall;
 use crate::partitions::state::command::{Applying, Command, Host, HostedLog, LogReturned, Release};
+use crate::partitions::state::directory::{DirectoryJob, Retiring};
 use crate::partitions::state::hosted::{Hosted, Slot, Waiting};
-use crate::partitions::state::shared::{DirectoryJob, Retiring};
 use crate::partitions::to_controller::requests::Damage;
 
 /// How often a cut is tried while the disk has no space for the records that it must set aside.
@@ -33,8 +33,8 @@ impl Worker {
         let mut waiting = Waiting::default();
         waiting.commands.push_back(Command::View(view));
         self.slots.insert(partition.id, Slot::Opening(waiting));
-        let (data, inbox) = (Arc::clone(&self.ctx.shared.data), self.ctx.inbox());
-        self.ctx.shared.threads.background.submit_owed(move || {
+        let (data, inbox) = (Arc::clone(&self.ctx.directory.data), self.ctx.inbox());
+        self.ctx.directory.threads.background.submit_owed(move || {
             let opened = data.create(&partition, config, wall());
             let _ = inbox.push(Command::Hosted(Box::new(HostedLog { partition, opened })));
         });
@@ -54,6 +54,7 @@ impl Worker {
                     "a partition cannot be opened"
                 );
                 self.ctx.shared.metrics.disk_failures.add(1);
+                self.ctx.directory.health.suspect();
                 self.broken.push(partition.id);
                 self.report_broken();
                 self.ctx
@@ -110,10 +111,11 @@ impl Worker {
         };
         let shared = &self.ctx.shared;
         let clean_since = shared.hosting.image.load().clean_since(partition);
-        let protection = Protection::of(&hosted.replica, clean_since, shared.space.room().marks.read_only);
-        let (data, inbox, named) = (Arc::clone(&self.ctx.shared.data), self.ctx.inbox(), hosted.named());
+        let marks = self.ctx.directory.space.room().marks;
+        let protection = Protection::of(&hosted.replica, clean_since, marks.read_only);
+        let (data, inbox, named) = (Arc::clone(&self.ctx.directory.data), self.ctx.inbox(), hosted.named());
         self.slots.insert(partition, Slot::Cutting(hosted, Waiting::default()));
-        self.ctx.shared.threads.background.submit_owed(move || {
+        self.ctx.directory.threads.background.submit_owed(move || {
             let mut log = *log;
             let outcome = data.cut(&named, &mut log, order, protection, wall());
             let _ = inbox.push(Command::LogReturned(Box::new(LogReturned {
@@ -173,7 +175,7 @@ impl Worker {
     }
 
     /// Handles the commands that arrived while the log was away.
-    fn resume(&mut self, waiting: Waiting) {
+    pub(super) fn resume(&mut self, waiting: Waiting) {
         for command in waiting.commands {
             self.handle(command);
         }
@@ -192,13 +194,16 @@ impl Worker {
             Some(Slot::Ready(hosted, _)) => hosted.name = Arc::clone(&partition.name),
             None => {}
         }
-        retiring::add(&self.ctx.shared, DirectoryJob::Rename(partition));
+        retiring::add(&self.ctx.shared, &self.ctx.directory, DirectoryJob::Rename(partition));
     }
 
     /// Stops hosting a partition. Callers that still wait for it get an error, because their reply channels are
     /// dropped.
     pub(super) fn release(&mut self, release: Box<Release>) {
         let id = release.partition.id;
+        if let Some(mut moving) = self.abandon_move(id) {
+            moving.discard();
+        }
         match self.slots.get_mut(&id) {
             Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
                 waiting.release = Some(release);
@@ -222,24 +227,43 @@ impl Worker {
             }
         }
         self.ctx.flusher.forget(id);
-        self.ctx.shared.hosting.roles.remove(id);
-        self.ctx.shared.throttling.lock().throttles.forget(id);
+        // The partition's next replica may already run in another data directory.
+        let directory = self.ctx.shared.workers.directory_of(id);
+        if directory.is_none_or(|number| number == self.ctx.directory.number) {
+            self.ctx.shared.hosting.roles.remove(id);
+            self.ctx.shared.throttling.lock().throttles.forget(id);
+        }
         // The partition may move back, and its next replica must not inherit these states.
         self.broken.retain(|&broken| broken != id);
-        self.ctx.shared.log_starts.0.lock().retain(|&(stored, _)| stored != id);
+        self.ctx
+            .directory
+            .log_starts
+            .0
+            .lock()
+            .retain(|&(stored, _)| stored != id);
         let log = match slot {
             Some(Slot::Ready(hosted, log)) => Some((log, hosted.mark_gate)),
             _ => None,
         };
         let delete_delay = Duration::from_millis(delay_ms.unwrap_or(LogConfig::default().file_delete_delay_ms));
-        retiring::add(
-            &self.ctx.shared,
-            DirectoryJob::Retire(Retiring {
-                release,
-                log,
-                delete_delay,
-            }),
-        );
+        let retiring = Retiring {
+            release,
+            log,
+            delete_delay,
+        };
+        retiring::add(&self.ctx.shared, &self.ctx.directory, DirectoryJob::Retire(retiring));
+    }
+
+    /// Retires a recovered log that no replica uses.
+    pub(super) fn discard(&self, release: Box<Release>) {
+        let retiring = Retiring {
+            release,
+            log: None,
+            delete_delay: Duration::ZERO,
+        };
+        if !self.stopping {
+            retiring::add(&self.ctx.shared, &self.ctx.directory, DirectoryJob::Retire(retiring));
+        }
     }
 
     /// Reports partitions that could not be opened, for as long as the image has this broker as their leader or in
@@ -264,11 +288,12 @@ impl Worker {
         self.stopped = Some(stopped);
         let partitions: Vec<TopicPartition> = self.slots.keys().copied().collect();
         for partition in partitions {
+            self.abandon_move(partition);
             self.close(partition);
         }
     }
 
-    fn close(&mut self, partition: TopicPartition) {
+    pub(super) fn close(&mut self, partition: TopicPartition) {
         if !matches!(self.slots.get(&partition), Some(Slot::Ready(..))) {
             return;
         }
@@ -277,17 +302,20 @@ impl Worker {
         };
         self.ctx.forget_deadline(&mut hosted);
         self.ctx.notify_share_groups(&hosted);
-        let (shared, stopped) = (Arc::clone(&self.ctx.shared), self.stopped.clone());
+        let (directory, stopped) = (Arc::clone(&self.ctx.directory), self.stopped.clone());
         // Thousands of logs may close at once, and no other flushes are running, so both thread pools help.
-        let pools = [&self.ctx.shared.threads.background, &self.ctx.shared.threads.flushes];
+        let pools = [
+            &self.ctx.directory.threads.background,
+            &self.ctx.directory.threads.flushes,
+        ];
         let pool = pools
             .into_iter()
             .min_by_key(|pool| pool.open())
             .expect("there are two pools");
         pool.submit_owed(move || {
-            if let Err(error) = shared.data.close(&hosted.named(), &hosted.replica, *log) {
+            if let Err(error) = directory.data.close(&hosted.named(), &hosted.replica, *log) {
                 tracing::error!(partition = &*hosted.name, error = chain(&error), "closing a log failed");
-                shared.stopped_unclean();
+                directory.stopped_unclean();
             }
             drop(stopped);
         });

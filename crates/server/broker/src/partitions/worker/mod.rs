@@ -1,4 +1,4 @@
-//! A worker: a task on a data thread, and the partitions it owns. Nothing else touches them.
+//! A worker: a task of one data directory, and the partitions it owns. Nothing else touches them.
 //!
 //! The loop takes all queued commands, hands each to its partition, and performs the effects at once. It starts the
 //! flushes of a round together, so that one flush covers everything that the round wrote. Then the other tasks of the
@@ -6,9 +6,12 @@
 //! command arrives or the deadline of a core or a fetch passes; an idle partition costs nothing.
 
 mod backlog;
+mod checkpoint;
+mod directory_moves;
 mod effects;
 mod fetch;
 mod flushes;
+mod handover;
 mod hosting;
 mod mirror;
 pub(super) mod retiring;
@@ -17,7 +20,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_partition::{DiskResult, without_room};
+use klamm_partition::without_room;
 use klamm_replication::{Event, Origin};
 use klamm_types::{BrokerEpoch, TopicPartition};
 
@@ -28,11 +31,12 @@ use crate::partitions::state::command::{
     Applying, Command, DeleteRecordsCommand, Events, ProduceCommand, PushReadOutcome, ViewChange,
 };
 use crate::partitions::state::context::Context;
+use crate::partitions::state::directory::Directory;
 use crate::partitions::state::hosted::{Incoming, PendingProduce, Slot, Slots};
 use crate::partitions::state::produce_trace;
 use crate::partitions::state::shared::Shared;
 use crate::partitions::upkeep::{compaction, retention};
-use crate::partitions::write::{deletions, ring};
+use crate::partitions::write::deletions;
 use crate::space::Level;
 
 /// Commands per round: after this many, flushes are started even if more commands are queued.
@@ -44,6 +48,7 @@ pub(crate) struct Worker {
     slots: Slots,
     ctx: Context,
     shares: SharePartitions,
+    moves: directory_moves::Moves,
     /// `Stop` was received: logs are being closed, or a background thread still has them.
     stopping: bool,
     /// Dropped when every log is closed.
@@ -57,12 +62,13 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    pub fn new(shared: Arc<Shared>, index: usize) -> Worker {
-        let ctx = Context::new(shared, index);
+    pub fn new(shared: Arc<Shared>, directory: Arc<Directory>, index: usize) -> Worker {
+        let ctx = Context::new(shared, directory, index);
         Worker {
             slots: Slots::default(),
             ctx,
             shares: SharePartitions::default(),
+            moves: Default::default(),
             stopping: false,
             stopped: None,
             cooling: Vec::new(),
@@ -71,13 +77,14 @@ impl Worker {
         }
     }
 
-    /// Runs until the inbox is closed or everything is stopped.
+    /// Runs until the inbox is closed, everything is stopped, or the data directory has failed.
     pub async fn run(mut self) {
         let inbox = self.ctx.inbox();
         let mut commands = VecDeque::new();
-        while !(self.stopping && self.slots.is_empty()) {
-            let of_shares = self.shares.next_deadline().map(|at| self.ctx.shared.clock.instant(at));
-            let deadline = self.ctx.next_deadline().into_iter().chain(of_shares).min();
+        while !(self.has_failed() || (self.stopping && self.slots.is_empty())) {
+            let others = self.shares.next_deadline().into_iter().chain(self.moves.poll_at).min();
+            let others = others.map(|at| self.ctx.shared.clock.instant(at));
+            let deadline = self.ctx.next_deadline().into_iter().chain(others).min();
             self.ctx.rest();
             // `take_all` waits only if nothing has arrived meanwhile. The thread's other tasks have their turn anyway.
             let has_backlog = !self.ctx.turns.is_empty();
@@ -90,8 +97,12 @@ impl Worker {
             }
             self.direct_bytes = backlog::DIRECT_BYTES_MAX;
             self.work_off(&mut commands).await;
+            if self.has_failed() {
+                break;
+            }
             // Lag is judged before the appends, while the acknowledgements are up to date.
             self.tick();
+            self.poll_moves();
             self.take_turns();
             self.start_flushes();
             self.work_off(&mut commands).await;
@@ -99,12 +110,23 @@ impl Worker {
         self.ctx.rest();
         inbox.close();
         // Dropping the last commands tells their callers that no reply will come.
-        let _ = inbox.take_all(&mut commands, None).await;
+        drop(inbox.edit(std::mem::take));
+        // A command that hung while its directory failed may have set a role afterwards.
+        let shared = &self.ctx.shared;
+        for &partition in self.slots.keys() {
+            if shared.workers.directory_of(partition).is_none() {
+                shared.hosting.roles.remove(partition);
+            }
+        }
+    }
+
+    fn has_failed(&self) -> bool {
+        self.ctx.directory.health.has_failed()
     }
 
     /// Handles the commands, and the fetches whose waits have ended.
     async fn work_off(&mut self, commands: &mut VecDeque<Command>) {
-        while self.has_work(commands) {
+        while self.has_work(commands) && !self.has_failed() {
             self.round(commands);
             self.start_flushes();
             self.shares.follow_replicas(&mut self.slots, &mut self.ctx);
@@ -161,6 +183,10 @@ impl Worker {
     fn handle(&mut self, command: Command) {
         match command {
             Command::Host(host) => self.host(*host),
+            Command::Discard(release) => self.discard(release),
+            Command::Place(partition, placement) => self.place(partition, *placement),
+            Command::ContinueMove(partition) => self.continue_move(partition),
+            Command::Arrive(partition) => self.arrive(partition),
             Command::Hosted(hosted) => self.hosted(*hosted),
             Command::View(view) => self.view(view),
             Command::Registered { broker_epoch } => self.registered(broker_epoch),
@@ -178,6 +204,7 @@ impl Worker {
             }
             Command::Fetch(fetch) => self.fetch(fetch),
             Command::EndWait(request) => self.ctx.fetches.end(request),
+            Command::Downloaded(partition) => self.downloaded(partition),
             Command::Share(command) => self.shares.handle(&mut self.slots, &mut self.ctx, *command),
             Command::ListOffset(command) => offsets::list_offset(&mut self.slots, &mut self.ctx, *command),
             Command::EpochEnd(command) => offsets::epoch_end(&self.slots, &self.ctx, *command),
@@ -186,30 +213,19 @@ impl Worker {
             }
             Command::DeleteRecords(command) => self.delete_records(command),
             Command::Flushed(result) => self.flushed(*result),
-            Command::Journal(journal) => {
-                ring::prepare(&mut self.ctx);
-                self.ctx.flusher.use_journal(self.ctx.now.moment, *journal, &self.slots);
-            }
-            Command::RingReady => {
-                if let Some(spare) = ring::finished(&mut self.ctx) {
-                    self.flushed(DiskResult::Round(Ok(spare)));
-                }
-            }
+            Command::Journal(journal) => self.use_journal(*journal),
+            Command::RingReady => self.ring_ready(),
             Command::PushRead(outcome) => self.push_read(*outcome),
             Command::Statuses { reply } => {
                 let _ = reply.send(offsets::statuses(&self.slots));
             }
-            Command::Checkpoint { applying } => {
-                self.checkpoint();
-                drop(applying);
-            }
-            Command::RetainAll => {
-                // One by one: deleting waits for the disk, and other tasks of the thread have their turn in between.
-                let inbox = self.ctx.inbox();
-                for &partition in self.slots.keys() {
-                    let _ = inbox.push(Command::Retain(partition));
+            Command::Visit(partition, visit) => {
+                if let Some(Slot::Ready(hosted, log)) = self.slots.get(&partition) {
+                    visit(&hosted.replica, log);
                 }
             }
+            Command::Checkpoint { applying } => self.checkpoint(applying),
+            Command::RetainAll => self.retain_all(),
             Command::RetryCut(partition) => self.try_cut(partition),
             Command::Retain(partition) => {
                 let event = retention::retain(&mut self.slots, &mut self.ctx, partition);
@@ -225,6 +241,14 @@ impl Worker {
         }
     }
 
+    /// One by one: deleting waits for the disk, and other tasks of the thread have their turn in between.
+    fn retain_all(&self) {
+        let inbox = self.ctx.inbox();
+        for &partition in self.slots.keys() {
+            let _ = inbox.push(Command::Retain(partition));
+        }
+    }
+
     fn feed_all(&mut self, events: impl IntoIterator<Item = (TopicPartition, Event)>) {
         for (partition, event) in events {
             self.feed(partition, event);
@@ -235,7 +259,7 @@ impl Worker {
     fn feed(&mut self, partition: TopicPartition, event: Event) {
         match self.slots.get_mut(&partition) {
             Some(Slot::Ready(hosted, log)) => {
-                let event = match self.ctx.shared.space.level() >= Level::ReadOnly {
+                let event = match self.ctx.directory.space.level() >= Level::ReadOnly {
                     true => without_room(event),
                     false => event,
                 };
@@ -346,7 +370,7 @@ impl Worker {
                 let metrics = &self.ctx.shared.metrics;
                 metrics.produced_batches.add(1);
                 metrics.produced_bytes.add(batch.size() as u64);
-                let level = self.ctx.shared.space.level();
+                let level = self.ctx.directory.space.level();
                 let disk_full = match origin {
                     Origin::Client | Origin::Transaction(_) => level >= Level::Full,
                     Origin::Marker { .. } | Origin::Coordinator { .. } => level >= Level::ReadOnly,
@@ -414,40 +438,15 @@ impl Worker {
             Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
                 waiting.commands.push_back(Command::PushRead(Box::new(outcome)));
             }
+            // The replica has moved to another data directory, and its core still waits for the read.
+            None if self.ctx.shared.workers.owner(outcome.partition) != self.ctx.index => {
+                let partition = outcome.partition;
+                self.ctx
+                    .shared
+                    .workers
+                    .send(partition, Command::PushRead(Box::new(outcome)));
+            }
             None => {}
-        }
-    }
-
-    /// Hands the partitions' marks to the checkpoints, and has the cores flush the rest so that recovery points
-    /// advance. Closes the files of partitions that were not touched since the last call.
-    fn checkpoint(&mut self) {
-        self.report_broken();
-        self.shares.evict(&mut self.slots, &mut self.ctx);
-        self.ctx.flusher.sync_overdue(self.ctx.now.moment, &self.slots);
-        let touched = self.ctx.take_touched();
-        for partition in std::mem::replace(&mut self.cooling, touched.clone()) {
-            if let Some(Slot::Ready(hosted, log)) = self.slots.get_mut(&partition)
-                && !hosted.touched
-            {
-                log.release_files();
-                // The files of the open segment are released once it is synced.
-                self.ctx.flusher.sync(self.ctx.now.moment, partition, &self.slots);
-            }
-        }
-        self.run_flush_tasks();
-        for partition in touched {
-            let Some(Slot::Ready(hosted, log)) = self.slots.get_mut(&partition) else {
-                continue;
-            };
-            hosted.touched = false;
-            log.set_cache_demand(self.ctx.cache_demand(hosted));
-            log.expire_tail(self.ctx.now.wall);
-            if let Some(marks) = hosted.marks(log) {
-                self.ctx.shared.data.checkpoints.update(hosted.id, marks);
-            }
-            if hosted.replica.flushed() < hosted.replica.log_end() {
-                self.feed(partition, Event::FlushDue);
-            }
         }
     }
 }

@@ -5,68 +5,76 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::partitions::metadata;
-use crate::partitions::state::shared::{DirectoryJob, Retiring, Shared};
+use crate::partitions::state::directory::{Directory, DirectoryJob, Retiring};
+use crate::partitions::state::shared::Shared;
 use crate::space::Level;
 
 const BATCH_MAX: usize = 1024;
 const FINISH_MAX: Duration = Duration::from_secs(10);
 
-pub(super) fn add(shared: &Arc<Shared>, job: DirectoryJob) {
-    let mut queue = shared.retiring.lock();
+pub(super) fn add(shared: &Arc<Shared>, directory: &Arc<Directory>, job: DirectoryJob) {
+    let mut queue = directory.retiring.lock();
     if queue.is_none() {
-        schedule(shared);
+        schedule(shared, directory);
     }
     queue.get_or_insert_default().push(job);
 }
 
 /// Starts the job that empties the queue.
-pub(crate) fn schedule(shared: &Arc<Shared>) {
-    let here = Arc::clone(shared);
-    shared.threads.background.submit_owed(move || {
+pub(crate) fn schedule(shared: &Arc<Shared>, directory: &Arc<Directory>) {
+    let (shared, here) = (Arc::clone(shared), Arc::clone(directory));
+    directory.threads.background.submit_owed(move || {
         while let Some(batch) = next_batch(&here) {
-            run(&here, batch);
+            run(&shared, &here, batch);
         }
     });
 }
 
 /// Blocks until the queue is empty. Returns false if the next start may still find the log of a released replica.
-pub(crate) fn finish(shared: &Shared) -> bool {
+pub(crate) fn finish(directory: &Directory) -> bool {
     let began = Instant::now();
-    while shared.retiring.lock().is_some() {
+    while directory.retiring.lock().is_some() {
         if began.elapsed() > FINISH_MAX {
             return false;
         }
         std::thread::sleep(Duration::from_millis(1));
     }
-    !shared.data.has_failed_to_retire()
+    !directory.data.has_failed_to_retire()
 }
 
-fn next_batch(shared: &Shared) -> Option<Vec<DirectoryJob>> {
-    let mut queue = shared.retiring.lock();
+fn next_batch(directory: &Directory) -> Option<Vec<DirectoryJob>> {
+    let mut queue = directory.retiring.lock();
     queue.take_if(|waiting| waiting.is_empty());
     let waiting = queue.as_mut()?;
     Some(waiting.drain(..waiting.len().min(BATCH_MAX)).collect())
 }
 
 /// Renames go first, because a replica's release is its last job.
-fn run(shared: &Arc<Shared>, batch: Vec<DirectoryJob>) {
+fn run(shared: &Shared, directory: &Arc<Directory>, batch: Vec<DirectoryJob>) {
     let (mut renames, mut releases) = (Vec::new(), Vec::new());
     for job in batch {
         match job {
             DirectoryJob::Rename(partition) => renames.push(partition),
             DirectoryJob::Retire(replica) => releases.push(replica),
+            DirectoryJob::Discard(copy) => {
+                let name = Arc::clone(&copy.partition().name);
+                if let Some(path) = copy.discard() {
+                    directory.remove_leftover(path);
+                }
+                metadata::name_freed(shared, |roster| roster.released(directory.id, &name));
+            }
         }
     }
-    for (partition, outcome) in renames.iter().zip(shared.data.rename_all(&renames)) {
-        metadata::name_freed(shared, |roster| roster.renamed(partition.id, outcome));
+    for (partition, outcome) in renames.iter().zip(directory.data.rename_all(&renames)) {
+        metadata::name_freed(shared, |roster| roster.renamed(directory.id, partition.id, outcome));
     }
     if !releases.is_empty() {
-        retire(shared, releases);
+        retire(shared, directory, releases);
     }
 }
 
-fn retire(shared: &Arc<Shared>, mut batch: Vec<Retiring>) {
-    let paths = shared.data.retire_all(batch.iter_mut().map(|replica| {
+fn retire(shared: &Shared, directory: &Arc<Directory>, mut batch: Vec<Retiring>) {
+    let paths = directory.data.retire_all(batch.iter_mut().map(|replica| {
         let log = replica.log.take().map(|(log, mark_gate)| {
             mark_gate.shut();
             *log
@@ -74,7 +82,7 @@ fn retire(shared: &Arc<Shared>, mut batch: Vec<Retiring>) {
         (&replica.release.partition, log, replica.release.disposal)
     }));
     shared.metrics.replicas_released.add(batch.len() as u64);
-    let is_urgent = shared.space.level() >= Level::Low;
+    let is_urgent = directory.space.level() >= Level::Low;
     for (replica, path) in batch.into_iter().zip(paths) {
         if let Some(path) = path {
             let delay = if is_urgent {
@@ -82,9 +90,11 @@ fn retire(shared: &Arc<Shared>, mut batch: Vec<Retiring>) {
             } else {
                 replica.delete_delay
             };
-            shared.remove_later(delay, move |shared| shared.remove_directory(&path));
+            directory.remove_later(delay, move |directory| directory.remove_folder(&path));
         }
-        metadata::name_freed(shared, |roster| roster.released(&replica.release.partition.name));
+        metadata::name_freed(shared, |roster| {
+            roster.released(directory.id, &replica.release.partition.name)
+        });
         drop(replica.release.applying);
     }
 }

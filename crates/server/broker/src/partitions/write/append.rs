@@ -21,7 +21,7 @@ pub(crate) fn append(
     append: AppendId,
     added: (&[Batch], &[AbortedTransaction]),
 ) -> Event {
-    let space = &ctx.shared.space;
+    let space = &ctx.directory.space;
     let appended = klamm_partition::append(log, added, ctx.now.wall, |error| {
         let error = chain(error);
         tracing::error!(
@@ -33,7 +33,7 @@ pub(crate) fn append(
             tracing::error!(error = chain(&error), "releasing the reserved disk space failed");
         }
         // Leaders stop waiting for this broker once its subscriptions have ended.
-        ctx.shared.streams.links.drop_all(ctx.shared.as_ref());
+        ctx.shared.unsubscribe(&ctx.directory);
     });
     match appended {
         Ok(appended) => {
@@ -45,6 +45,7 @@ pub(crate) fn append(
         }
         Err(error) => {
             tracing::error!(partition = &*hosted.name, error = chain(&error), "appending failed");
+            ctx.directory.health.suspect();
             Event::AppendFailed { append }
         }
     }

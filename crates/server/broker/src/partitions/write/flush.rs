@@ -12,6 +12,7 @@ use super::ring;
 use crate::pace::rounds::Rounds;
 use crate::partitions::state::command::Command;
 use crate::partitions::state::context::Context;
+use crate::partitions::state::directory::Directory;
 use crate::partitions::state::shared::Shared;
 use crate::partitions::state::threads::Flushing;
 
@@ -22,13 +23,17 @@ pub(crate) fn start(ctx: &mut Context, job: DiskJob) {
             let (shared, inbox) = (Arc::clone(&ctx.shared), ctx.inbox());
             let flushing = Flushing { job, inbox };
             match order.lane {
-                Lane::InSync => ctx.shared.threads.flushes.submit_owed(move || run(&shared, flushing)),
-                Lane::CatchUp => in_rounds(&shared, |rounds, now| rounds.add(flushing, now)),
+                Lane::InSync => ctx
+                    .directory
+                    .threads
+                    .flushes
+                    .submit_owed(move || run(&shared, flushing)),
+                Lane::CatchUp => in_rounds(&shared, &ctx.directory, |rounds, now| rounds.add(flushing, now)),
             }
         }
         DiskJob::Sync(..) => {
             let inbox = ctx.inbox();
-            ctx.shared.threads.syncs.submit_owed(move || {
+            ctx.directory.threads.syncs.submit_owed(move || {
                 // The worker may have ended.
                 let _ = inbox.push(Command::Flushed(Box::new(job.run())));
             });
@@ -45,16 +50,23 @@ fn run(shared: &Shared, flushing: Flushing) {
 }
 
 /// Applies `change` to the catch-up flushes, and runs those that it returns.
-fn in_rounds(shared: &Arc<Shared>, change: impl FnOnce(&mut Rounds<Flushing>, Instant) -> Vec<Flushing>) {
-    let begins = change(&mut shared.threads.catch_up_flushes.lock(), Instant::now());
+fn in_rounds(
+    shared: &Arc<Shared>,
+    directory: &Arc<Directory>,
+    change: impl FnOnce(&mut Rounds<Flushing>, Instant) -> Vec<Flushing>,
+) {
+    let begins = change(&mut directory.threads.catch_up_flushes.lock(), Instant::now());
     for flushing in begins {
-        let here = Arc::clone(shared);
-        shared.threads.flushes.submit_owed(move || {
-            run(&here, flushing);
+        let (shared, here) = (Arc::clone(shared), Arc::clone(directory));
+        directory.threads.flushes.submit_owed(move || {
+            run(&shared, flushing);
             let pause = here.threads.catch_up_flushes.lock().ended(Instant::now());
             if let Some(pause) = pause {
-                here.metrics.catch_up_pause_seconds.observe(pause);
-                here.after(pause, |shared| in_rounds(shared, Rounds::resume));
+                let number = here.number;
+                shared.metrics.catch_up_pause_seconds.observe(pause);
+                shared.after(pause, move |shared| {
+                    in_rounds(shared, &shared.directories[number], Rounds::resume);
+                });
             }
         });
     }

@@ -8,32 +8,33 @@ use klamm_log::{Journal, OpenMode};
 use klamm_partition::{UsableJournal, chain};
 
 use crate::partitions::state::command::Command;
+use crate::partitions::state::directory::Directory;
 use crate::partitions::state::shared::Shared;
 
 /// A journal may use this part of the disk at most.
 const DISK_SHARE: u64 = 64;
 const BYTES_MIN: u64 = 1 << 20;
 
-/// How many journals this run has.
-pub(crate) fn count(shared: &Shared) -> usize {
+/// How many journals a directory has in this run.
+pub(crate) fn count(shared: &Shared, directory: &Directory) -> usize {
     match shared.config.journal_bytes {
         0 => 0,
-        _ => shared.workers.inboxes().len(),
+        _ => directory.workers.len(),
     }
 }
 
 /// Opens or creates the journal of a worker, on a thread that nobody waits for.
-pub(crate) fn prepare(shared: &Arc<Shared>, journal: UsableJournal) {
+pub(crate) fn prepare(shared: &Arc<Shared>, directory: &Arc<Directory>, journal: UsableJournal) {
     let UsableJournal { worker, path, content } = journal;
-    let room = shared.space.room();
+    let room = directory.space.room();
     let bytes = shared.config.journal_bytes.min(room.capacity / DISK_SHARE);
     let has_room = room.available
         >= room
             .marks
             .low
-            .saturating_add(bytes.saturating_mul(count(shared) as u64));
-    let here = Arc::clone(shared);
-    shared.threads.syncs.submit_owed(move || {
+            .saturating_add(bytes.saturating_mul(count(shared, directory) as u64));
+    let (shared, here) = (Arc::clone(shared), Arc::clone(directory));
+    directory.threads.syncs.submit_owed(move || {
         let disk = here.data.disk.as_ref();
         let size = disk.open(&path, OpenMode::Read).and_then(|file| file.size());
         let has_its_room = size.is_ok_and(|size| size >= bytes);
@@ -52,8 +53,8 @@ pub(crate) fn prepare(shared: &Arc<Shared>, journal: UsableJournal) {
         };
         match made {
             Ok(journal) => {
-                let _ = here.workers.inboxes()[worker].push(Command::Journal(Box::new(journal)));
-                here.metrics.journals.add(1);
+                let _ = shared.workers.of_directory(here.number)[worker].push(Command::Journal(Box::new(journal)));
+                shared.metrics.journals.add(1);
             }
             Err(error) => {
                 let error = chain(&error);

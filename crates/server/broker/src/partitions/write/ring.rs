@@ -59,7 +59,7 @@ pub(crate) fn start(ctx: &mut Context, write: JournalWrite) {
 
 fn write_on_thread(ctx: &Context, write: JournalWrite) {
     let (shared, index) = (Arc::clone(&ctx.shared), ctx.index);
-    ctx.shared.threads.journal.submit_owed(move || {
+    ctx.directory.threads.journal.submit_owed(move || {
         let written = Box::new(DiskResult::Round(write.run()));
         ended(&shared, index);
         // The worker may have ended.
@@ -75,7 +75,10 @@ fn ended(shared: &Shared, worker: usize) {
         let took = now.since(begun);
         shared.metrics.flush_seconds.observe(took);
         if BackgroundPace::is_held_up(took) {
-            shared.threads.background_pace.lock().held_up(now);
+            let mut directories = shared.directories.iter();
+            if let Some(directory) = directories.find(|directory| directory.workers.contains(&worker)) {
+                directory.threads.background_pace.lock().held_up(now);
+            }
         }
     }
     write.idle();

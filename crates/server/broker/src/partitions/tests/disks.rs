@@ -1,0 +1,328 @@
+//! Brokers with three simulated disks: moves between them, and a disk that hangs, fills up or fails.
+
+use std::io::{self, IoSlice};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use klamm_log::disk::sim::{Effect, Fault};
+use klamm_log::{DirectoryEntry, Disk, DiskFile, OpenMode, SimDisk, Space};
+use klamm_metadata::feature::{METADATA_LEVEL, METADATA_LEVEL_MAX};
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{self as schema};
+use klamm_types::{ErrorCode, NodeId, Offset, TopicPartition};
+use parking_lot::RwLock;
+
+use super::harness::*;
+use crate::partitions::{LastStop, Stopped};
+use crate::space::Level;
+
+/// A disk whose writes wait while somebody holds its gate.
+#[derive(Debug)]
+struct Gated<T> {
+    inner: T,
+    gate: Arc<RwLock<()>>,
+}
+
+impl Disk for Gated<SimDisk> {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        let (inner, gate) = (self.inner.open(path, mode)?, Arc::clone(&self.gate));
+        Ok(Arc::new(Gated { inner, gate }))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.inner.rename(from, to)
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.inner.remove_file(path)
+    }
+
+    fn is_sole_name(&self, path: &Path) -> io::Result<bool> {
+        self.inner.is_sole_name(path)
+    }
+
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        self.inner.remove_dir(path)
+    }
+
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
+        self.inner.create_dir(path)
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<DirectoryEntry>> {
+        self.inner.list(path)
+    }
+
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.inner.sync_dir(path)
+    }
+
+    fn space(&self, path: &Path) -> io::Result<Space> {
+        self.inner.space(path)
+    }
+}
+
+impl DiskFile for Gated<Arc<dyn DiskFile>> {
+    fn write_at(&self, buffers: &[IoSlice<'_>], position: u64) -> io::Result<()> {
+        drop(self.gate.read());
+        self.inner.write_at(buffers, position)
+    }
+
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.inner.read_at(buffer, position)
+    }
+
+    fn read_at_nowait(&self, buffer: &mut [u8], position: u64) -> io::Result<Option<usize>> {
+        self.inner.read_at_nowait(buffer, position)
+    }
+
+    fn size(&self) -> io::Result<u64> {
+        self.inner.size()
+    }
+
+    fn set_size(&self, size: u64) -> io::Result<()> {
+        self.inner.set_size(size)
+    }
+
+    fn allocate(&self, size: u64) -> io::Result<()> {
+        self.inner.allocate(size)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.inner.sync_data()
+    }
+}
+
+/// Broker 0 has the disks 1, 2 and 3, and the other two brokers have one each. Returns the disks 2 and 3.
+async fn cluster() -> (Cluster, [Arc<Gated<SimDisk>>; 2]) {
+    let more = [2, 3].map(|_| {
+        let (inner, gate) = (SimDisk::new(), Arc::default());
+        inner.set_capacity(Some(100 << 20));
+        inner.create_dir(Path::new("/data")).unwrap();
+        inner.sync_dir(Path::new("/")).unwrap();
+        Arc::new(Gated { inner, gate })
+    });
+    let mut storage: Vec<_> = three_disks().iter().map(Storage::simulated).collect();
+    storage[0].more_disks = more.iter().map(|disk| Arc::clone(disk) as Arc<dyn Disk>).collect();
+    storage[0].journal_bytes = 1 << 20;
+    let cluster = Cluster::on(storage).await;
+    let level = schema::FeatureLevel {
+        name: METADATA_LEVEL.to_owned(),
+        level: METADATA_LEVEL_MAX,
+    };
+    cluster
+        .change(|meta| meta.apply(vec![Record::FeatureLevel(level)]))
+        .await;
+    (cluster, more)
+}
+
+/// Records broker 0's directory, as a commit does.
+fn assign(meta: &mut Meta, at: TopicPartition, disk: u8) {
+    let image = meta.image();
+    let state = image.partition(at.topic, at.partition).unwrap();
+    let mut leadership = state.to_leadership();
+    leadership.partition_epoch += 1;
+    leadership.leader_epoch += i32::from(state.leader == Some(NodeId(0)));
+    let directory = |node: &NodeId| id_bytes(&[if node.0 == 0 { disk } else { 1 }; 16]);
+    meta.apply(vec![Record::PartitionChange(schema::PartitionChange {
+        topic_id: id_bytes(at.topic.as_bytes()),
+        partition: at.partition.0,
+        leadership: Some(leadership),
+        directories: state.replicas.iter().map(directory).collect(),
+        ..Default::default()
+    })]);
+}
+
+fn set_target(meta: &mut Meta, at: TopicPartition, disk: Option<u8>) {
+    let id = meta.image().applied_index();
+    meta.apply(vec![Record::DirectoryTarget(schema::DirectoryTarget {
+        topic_id: id_bytes(at.topic.as_bytes()),
+        partition: at.partition.0,
+        broker: 0,
+        directory: disk.map(|disk| id_bytes(&[disk; 16])).unwrap_or_default(),
+        id,
+    })]);
+}
+
+async fn create(cluster: &Cluster, topic: u128, replicas: &[i32], disk: u8) -> TopicPartition {
+    let (at, settings) = (
+        partition(topic, 0),
+        [("retention.ms", "-1"), ("file.delete.delay.ms", "0")],
+    );
+    let create = |meta: &mut Meta| {
+        meta.create_topic(topic, &format!("t{topic}"), replicas, &settings);
+        assign(meta, at, disk);
+    };
+    cluster.change(create).await;
+    led(cluster.node(replicas[0]), at).await;
+    at
+}
+
+/// Starts a move, and waits until its copy is complete.
+async fn copy(cluster: &Cluster, at: TopicPartition, disk: u8) {
+    cluster.change(|meta| set_target(meta, at, Some(disk))).await;
+    let target = cluster.meta.lock().image().directory_target(at, NodeId(0));
+    while cluster.node(0).partitions.directory_commits().await.get(&at) != target.as_ref() {}
+}
+
+async fn until(condition: impl Fn() -> bool) {
+    let polling = async {
+        while !condition() {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), polling).await.unwrap();
+}
+
+fn folders(disk: &dyn Disk) -> Vec<String> {
+    let entries = disk.list(Path::new("/data")).unwrap().into_iter();
+    entries
+        .map(|entry| entry.name)
+        .filter(|name| name.contains("-0"))
+        .collect()
+}
+
+#[tokio::test]
+async fn batches_keep_their_order_while_a_leader_or_a_follower_changes_disks() {
+    let (cluster, [second, third]) = cluster().await;
+    for (topic, replicas) in [(1, [0, 1, 2]), (2, [1, 0, 2])] {
+        let at = create(&cluster, topic, &replicas, 2).await;
+        let (leader, moved) = (cluster.node(replicas[0]), std::cell::Cell::new(false));
+        let moving = async {
+            for disk in [3, 2, 3] {
+                copy(&cluster, at, disk).await;
+                cluster.change(|meta| assign(meta, at, disk)).await;
+                until(|| cluster.node(0).partitions.directory_of(at) == Some(directory_id(disk))).await;
+            }
+            moved.set(true);
+        };
+        let producing = async {
+            let mut tickets = Vec::new();
+            while !moved.get() {
+                let records = batch(&[&tickets.len().to_string()]);
+                tickets.push(leader.partitions.produce(request(at, records)).await);
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            tickets
+        };
+        let ((), tickets) = cluster.govern(async { tokio::join!(moving, producing) }).await;
+        let count = tickets.len();
+        for (number, ticket) in (0..).zip(tickets) {
+            match cluster.govern(ticket.wait()).await {
+                Ok(produced) => assert_eq!(produced.base_offset, Offset(number)),
+                // The new leader epoch ends the wait of a batch that is already appended.
+                Err(refused) => assert_eq!(refused.error.code, ErrorCode::NotLeaderOrFollower),
+            }
+        }
+        let expected: Vec<_> = (0..count).map(|number| number.to_string()).collect();
+        assert_eq!(cluster.govern(read(cluster.node(0), at, count)).await, expected);
+    }
+    until(|| folders(&*second).is_empty() && folders(&*third) == ["t1-0", "t2-0"]).await;
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn appends_wait_until_the_outcome_of_a_commit_is_known() {
+    let (cluster, [second, third]) = cluster().await;
+    let (at, node) = (create(&cluster, 1, &[0], 2).await, cluster.node(0));
+    produce(node, at, "a").await.unwrap();
+    copy(&cluster, at, 3).await;
+    let mut held = Box::pin(node.partitions.produce(request(at, batch(&["b"]))).await.wait());
+    for _ in 0..2 {
+        node.partitions.directory_commits().await;
+    }
+    assert!(futures_util::poll!(&mut held).is_pending());
+    cluster.change(|meta| set_target(meta, at, None)).await;
+    assert_eq!(held.await.unwrap().base_offset, Offset(1));
+    until(|| folders(&*third).is_empty()).await;
+    assert_eq!(
+        (read(node, at, 2).await, folders(&*second)),
+        (vec!["a".into(), "b".into()], vec!["t1-0".into()])
+    );
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn after_a_power_cut_during_a_commit_the_metadata_choose_the_copy() {
+    for committed in [2, 3] {
+        let (mut cluster, disks) = cluster().await;
+        let at = create(&cluster, 1, &[0], 2).await;
+        produce(cluster.node(0), at, "a").await.unwrap();
+        copy(&cluster, at, 3).await;
+        let after = disks.map(|disk| Arc::new(SimDisk::from_state(disk.inner.state())));
+        assert_eq!(cluster.take(0).stop().await, Stopped::Clean);
+        after.iter().for_each(|disk| disk.crash(&mut |_| 0));
+        cluster.storage[0].more_disks = after.iter().map(|disk| Arc::clone(disk) as Arc<dyn Disk>).collect();
+        set_target(&mut cluster.meta.lock(), at, None);
+        assign(&mut cluster.meta.lock(), at, committed);
+        cluster.add(0, LastStop::Unclean).await;
+        led(cluster.node(0), at).await;
+        produce(cluster.node(0), at, "b").await.unwrap();
+        assert_eq!(read(cluster.node(0), at, 2).await, ["a", "b"]);
+        let (kept, other) = (&after[usize::from(committed == 3)], &after[usize::from(committed == 2)]);
+        until(|| folders(&**kept) == ["t1-0"] && folders(&**other).is_empty()).await;
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test]
+#[allow(clippy::await_holding_lock, reason = "the held gate is the hung disk")]
+async fn a_disk_that_hangs_fills_up_and_fails_affects_only_its_own_partitions() {
+    let (cluster, [second, _]) = cluster().await;
+    let (sick, healthy) = (
+        create(&cluster, 1, &[0, 1, 2], 2).await,
+        create(&cluster, 2, &[0, 1, 2], 3).await,
+    );
+    let followed = create(&cluster, 3, &[1, 0, 2], 3).await;
+    let node = cluster.node(0);
+    // Nobody answers ISR changes here, so an acknowledgement proves that all three replicas have the batch.
+    let others_work = async || {
+        produce(node, healthy, "x").await.unwrap();
+        produce(cluster.node(1), followed, "x").await.unwrap();
+    };
+
+    let hang = second.gate.write();
+    let stuck = node.partitions.produce(request(sick, batch(&["stuck"]))).await;
+    others_work().await;
+    assert_eq!(
+        stuck.wait().await.unwrap_err().error.code,
+        ErrorCode::NotLeaderOrFollower
+    );
+    let mut both = fetch_request(healthy, 0, Duration::from_secs(20));
+    both.partitions
+        .extend(fetch_request(sick, 0, Duration::ZERO).partitions);
+    let fetched = node.partitions.fetch(both).await;
+    assert_eq!(
+        (values(&fetched[0]), fetched[1].result.is_err()),
+        (vec!["x".to_owned()], true)
+    );
+    assert_eq!(node.partitions.statuses().await.len(), 2);
+    while !node.partitions.controller_requests().await.replace.contains_key(&sick) {}
+    others_work().await;
+    drop(hang);
+
+    let level = || node.partitions.directories()[1].room.map(|room| room.level);
+    let filler = second.open(Path::new("/data/other"), OpenMode::Create).unwrap();
+    filler
+        .allocate(second.space(Path::new("/data")).unwrap().available - 10_000)
+        .unwrap();
+    until(|| level() == Some(Level::ReadOnly)).await;
+    others_work().await;
+    assert_eq!(node.partitions.room().level, Level::Ample);
+
+    second.inner.inject(Fault {
+        times: u64::MAX,
+        effect: Effect::Io,
+        ..Fault::power_cut_after(0)
+    });
+    until(|| node.partitions.role(sick).is_none()).await;
+    assert!(node.partitions.directories()[1].failure.is_some());
+    assert!(produce(node, sick, "lost").await.is_err());
+    others_work().await;
+    let partitions = node.partitions.clone();
+    cluster.stop().await;
+    let clean = [1, 2, 3].map(|disk| partitions.is_closed_cleanly(directory_id(disk)));
+    assert_eq!(clean, [true, false, true]);
+}

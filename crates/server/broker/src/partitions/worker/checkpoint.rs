@@ -1,0 +1,42 @@
+//! The worker's part in a checkpoint.
+
+use klamm_replication::Event;
+
+use super::Worker;
+use crate::partitions::state::command::Applying;
+use crate::partitions::state::hosted::Slot;
+
+impl Worker {
+    /// Hands the partitions' marks to the checkpoints, and has the cores flush the rest so that recovery points
+    /// advance. Closes the files of partitions that were not touched since the last call.
+    pub(super) fn checkpoint(&mut self, _applying: Applying) {
+        self.report_broken();
+        self.shares.evict(&mut self.slots, &mut self.ctx);
+        self.ctx.flusher.sync_overdue(self.ctx.now.moment, &self.slots);
+        let touched = self.ctx.take_touched();
+        for partition in std::mem::replace(&mut self.cooling, touched.clone()) {
+            if let Some(Slot::Ready(hosted, log)) = self.slots.get_mut(&partition)
+                && !hosted.touched
+            {
+                log.release_files();
+                // The files of the open segment are released once it is synced.
+                self.ctx.flusher.sync(self.ctx.now.moment, partition, &self.slots);
+            }
+        }
+        self.run_flush_tasks();
+        for partition in touched {
+            let Some(Slot::Ready(hosted, log)) = self.slots.get_mut(&partition) else {
+                continue;
+            };
+            hosted.touched = false;
+            log.set_cache_demand(self.ctx.cache_demand(hosted));
+            log.expire_tail(self.ctx.now.wall);
+            if let Some(marks) = hosted.marks(log) {
+                self.ctx.directory.data.checkpoints.update(hosted.id, marks);
+            }
+            if hosted.replica.flushed() < hosted.replica.log_end() {
+                self.feed(partition, Event::FlushDue);
+            }
+        }
+    }
+}
