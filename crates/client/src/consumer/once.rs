@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
@@ -87,12 +88,14 @@ impl Client {
                 waiting: from.keys().map(unknown).collect(),
                 fetched: Fetched::new(),
                 bytes: 0,
+                wait_max: config.fetch_wait_max,
             };
             loop {
                 let orders = self.orders(from, &mut open.waiting, config);
-                let asked = orders.iter().map(|order| self.fetch_at(order, config));
+                let wait_max = open.wait_max;
+                let asked = orders.iter().map(|order| self.fetch_at(order, config, wait_max));
                 for (order, answer) in orders.iter().zip(join_all(asked).await) {
-                    open.take(order, answer, config);
+                    open.take((order, wait_max), answer, config);
                 }
                 let waited = started.elapsed();
                 if waited >= allowed {
@@ -144,12 +147,17 @@ impl Client {
         leaders.into_iter().map(order).collect()
     }
 
-    async fn fetch_at(&self, order: &FetchOrder, config: &ConsumerConfig) -> Result<FetchAnswer, RequestError> {
+    async fn fetch_at(
+        &self,
+        order: &FetchOrder,
+        config: &ConsumerConfig,
+        wait_max: Duration,
+    ) -> Result<FetchAnswer, RequestError> {
         let exchange = ExchangeConfig {
             rack: None,
             isolation: config.isolation,
             bytes_min: config.fetch_bytes_min,
-            wait_max: config.fetch_wait_max,
+            wait_max,
             request_timeout: self.config().request_timeout,
         };
         let fetched = fetch(&self.connection(order.node).await?, order, exchange).await?;
@@ -164,10 +172,17 @@ struct Open {
     fetched: Fetched,
     /// The decompressed size of what was fetched.
     bytes: usize,
+    /// For the next requests.
+    wait_max: Duration,
 }
 
 impl Open {
-    fn take(&mut self, order: &FetchOrder, answer: Result<FetchAnswer, RequestError>, config: &ConsumerConfig) {
+    fn take(
+        &mut self,
+        (order, wait_max): (&FetchOrder, Duration),
+        answer: Result<FetchAnswer, RequestError>,
+        config: &ConsumerConfig,
+    ) {
         let answer = match answer {
             Ok(answer) if answer.code.is_error() => {
                 for part in &order.parts {
@@ -178,6 +193,7 @@ impl Open {
             Ok(answer) => answer,
             Err(cause) => return self.failed(order, &Arc::new(cause)),
         };
+        let has_records = answer.parts.iter().any(|part| !part.records.is_empty());
         for part in answer.parts {
             let Some(position) = order.parts.iter().position(|asked| asked.partition == part.partition) else {
                 continue;
@@ -195,9 +211,14 @@ impl Open {
                 continue;
             }
             let no_room = part.records.is_empty() && from < readable_end(&part, config.isolation);
-            // The first partition always gets a batch if there is one.
-            if position == 0 || !no_room || part.code.is_error() {
+            // The first partition gets a batch if there is one, unless the batch is still on its way from tiered storage.
+            // Klamm rules that out by answering a request without a wait only with records or with an error.
+            let is_first_of_none = position == 0 && !has_records;
+            if !no_room || part.code.is_error() || (is_first_of_none && wait_max.is_zero()) {
                 self.fetched.insert(key, read(part, from, config, &mut self.bytes));
+            } else if is_first_of_none {
+                self.wait_max = Duration::ZERO;
+                self.refused(&key, ErrorCode::OffsetNotAvailable);
             }
         }
     }
@@ -227,7 +248,7 @@ impl Open {
         }
     }
 
-    fn give_up(&mut self, waited: std::time::Duration) {
+    fn give_up(&mut self, waited: Duration) {
         for (partition, cause) in std::mem::take(&mut self.waiting) {
             self.end(ConsumeError::Unavailable {
                 partition,
@@ -325,7 +346,7 @@ fn read(
 mod tests {
     use bytes::Bytes;
     use klamm_record::{BatchBuilder, BatchOptions};
-    use klamm_types::{PartitionId, Timestamp};
+    use klamm_types::Timestamp;
 
     use super::*;
 
@@ -400,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_without_room_is_left_out_unless_it_is_the_first() {
+    fn an_empty_partition_counts_as_read_only_if_no_batch_can_have_been_held_back() {
         let asked = |number| FetchPart {
             partition: TopicPartition::new("t", number),
             topic_id: klamm_types::TopicId::ZERO,
@@ -420,13 +441,13 @@ mod tests {
             high_watermark: Offset(high_watermark),
             ..part(records)
         };
-        let answer = FetchAnswer {
+        let answer = |second| FetchAnswer {
             code: ErrorCode::None,
-            throttle: std::time::Duration::ZERO,
+            throttle: Duration::ZERO,
             bytes: 0,
             parts: vec![
                 of(0, Vec::new(), 23),
-                of(1, Vec::new(), 23),
+                of(1, second, 23),
                 of(2, Vec::new(), 10),
                 FetchedPart {
                     code: ErrorCode::NotLeaderOrFollower,
@@ -434,15 +455,23 @@ mod tests {
                 },
             ],
         };
-        let waiting = order.parts.iter().map(|part| part.partition.clone());
-        let mut open = Open {
-            waiting: waiting.map(|key| (key, Obstacle::UnknownPartition)).collect(),
-            fetched: Fetched::new(),
-            bytes: 0,
-        };
-        open.take(&order, Ok(answer), &ConsumerConfig::default());
-        let numbers = |keys: Vec<&TopicPartition>| keys.iter().map(|key| key.partition).collect::<Vec<_>>();
-        assert_eq!(numbers(open.fetched.keys().collect()), [PartitionId(0), PartitionId(2)]);
-        assert_eq!(numbers(open.waiting.keys().collect()), [PartitionId(3)]);
+        for (second, wait_max, fetched, retried) in [
+            (Vec::new(), Duration::ZERO, &[0, 2][..], &[3][..]),
+            (Vec::new(), Duration::from_secs(1), &[2], &[0, 3]),
+            (log(), Duration::ZERO, &[1, 2], &[3]),
+        ] {
+            let waiting = order.parts.iter().map(|part| part.partition.clone());
+            let mut open = Open {
+                waiting: waiting.map(|key| (key, Obstacle::UnknownPartition)).collect(),
+                fetched: Fetched::new(),
+                bytes: 0,
+                wait_max,
+            };
+            open.take((&order, wait_max), Ok(answer(second)), &ConsumerConfig::default());
+            let numbers = |keys: Vec<&TopicPartition>| keys.iter().map(|key| key.partition.0).collect::<Vec<_>>();
+            assert_eq!(numbers(open.fetched.keys().collect()), fetched);
+            assert_eq!(numbers(open.waiting.keys().collect()), retried);
+            assert_eq!(open.wait_max, Duration::ZERO);
+        }
     }
 }

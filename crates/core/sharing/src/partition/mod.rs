@@ -148,12 +148,14 @@ impl SharePartition {
     /// Whether this fetch waits for the coordinator or for a read, and not for records. The shell holds such a fetch
     /// beyond its maximum wait; otherwise a consumer with short waits would never get a record.
     pub fn is_preparing(&self, id: RequestId) -> bool {
-        self.waiters
-            .iter()
-            .find(|waiter| waiter.id == id)
-            .is_some_and(|waiter| {
-                !self.is_started() || waiter.revalidation > self.store.committed || self.deliverable().is_some()
-            })
+        self.awaits_coordinator(id)
+            || (self.deliverable().is_some() && self.waiters.iter().any(|waiter| waiter.id == id))
+    }
+
+    /// Whether this fetch may not be answered yet, not even without records.
+    pub fn awaits_coordinator(&self, id: RequestId) -> bool {
+        let waiter = self.waiters.iter().find(|waiter| waiter.id == id);
+        waiter.is_some_and(|waiter| !self.is_started() || waiter.revalidation > self.store.committed)
     }
 
     /// Whether the share-partition can be dropped without losing anything.

@@ -21,8 +21,8 @@ use tokio::sync::Semaphore;
 
 use super::Inner;
 use crate::api::{
-    Acks, FetchPartition, FetchRequest, FollowerReads, Isolation, ListOffsetRequest, OffsetSpec, PartitionError,
-    ProduceRequest, topic_partition,
+    Acks, FetchPartition, FetchRequest, FetchedData, FollowerReads, Isolation, ListOffsetRequest, OffsetSpec,
+    PartitionError, ProduceRequest, TierProgress, topic_partition,
 };
 use crate::clock::wall;
 use crate::controllers::Controllers;
@@ -31,6 +31,8 @@ use crate::controllers::Controllers;
 pub(super) const BATCH_BYTES_MAX: usize = 16 << 20;
 pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 const READ_BYTES: usize = 1 << 20;
+/// How many fetches wait for tiered records before the attempt gives its turn to other partitions.
+const DOWNLOAD_FETCHES_MAX: usize = 10;
 const WRITES_MAX: usize = 32;
 /// How often a group's warning is repeated.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -201,13 +203,15 @@ async fn read(inner: &Inner, partition: TopicPartition, first: Offset) -> Result
         followers,
         nearby: Vec::new(),
     };
-    let fetched = inner
-        .partitions
-        .fetch(request)
-        .await
-        .pop()
-        .ok_or(ErrorCode::UnknownServerError)?;
-    let batches = fetched.result?.records.into_iter().flat_map(Batches::new);
+    let mut data = FetchedData::default();
+    for _ in 0..DOWNLOAD_FETCHES_MAX {
+        let fetched = inner.partitions.fetch(request.clone()).await.pop();
+        data = fetched.ok_or(ErrorCode::UnknownServerError)?.result?;
+        if data.tier != TierProgress::Downloading {
+            break;
+        }
+    }
+    let batches = data.records.into_iter().flat_map(Batches::new);
     let batches: Vec<Batch> = batches.map_while(Result::ok).collect();
     let end = batches.last().ok_or(ErrorCode::OffsetNotAvailable)?.next_offset();
     Ok((batches, end))

@@ -3,6 +3,7 @@
 //! whether records that they have read were truncated.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use klamm_broker::api::{
@@ -28,6 +29,7 @@ use super::limits::check_partitions;
 
 /// The replica id of a debugging client, which reads from any replica.
 const DEBUGGING_REPLICA: i32 = -2;
+const MAX_TIMESTAMP: i64 = -3;
 const LEADER_EPOCH_FROM: i16 = 4;
 const OFFSET_NOT_AVAILABLE_FROM: i16 = 5;
 
@@ -49,11 +51,20 @@ pub(crate) async fn list(client: &Client, request: &Request) -> Answer {
     for topic in &asked.topics {
         let found = TopicKey::Name(topic.name).find(&image, &access, Operation::Describe);
         let found = found.map(|found| &**found);
+        let timeout = u64::try_from(asked.timeout_ms)
+            .ok()
+            .filter(|&ms| ms > 0 && image.is_tiered(topic.name));
         let mut answered = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {
             // A partition that is listed twice gets one result, which is an error.
             lookups.push(match times.remove(&(topic.name, partition.partition_index)) {
-                Some(1) => lookup(client, request.version, found, (&asked, partition)),
+                Some(1) => {
+                    let lookup = lookup(client, request.version, found, (&asked, partition));
+                    match timeout.filter(|_| matches!(partition.timestamp, 0.. | MAX_TIMESTAMP)) {
+                        Some(ms) => within(Duration::from_millis(ms), lookup),
+                        None => lookup,
+                    }
+                }
                 Some(_) => refused(ErrorCode::InvalidRequest),
                 None => continue,
             });
@@ -117,12 +128,20 @@ fn spec(timestamp: i64, version: i16) -> Option<OffsetSpec> {
         (0.., _) => Some(OffsetSpec::AtOrAfter(Timestamp(timestamp))),
         (-1, _) => Some(OffsetSpec::Latest),
         (-2, _) => Some(OffsetSpec::Earliest),
-        (-3, 7..) => Some(OffsetSpec::MaxTimestamp),
+        (MAX_TIMESTAMP, 7..) => Some(OffsetSpec::MaxTimestamp),
         (-4, 8..) => Some(OffsetSpec::EarliestLocal),
         (-5, 9..) => Some(OffsetSpec::LatestTiered),
         (-6, 11..) => Some(OffsetSpec::EarliestPendingUpload),
         _ => None,
     }
+}
+
+/// As in Kafka, a request's timeout applies only to searches in tiered topics.
+fn within(timeout: Duration, lookup: Lookup<ListedOffset>) -> Lookup<ListedOffset> {
+    Box::pin(async move {
+        let found = tokio::time::timeout(timeout, lookup).await;
+        found.unwrap_or_else(|_| Err(ErrorCode::RequestTimedOut.into()))
+    })
 }
 
 fn refused<T: Send + 'static>(code: ErrorCode) -> Lookup<T> {

@@ -2,6 +2,7 @@
 
 use klamm_log::ReadError;
 use klamm_replication::{Event, PushFailure};
+use klamm_tiering::read::Failure;
 use klamm_types::ErrorCode;
 
 use crate::chain;
@@ -14,6 +15,9 @@ pub enum ReadFailure {
     Refused(ErrorCode),
     #[error(transparent)]
     Log(#[from] ReadError),
+    /// The bucket cannot be read. The replica is healthy, and the client's offset is valid.
+    #[error(transparent)]
+    Tier(#[from] Failure),
 }
 
 impl ReadFailure {
@@ -24,7 +28,7 @@ impl ReadFailure {
             Self::Log(ReadError::OutOfRange { .. }) => ErrorCode::OffsetOutOfRange,
             // Clients retry after this code, and keep their position.
             Self::Log(ReadError::Changed) => ErrorCode::NotLeaderOrFollower,
-            Self::Log(ReadError::Corrupt(_) | ReadError::Disk(_)) => ErrorCode::KafkaStorageError,
+            Self::Log(ReadError::Corrupt(_) | ReadError::Disk(_)) | Self::Tier(_) => ErrorCode::KafkaStorageError,
         }
     }
 
@@ -34,7 +38,9 @@ impl ReadFailure {
         let event = match self {
             Self::Log(ReadError::Corrupt(damage)) => Event::DamageFound { from: damage.offset },
             Self::Log(ReadError::Disk(_)) => Event::DiskFailed,
-            Self::Refused(_) | Self::Log(ReadError::OutOfRange { .. } | ReadError::Changed) => return None,
+            Self::Refused(_) | Self::Tier(_) | Self::Log(ReadError::OutOfRange { .. } | ReadError::Changed) => {
+                return None;
+            }
         };
         tracing::error!(partition, error = chain(self), "reading for a client failed");
         Some(event)
@@ -47,7 +53,7 @@ impl ReadFailure {
             Self::Log(ReadError::Disk(_)) => PushFailure::Disk,
             // The leader tells the follower to subscribe again, and then compares the logs.
             Self::Log(ReadError::OutOfRange { .. } | ReadError::Changed) => return PushFailure::OutOfRange,
-            Self::Refused(_) => return PushFailure::Stream,
+            Self::Refused(_) | Self::Tier(_) => return PushFailure::Stream,
         };
         tracing::error!(partition, error = chain(self), "reading for replication failed");
         failure

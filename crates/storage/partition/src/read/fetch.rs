@@ -4,9 +4,10 @@ use bytes::Bytes;
 use klamm_log::ForClient;
 use klamm_record::AbortedTransaction;
 use klamm_replication::{Isolation, ReadFrom};
+use klamm_tiering::read::{Blocks, Receipt};
 use klamm_types::{ErrorCode, HighWatermark, LeaderEpoch, LogStartOffset, NodeId, Offset, TopicPartition};
 
-use super::{Budget, ColdRead, Read, ReadFailure, Reader, Records, aborted_below};
+use super::{Budget, ColdRead, Read, ReadFailure, Reader, Records, TieredRead};
 
 /// What to read from one partition.
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +44,18 @@ pub struct FetchedData {
     pub diverging: Option<(LeaderEpoch, Offset)>,
     /// Set instead of records if the consumer should fetch from this follower.
     pub preferred_replica: Option<NodeId>,
+    pub tier: TierProgress,
+}
+
+/// What the bucket has to do with a result.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum TierProgress {
+    #[default]
+    Unused,
+    /// The partition has records at the fetch offset, but they are still being downloaded.
+    Downloading,
+    /// The records come from the cache, which needs the receipt once they are certain to be in the response.
+    Read(Receipt),
 }
 
 /// A fetch that has begun.
@@ -50,6 +63,7 @@ pub struct FetchedData {
 pub enum FetchRead {
     Ready(Fetched),
     Cold(ColdFetch),
+    Tiered(TieredFetch),
 }
 
 /// The result of a fetch.
@@ -66,6 +80,14 @@ pub enum Fetched {
 pub struct ColdFetch {
     read: ColdRead,
     draft: Draft,
+}
+
+/// A fetch below the local start: poll its read, and complete it with the outcome.
+#[derive(Debug)]
+pub struct TieredFetch {
+    pub read: TieredRead,
+    draft: Draft,
+    budget: Budget,
 }
 
 /// A result that lacks only its records.
@@ -94,7 +116,7 @@ impl Reader<'_> {
         let bytes = budget.bytes.min(wanted.max_bytes);
         let budget = Budget { bytes, ..budget };
         let omits_records = data.diverging.is_some() || data.preferred_replica.is_some();
-        if omits_records || offset >= bound || budget.is_used_up() {
+        if omits_records || offset >= bound {
             return Ok(FetchRead::Ready(Fetched::Data(data)));
         }
         let draft = Draft {
@@ -102,6 +124,13 @@ impl Reader<'_> {
             bound,
             bytes_max: bytes,
         };
+        // A full response still polls the cache, which would otherwise take the partition's blocks for abandoned.
+        if let Some(read) = self.tiered(wanted.partition, offset, bytes, consumer.isolation)? {
+            return Ok(FetchRead::Tiered(TieredFetch { read, draft, budget }));
+        }
+        if budget.is_used_up() {
+            return Ok(FetchRead::Ready(Fetched::Data(draft.data)));
+        }
         Ok(match self.visible(offset, bytes, consumer.isolation)? {
             Read::Ready(records) => FetchRead::Ready(draft.complete(records, budget)?),
             Read::Cold(read) => FetchRead::Cold(ColdFetch { read, draft }),
@@ -145,12 +174,37 @@ impl FetchRead {
     /// Finishes the fetch on this thread, which waits for the disk if necessary.
     ///
     /// # Errors
-    /// As [`ColdFetch::run`].
+    /// As [`ColdFetch::run`]. OFFSET_NOT_AVAILABLE if only the bucket has the records.
     pub fn wait(self, budget: Budget) -> Result<Fetched, ReadFailure> {
         match self {
             FetchRead::Ready(fetched) => Ok(fetched),
             FetchRead::Cold(fetch) => fetch.run(budget),
+            FetchRead::Tiered(_) => Err(ReadFailure::Refused(ErrorCode::OffsetNotAvailable)),
         }
+    }
+}
+
+impl TieredFetch {
+    /// Takes the outcome of [`TieredRead::poll`].
+    ///
+    /// # Errors
+    /// The poll has failed.
+    pub fn complete(mut self, polled: Result<Option<Blocks>, ReadFailure>) -> Result<Fetched, ReadFailure> {
+        let Some(blocks) = polled? else {
+            self.draft.data.tier = TierProgress::Downloading;
+            return Ok(Fetched::Data(self.draft.data));
+        };
+        if self.budget.is_used_up() {
+            return Ok(Fetched::Data(self.draft.data));
+        }
+        let (records, receipt) = self.read.records(&blocks);
+        let mut fetched = self.draft.complete(records, self.budget)?;
+        if let Fetched::Data(data) = &mut fetched
+            && !data.records.is_empty()
+        {
+            data.tier = TierProgress::Read(receipt);
+        }
+        Ok(fetched)
     }
 }
 
@@ -177,7 +231,7 @@ impl Draft {
             ForClient::Records(batches) | ForClient::Empty(batches) => batches,
         };
         if batches.size > 0 && budget.admits(batches.size) {
-            data.aborted = aborted_below(records.aborted, end)?;
+            data.aborted = records.aborted.below(end)?;
             data.records = batches.chunks;
         }
         Ok(Fetched::Data(data))

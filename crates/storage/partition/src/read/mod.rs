@@ -2,23 +2,27 @@
 //!
 //! Every read begins at a [`Reader`], on the thread that owns the replica, and never waits for a segment there. If the
 //! records are not in memory, the caller gets a [`ColdRead`] to run on a thread that may wait. `Reader::batches` is
-//! the only place that asks the log for batches.
+//! the only place that asks the log for batches. Below the local start, a client's read becomes a [`TieredRead`].
 
 mod failure;
 mod fetch;
+mod search;
 mod share;
 #[cfg(test)]
 mod tests;
+mod tier;
 
-use klamm_log::{AbortedLookup, BatchBytes, Log, TimestampLookup};
+use klamm_log::{AbortedLookup, BatchBytes, Log};
 use klamm_record::AbortedTransaction;
 use klamm_replication::effect::Push;
 use klamm_replication::{Isolation, Replica};
-use klamm_types::{Offset, Timestamp};
+use klamm_types::Offset;
 
 pub use failure::ReadFailure;
-pub use fetch::{ColdFetch, Consumer, FetchPartition, FetchRead, Fetched, FetchedData};
-pub use share::{Fitting, ShareBatches, ShareQuery, Sizes};
+pub use fetch::{ColdFetch, Consumer, FetchPartition, FetchRead, Fetched, FetchedData, TierProgress, TieredFetch};
+pub use search::{Search, SearchTarget, Searched, TieredSearch};
+pub use share::{Fitting, ShareBatches, ShareQuery, ShareRead, Sizes};
+pub use tier::TieredRead;
 
 /// A replica and its log. The replica decides how far a client may read, and the log has the bytes.
 #[derive(Clone, Copy)]
@@ -38,15 +42,23 @@ pub enum Read {
 #[derive(Debug)]
 pub struct ColdRead {
     read: klamm_log::ColdRead,
-    aborted: Option<AbortedLookup>,
+    aborted: Aborted,
 }
 
 /// Whole batches, as the log stores them.
 #[derive(Debug)]
 pub struct Records {
     pub batches: BatchBytes,
-    /// Set for `read_committed`. The lookup reads files, so it runs only once the batches are known to be needed.
-    aborted: Option<AbortedLookup>,
+    aborted: Aborted,
+}
+
+/// The aborted transactions that overlap a read. Only `read_committed` wants them.
+#[derive(Debug)]
+enum Aborted {
+    Unwanted,
+    /// The lookup reads files, so it runs only once the batches are known to be needed.
+    Lookup(AbortedLookup),
+    Listed(Vec<AbortedTransaction>),
 }
 
 /// The bytes that are left in a response.
@@ -68,39 +80,28 @@ impl<'a> Reader<'a> {
     /// [`ReadFailure::for_push`] converts the failure for the core.
     pub fn push(self, push: &Push) -> Result<Read, ReadFailure> {
         let bytes_max = usize::try_from(push.bytes_max).unwrap_or(usize::MAX);
-        Ok(match self.batches(push.from, bytes_max, push.up_to, None)? {
-            // The follower must not pass a tombstone that expires during the read.
-            Read::Cold(ColdRead { read, aborted }) => Read::Cold(ColdRead {
-                read: read.failing_if_changed(),
-                aborted,
-            }),
-            Read::Ready(records) => Read::Ready(records),
-        })
-    }
-
-    /// Prepares a search for the first record at or after `target`. The search waits for the disk.
-    pub fn offset_for_timestamp(self, target: Timestamp) -> TimestampLookup {
-        self.log.offset_for_timestamp(target)
-    }
-
-    /// Prepares a search for the first record with the largest timestamp. The search waits for the disk.
-    pub fn max_timestamp_offset(self) -> TimestampLookup {
-        self.log.max_timestamp_offset()
+        Ok(
+            match self.batches(push.from, bytes_max, push.up_to, Aborted::Unwanted)? {
+                // The follower must not pass a tombstone that expires during the read.
+                Read::Cold(ColdRead { read, aborted }) => Read::Cold(ColdRead {
+                    read: read.failing_if_changed(),
+                    aborted,
+                }),
+                Read::Ready(records) => Read::Ready(records),
+            },
+        )
     }
 
     /// Reads the records that a client with this isolation level may see.
     fn visible(self, from: Offset, bytes_max: usize, isolation: Isolation) -> Result<Read, ReadFailure> {
-        let aborted = (isolation == Isolation::ReadCommitted).then(|| self.log.aborted(from));
+        let aborted = match isolation {
+            Isolation::ReadCommitted => Aborted::Lookup(self.log.aborted(from)),
+            Isolation::ReadUncommitted => Aborted::Unwanted,
+        };
         self.batches(from, bytes_max, self.replica.fetch_bound(isolation), aborted)
     }
 
-    fn batches(
-        self,
-        from: Offset,
-        bytes_max: usize,
-        up_to: Offset,
-        aborted: Option<AbortedLookup>,
-    ) -> Result<Read, ReadFailure> {
+    fn batches(self, from: Offset, bytes_max: usize, up_to: Offset, aborted: Aborted) -> Result<Read, ReadFailure> {
         Ok(match self.log.read(from, bytes_max, up_to)? {
             klamm_log::Read::Ready(batches) => Read::Ready(Records { batches, aborted }),
             klamm_log::Read::Cold(read) => Read::Cold(ColdRead { read, aborted }),
@@ -134,9 +135,15 @@ impl ColdRead {
     }
 }
 
-/// The aborted transactions that overlap the batches of a read, which end at `end`.
-fn aborted_below(lookup: Option<AbortedLookup>, end: Offset) -> Result<Vec<AbortedTransaction>, ReadFailure> {
-    Ok(lookup.map(|lookup| lookup.run(end)).transpose()?.unwrap_or_default())
+impl Aborted {
+    /// The transactions for batches that end at `end`.
+    fn below(self, end: Offset) -> Result<Vec<AbortedTransaction>, ReadFailure> {
+        Ok(match self {
+            Aborted::Unwanted => Vec::new(),
+            Aborted::Lookup(lookup) => lookup.run(end)?,
+            Aborted::Listed(transactions) => transactions,
+        })
+    }
 }
 
 impl Budget {

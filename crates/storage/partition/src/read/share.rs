@@ -7,9 +7,9 @@ use klamm_log::BatchBytes;
 use klamm_record::{AbortedTransaction, BatchHeader};
 use klamm_replication::Isolation;
 use klamm_sharing::LogOffsets;
-use klamm_types::Offset;
+use klamm_types::{Offset, TopicPartition};
 
-use super::{Budget, Read, ReadFailure, Reader, Records, aborted_below};
+use super::{Budget, Read, ReadFailure, Reader, Records, TieredRead};
 
 const READ_BYTES_MIN: usize = 8 << 10;
 /// The size of a read while the size of the records is unknown.
@@ -19,12 +19,20 @@ const READ_BYTES_MAX: usize = 8 << 20;
 /// What a share fetch wants from one partition.
 #[derive(Clone, Debug)]
 pub struct ShareQuery {
+    pub partition: TopicPartition,
     /// The offsets that the share-partition can deliver.
     pub offsets: Range<Offset>,
     pub read_committed: bool,
     pub records_max: u32,
     /// The sizes in the previous read, if they are known.
     pub sizes: Option<Sizes>,
+}
+
+/// A share fetch that has begun.
+#[derive(Debug)]
+pub enum ShareRead {
+    Local(Read),
+    Tiered(TieredRead),
 }
 
 /// Average sizes in bytes. Consumers ask for a number of records, but the log reads a number of bytes.
@@ -66,7 +74,7 @@ impl Reader<'_> {
     ///
     /// # Errors
     /// The log cannot be read.
-    pub fn share_fetch(self, query: &ShareQuery, budget: Budget) -> Result<Read, ReadFailure> {
+    pub fn share_fetch(self, query: &ShareQuery, budget: Budget) -> Result<ShareRead, ReadFailure> {
         let Range { start, end } = query.offsets;
         let records = end.0.abs_diff(start.0).min(query.records_max.into()) as usize;
         let bytes = query.sizes.map_or(READ_BYTES_DEFAULT, |sizes| sizes.of_read(records));
@@ -75,7 +83,11 @@ impl Reader<'_> {
             false => Isolation::ReadUncommitted,
         };
         let from = start.max(self.replica.log_start().into());
-        self.visible(from, bytes.min(budget.bytes), isolation)
+        let bytes = bytes.min(budget.bytes);
+        Ok(match self.tiered(query.partition, from, bytes, isolation)? {
+            Some(read) => ShareRead::Tiered(read),
+            None => ShareRead::Local(self.visible(from, bytes, isolation)?),
+        })
     }
 }
 
@@ -86,7 +98,7 @@ impl Records {
     /// The transaction index cannot be read.
     pub fn for_share(self) -> Result<ShareBatches, ReadFailure> {
         Ok(ShareBatches {
-            aborted: aborted_below(self.aborted, self.batches.next_offset)?,
+            aborted: self.aborted.below(self.batches.next_offset)?,
             batches: self.batches,
         })
     }

@@ -1,18 +1,20 @@
 //! Reads and retention of a leader whose log is on a simulated disk.
 
+mod tiered;
+
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_hosting::NamedPartition;
 use klamm_log::disk::sim::PageCache;
-use klamm_log::{LogConfig, SimDisk};
+use klamm_log::{LogConfig, Pressure, SimDisk};
 use klamm_record::{Batch, Batches};
 use klamm_replication::{
     Access, BrokerState, BrokerView, Event, Lane, Limits, Now, OpenedLog, PartitionView, PushFailure, ReadFrom,
     SubscriptionNumber,
 };
-use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, Moment, NodeId, ProducerId};
+use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, Moment, NodeId, ProducerId, Timestamp};
 
 use super::*;
 use crate::open::{Opening, open};
@@ -148,14 +150,13 @@ impl Leader {
     }
 
     fn share(&self, read_committed: bool) -> ShareBatches {
-        let query = ShareQuery {
-            offsets: Offset(0)..Offset(100),
-            read_committed,
-            records_max: 100,
-            sizes: None,
-        };
-        let read = self.reader().share_fetch(&query, Budget::new(ALL));
-        read.and_then(Read::wait).and_then(Records::for_share).unwrap()
+        match self
+            .reader()
+            .share_fetch(&share_query(read_committed), Budget::new(ALL))
+        {
+            Ok(ShareRead::Local(read)) => read.wait().and_then(Records::for_share).unwrap(),
+            other => panic!("{other:?}"),
+        }
     }
 
     fn push(&self, from: i64) -> Result<Records, ReadFailure> {
@@ -175,7 +176,8 @@ impl Leader {
 
     /// Runs retention an hour later. Returns the number of deleted segments, and whether more may follow.
     fn expire(&mut self) -> Option<(usize, bool)> {
-        let expired = delete_expired(&mut self.log, NAME, &self.replica, Timestamp(NOW.0 + 3_600_000))?;
+        let later = Timestamp(NOW.0 + 3_600_000);
+        let expired = delete_expired(&mut self.log, NAME, &self.replica, later, Pressure::None)?;
         self.feed(expired.event);
         expired.remove.run(&mut || ()).unwrap();
         Some((expired.segments, expired.has_more))
@@ -189,6 +191,16 @@ fn at(offset: i64) -> FetchPartition {
         current_leader_epoch: LeaderEpoch::NONE,
         last_fetched_epoch: LeaderEpoch::NONE,
         max_bytes: ALL,
+    }
+}
+
+fn share_query(read_committed: bool) -> ShareQuery {
+    ShareQuery {
+        partition: PARTITION,
+        offsets: Offset(0)..Offset(100),
+        read_committed,
+        records_max: 100,
+        sizes: None,
     }
 }
 

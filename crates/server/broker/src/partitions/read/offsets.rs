@@ -1,13 +1,16 @@
 //! ListOffsets, OffsetForLeaderEpoch and partition statuses, on the worker that owns the partitions.
 //!
-//! What the core knows is answered at once; timestamps are looked up by a background thread.
+//! What the core knows is answered at once; timestamps are looked up by a background thread, and then in the bucket.
 
-use klamm_log::{TimestampLookup, TimestampOffset};
-use klamm_partition::{ReadFailure, Reader};
-use klamm_replication::ReadFrom;
-use klamm_types::{LeaderEpoch, Offset, Timestamp, TopicPartition};
+use klamm_log::TimestampOffset;
+use klamm_partition::{ReadFailure, Reader, Search, SearchTarget, Searched};
+use klamm_replication::{ReadFrom, Replica};
+use klamm_types::{ErrorCode, LeaderEpoch, Offset, Timestamp, TopicPartition};
 
-use crate::api::{ActiveProducer, EpochEnd, ListedOffset, OffsetSpec, PartitionError, PartitionStatus};
+use super::records::no_bucket;
+use crate::api::{
+    ActiveProducer, EpochEnd, ListOffsetRequest, ListedOffset, OffsetSpec, PartitionError, PartitionStatus,
+};
 use crate::partitions::state::command::{Command, EpochEndCommand, ListOffsetCommand};
 use crate::partitions::state::context::Context;
 use crate::partitions::state::hosted::{Hosted, Slot, Slots};
@@ -24,72 +27,93 @@ pub(crate) fn list_offset(slots: &mut Slots, ctx: &mut Context, command: ListOff
         let _ = command.reply.send(Err(ctx.shared.hosting.not_hosted(partition)));
         return;
     };
-    let known = match known_offset(hosted, &command) {
-        Ok(known) => known,
-        Err(error) => {
-            let _ = command.reply.send(Err(error));
-            return;
-        }
-    };
     let reader = Reader::new(&hosted.replica, log);
-    let lookup = match (known, command.request.spec) {
-        (Some(listed), _) => {
-            let _ = command.reply.send(Ok(listed));
-            return;
-        }
-        (None, OffsetSpec::AtOrAfter(target)) => reader.offset_for_timestamp(target),
-        (None, _) => reader.max_timestamp_offset(),
+    let target = match command.request.spec {
+        OffsetSpec::AtOrAfter(target) => SearchTarget::AtOrAfter(target),
+        _ => SearchTarget::Largest,
     };
-    look_up(ctx, hosted, command, lookup);
+    let answer = match known_offset(&hosted.replica, reader.local_start(), &command.request) {
+        Ok(Some(listed)) => Ok(listed),
+        Ok(None) => match reader.search(partition, target) {
+            Ok(search) => return look_up(ctx, hosted, command, search),
+            Err(failure) => Err(failure.code()),
+        },
+        Err(code) => Err(code),
+    };
+    let _ = command.reply.send(answer.map_err(|code| hosted.error(code)));
 }
 
-/// Answers requests that need no search in the log; returns `None` for the others.
-fn known_offset(hosted: &Hosted, command: &ListOffsetCommand) -> Result<Option<ListedOffset>, PartitionError> {
-    let request = &command.request;
-    let checked = hosted
-        .replica
-        .check_read(request.current_leader_epoch, request.followers.into());
-    checked.map_err(|code| hosted.error(code))?;
-    let at = |offset, leader_epoch| {
-        Some(ListedOffset {
-            offset,
-            timestamp: Timestamp::NONE,
-            leader_epoch,
-        })
+/// Answers requests that need no search; returns `None` for the others.
+fn known_offset(
+    replica: &Replica,
+    local_start: Offset,
+    request: &ListOffsetRequest,
+) -> Result<Option<ListedOffset>, ErrorCode> {
+    replica.check_read(request.current_leader_epoch, request.followers.into())?;
+    let at = |offset| ListedOffset {
+        offset,
+        timestamp: Timestamp::NONE,
+        leader_epoch: replica.epoch_at(offset),
     };
-    Ok(match request.spec {
-        OffsetSpec::Latest => {
-            let latest = hosted
-                .replica
-                .latest_offset_answer(request.isolation)
-                .map_err(|code| hosted.error(code))?;
-            at(latest.offset, latest.leader_epoch)
+    let log_start = Offset::from(replica.log_start());
+    Ok(Some(match (request.spec, replica.tier()) {
+        (OffsetSpec::Latest, _) => {
+            let latest = replica.latest_offset_answer(request.isolation)?;
+            ListedOffset {
+                offset: latest.offset,
+                leader_epoch: latest.leader_epoch,
+                ..NOT_FOUND
+            }
         }
-        OffsetSpec::Earliest | OffsetSpec::EarliestLocal => {
-            let start = Offset::from(hosted.replica.log_start());
-            at(start, hosted.replica.epoch_at(start))
+        (OffsetSpec::Earliest, _) => at(log_start),
+        (OffsetSpec::EarliestLocal, _) => at(local_start),
+        (OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload, Some(tier)) if tier.is_stale => {
+            return Err(ErrorCode::OffsetNotAvailable);
         }
-        OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload => Some(NOT_FOUND),
-        OffsetSpec::MaxTimestamp | OffsetSpec::AtOrAfter(_) => None,
-    })
+        (OffsetSpec::LatestTiered, Some(tier)) if tier.end > log_start => at(Offset(tier.end.0 - 1)),
+        // As in Kafka, there is no such offset unless a record that the client may read waits for its upload.
+        (OffsetSpec::EarliestPendingUpload, Some(tier))
+            if tier.end.max(log_start) < replica.fetch_bound(request.isolation) =>
+        {
+            at(tier.end.max(log_start))
+        }
+        (OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload, _) => NOT_FOUND,
+        (OffsetSpec::MaxTimestamp | OffsetSpec::AtOrAfter(_), _) => return Ok(None),
+    }))
 }
 
-fn look_up(ctx: &Context, hosted: &Hosted, command: ListOffsetCommand, lookup: TimestampLookup) {
-    let latest = hosted.replica.latest_offset_answer(command.request.isolation);
+fn look_up(ctx: &Context, hosted: &Hosted, command: ListOffsetCommand, search: Search) {
+    let ListOffsetCommand { request, mut reply } = command;
+    let latest = hosted.replica.latest_offset_answer(request.isolation);
     let latest = latest.map(|latest| latest.offset).map_err(|code| hosted.error(code));
-    let bound = hosted.replica.fetch_bound(command.request.isolation);
+    let bound = hosted.replica.fetch_bound(request.isolation);
     let (partition, inbox, name) = (hosted.id, ctx.inbox(), std::sync::Arc::clone(&hosted.name));
+    let tier = ctx.shared.tier.clone();
     let job = move || {
-        let found = lookup.run().map_err(ReadFailure::from);
+        let found = match (search.run(), tier) {
+            (Ok(Searched::Tiered(search)), Some(tier)) => {
+                tier.clone().spawn(async move {
+                    let found = tokio::select! {
+                        found = tier.search(search) => found,
+                        () = reply.closed() => return,
+                    };
+                    let _ = reply.send(listed(found, bound, latest));
+                });
+                return;
+            }
+            (Ok(Searched::Tiered(_)), None) => Err(no_bucket()),
+            (Ok(Searched::Done(found)), _) => Ok(found),
+            (Err(failure), _) => Err(failure),
+        };
         if let Err(failure) = &found
             && let Some(event) = failure.report(&name)
         {
             let _ = inbox.push(Command::event(partition, event));
         }
-        let _ = command.reply.send(listed(found, bound, latest));
+        let _ = reply.send(listed(found, bound, latest));
     };
     // If the background threads are overloaded, the reply is dropped and the caller gets a timeout error.
-    let _ = ctx.shared.threads.background.submit(job);
+    let _ = ctx.directory.threads.background.submit(job);
 }
 
 /// The producers that a replica remembers.

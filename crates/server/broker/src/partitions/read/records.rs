@@ -1,11 +1,13 @@
 //! Reads the partitions of a fetch through [`Reader`], within one budget of bytes.
 //!
-//! The worker takes the records that are in memory, and a background thread reads the others from the disk.
+//! The worker takes the records that are in memory, and a background thread reads the others from the disk. Tiered
+//! records come from the cache, or not at all.
 
 use std::sync::Arc;
 
-use klamm_partition::{Budget, ColdFetch, Consumer, FetchRead, Fetched, Reader};
+use klamm_partition::{Budget, ColdFetch, Consumer, FetchRead, Fetched, ReadFailure, Reader, TieredRead};
 use klamm_replication::{Event, Role};
+use klamm_tiering::read::{Blocks, Cache, Failure};
 use klamm_types::{LeaderEpoch, TopicPartition};
 
 use crate::partitions::state::command::Command;
@@ -13,6 +15,7 @@ use crate::partitions::state::context::Context;
 use crate::partitions::state::fetches::{Fetch, FetchPart, size_of};
 use crate::partitions::state::hosted::{Slot, Slots};
 use crate::partitions::state::inbox::Inbox;
+use crate::tier::Tier;
 
 /// A partition whose records must be read from the disk.
 pub(crate) struct ColdPart {
@@ -31,6 +34,7 @@ pub(crate) fn read(
     events: &mut Vec<(TopicPartition, Event)>,
 ) -> Vec<ColdPart> {
     let (mut budget, mut cold) = (Budget::new(fetch.terms.max_bytes), Vec::new());
+    let mut has_polled = false;
     let consumer = Consumer {
         isolation: fetch.terms.isolation,
         from: fetch.terms.from,
@@ -42,6 +46,7 @@ pub(crate) fn read(
             spend(&mut budget, part);
             continue;
         }
+        part.error_held_until = None;
         let Some(Slot::Ready(hosted, log)) = slots.get_mut(&partition) else {
             part.result = Some(Err(ctx.shared.hosting.not_hosted(partition)));
             continue;
@@ -59,6 +64,17 @@ pub(crate) fn read(
                 let (index, name) = (part.index, Arc::clone(&hosted.name));
                 cold.push(ColdPart { index, name, read });
             }
+            Ok(FetchRead::Tiered(tiered)) => {
+                has_polled = true;
+                let polled = poll(ctx.shared.tier.as_ref(), &tiered.read);
+                match tiered.complete(polled) {
+                    Ok(fetched) => complete(part, fetched),
+                    Err(failure) => {
+                        part.result = Some(Err(failure.code().into()));
+                        part.error_held_until = Some(ctx.now.moment + Cache::POLL_INTERVAL);
+                    }
+                }
+            }
             Err(failure) => {
                 events.extend(failure.report(&hosted.name).map(|event| (partition, event)));
                 part.result = Some(Err(hosted.error(failure.code())));
@@ -68,7 +84,20 @@ pub(crate) fn read(
         ctx.touch(hosted);
         spend(&mut budget, part);
     }
+    // Not earlier: a download could evict a block that a later partition of this fetch is about to read.
+    if let Some(tier) = ctx.shared.tier.as_ref().filter(|_| has_polled) {
+        tier.start_downloads();
+    }
     cold
+}
+
+pub(crate) fn poll(tier: Option<&Tier>, read: &TieredRead) -> Result<Option<Blocks>, ReadFailure> {
+    tier.ok_or_else(no_bucket)?.poll(read)
+}
+
+/// A broker that was restarted without its bucket still has its tiered replicas, although it cannot register.
+pub(crate) fn no_bucket() -> ReadFailure {
+    Failure::Unavailable("this broker has no bucket".into()).into()
 }
 
 /// Carries out the reads that [`read`] has returned. Waits for the disk.

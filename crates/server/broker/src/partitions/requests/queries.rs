@@ -6,6 +6,7 @@ use tokio::sync::oneshot;
 use crate::api::{ActiveProducer, EpochEnd, EpochEndRequest, ListOffsetRequest, ListedOffset, PartitionError};
 use crate::partitions::Partitions;
 use crate::partitions::state::command::{Command, EpochEndCommand, ListOffsetCommand};
+use crate::partitions::state::health::Patience;
 
 impl Partitions {
     /// Finds one offset.
@@ -15,9 +16,9 @@ impl Partitions {
         if !self.shared.workers.send(request.partition, command) {
             return Err(self.shared.hosting.not_hosted(request.partition));
         }
-        answer
-            .await
-            .unwrap_or_else(|_| Err(PartitionError::from(ErrorCode::RequestTimedOut)))
+        let worker = self.shared.workers.owner(request.partition);
+        let answer = self.shared.workers.reply(worker, Patience::Write, answer).await;
+        answer.unwrap_or_else(|| Err(PartitionError::from(ErrorCode::RequestTimedOut)))
     }
 
     /// The producers that a replica on this broker remembers, ordered by their ids.
@@ -32,7 +33,7 @@ impl Partitions {
         self.ask(request.partition, command).await
     }
 
-    /// Sends a command to the worker of a partition. A worker that ends answers nothing.
+    /// Sends a command to the worker of a partition. A worker that ends, or whose disk hangs, answers nothing.
     pub(super) async fn ask<T>(
         &self,
         partition: TopicPartition,
@@ -40,9 +41,12 @@ impl Partitions {
     ) -> Result<T, PartitionError> {
         let not_hosted = || Err(self.shared.hosting.not_hosted(partition));
         let (reply, answer) = oneshot::channel();
-        match self.shared.workers.send(partition, command(reply)) {
-            true => answer.await.unwrap_or_else(|_| not_hosted()),
-            false => not_hosted(),
+        let workers = &self.shared.workers;
+        let worker = workers.owner(partition);
+        if workers.exhausts(worker, Patience::Write) || !workers.send(partition, command(reply)) {
+            return not_hosted();
         }
+        let answer = workers.reply(worker, Patience::Write, answer).await;
+        answer.unwrap_or_else(not_hosted)
     }
 }

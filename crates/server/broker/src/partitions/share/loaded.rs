@@ -1,6 +1,7 @@
 //! One loaded share-partition: gives events to its core, and performs the resulting effects.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,11 +9,12 @@ use foldhash::HashMap;
 use klamm_log::Log;
 use klamm_metadata::Image;
 use klamm_partition::Sizes;
+use klamm_replication::Replica;
 use klamm_sharing::{
     AcknowledgementBatch, Counters, DeadLetter, Effect, Event, Gauges, LogOffsets, Refusal, RequestId, Settings,
     SharePartition, Stall,
 };
-use klamm_types::{EpochStarts, ErrorCode, LeaderEpoch, Moment};
+use klamm_types::{EpochStarts, ErrorCode, LeaderEpoch, Moment, Offset};
 use parking_lot::Mutex;
 
 use super::continue_route;
@@ -43,6 +45,7 @@ pub(super) struct Loaded {
     pub sizes: Option<Sizes>,
     /// The latest read had nothing to deliver. Such a range can be long, so other commands go before the next read.
     pub is_skipping: bool,
+    pub download: Option<AwaitedDownload>,
     pub effects: Vec<Effect>,
     pub fetches: HashMap<RequestId, Waiter>,
     /// The fetches in [`Stage::Preparing`], in the order of arrival.
@@ -52,6 +55,14 @@ pub(super) struct Loaded {
     /// The index of the image from which the core has its settings.
     configured_at: u64,
     totals: Arc<Mutex<Totals>>,
+}
+
+/// The fetch with the turn needs tiered records. Meanwhile, all fetches wait as if the partition had no records.
+pub(super) struct AwaitedDownload {
+    pub id: RequestId,
+    pub offsets: Range<Offset>,
+    /// When to read again, even if nothing happens.
+    pub poll_at: Moment,
 }
 
 /// A fetch in the queue of a share-partition.
@@ -73,9 +84,9 @@ pub(super) struct Step<'a> {
 }
 
 impl Loaded {
-    pub fn new(ctx: &mut Context, key: &ShareKey, leader_epoch: LeaderEpoch, log: &Log) -> Loaded {
+    pub fn new(ctx: &mut Context, key: &ShareKey, leader_epoch: LeaderEpoch, replica: &Replica) -> Loaded {
         let mut epochs = EpochStarts::default();
-        for entry in log.epochs() {
+        for entry in replica.epochs() {
             epochs.assign(entry.epoch, entry.start);
         }
         let image = ctx.shared.hosting.image.load();
@@ -91,12 +102,26 @@ impl Loaded {
             offsets: LogOffsets::default(),
             sizes: None,
             is_skipping: false,
+            download: None,
             effects: Vec::new(),
             fetches: HashMap::default(),
             preparing: VecDeque::new(),
             acknowledgements: HashMap::default(),
             configured_at: image.applied_index(),
             totals: ctx.shared.sharing.totals(key),
+        }
+    }
+
+    pub fn next_deadline(&self) -> Option<Moment> {
+        let poll_at = self.download.as_ref().map(|download| download.poll_at);
+        self.core.deadline().into_iter().chain(poll_at).min()
+    }
+
+    /// Whether a fetch must be held even beyond its maximum wait.
+    fn is_preparing(&self, id: RequestId) -> bool {
+        match self.download {
+            Some(_) => self.core.awaits_coordinator(id),
+            None => self.core.is_preparing(id),
         }
     }
 
@@ -153,6 +178,10 @@ impl Step<'_> {
     pub fn run(mut self, work: impl FnOnce(&mut Self)) {
         self.catch_up();
         self.perform_effects();
+        if let Some(AwaitedDownload { id, offsets, .. }) = self.loaded.download.take() {
+            self.read(id, offsets);
+            self.perform_effects();
+        }
         work(&mut self);
         self.perform_effects();
         self.report_waiting();
@@ -216,6 +245,7 @@ impl Step<'_> {
 
     pub fn take_waiter(&mut self, id: RequestId) -> Option<Waiter> {
         self.loaded.preparing.retain(|preparing| *preparing != id);
+        self.loaded.download.take_if(|download| download.id == id);
         self.loaded.fetches.remove(&id)
     }
 
@@ -289,7 +319,7 @@ impl Step<'_> {
     /// Reports the fetches that now wait only for records. No fetch is prepared before the fetches ahead of it.
     fn report_waiting(&mut self) {
         while let Some(&id) = self.loaded.preparing.front()
-            && !self.loaded.core.is_preparing(id)
+            && !self.loaded.is_preparing(id)
         {
             self.loaded.preparing.pop_front();
             if let Some(waiter) = self.loaded.fetches.get_mut(&id) {

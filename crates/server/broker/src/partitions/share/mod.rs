@@ -5,7 +5,7 @@
 //!
 //! A fetch follows a *route* through its partitions, worker by worker. It takes the available records of each partition,
 //! or joins the partition's queue. Until it has records, it pauses at a partition whose records wait for the disk or for
-//! a lease; otherwise a faster partition with a backlog would fill every response.
+//! a lease; otherwise a faster partition with a backlog would fill every response. It never pauses for the bucket.
 
 mod loaded;
 mod read;
@@ -23,6 +23,7 @@ use crate::api::PartitionError;
 use crate::backend::ShareFetch;
 use crate::partitions::state::command::Command;
 use crate::partitions::state::context::Context;
+use crate::partitions::state::health::Patience;
 use crate::partitions::state::hosted::{Slot, Slots};
 use crate::partitions::state::share_call::{ShareCall, Stage};
 use crate::partitions::state::shared::Shared;
@@ -168,7 +169,7 @@ impl SharePartitions {
 
     /// Makes sure that the share-partition exists for the current leader epoch.
     fn load(&mut self, slots: &mut Slots, ctx: &mut Context, key: &ShareKey) -> Result<(), PartitionError> {
-        let Some(Slot::Ready(hosted, log)) = slots.get_mut(&key.partition) else {
+        let Some(Slot::Ready(hosted, _)) = slots.get_mut(&key.partition) else {
             return Err(ctx.shared.hosting.not_hosted(key.partition));
         };
         let leader_epoch = match hosted.replica.role() {
@@ -195,8 +196,10 @@ impl SharePartitions {
             });
         }
         hosted.has_share_groups = true;
-        self.loaded
-            .insert(key.clone(), Box::new(Loaded::new(ctx, key, leader_epoch, log)));
+        self.loaded.insert(
+            key.clone(),
+            Box::new(Loaded::new(ctx, key, leader_epoch, &hosted.replica)),
+        );
         Ok(())
     }
 
@@ -229,7 +232,7 @@ impl SharePartitions {
             return self.unload(ctx, key);
         }
         // A deadline that has become too early stays, and causes one needless tick.
-        if let Some(next) = loaded.core.deadline()
+        if let Some(next) = loaded.next_deadline()
             && loaded.deadline.is_none_or(|known| next < known)
         {
             if let Some(known) = loaded.deadline.replace(next) {
@@ -252,7 +255,8 @@ impl SharePartitions {
 pub(crate) fn continue_route(shared: &Shared, call: &Arc<ShareCall>, from: usize) {
     for (position, stop) in call.route.iter().enumerate().skip(from) {
         let command = Command::share(ShareCommand::Fetch(Arc::clone(call), position));
-        if shared.workers.inboxes()[stop.worker].push(command).is_ok() {
+        let is_stalled = shared.workers.exhausts(stop.worker, Patience::Read);
+        if !is_stalled && shared.workers.inboxes()[stop.worker].push(command).is_ok() {
             return;
         }
         call.update(|progress| progress.fail(stop.index, shared.hosting.not_hosted(stop.partition)));

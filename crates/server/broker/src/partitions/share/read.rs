@@ -1,14 +1,20 @@
-//! Reads for a share-partition, on the worker or in the background, and puts the acquired records into the response.
+//! Reads for a share-partition, from memory, the disk or the bucket, and puts the acquired records into the response.
 
 use std::ops::Range;
 
+use klamm_log::TimestampOffset;
 use klamm_metadata::config::OffsetReset;
-use klamm_partition::{Fitting, ReadFailure, Reader, Records, ShareBatches, ShareQuery};
+use klamm_partition::{
+    Fitting, ReadFailure, Reader, Records, Search, SearchTarget, Searched, ShareBatches, ShareQuery, ShareRead,
+    TieredRead,
+};
 use klamm_sharing::{Event, Read, RequestId};
+use klamm_tiering::read::Cache;
 use klamm_types::{ErrorCode, Offset, Timestamp};
 
-use super::loaded::Step;
+use super::loaded::{AwaitedDownload, Step};
 use crate::backend::SharedRecords;
+use crate::partitions::read::records::{no_bucket, poll};
 use crate::partitions::state::command::Command;
 use crate::partitions::state::shares::{Finished, ShareCommand};
 
@@ -35,14 +41,34 @@ impl Step<'_> {
             OffsetReset::Latest => self.feed(Event::StartFound(latest)),
             OffsetReset::ByDuration(age) => {
                 let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
-                let lookup = self
+                let target = Timestamp(self.ctx.now.wall.0.saturating_sub(age_ms).max(0));
+                match self
                     .reader()
-                    .offset_for_timestamp(Timestamp(self.ctx.now.wall.0.saturating_sub(age_ms).max(0)));
-                let start = move || Ok(lookup.run()?.map_or(latest, |found| found.offset.min(latest)));
-                if !self.in_background(move || Finished::StartLookup(start())) {
-                    self.feed(Event::Close(ErrorCode::OffsetNotAvailable));
+                    .search(self.key.partition, SearchTarget::AtOrAfter(target))
+                {
+                    Ok(search) => self.search_start(search, latest),
+                    Err(failure) => self.feed(Event::Close(failure.code())),
                 }
             }
+        }
+    }
+
+    fn search_start(&mut self, search: Search, latest: Offset) {
+        let (finish, tier) = (self.finisher(), self.ctx.shared.tier.clone());
+        let finish = move |found: Result<Option<TimestampOffset>, ReadFailure>| {
+            let start = found.map(|found| found.map_or(latest, |found| found.offset.min(latest)));
+            finish(Finished::StartLookup(start));
+        };
+        let job = move || match (search.run(), tier) {
+            (Ok(Searched::Tiered(search)), Some(tier)) => {
+                tier.clone().spawn(async move { finish(tier.search(search).await) });
+            }
+            (Ok(Searched::Tiered(_)), None) => finish(Err(no_bucket())),
+            (Ok(Searched::Done(found)), _) => finish(Ok(found)),
+            (Err(failure), _) => finish(Err(failure)),
+        };
+        if self.ctx.directory.threads.background.submit(job).is_err() {
+            self.feed(Event::Close(ErrorCode::OffsetNotAvailable));
         }
     }
 
@@ -52,7 +78,8 @@ impl Step<'_> {
             return;
         };
         let Some(room) = waiter.call.room().filter(|room| !room.is_used_up()) else {
-            return self.acquire(id, &ShareBatches::default());
+            self.acquire(id, &ShareBatches::default());
+            return;
         };
         if std::mem::take(&mut self.loaded.is_skipping) {
             let command = ShareCommand::Finished(self.return_address(), Finished::Pause(id, wanted));
@@ -61,26 +88,54 @@ impl Step<'_> {
         }
         self.ctx.touch(self.hosted);
         let query = ShareQuery {
+            partition: self.key.partition,
             offsets: wanted,
             read_committed: self.loaded.core.settings().read_committed,
             records_max: room.records,
             sizes: self.loaded.sizes,
         };
         match self.reader().share_fetch(&query, room.budget) {
-            Ok(klamm_partition::Read::Ready(records)) => self.finish_read(id, records.for_share()),
-            Ok(klamm_partition::Read::Cold(read)) => {
+            Ok(ShareRead::Local(klamm_partition::Read::Ready(records))) => self.finish_read(id, records.for_share()),
+            Ok(ShareRead::Local(klamm_partition::Read::Cold(read))) => {
                 self.ctx.shared.metrics.cold_reads.add(1);
-                if !self.in_background(move || Finished::ColdRead(id, read.run().and_then(Records::for_share))) {
+                let finish = self.finisher();
+                let job = move || finish(Finished::ColdRead(id, read.run().and_then(Records::for_share)));
+                if self.ctx.directory.threads.background.submit(job).is_err() {
                     self.fail_fetch(id, ErrorCode::OffsetNotAvailable);
+                }
+            }
+            Ok(ShareRead::Tiered(read)) => {
+                if let Err(failure) = self.read_tiered(id, query.offsets, &read) {
+                    self.finish_read(id, Err(failure));
+                }
+                if let Some(tier) = &self.ctx.shared.tier {
+                    tier.start_downloads();
                 }
             }
             Err(error) => self.finish_read(id, Err(error)),
         }
     }
 
+    fn read_tiered(&mut self, id: RequestId, offsets: Range<Offset>, read: &TieredRead) -> Result<(), ReadFailure> {
+        let Some(blocks) = poll(self.ctx.shared.tier.as_ref(), read)? else {
+            let poll_at = self.ctx.now.moment + Cache::POLL_INTERVAL;
+            self.loaded.download = Some(AwaitedDownload { id, offsets, poll_at });
+            return Ok(());
+        };
+        let (records, mut receipt) = read.records(&blocks);
+        let end = self.acquire(id, &records.for_share()?);
+        receipt.offsets.end = end.unwrap_or(receipt.offsets.end);
+        if let Some(tier) = &self.ctx.shared.tier {
+            tier.delivered(&receipt);
+        }
+        Ok(())
+    }
+
     pub fn finish_read(&mut self, id: RequestId, result: Result<ShareBatches, ReadFailure>) {
         match result {
-            Ok(read) => self.acquire(id, &read),
+            Ok(read) => {
+                self.acquire(id, &read);
+            }
             Err(error) => self.fail_fetch(id, self.read_failed(&error)),
         }
     }
@@ -93,9 +148,10 @@ impl Step<'_> {
         failure.code()
     }
 
-    fn acquire(&mut self, id: RequestId, read: &ShareBatches) {
+    /// Returns the offset after the acquired records, if there are any.
+    fn acquire(&mut self, id: RequestId, read: &ShareBatches) -> Option<Offset> {
         let loaded = &mut *self.loaded;
-        let Some(waiter) = loaded.fetches.get(&id) else { return };
+        let (waiter, mut end) = (loaded.fetches.get(&id)?, None);
         let has_left_queue = waiter.call.update(|progress| {
             let fitting = Fitting::of(read, progress.room.budget);
             let offer = Read {
@@ -113,6 +169,7 @@ impl Step<'_> {
                 return false;
             };
             loaded.sizes = fitting.sizes().or(loaded.sizes);
+            end = found.acquired.last().map(|last| last.offsets.end);
             let records = fitting.select(read, &found.batches);
             self.ctx
                 .shared
@@ -138,6 +195,7 @@ impl Step<'_> {
                 }
             }
         }
+        end
     }
 
     fn fail_fetch(&mut self, id: RequestId, code: ErrorCode) {
@@ -147,12 +205,11 @@ impl Step<'_> {
         }
     }
 
-    /// Returns false if the background threads are overloaded.
-    fn in_background(&self, job: impl FnOnce() -> Finished + Send + 'static) -> bool {
+    /// Returns a function with which another thread hands its result to this share-partition.
+    fn finisher(&self) -> impl FnOnce(Finished) + Send + use<> {
         let (address, inbox) = (self.return_address(), self.ctx.inbox());
-        let submitted = self.ctx.shared.threads.background.submit(move || {
-            let _ = inbox.push(Command::share(ShareCommand::Finished(address, job())));
-        });
-        submitted.is_ok()
+        move |finished| {
+            let _ = inbox.push(Command::share(ShareCommand::Finished(address, finished)));
+        }
     }
 }

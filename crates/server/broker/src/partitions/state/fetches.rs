@@ -7,11 +7,12 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use klamm_replication::{Isolation, ReadFrom, RequestId};
+use klamm_tiering::read::Cache;
 use klamm_trace::Parent;
-use klamm_types::{Moment, NodeId, Offset};
+use klamm_types::{Moment, NodeId, Offset, TopicPartition};
 use tokio::sync::oneshot;
 
-use crate::api::{FetchPartition, FetchedData, PartitionError};
+use crate::api::{FetchPartition, FetchedData, PartitionError, TierProgress};
 
 /// The terms of a fetch, and its progress over all workers.
 pub(crate) struct FetchTerms {
@@ -40,6 +41,8 @@ pub(crate) struct Fetch {
     pub counted_bytes: usize,
     /// Set while replicas may have the fetch parked.
     pub parked_at: Option<Instant>,
+    /// When a parked fetch continues by itself.
+    pub wakes_at: Moment,
     pub reply: oneshot::Sender<Vec<FetchPart>>,
 }
 
@@ -54,6 +57,14 @@ pub(crate) struct FetchPart {
     pub seen: Offset,
     /// Whether this broker was a follower when it read the partition.
     pub is_follower: bool,
+    /// An error of the bucket does not end the fetch's wait before this moment. Some consumers retry without a pause.
+    pub error_held_until: Option<Moment>,
+}
+
+impl FetchPart {
+    pub fn is_downloading(&self) -> bool {
+        matches!(&self.result, Some(Ok(data)) if data.tier == TierProgress::Downloading)
+    }
 }
 
 /// The next step of a fetch.
@@ -71,9 +82,11 @@ impl Fetch {
         for part in &self.parts {
             match &part.result {
                 None => return Next::Read,
-                Some(Err(_)) => is_urgent = true,
+                Some(Err(_)) => is_urgent |= part.error_held_until.is_none_or(|until| until <= now),
                 Some(Ok(data)) => {
                     is_urgent |= data.diverging.is_some() || data.preferred_replica.is_some();
+                    // A reader in the bucket has more to fetch, so it does not wait for `min_bytes`.
+                    is_urgent |= matches!(data.tier, TierProgress::Read(_));
                     bytes += size_of(data);
                 }
             }
@@ -91,6 +104,19 @@ impl Fetch {
             false => Next::Reply,
         }
     }
+
+    /// Has the parts that wait for a download read again: all of them, or those of one partition. Returns whether there
+    /// were any.
+    pub fn poll_again(&mut self, only: Option<TopicPartition>) -> bool {
+        let parts = self.parts.iter_mut();
+        let chosen =
+            parts.filter(|part| only.is_none_or(|only| only == part.wanted.partition) && part.is_downloading());
+        let mut has_any = false;
+        for part in chosen {
+            (part.result, has_any) = (None, true);
+        }
+        has_any
+    }
 }
 
 pub(crate) fn size_of(data: &FetchedData) -> usize {
@@ -102,12 +128,24 @@ pub(crate) fn size_of(data: &FetchedData) -> usize {
 pub(crate) struct WaitingFetches {
     waiting: HashMap<RequestId, Box<Fetch>>,
     deadlines: BTreeSet<(Moment, RequestId)>,
+    /// The waiting fetches that depend on the bucket.
+    tiered: BTreeSet<RequestId>,
     ready: VecDeque<Box<Fetch>>,
 }
 
 impl WaitingFetches {
-    pub fn insert(&mut self, fetch: Box<Fetch>) {
-        self.deadlines.insert((fetch.terms.deadline, fetch.terms.id));
+    pub fn insert(&mut self, now: Moment, mut fetch: Box<Fetch>) {
+        let needs_bucket = |part: &FetchPart| part.is_downloading() || part.error_held_until.is_some();
+        if fetch.parts.iter().any(needs_bucket) {
+            self.tiered.insert(fetch.terms.id);
+            // Downloads wake the fetch more often than this, but must not postpone the poll of its other partitions.
+            if fetch.wakes_at <= now || fetch.wakes_at == fetch.terms.deadline {
+                fetch.wakes_at = fetch.terms.deadline.min(now + Cache::POLL_INTERVAL);
+            }
+        } else {
+            fetch.wakes_at = fetch.terms.deadline;
+        }
+        self.deadlines.insert((fetch.wakes_at, fetch.terms.id));
         self.waiting.insert(fetch.terms.id, fetch);
     }
 
@@ -116,6 +154,22 @@ impl WaitingFetches {
         if let Some(mut fetch) = self.remove(id) {
             fetch.parts.iter_mut().for_each(|part| part.result = None);
             self.ready.push_back(fetch);
+        }
+    }
+
+    /// Ends the waits for a download of this partition.
+    pub fn downloaded(&mut self, partition: TopicPartition) {
+        for fetch in &mut self.ready {
+            fetch.poll_again(Some(partition));
+        }
+        let waiting = &mut self.waiting;
+        let concerns = |id: &RequestId| {
+            waiting
+                .get_mut(id)
+                .is_some_and(|fetch| fetch.poll_again(Some(partition)))
+        };
+        for id in self.tiered.iter().copied().filter(concerns).collect::<Vec<_>>() {
+            self.end(id);
         }
     }
 
@@ -149,7 +203,8 @@ impl WaitingFetches {
 
     fn remove(&mut self, id: RequestId) -> Option<Box<Fetch>> {
         let fetch = self.waiting.remove(&id)?;
-        self.deadlines.remove(&(fetch.terms.deadline, id));
+        self.deadlines.remove(&(fetch.wakes_at, id));
+        self.tiered.remove(&id);
         Some(fetch)
     }
 }

@@ -5,12 +5,14 @@
 //!                ▲ └─ from the disk: on a background thread    │ no
 //!                └──── a replica has news ◄──── parked in its replicas
 //! ```
-//! The caller sends one command and gets one reply, however long the fetch waits.
+//! The caller sends one command and gets one reply, however long the fetch waits. A partition whose records are being
+//! downloaded counts as empty, so the fetch's other partitions never wait for the bucket.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use klamm_replication::{Event, event};
+use klamm_types::TopicPartition;
 
 use super::Worker;
 use crate::partitions::read::records::{self, ColdPart};
@@ -25,6 +27,9 @@ impl Worker {
         self.unpark(&mut fetch);
         if fetch.reply.is_closed() {
             return;
+        }
+        if fetch.wakes_at <= self.ctx.now.moment {
+            fetch.poll_again(None);
         }
         let mut events = Vec::new();
         let cold = records::read(&mut self.slots, &mut self.ctx, &mut fetch, &mut events);
@@ -42,15 +47,23 @@ impl Worker {
         }
     }
 
+    /// Continues the fetches that wait for a download of this partition.
+    pub(super) fn downloaded(&mut self, partition: TopicPartition) {
+        self.ctx.fetches.downloaded(partition);
+        self.ctx.share_news.insert(partition);
+    }
+
     fn read_in_background(&self, mut fetch: Box<Fetch>, cold: Vec<ColdPart>) {
         let (shared, inbox) = (Arc::clone(&self.ctx.shared), self.ctx.inbox());
         shared.metrics.cold_reads.add(1);
         // If the threads are overloaded or the worker has ended, the fetch is dropped and its caller gets an error.
-        let _ = self.ctx.shared.threads.background.submit(move || {
+        let _ = self.ctx.directory.threads.background.submit(move || {
             records::read_cold(&mut fetch, cold, &inbox);
             match fetch.advance(shared.clock.moment()) {
                 Next::Reply => reply(&shared, *fetch),
                 Next::Read | Next::Wait => {
+                    // The worker could not tell the fetch about downloads that have ended meanwhile.
+                    fetch.poll_again(None);
                     let _ = inbox.push(Command::Fetch(fetch));
                 }
             }
@@ -65,7 +78,7 @@ impl Worker {
             let (partition, epoch, beyond) = (part.wanted.partition, part.wanted.current_leader_epoch, part.seen);
             match self.slots.get(&partition) {
                 Some(Slot::Ready(hosted, _)) if hosted.replica.check_read(epoch, from).is_ok() => {
-                    if hosted.replica.can_park_fetch() {
+                    if hosted.replica.can_park_fetch() && !part.is_downloading() && part.error_held_until.is_none() {
                         events.push((
                             partition,
                             Event::ParkFetch(event::ParkFetch {
@@ -81,7 +94,7 @@ impl Worker {
             }
         }
         fetch.parked_at = Some(Instant::now());
-        self.ctx.fetches.insert(fetch);
+        self.ctx.fetches.insert(self.ctx.now.moment, fetch);
         if is_outdated {
             return self.ctx.fetches.wake(request);
         }
