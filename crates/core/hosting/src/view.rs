@@ -1,13 +1,14 @@
 //! A partition's metadata in the form that the replication core uses.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_metadata::Image;
 use klamm_metadata::config::TopicConfig;
 use klamm_metadata::image::PartitionState;
 use klamm_metadata::mirror::Phase;
-use klamm_replication::{Access, BrokerState, BrokerView, FlushLimits, PartitionView, Settings};
+use klamm_replication::{Access, BrokerState, BrokerView, FlushLimits, PartitionView, Settings, Tier};
 use klamm_types::TopicPartition;
 
 /// The replication settings of a topic with this configuration.
@@ -41,18 +42,48 @@ pub fn access_of(image: &Image, id: TopicPartition) -> Access {
     }
 }
 
-/// One partition of an image, without throttles and mirror state.
+/// The committed pointer of a partition; `None` if its topic is not tiered.
+///
+/// During a recovery hold, any topic may have records in the bucket. The log start then stays where it is, so that
+/// an operator can enable tiering again without losing those records.
+pub fn tier_of(image: &Image, id: TopicPartition) -> Option<Tier> {
+    let Some(pointer) = image.tier_pointer(id) else {
+        image.generation()?;
+        let name = &image.topic(id.topic)?.name;
+        if image.is_tiered(name) {
+            return Some(Tier::default());
+        }
+        let is_presumed = image.holds_cleanup(name) && image.tier_purge(id.topic).is_none();
+        return is_presumed.then(|| Tier {
+            is_stale: true,
+            is_presumed,
+            ..Tier::default()
+        });
+    };
+    Some(Tier {
+        log_start: pointer.log_start,
+        end: pointer.tiered_end.max(pointer.log_start.into()),
+        last_epoch: pointer.last_epoch,
+        is_stale: image.awaits_adoption(id),
+        is_presumed: false,
+        manifest: Arc::clone(&pointer.manifest),
+        max_timestamp: pointer.max_timestamp,
+    })
+}
+
+/// One partition of an image, without throttles, mirror state and tier.
 pub fn view_of(image: &Image, state: &PartitionState, settings: Settings) -> PartitionView {
     let brokers = state.replicas.iter().filter_map(|&node| {
         let broker = image.broker(node)?;
-        let state = match image.may_lead(node) {
+        let state = match image.may_replica_lead(state, node) {
             true => BrokerState::Active,
             false => BrokerState::Fenced,
         };
         let epoch = broker.epoch;
         Some((node, BrokerView { epoch, state }))
     });
-    let full = state.replicas.iter().copied().filter(|&node| image.is_disk_full(node));
+    let replicas = state.replicas.iter().copied();
+    let full = replicas.filter(|&node| image.is_replica_full(state, node));
     let min_insync_replicas = state.min_isr(i32::try_from(settings.min_insync_replicas).unwrap_or(i32::MAX));
     PartitionView {
         replicas: state.replicas.clone(),
@@ -67,6 +98,7 @@ pub fn view_of(image: &Image, state: &PartitionState, settings: Settings) -> Par
         throttles: BTreeMap::new(),
         access: Access::Writable,
         sealing_epoch: None,
+        tier: None,
         settings: Settings {
             min_insync_replicas,
             ..settings

@@ -14,6 +14,7 @@ mod retention;
 mod shares;
 #[cfg(test)]
 mod tests;
+mod tiers;
 mod transactions;
 
 pub use groups::{CommittedOffsetsKept, Committer, GroupOwnership, OffsetsNeverSkipped};
@@ -25,6 +26,7 @@ pub use mirrors::{Author, SameOffsets, SealSeparates};
 pub use records::{NoDuplicate, Order, Stamp, no_acknowledged_loss, read_consistency};
 pub use retention::{Deleted, RetentionPolicy};
 pub use shares::{ArchiveRules, Delivery, Holder, ShareDeliveries, Verdict};
+pub use tiers::{ListedObject, manifest_whole, tiers_complete};
 pub use transactions::{Ending, OffsetsWithTransaction, OpenTransactions, TransactionWhole};
 
 use std::fmt;
@@ -94,6 +96,8 @@ invariants! {
     28 NoneSkipped "none-skipped" "A share group delivers every record from its start offset on, until the record is accepted, rejected or reaches the delivery limit."
     29 SingleHolder "single-holder" "Within a leader epoch, only one member of a share group holds a record at a time."
     30 NothingVanishes "nothing-vanishes" "If a share group has a dead-letter topic, every finished record was accepted or is in that topic."
+    31 TiersComplete "tiers-complete" "Every offset from the log start on is in the bucket or on enough replicas."
+    32 ManifestWhole "manifest-whole" "A committed manifest names only existing objects, without gaps or overlaps."
 }
 
 impl fmt::Display for Invariant {

@@ -25,6 +25,8 @@ pub struct Tier {
     pub last_epoch: LeaderEpoch,
     /// The pointer dates from before a quorum recovery, so the bucket may hold more, and its manifest may be gone.
     pub is_stale: bool,
+    /// Recovered metadata do not call the topic tiered, but they may predate that setting. Implies `is_stale`.
+    pub is_presumed: bool,
     /// The key of the manifest; empty if there is none.
     pub manifest: Arc<str>,
     pub max_timestamp: Timestamp,
@@ -37,6 +39,7 @@ impl Default for Tier {
             end: Offset(0),
             last_epoch: LeaderEpoch::NONE,
             is_stale: false,
+            is_presumed: false,
             manifest: Arc::from(""),
             max_timestamp: Timestamp::NONE,
         }

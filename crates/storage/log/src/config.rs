@@ -15,6 +15,10 @@ pub struct LogConfig {
     pub retention_ms: Option<i64>,
     /// `retention.bytes`; `None` keeps any number of bytes.
     pub retention_bytes: Option<u64>,
+    /// `local.retention.ms`, which replaces `retention.ms` in a tiered partition; `None` keeps segments of any age.
+    pub local_retention_ms: Option<i64>,
+    /// The same for `local.retention.bytes`.
+    pub local_retention_bytes: Option<u64>,
     /// The open segment is deleted too once all its records are below the log start. Kafka keeps that segment.
     pub deletes_open_segment: bool,
     /// `file.delete.delay.ms`: how long the renamed files of a deleted segment are kept.
@@ -37,6 +41,8 @@ impl Default for LogConfig {
             index_interval_bytes: 4096,
             retention_ms: Some(7 * 24 * 3600 * 1000),
             retention_bytes: None,
+            local_retention_ms: None,
+            local_retention_bytes: None,
             deletes_open_segment: false,
             file_delete_delay_ms: 60_000,
             tail_bytes_max: 4 << 20,

@@ -38,9 +38,11 @@ mod aborted;
 mod cache;
 mod compaction;
 mod config;
+mod copy;
 pub mod disk;
 mod epochs;
 mod error;
+mod excerpt;
 mod files;
 mod flush;
 mod index;
@@ -57,6 +59,7 @@ mod small_files;
 mod snapshots;
 mod suffix;
 mod tail;
+mod tiered;
 mod timestamps;
 mod truncate;
 
@@ -67,8 +70,10 @@ pub use aborted::AbortedLookup;
 pub use cache::CacheDemand;
 pub use compaction::{CompactedTo, CompactionJob, CompactionOutcome, Exchanged};
 pub use config::{CompactionRules, LogConfig};
+pub use copy::{Backlog as CopyBacklog, LogCopy, LogSnapshot};
 pub use disk::{DirectoryEntry, Disk, DiskFile, EntryKind, OpenMode, RealDisk, SimDisk, Space};
 pub use error::{AppendError, ChangeError, Damage, DamageKind, DiskError, Failure, FlushError, OpenError, ReadError};
+pub use excerpt::{Bookmark, Excerpt, SegmentPart};
 pub use flush::{FlushJob, FlushedTo};
 pub use journal::{
     Finished, Journal, JournalContent, JournalRing, JournalWrite, Journalled, ROUND_BYTES_MAX, Round, Spare,
@@ -85,4 +90,5 @@ pub use small_files::{
 pub use snapshots::{ProducerSnapshot, Replay};
 pub use suffix::Suffix;
 pub use tail::{BatchBytes, ForClient};
+pub use tiered::{Pressure, Uploaded};
 pub use timestamps::{TimestampLookup, TimestampOffset};

@@ -32,6 +32,7 @@ use crate::flush::Shared;
 use crate::retention::Removed;
 use crate::segment::Segment;
 use crate::tail::Tail;
+use crate::tiered::TieredEpochs;
 
 /// The log of one partition.
 #[derive(Debug)]
@@ -63,6 +64,7 @@ pub struct Log {
     /// The log is compacted below this offset, as far as this process knows: no key has an older record there.
     pub(crate) compacted_to: Offset,
     pub(crate) recopy: RecopyOffset,
+    pub(crate) tiered_epochs: Option<TieredEpochs>,
     /// The files that compaction has replaced and nobody has removed yet.
     pub(crate) replaced: Vec<Removed>,
     /// Closed segments with open files, the most recently used at the back.
@@ -80,7 +82,7 @@ pub struct Appended {
 }
 
 impl Log {
-    /// The first offset that is served.
+    /// The first offset that this log serves. In a tiered partition, this is only the *local* start.
     pub fn log_start_offset(&self) -> Offset {
         self.log_start
     }

@@ -344,7 +344,7 @@ impl Opening {
         let (aborted, aborted_from) =
             aborted::recover(&self.segments, &self.scanned, &found.aborted, |path| self.remove(path))?;
         let compacted_to = self.compacted_offset(&found)?;
-        let recopy = self.recopy_offset(&found, compacted_to)?;
+        let (recopy, tiered_epochs) = (self.recopy_offset(&found, compacted_to)?, self.tiered_epochs(&found)?);
         let (snapshots, producer_snapshot) = self.choose_snapshot(found.snapshots, start, end)?;
         self.shared.sync_dir(&*self.disk, &self.dir)?;
         if !hint.clean_stop {
@@ -357,6 +357,7 @@ impl Opening {
         let mut log = Log {
             compacted_to: compacted_to.max(start),
             recopy,
+            tiered_epochs,
             tail: Tail::new(self.config.tail_bytes_max),
             evicts_pages: false,
             disk: self.disk,

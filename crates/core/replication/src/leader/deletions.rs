@@ -78,7 +78,8 @@ impl Leader {
     /// of a version that does not report it don't count.
     fn low_watermark(&self, ctx: &Context<'_>) -> Option<LogStartOffset> {
         let own = ctx.log.log_start_stored;
-        let mut least = self.view.tier.as_ref().map_or(own, |tier| own.min(tier.log_start));
+        let tier = self.view.tier.as_ref().filter(|tier| !tier.is_presumed);
+        let mut least = tier.map_or(own, |tier| own.min(tier.log_start));
         for (node, peer) in &self.peers {
             if self.is_live(*node)
                 && let Some(log_start) = peer.acked?.log_start

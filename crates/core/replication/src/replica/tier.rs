@@ -140,8 +140,9 @@ impl Replica {
             return;
         };
         let to = match self.tier() {
-            // The offsets in between are nowhere: retention has deleted them before tiering was enabled.
-            Some(tier) if !tier.is_stale && tier.end < self.log.local_start.into() => {
+            // Retention has deleted these records before tiering was enabled. A gap above records in the bucket is left
+            // to the operator, because a new log start would delete those records.
+            Some(tier) if !tier.is_stale && tier.is_empty() && tier.end < self.log.local_start.into() => {
                 LogStartOffset(self.log.local_start.0)
             }
             Some(tier) => tier.log_start.min(self.log.written.into()),

@@ -157,12 +157,12 @@ fn the_log_start_follows_the_pointer() {
 }
 
 #[test]
-fn offsets_that_are_in_neither_tier_are_deleted_unless_the_pointer_is_stale() {
-    for (is_stale, log_start) in [(true, 0), (false, 110)] {
+fn offsets_that_are_in_neither_tier_are_deleted_only_if_the_bucket_is_known_to_be_empty() {
+    for (is_stale, end, log_start) in [(true, 0, 0), (false, 100, 0), (false, 0, 110)] {
         let mut stage = tiered(tail(110, 120, &EPOCHS));
         stage.view.tier = Some(Tier {
             is_stale,
-            ..tier(0, 100, 3)
+            ..tier(0, end, 3)
         });
         stage.lead(5);
         assert_eq!(starts(&stage), (log_start, 110));
@@ -308,6 +308,31 @@ fn a_deletion_waits_for_the_pointer() {
     let effects = stage.image(|view| view.tier = Some(tier(30, 100, 3)));
     assert_eq!(effects, [Effect::CompleteDeleteRecords { request, result }]);
     assert_eq!(starts(&stage), (30, 80));
+}
+
+#[test]
+fn a_presumed_tier_keeps_the_log_start_but_holds_up_no_deletion() {
+    let mut stage = tiered(tail(80, 120, &EPOCHS));
+    stage.view.tier = Some(Tier {
+        is_stale: true,
+        is_presumed: true,
+        ..Tier::default()
+    });
+    stage.lead(5);
+    stage.followers_join();
+    assert_eq!(starts(&stage), (0, 80));
+    let (request, log_start) = (RequestId(7), LogStartOffset(30));
+    stage.step(Event::DeleteRecords(DeleteRecords {
+        request,
+        before: Some(log_start.into()),
+        timeout: Duration::from_secs(1),
+    }));
+    stage.step(Event::LogStartAdvanced { log_start });
+    stage.step(Event::LogStartStored { log_start });
+    stage.acknowledge_from(2, 120, 30);
+    let result = Ok(log_start);
+    let answer = [Effect::CompleteDeleteRecords { request, result }];
+    assert_eq!(stage.acknowledge_from(3, 120, 30), answer);
 }
 
 #[test]
