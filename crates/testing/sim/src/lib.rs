@@ -10,7 +10,8 @@
 //!
 //! In some seeds, partitions also move: by hand, through the planner, and by self-healing after a broker is lost.
 //! The topic may also begin as a mirror of a modelled cluster, and a share group may consume it. Retention may
-//! delete its records by time and by size. A careless operator may send any request, and recover the quorum.
+//! delete its records by time and by size. A careless operator may send any request, and recover the quorum. The
+//! topic may be tiered to a store that fails, and brokers may have several disks, between which replicas move.
 //!
 //! Not simulated: the quorum below the metadata, real sockets and real files. Other tests cover them.
 
@@ -23,6 +24,7 @@ mod plan;
 mod rng;
 mod shares;
 mod shrink;
+mod tier;
 mod transactions;
 mod weather;
 mod world;

@@ -64,6 +64,18 @@ struct Arguments {
     /// Turn the careless operator on or off for all seeds without a mirror. By default, one in six has the operator.
     #[arg(long, value_enum)]
     careless: Option<Switch>,
+    /// With --seeds: skip the seeds without a bucket.
+    #[arg(long)]
+    only_tiering: bool,
+    /// Turn the bucket on or off for all seeds. By default, one seed in six has a bucket.
+    #[arg(long, value_enum)]
+    tiering: Option<Switch>,
+    /// With --seeds: skip the seeds whose brokers have only one disk.
+    #[arg(long)]
+    only_disks: bool,
+    /// Turn further disks on or off for all seeds. By default, the brokers of one seed in six have several disks.
+    #[arg(long, value_enum)]
+    disks: Option<Switch>,
     /// Run only this seed, and print its whole timeline.
     #[arg(long)]
     seed: Option<u64>,
@@ -101,6 +113,8 @@ impl Arguments {
             retention: self.retention,
             eager_compaction: self.eager_compaction,
             careless: self.careless,
+            tiering: self.tiering,
+            disks: self.disks,
             #[cfg(feature = "planted-bugs")]
             bug: self.bug()?,
         })
@@ -129,6 +143,8 @@ impl Arguments {
             ("retention", self.retention),
             ("eager-compaction", self.eager_compaction),
             ("careless", self.careless),
+            ("tiering", self.tiering),
+            ("disks", self.disks),
         ] {
             match switch {
                 Some(Switch::On) => steps += &format!(" --{name} on"),
@@ -247,6 +263,8 @@ fn run_all(seeds: std::ops::Range<u64>, options: Options, arguments: &Arguments)
                         || (arguments.only_share_groups && !setup.sharing)
                         || (arguments.only_retention && !setup.has_retention())
                         || (arguments.only_careless && !setup.careless)
+                        || (arguments.only_tiering && !setup.tiering)
+                        || (arguments.only_disks && setup.disks == 1)
                     {
                         continue;
                     }

@@ -72,7 +72,22 @@ const NEED_SHARING: [Bug; 7] = [
     Bug::ArchiveBeforeDeadLetter,
 ];
 /// The same for retention.
-const NEED_RETENTION: [Bug; 3] = [Bug::ExpireUncommitted, Bug::ExpireByFirstBatch, Bug::KeepTooFewBytes];
+const NEED_RETENTION: [Bug; 4] = [
+    Bug::ExpireUncommitted,
+    Bug::ExpireByFirstBatch,
+    Bug::KeepTooFewBytes,
+    Bug::CountBytesTwice,
+];
+/// The same for the bucket.
+const NEED_TIERING: [Bug; 5] = [
+    Bug::TakePutForCommit,
+    Bug::LeadAgainstTier,
+    Bug::CountBytesTwice,
+    Bug::ForgetLaterAborts,
+    Bug::DeleteBeforeUpload,
+];
+/// The same for several disks.
+const NEED_DISKS: [Bug; 2] = [Bug::SwitchToUnsyncedCopy, Bug::ResumeUnansweredSwitch];
 /// The first seeds that catch the rare bugs, from the table that this test prints. The search begins there and wraps
 /// around, so an outdated entry only costs time.
 const LATE_SEEDS: [(Bug, u64); 8] = [
@@ -112,6 +127,8 @@ fn hunt(bug: Bug) -> Caught {
         retention: only_for(&NEED_RETENTION),
         eager_compaction: only_for(&[Bug::MissExpiredTombstones, Bug::MissExpiredMarkers]),
         careless: only_for(&[Bug::TrustRecoveredIsr]),
+        tiering: only_for(&NEED_TIERING),
+        disks: only_for(&NEED_DISKS),
         ..Options::default()
     };
     let mut caught = Caught {

@@ -14,6 +14,15 @@ fn outcomes(seeds: impl Iterator<Item = u64>, options: Options) -> Vec<Outcome> 
     seeds.map(|seed| run(seed, options, Keep::Nothing)).collect()
 }
 
+/// No bucket, and one disk per broker.
+fn plain() -> Options {
+    Options {
+        tiering: Some(Switch::Off),
+        disks: Some(Switch::Off),
+        ..Options::default()
+    }
+}
+
 #[test]
 fn a_set_of_seeds_is_clean_and_stormy() {
     let seeds = (0..40).chain(RARE_SEEDS).chain([LOST_BROKER_SEED, RISKY_CANCEL_SEED]);
@@ -47,13 +56,13 @@ fn mirrors_are_promoted_or_failed_over_and_then_written_to() {
     let options = Options {
         mirroring: Some(Switch::On),
         sharing: Some(Switch::Off),
-        ..Options::default()
+        ..plain()
     };
     let outcomes = outcomes(0..24, options);
     for outcome in &outcomes {
         assert_eq!(
             outcome.violation, None,
-            "seed {} with --mirroring on --sharing off",
+            "seed {} with --mirroring on --sharing off --tiering off --disks off",
             outcome.plan.seed
         );
     }
@@ -75,14 +84,14 @@ fn a_careless_operator_destroys_no_records() {
     let options = Options {
         careless: Some(Switch::On),
         mirroring: Some(Switch::Off),
-        ..Options::default()
+        ..plain()
     };
     let outcomes = outcomes((0..8).chain([20]), options);
     for outcome in &outcomes {
         let seed = outcome.plan.seed;
         assert_eq!(
             outcome.violation, None,
-            "seed {seed} with --careless on --mirroring off"
+            "seed {seed} with --careless on --mirroring off --tiering off --disks off"
         );
     }
     let any = |happened: fn(&Counts) -> bool| outcomes.iter().any(|outcome| happened(&outcome.counts));

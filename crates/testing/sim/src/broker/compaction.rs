@@ -17,6 +17,9 @@ const CLOCK_BEHIND_MS: i64 = 86_400_000;
 impl World {
     /// Takes one step, or several if compaction is eager.
     pub(super) fn compact(&mut self, here: &mut Here<'_>) {
+        if here.own.held.is_some() {
+            return;
+        }
         self.compaction_step(here);
         while self.plan.setup.eager_compaction && here.own.compacted.is_some() && self.rng.per_mille(950) {
             self.compaction_step(here);

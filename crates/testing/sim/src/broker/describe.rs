@@ -55,11 +55,11 @@ pub fn event(event: &Event) -> String {
             view.leader, view.leader_epoch, view.partition_epoch, view.isr, view.elr, view.brokers
         ),
         Event::Truncated(event::Truncated {
-            log_start,
+            local_start,
             log_end,
             producers,
         }) => {
-            format!("Truncated {log_start}..{log_end}, {} producers", producers.len())
+            format!("Truncated {local_start}..{log_end}, {} producers", producers.len())
         }
         other => format!("{other:?}"),
     }

@@ -50,7 +50,7 @@ impl World {
         let (replica_id, wall) = (here.replica_id(), self.wall(here.broker));
         let clean_since = self.brokers[here.broker].image.clean_since(here.own.named.id);
         let protection = Protection::of(&here.own.replica, clean_since, 0);
-        let (data, old_end) = (&here.host.data, here.own.log.log_end_offset());
+        let (data, old_end) = (&here.own.data, here.own.log.log_end_offset());
         let events = data.cut(&here.own.named, &mut here.own.log, cut.clone(), protection, wall);
         if events.as_ref().is_err_and(klamm_partition::CutError::needs_space) {
             let retry = AtReplica::CutDone(here.own.opened_at, Box::new(cut));
@@ -58,10 +58,18 @@ impl World {
         }
         let kept = match cut {
             Cut::To(to) => to,
-            Cut::RestartAt(..) => Offset(0),
+            Cut::RestartAt(at, _) => {
+                self.counts.overtaken_followers += u64::from(at > old_end);
+                Offset(0)
+            }
+            Cut::RestartAtTier(_) => {
+                self.counts.tier_restarts += 1;
+                let leader = here.own.view.as_ref().and_then(|view| view.leader);
+                self.counts.overruled_leaders += u64::from(leader == Some(self.brokers[here.broker].node));
+                Offset(0)
+            }
         };
-        if let Cut::RestartAt(at, _) = cut {
-            self.counts.overtaken_followers += u64::from(at > old_end);
+        if !matches!(cut, Cut::To(_)) {
             // The log is replaced, and its new first batch may begin below the old log start.
             self.files(replica_id).expired_below = Offset(0);
         }
@@ -82,7 +90,8 @@ impl World {
         }
     }
 
-    pub(super) fn store_log_start(&mut self, here: &Here<'_>, log_start: LogStartOffset) {
+    pub(super) fn store_log_start(&mut self, here: &mut Here<'_>, log_start: LogStartOffset) {
+        here.own.stores_log_start = true;
         let at = self.now + self.disk_delay(here.broker, 900, 30 * MS);
         let done = AtReplica::LogStartDone(here.own.opened_at, log_start);
         self.tell_replica(here.replica_id(), at, done);
@@ -93,10 +102,13 @@ impl World {
         let Some(marks) = Marks::of(&here.own.replica, &here.own.log) else {
             return;
         };
-        let checkpoints = &here.host.data.checkpoints;
+        let checkpoints = &here.own.data.checkpoints;
         checkpoints.update(here.own.named.id, marks);
         match checkpoints.write() {
-            Ok(()) => self.feed(here, Event::LogStartStored { log_start }),
+            Ok(()) => {
+                here.own.stores_log_start = false;
+                self.feed(here, Event::LogStartStored { log_start });
+            }
             Err(_) => self.tell_replica(
                 here.replica_id(),
                 self.now + 25 * MS,
@@ -108,26 +120,30 @@ impl World {
     pub(super) fn checkpoint(&mut self, broker: usize, process: &mut Process) {
         self.for_each_replica(broker, process, |world, here| {
             if let Some(marks) = Marks::of(&here.own.replica, &here.own.log) {
-                here.host.data.checkpoints.update(here.own.named.id, marks);
+                here.own.data.checkpoints.update(here.own.named.id, marks);
             }
             if world.rng.per_mille(100) {
                 world.feed(here, Event::FlushDue);
             }
             world.compact(here);
             world.schedule_retention(here);
+            world.tick_uploader(here);
         });
         self.sync_overdue(broker, process);
         // The disk may have space again for incoming moves.
         self.update_throttles(broker, &mut process.host, |_, _| {});
         // After a failure, the next checkpoint is the next attempt.
-        let _ = process.host.data.checkpoints.write();
+        for directory in process.host.directories.values() {
+            let _ = directory.data.checkpoints.write();
+        }
     }
 
     /// Small segments, so that rolling, snapshots and truncation across several segments occur. As in a broker, a log
     /// keeps all records until the metadata arrive.
     pub(super) fn log_config(&self, partition: usize) -> LogConfig {
+        let rolls_often = self.plan.setup.eager_compaction || self.plan.setup.tiering;
         LogConfig {
-            segment_bytes: if self.plan.setup.eager_compaction { 2_000 } else { 6_000 },
+            segment_bytes: if rolls_often { 2_000 } else { 6_000 },
             index_interval_bytes: 400,
             retention_ms: None,
             retention_bytes: None,

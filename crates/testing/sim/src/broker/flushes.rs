@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use klamm_hosting::syncs::{FlushOrder, Limits};
 use klamm_log::{Journal, Log};
-use klamm_partition::{DiskJob, FlushTask, Logs, UsableJournal};
-use klamm_replication::effect;
+use klamm_partition::{DiskJob, FlushTask, Flusher, Logs, UsableJournal};
+use klamm_replication::{FlushId, Lane};
 use klamm_types::TopicPartition;
 
 use super::hosted::{Here, Hosted, Process, ReplicaId};
@@ -24,77 +24,92 @@ pub const LIMITS: Limits = Limits {
 const JOURNAL_BYTES: u64 = 32 << 10;
 const SALT: u32 = 1;
 
-/// The logs of a process. As in a broker, the flusher has no access to a log while it is being truncated.
-struct ProcessLogs<'a>(&'a mut BTreeMap<usize, Hosted>);
+/// The logs of a process on one disk.
+struct ProcessLogs<'a>(&'a mut BTreeMap<usize, Hosted>, usize);
 
 impl Logs for ProcessLogs<'_> {
     fn is_hosted(&self, partition: TopicPartition) -> bool {
-        self.0.values().any(|own| own.named.id == partition)
+        self.0
+            .values()
+            .any(|own| (own.named.id, own.drive) == (partition, self.1))
     }
 
     fn log(&self, partition: TopicPartition) -> Option<&Log> {
         let own = self.0.values().find(|own| own.named.id == partition)?;
-        (!own.is_cutting).then_some(&own.log)
+        (own.drive == self.1 && own.has_log()).then_some(&own.log)
     }
 
     fn log_mut(&mut self, partition: TopicPartition) -> Option<&mut Log> {
         let own = self.0.values_mut().find(|own| own.named.id == partition)?;
-        (!own.is_cutting).then_some(&mut own.log)
+        (own.drive == self.1 && own.has_log()).then_some(&mut own.log)
+    }
+}
+
+impl Process {
+    /// `None` if the directory is offline.
+    fn flusher(&mut self, drive: usize) -> Option<(&mut Flusher, ProcessLogs<'_>)> {
+        let directory = self.host.directories.get_mut(&drive)?;
+        Some((&mut directory.flusher, ProcessLogs(&mut self.hosted, drive)))
     }
 }
 
 impl World {
-    /// Gives a starting process its journal, unless the disk fails.
-    pub(super) fn open_journal(&self, process: &mut Process, journal: UsableJournal) {
-        let Process { host, hosted } = process;
-        let disk = host.data.disk.as_ref();
+    /// Gives a directory of a starting process its journal, unless the disk fails.
+    pub(super) fn open_journal(&self, process: &mut Process, drive: usize, journal: UsableJournal) {
+        let Some(data) = process.host.data(drive) else { return };
+        let (disk, now) = (data.disk.as_ref(), process.host.moment(self.now));
         let opened = match journal.content {
             Some(content) => content.resume(disk, &journal.path),
             None => Journal::create(disk, &journal.path, (JOURNAL_BYTES, SALT), &mut || ()),
         };
-        if let Ok(journal) = opened {
-            host.flusher
-                .use_journal(host.moment(self.now), journal, &ProcessLogs(hosted));
+        if let (Ok(journal), Some((flusher, logs))) = (opened, process.flusher(drive)) {
+            flusher.use_journal(now, journal, &logs);
         }
     }
 
-    pub(super) fn request_flush(&mut self, here: &mut Here<'_>, wanted: effect::Flush) {
-        here.host.flusher.request(FlushOrder {
-            partition: here.own.named.id,
-            flush: wanted.flush,
-            lane: wanted.lane,
-        });
+    pub(super) fn request_flush(&mut self, here: &mut Here<'_>, flush: FlushId, lane: Lane) {
+        let (partition, drive) = (here.own.named.id, here.own.drive);
+        if let Some(directory) = here.host.directories.get_mut(&drive) {
+            directory.flusher.request(FlushOrder { partition, flush, lane });
+        }
         // A worker first handles the other commands in its queue.
         let at = self.now + self.rng.below(100);
-        self.tell_process(here.broker, at, AtProcess::StartFlushes);
+        self.tell_process(here.broker, at, AtProcess::StartFlushes(drive));
     }
 
-    pub(super) fn start_flushes(&mut self, broker: usize, process: &mut Process) {
-        let Process { host, hosted } = process;
-        host.flusher.start(host.moment(self.now), &ProcessLogs(hosted));
-        self.run_flush_tasks(broker, process);
+    pub(super) fn start_flushes(&mut self, (broker, drive): (usize, usize), process: &mut Process) {
+        let now = process.host.moment(self.now);
+        if let Some((flusher, logs)) = process.flusher(drive) {
+            flusher.start(now, &logs);
+        }
+        self.run_flush_tasks((broker, drive), process);
     }
 
     pub(super) fn sync_overdue(&mut self, broker: usize, process: &mut Process) {
-        let Process { host, hosted } = process;
-        host.flusher.sync_overdue(host.moment(self.now), &ProcessLogs(hosted));
-        self.run_flush_tasks(broker, process);
+        let now = process.host.moment(self.now);
+        for drive in 0..self.plan.setup.disks {
+            if let Some((flusher, logs)) = process.flusher(drive) {
+                flusher.sync_overdue(now, &logs);
+            }
+            self.run_flush_tasks((broker, drive), process);
+        }
     }
 
-    pub(super) fn run_disk_job(&mut self, broker: usize, process: &mut Process, job: DiskJob) {
-        let Process { host, hosted } = process;
-        host.flusher
-            .finished(host.moment(self.now), job.run(), &mut ProcessLogs(hosted));
-        for (&partition, own) in hosted.iter() {
+    pub(super) fn run_disk_job(&mut self, (broker, drive): (usize, usize), process: &mut Process, job: DiskJob) {
+        let now = process.host.moment(self.now);
+        if let Some((flusher, mut logs)) = process.flusher(drive) {
+            flusher.finished(now, job.run(), &mut logs);
+        }
+        for (&partition, own) in &process.hosted {
             let files = self.files(ReplicaId { broker, partition });
             files.flushed = files.flushed.max(own.log.durable_offset());
         }
-        self.run_flush_tasks(broker, process);
-        self.start_flushes(broker, process);
+        self.run_flush_tasks((broker, drive), process);
+        self.start_flushes((broker, drive), process);
     }
 
-    fn run_flush_tasks(&mut self, broker: usize, process: &mut Process) {
-        while let Some(task) = process.host.flusher.next_task() {
+    fn run_flush_tasks(&mut self, (broker, drive): (usize, usize), process: &mut Process) {
+        while let Some(task) = process.flusher(drive).and_then(|(flusher, _)| flusher.next_task()) {
             match task {
                 FlushTask::Notify(id, event) => {
                     let partition = self.controller.number_of(id);
@@ -108,7 +123,7 @@ impl World {
                         DiskJob::Sync(..) => self.disk_delay(broker, 100 * MS, 400 * MS),
                         DiskJob::Flush(..) | DiskJob::Round(_) => self.disk_delay(broker, 900, 30 * MS),
                     };
-                    self.tell_process(broker, self.now + delay, AtProcess::DiskJob(Box::new(job)));
+                    self.tell_process(broker, self.now + delay, AtProcess::DiskJob(drive, Box::new(job)));
                 }
             }
         }

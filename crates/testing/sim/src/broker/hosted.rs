@@ -7,17 +7,21 @@ use std::time::Duration;
 
 use klamm_hosting::{NamedPartition, Order, Roster, Throttles};
 use klamm_log::{CompactedTo, Log};
-use klamm_partition::{DataDir, Flusher, Reader, RecoveryReport};
+use klamm_partition::{DataDir, Opened, Reader, RecoveredReplica};
 use klamm_replication::{
-    AlterAttempt, Judge, Limits, Looks, OpenedLog, PartitionView, Replica, RequestId, SubscriptionNumber,
+    AlterAttempt, Event, Judge, Limits, Looks, OpenedLog, PartitionView, Replica, RequestId, SubscriptionNumber,
 };
-use klamm_types::{BrokerEpoch, Incarnation, LeaderEpoch, Moment, NodeId, Offset};
+use klamm_tiering::read::Cache;
+use klamm_types::{BrokerEpoch, Incarnation, LeaderEpoch, Moment, NodeId, Offset, TopicPartition};
 
 use super::coordinating::Coordinating;
+use super::drives::Directory;
+use super::moving::Moving;
 use super::serving::Fetch;
 use crate::mirror::Copying;
 use crate::plan::Time;
 use crate::shares::Leading;
+use crate::tier::Uploader;
 use crate::world::ConnectionId;
 
 /// Identifies a replica by the numbers of its broker and partition.
@@ -83,18 +87,24 @@ pub struct Host {
     pub drift: i64,
     /// Judges whether the worker that performs all writes is stuck.
     pub judge: Judge,
-    pub data: Arc<DataDir>,
-    pub report: RecoveryReport,
+    /// The directories that are online, by the number of their disk.
+    pub directories: BTreeMap<usize, Directory>,
+    /// The logs that the next registration reports, each with its disk.
+    pub recovered: Vec<(usize, RecoveredReplica)>,
+    /// With several disks: the recovered logs that wait for the roster's orders.
+    pub found: BTreeMap<(usize, TopicPartition), Opened>,
+    /// With several disks: the disk that gets each partition's orders.
+    pub routes: BTreeMap<usize, usize>,
     pub may_stop_cleanly: bool,
     /// The number of released replicas that wait for their rename.
     pub retiring: usize,
     pub roster: Roster,
-    pub flusher: Flusher,
+    pub cache: Cache,
     pub throttles: Throttles,
     /// When the timer of the throttles fires.
     pub grant_at: Option<Time>,
-    /// The partitions whose logs are being created, each with the orders that wait for its log.
-    pub creating: BTreeMap<usize, Vec<Order>>,
+    /// The partitions whose logs are being created, each with the orders that wait for its log, and their disks.
+    pub creating: BTreeMap<usize, Vec<(usize, Order)>>,
 }
 
 /// How often the worker is checked.
@@ -109,8 +119,14 @@ pub struct Hosted {
     pub named: NamedPartition,
     /// Distinguishes this replica from earlier replicas of the partition in the same process.
     pub opened_at: Moment,
+    pub drive: usize,
+    pub data: Arc<DataDir>,
     pub log: Log,
     pub is_cutting: bool,
+    pub stores_log_start: bool,
+    pub moving: Option<Box<Moving>>,
+    /// The events that wait while the replica stands still for its move.
+    pub held: Option<Vec<Event>>,
     pub replica: Replica,
     /// The last view that was passed to the replica.
     pub view: Option<PartitionView>,
@@ -130,6 +146,7 @@ pub struct Hosted {
     pub shard: Option<Box<Coordinating>>,
     pub copying: Option<Box<Copying>>,
     pub sharing: Option<Box<Leading>>,
+    pub uploader: Option<Box<Uploader>>,
 }
 
 /// A broker's process with all its replicas, by partition.
@@ -188,8 +205,8 @@ impl Host {
 
 impl Hosted {
     pub fn new(
-        node: NodeId,
-        broker_epoch: BrokerEpoch,
+        (node, broker_epoch): (NodeId, BrokerEpoch),
+        (drive, data): (usize, Arc<DataDir>),
         named: NamedPartition,
         (log, state): (Log, OpenedLog),
         now: Moment,
@@ -197,8 +214,13 @@ impl Hosted {
         Hosted {
             named,
             opened_at: now,
+            drive,
+            data,
             log,
             is_cutting: false,
+            stores_log_start: false,
+            moving: None,
+            held: None,
             replica: Replica::open(node, broker_epoch, limits(), state).with_ids_from(now),
             view: None,
             compacted: None,
@@ -212,6 +234,20 @@ impl Hosted {
             shard: None,
             copying: None,
             sharing: None,
+            uploader: None,
+        }
+    }
+
+    /// A broker's worker does not have the log during a cut, or at the end of a move.
+    pub fn has_log(&self) -> bool {
+        !self.is_cutting && self.held.is_none()
+    }
+
+    /// The first offset that clients may read. Without a tier, the invariants take it from the log itself.
+    pub fn log_start(&self) -> Offset {
+        match self.replica.tier() {
+            Some(_) => self.replica.log_start().into(),
+            None => self.log.log_start_offset(),
         }
     }
 

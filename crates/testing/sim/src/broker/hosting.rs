@@ -1,4 +1,4 @@
-//! Recovers, creates and releases replicas with the broker's own roster and data directory. This file only adds delays
+//! Recovers, creates and releases replicas with the broker's own roster and data directories. This file only adds delays
 //! and faults, and checks the results.
 
 use std::error::Error;
@@ -7,39 +7,50 @@ use std::sync::Arc;
 
 use klamm_hosting::{Disposal, ImageSource, NamedPartition, Order, RenameOutcome};
 use klamm_invariants::{Broken, Invariant, core_orderings, no_false_alarm};
+use klamm_log::Log;
 use klamm_log::disk::sim::PageCache;
 use klamm_log::disk::sim::{Effect, Fault, Operation};
-use klamm_log::{DiskError, Log};
 use klamm_partition::{DataDir, JournalLayout, LastStop, Opened, Recovery, chain};
-use klamm_replication::Event;
+use klamm_replication::{Event, PartitionView};
 use klamm_types::Offset;
 
-use super::hosted::{Hosted, Process, ReplicaId};
+use super::hosted::{Here, Host, Hosted, Process, ReplicaId};
 use super::{Broker, DiskState};
 use crate::plan::MS;
 use crate::world::{AtProcess, World};
 
 const EIO: i32 = 5;
 
-/// A released replica whose directory has not been renamed yet.
+/// A log whose directory has not been renamed yet.
 #[derive(Debug)]
 pub struct Retiring {
+    drive: usize,
     named: NamedPartition,
     disposal: Disposal,
     log: Option<Log>,
+    /// The broker keeps the replica on another disk.
+    is_spare: bool,
+}
+
+impl Retiring {
+    pub(super) fn spare(drive: usize, named: NamedPartition, log: Option<Log>, disposal: Disposal) -> Retiring {
+        Retiring {
+            drive,
+            named,
+            disposal,
+            log,
+            is_spare: true,
+        }
+    }
 }
 
 impl Broker {
-    pub fn data_dir(&self) -> Result<DataDir, DiskError> {
-        DataDir::open(Arc::new(self.disk.clone()), Path::new("/"))
-    }
-
     /// Whether a fault of the plan is the cause of this error.
     pub fn explains(&self, error: &(dyn Error + 'static)) -> bool {
         let mut causes = std::iter::successors(Some(error), |&cause| cause.source());
         match self.disk_state {
-            DiskState::Whole => false,
-            DiskState::FailsOnce => {
+            DiskState::Whole if self.drives.iter().all(|drive| !drive.has_failed) => false,
+            DiskState::Whole | DiskState::FailsOnce => {
                 causes.any(|cause| cause.downcast_ref().and_then(std::io::Error::raw_os_error) == Some(EIO))
             }
             DiskState::Broken => true,
@@ -47,61 +58,103 @@ impl Broker {
     }
 }
 
+impl Host {
+    /// `None` if the directory is offline.
+    pub(super) fn data(&self, drive: usize) -> Option<Arc<DataDir>> {
+        self.directories
+            .get(&drive)
+            .map(|directory| Arc::clone(&directory.data))
+    }
+
+    pub(super) fn remove(&self, drive: usize, path: &Path) {
+        if let Some(data) = self.data(drive) {
+            data.remove(path, &mut || ());
+        }
+    }
+}
+
 impl World {
     /// Creates the replicas that a broker has when the run begins.
     pub fn create_first_replicas(&self, broker: usize) -> Result<(), Box<dyn Error>> {
-        let data = self.brokers[broker].data_dir()?;
         for partition in self.assigned_to(broker) {
+            let drive = self.assigned_drive(ReplicaId { broker, partition });
+            let data = self.brokers[broker].drives[drive.unwrap_or(0)].open()?.data;
             let named = self.controller.partition(partition).named();
             data.create(&named, self.log_config(partition), self.wall(broker))?;
         }
         Ok(())
     }
 
-    /// Opens the logs and the journal of a starting process.
+    /// Opens the logs and the journal of one directory of a starting process.
     pub(super) fn recover(
         &mut self,
-        broker: usize,
+        (broker, drive): (usize, usize),
         process: &mut Process,
         last_stop: LastStop,
     ) -> Result<(), Box<dyn Error>> {
+        let Some(data) = process.host.data(drive) else {
+            return Ok(());
+        };
         if self.plan.setup.cold_reads {
-            self.brokers[broker].disk.set_page_cache(PageCache::Cold);
+            self.brokers[broker].drives[drive].disk.set_page_cache(PageCache::Cold);
         }
         let layout = JournalLayout {
             count: usize::from(self.plan.setup.journal),
             owner: &|_| 0,
         };
-        let recovery = Recovery::begin(Arc::clone(&process.host.data), last_stop, &layout)?;
+        let recovery = Recovery::begin(Arc::clone(&data), last_stop, &layout)?;
         let scan = recovery.scan()?;
         for path in scan.leftovers {
-            process.host.data.remove(&path, &mut || ());
+            data.remove(&path, &mut || ());
         }
         // The disk reserve is large enough for the journal's batches.
         let make_room = || {
             if self.brokers[broker].disk_state == DiskState::Whole {
-                self.brokers[broker].disk.take_faults();
+                self.brokers[broker].take_faults();
             }
         };
+        let has_several = self.plan.setup.disks > 1;
         let open = |named: NamedPartition| {
             let config = self.log_config(self.controller.number_of(named.id));
             let opened = recovery.open(&named, config, self.wall(broker), &make_room);
-            (named, opened)
+            let flushed = opened.and_then(|(mut log, mut state)| {
+                if has_several {
+                    log.flush()?;
+                    state.flushed = log.flushed_offset();
+                }
+                Ok((log, state))
+            });
+            (named, flushed)
         };
         let logs: Vec<_> = scan.partitions.into_iter().map(open).collect();
-        let recovered = recovery.finish(&logs, &mut process.host.roster)?;
-        process.host.report = recovered.report;
-        process.host.may_stop_cleanly = recovered.may_stop_cleanly;
+        let (host, directory) = (&mut process.host, self.brokers[broker].drives[drive].directory);
+        let recovered = match has_several {
+            true => recovery.finish_in(directory, &logs, &mut host.roster)?,
+            false => recovery.finish(&logs, &mut host.roster)?,
+        };
+        let replicas = recovered.report.replicas.into_iter();
+        host.recovered.extend(replicas.map(|replica| (drive, replica)));
+        host.may_stop_cleanly &= recovered.may_stop_cleanly;
         for (named, opened) in logs {
-            self.begin_replica(broker, process, named, opened);
+            if has_several {
+                process.host.found.insert((drive, named.id), opened);
+            } else {
+                self.begin_replica((broker, drive), process, named, opened);
+            }
         }
         for journal in recovered.journals {
-            self.open_journal(process, journal);
+            self.open_journal(process, drive, journal);
         }
         Ok(())
     }
 
-    fn begin_replica(&mut self, broker: usize, process: &mut Process, named: NamedPartition, opened: Opened) {
+    fn begin_replica(
+        &mut self,
+        (broker, drive): (usize, usize),
+        process: &mut Process,
+        named: NamedPartition,
+        opened: Opened,
+    ) {
         let partition = self.controller.number_of(named.id);
         let replica_id = ReplicaId { broker, partition };
         let (log, state) = match opened {
@@ -118,7 +171,7 @@ impl World {
         let (end, flushed, damage) = (log.log_end_offset(), log.flushed_offset(), state.damaged_from);
         self.say(
             format_args!("{replica_id}"),
-            format_args!("starts: log end {end}, flushed {flushed}, damaged {damage:?}"),
+            format_args!("starts on disk {drive}: log end {end}, flushed {flushed}, damaged {damage:?}"),
         );
         let files = self.files(replica_id);
         // Recovery flushes a log whose open segment has no flushed batch.
@@ -130,8 +183,15 @@ impl World {
                 "{replica_id} finds damage at offset {from} during recovery"
             ))));
         }
+        let Some(data) = process.host.data(drive) else { return };
         let (node, now) = (self.brokers[broker].node, process.host.moment(self.now));
-        let own = Hosted::new(node, process.host.broker_epoch, named, (log, state), now);
+        let own = Hosted::new(
+            (node, process.host.broker_epoch),
+            (drive, data),
+            named,
+            (log, state),
+            now,
+        );
         process.hosted.insert(partition, own);
     }
 
@@ -148,103 +208,185 @@ impl World {
                 throttles.set_rates(now, rates)
             });
         }
-        for order in changes.orders {
-            self.carry_out(broker, process, order);
-        }
+        self.carry_out_all(broker, process, changes.orders);
         self.for_each_replica(broker, process, World::confirm_damage_report);
         self.for_each_replica(broker, process, World::update_topics);
     }
 
-    fn carry_out(&mut self, broker: usize, process: &mut Process, order: Order) {
+    /// Finds the disk for each of the roster's newest orders, and carries the orders out.
+    pub(super) fn carry_out_all(&mut self, broker: usize, process: &mut Process, orders: Vec<Order>) {
+        let (host, known) = (&mut process.host, &self.brokers[broker]);
+        let route = |order: Order| {
+            let partition = self.controller.number_of(order.partition());
+            let drive = match &order {
+                Order::Discard(directory, ..) => known.drive_of(*directory),
+                Order::Host(named, _) | Order::Adopt(named, _) => {
+                    let drive = host.roster.directory_of(named.id).and_then(|id| known.drive_of(id));
+                    host.routes.extend(drive.map(|drive| (partition, drive)));
+                    drive
+                }
+                _ => host.routes.get(&partition).copied(),
+            };
+            (drive.unwrap_or(0), order)
+        };
+        for (drive, order) in orders.into_iter().map(route).collect::<Vec<_>>() {
+            self.carry_out((broker, drive), process, order);
+        }
+    }
+
+    fn carry_out(&mut self, (broker, drive): (usize, usize), process: &mut Process, order: Order) {
         let partition = self.controller.number_of(order.partition());
+        let replica_id = ReplicaId { broker, partition };
         if let Some(waiting) = process.host.creating.get_mut(&partition) {
-            return waiting.push(order);
+            return waiting.push((drive, order));
         }
         let job = match order {
-            Order::Update(_, mut view) => {
-                view.settings.lag_time_max = self.plan.setup.lag_time_max;
-                if let Some(mut here) = process.here(ReplicaId { broker, partition }) {
-                    let config = klamm_partition::log_config_for(self.topic_config(partition), view.access);
-                    here.own.log.set_config(config);
-                    here.own.view = Some((*view).clone());
-                    self.feed(&mut here, Event::MetadataChanged(view));
+            Order::Update(_, view) => {
+                if let Some(mut here) = process.here(replica_id) {
+                    self.update_view(&mut here, view);
                 }
                 return;
             }
-            Order::Host(named, view) => {
-                process
-                    .host
-                    .creating
-                    .insert(partition, vec![Order::Update(named.id, view)]);
-                AtProcess::Create(named)
+            Order::Place(_, placement) => return self.place(replica_id, process, placement),
+            Order::Adopt(named, view) => return self.adopt((broker, drive), process, named, view),
+            Order::Release(named, disposal) => return self.release((broker, drive), process, named, disposal),
+            Order::Discard(_, named, disposal) => {
+                let found = process.host.found.remove(&(drive, named.id));
+                let log = found.and_then(|opened| Some(opened.ok()?.0));
+                let is_spare = process.host.roster.directory_of(named.id).is_some();
+                self.counts.spare_logs += u64::from(is_spare);
+                let retiring = Retiring {
+                    is_spare,
+                    ..Retiring::spare(drive, named, log, disposal)
+                };
+                return self.start_retiring(broker, &mut process.host, retiring);
             }
+            Order::Host(named, view) => {
+                let first = (drive, Order::Update(named.id, view));
+                process.host.creating.insert(partition, vec![first]);
+                AtProcess::Create(drive, named)
+            }
+            // After a move, the roster orders the rename again.
+            Order::Rename(_) if process.hosted.get(&partition).is_some_and(|own| own.drive != drive) => return,
             Order::Rename(named) => {
                 process.host.creating.insert(partition, Vec::new());
-                AtProcess::Rename(named)
-            }
-            Order::Release(named, disposal) => {
-                process.host.flusher.forget(named.id);
-                process.host.throttles.forget(named.id);
-                let files = self.files(ReplicaId { broker, partition });
-                files.end_before_release = files.end_before_release.max(files.written);
-                let log = process.hosted.remove(&partition).map(|own| own.log);
-                process.host.retiring += 1;
-                AtProcess::Retire(Box::new(Retiring { named, disposal, log }))
+                AtProcess::Rename(drive, named)
             }
         };
         let at = self.now + self.disk_delay(broker, 2 * MS, 40 * MS);
         self.tell_process(broker, at, job);
     }
 
-    pub(super) fn create_replica(&mut self, broker: usize, process: &mut Process, named: NamedPartition) {
-        let partition = self.controller.number_of(named.id);
-        let replica_id = ReplicaId { broker, partition };
-        let files = self.files(replica_id);
-        (files.flushed, files.expired_below) = (Offset(0), Offset(0));
-        let opened = process
-            .host
-            .data
-            .create(&named, self.log_config(partition), self.wall(broker));
-        if let Ok((log, _)) = &opened
-            && log.log_end_offset() > Offset(0)
-        {
-            self.hold(Err(Broken {
-                invariant: Invariant::FrontKept,
-                what: format!("{replica_id} is new, but has the records of an earlier replica"),
-            }));
+    pub(super) fn update_view(&mut self, here: &mut Here<'_>, mut view: Box<PartitionView>) {
+        if here.own.held.is_none() {
+            view.settings.lag_time_max = self.plan.setup.lag_time_max;
+            let config = klamm_partition::log_config_for(self.topic_config(here), view.access);
+            here.own.log.set_config(config);
+            here.own.view = Some((*view).clone());
         }
-        self.begin_replica(broker, process, named, opened);
-        for order in process.host.creating.remove(&partition).unwrap_or_default() {
-            self.carry_out(broker, process, order);
+        self.feed(here, Event::MetadataChanged(view));
+    }
+
+    fn adopt(&mut self, place: (usize, usize), process: &mut Process, named: NamedPartition, view: Box<PartitionView>) {
+        let (broker, partition) = (place.0, self.controller.number_of(named.id));
+        let Some(opened) = process.host.found.remove(&(place.1, named.id)) else {
+            return;
+        };
+        // After the loss of a disk, the log may be an outdated original.
+        let files = self.files(ReplicaId { broker, partition });
+        if files.rename_failed || files.end_before_loss > Offset(0) {
+            files.expired_below = Offset(0);
+        }
+        self.begin_replica(place, process, named, opened);
+        if let Some(mut here) = process.here(ReplicaId { broker, partition }) {
+            if here.own.replica.is_damaged() {
+                self.feed(&mut here, Event::DamageReported);
+            }
+            self.update_view(&mut here, view);
         }
     }
 
-    pub(super) fn rename_replica(&mut self, broker: usize, process: &mut Process, named: &NamedPartition) {
-        let partition = self.controller.number_of(named.id);
-        let mut orders = process.host.creating.remove(&partition).unwrap_or_default();
-        for outcome in process.host.data.rename_all([named]) {
+    fn release(&mut self, place: (usize, usize), process: &mut Process, named: NamedPartition, disposal: Disposal) {
+        let ((broker, drive), partition) = (place, self.controller.number_of(named.id));
+        let replica_id = ReplicaId { broker, partition };
+        if let Some(mut here) = process.here(replica_id) {
+            self.discard_copy(&mut here);
+        }
+        if let Some(directory) = process.host.directories.get_mut(&drive) {
+            directory.flusher.forget(named.id);
+        }
+        process.host.throttles.forget(named.id);
+        let files = self.files(replica_id);
+        files.end_before_release = files.end_before_release.max(files.written);
+        let log = process.hosted.remove(&partition).map(|own| own.log);
+        let retiring = Retiring {
+            is_spare: false,
+            ..Retiring::spare(drive, named, log, disposal)
+        };
+        self.start_retiring(broker, &mut process.host, retiring);
+    }
+
+    pub(super) fn start_retiring(&mut self, broker: usize, host: &mut Host, retiring: Retiring) {
+        host.retiring += 1;
+        let at = self.now + self.disk_delay(broker, 2 * MS, 40 * MS);
+        self.tell_process(broker, at, AtProcess::Retire(Box::new(retiring)));
+    }
+
+    pub(super) fn create_replica(&mut self, place: (usize, usize), process: &mut Process, named: NamedPartition) {
+        let (broker, partition) = (place.0, self.controller.number_of(named.id));
+        let replica_id = ReplicaId { broker, partition };
+        if let Some(data) = process.host.data(place.1) {
+            let files = self.files(replica_id);
+            (files.flushed, files.expired_below) = (Offset(0), Offset(0));
+            let opened = data.create(&named, self.log_config(partition), self.wall(broker));
+            if let Ok((log, _)) = &opened
+                && log.log_end_offset() > Offset(0)
+            {
+                self.hold(Err(Broken {
+                    invariant: Invariant::FrontKept,
+                    what: format!("{replica_id} is new, but has the records of an earlier replica"),
+                }));
+            }
+            self.begin_replica(place, process, named, opened);
+        }
+        self.carry_out_waiting(replica_id, process);
+    }
+
+    fn carry_out_waiting(&mut self, replica_id: ReplicaId, process: &mut Process) {
+        for (drive, order) in process.host.creating.remove(&replica_id.partition).unwrap_or_default() {
+            self.carry_out((replica_id.broker, drive), process, order);
+        }
+    }
+
+    pub(super) fn rename_replica(&mut self, place: (usize, usize), process: &mut Process, named: &NamedPartition) {
+        let ((broker, drive), partition) = (place, self.controller.number_of(named.id));
+        let outcomes = process.host.data(drive).map(|data| data.rename_all([named]));
+        for outcome in outcomes.unwrap_or_default() {
             self.say_of(broker, format_args!("renames partition {partition}: {outcome:?}"));
             if let (RenameOutcome::Renamed, Some(own)) = (outcome, process.hosted.get_mut(&partition)) {
                 own.named = named.clone();
             }
-            orders.extend(process.host.roster.renamed(named.id, outcome));
+            let directory = self.brokers[broker].drives[drive].directory;
+            let orders = process.host.roster.renamed(directory, named.id, outcome);
+            self.carry_out_all(broker, process, orders);
         }
-        for order in orders {
-            self.carry_out(broker, process, order);
-        }
+        self.carry_out_waiting(ReplicaId { broker, partition }, process);
     }
 
     pub(super) fn retire_replica(&mut self, broker: usize, process: &mut Process, retiring: Retiring) {
-        let Retiring { named, disposal, log } = retiring;
+        let (drive, named, disposal) = (retiring.drive, &retiring.named, retiring.disposal);
         process.host.retiring -= 1;
+        let Some(data) = process.host.data(drive) else { return };
         let partition = self.controller.number_of(named.id);
         let replica_id = ReplicaId { broker, partition };
-        let kept = match process.hosted.contains_key(&partition) {
+        let successor = process.hosted.get(&partition).map(|own| own.drive);
+        let kept = match successor == Some(drive) {
             true => Err(core_orderings("a new replica already uses the directory")),
+            false if retiring.is_spare => Ok(()),
             false => self.check_other_copies(replica_id),
         };
         self.hold(kept.map_err(|broken| broken.at(format!("deleting {replica_id}"))));
-        let disk = self.brokers[broker].disk.clone();
+        let disk = self.brokers[broker].drives[drive].disk.clone();
         // Some renames fail. The plan's own faults are set aside for that moment.
         let failures = if self.controller.state(partition).is_some() {
             100
@@ -255,23 +397,26 @@ impl World {
         if planned.is_some() {
             disk.inject(Fault::next(Operation::Rename, &named.name, Effect::Io));
         }
-        let retired = process.host.data.retire(&named, log, disposal);
+        let retired = data.retire(named, retiring.log, disposal);
         if let Some(planned) = planned {
             disk.take_faults();
             planned.into_iter().for_each(|fault| disk.inject(fault));
             self.files(replica_id).rename_failed = true;
-        } else {
+        } else if !retiring.is_spare && successor.is_none() {
             let files = self.files(replica_id);
             (files.flushed, files.written) = (Offset(0), Offset(0));
         }
-        self.counts.released_replicas += 1;
-        self.say_of(broker, format_args!("releases partition {partition}: {disposal:?}"));
+        self.counts.released_replicas += u64::from(!retiring.is_spare);
+        self.say_of(
+            broker,
+            format_args!("releases partition {partition} on disk {drive}: {disposal:?}"),
+        );
         if let Some(path) = retired {
             let at = self.now + self.rng.between(0, 200 * MS);
-            self.tell_process(broker, at, AtProcess::Remove(path));
+            self.tell_process(broker, at, AtProcess::Remove(drive, path));
         }
-        for order in process.host.roster.released(&named.name) {
-            self.carry_out(broker, process, order);
-        }
+        let directory = self.brokers[broker].drives[drive].directory;
+        let orders = process.host.roster.released(directory, &named.name);
+        self.carry_out_all(broker, process, orders);
     }
 }

@@ -2,22 +2,25 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
-use std::sync::Arc;
 
 use klamm_hosting::{Roster, Throttles};
 use klamm_invariants::core_orderings;
 use klamm_metadata_records::requests::LastRun;
-use klamm_partition::{Flusher, LastStop, RecoveryReport};
+use klamm_partition::LastStop;
 use klamm_replication::Judge;
+use klamm_tiering::read::Cache;
 use klamm_types::{BrokerEpoch, Incarnation, Moment};
 
 use super::hosted::{Host, LOOKS, Process};
-use super::{DiskState, Files, Hangs, flushes};
+use super::{DiskState, Files, Hangs};
 use crate::plan::{MS, Time};
 use crate::world::{AtProcess, ConnectionId, Side, SimEvent, World};
 
 /// How often a process writes its checkpoints.
 pub const CHECKPOINT_INTERVAL: Time = 25 * MS;
+
+/// The sizes of the brokers' caches of the bucket. Only the largest holds a whole tier.
+const CACHE_BYTES: [usize; 3] = [8 << 10, 24 << 10, 1 << 20];
 
 /// How a process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +70,12 @@ impl World {
             false => LastStop::Unclean,
         };
         let random = self.random();
+        let broker = &self.brokers[index];
+        let mut directories = BTreeMap::new();
+        for (number, drive) in broker.drives.iter().enumerate().filter(|(_, drive)| !drive.has_failed) {
+            directories.insert(number, drive.open()?);
+        }
+        let working: Vec<_> = broker.working_drives().map(|drive| drive.directory).collect();
         let host = Host {
             incarnation: Incarnation::from_u128(random | 1),
             is_registered: false,
@@ -75,15 +84,20 @@ impl World {
             following: BTreeMap::new(),
             serving: BTreeMap::new(),
             clock_offset: self.rng.below(1_000_000_000),
-            drift: self.brokers[index].drift,
+            drift: broker.drift,
             // The judge starts at time 0, so its first check comes late; it measures from there.
             judge: Judge::new(LOOKS, Moment::default(), 1),
-            data: Arc::new(self.brokers[index].data_dir()?),
-            report: RecoveryReport::default(),
-            may_stop_cleanly: false,
+            directories,
+            recovered: Vec::new(),
+            found: BTreeMap::new(),
+            routes: BTreeMap::new(),
+            may_stop_cleanly: true,
             retiring: 0,
-            roster: Roster::new(self.brokers[index].node),
-            flusher: Flusher::new(flushes::LIMITS),
+            roster: match broker.drives.len() {
+                1 => Roster::new(broker.node),
+                _ => Roster::with_directories(broker.node, &working),
+            },
+            cache: Cache::new(CACHE_BYTES[index % CACHE_BYTES.len()]),
             throttles: Throttles::default(),
             grant_at: None,
             creating: BTreeMap::new(),
@@ -92,7 +106,9 @@ impl World {
             host,
             hosted: BTreeMap::new(),
         };
-        self.recover(index, &mut process, last_stop)?;
+        for drive in 0..self.plan.setup.disks {
+            self.recover((index, drive), &mut process, last_stop)?;
+        }
         Ok(process)
     }
 
@@ -134,7 +150,6 @@ impl World {
         broker.hangs = None;
         broker.entry_coming = false;
         broker.life += 1;
-        let disk = broker.disk.clone();
         match end {
             // After a clean stop, nothing is unflushed that a dying machine could lose.
             End::PowerCut if broker.clean_stop => {}
@@ -145,14 +160,16 @@ impl World {
                 }
                 self.counts.lossy_crashes += u64::from(lost);
                 let rng = &mut self.rng;
-                disk.crash(&mut |bound| rng.below(bound));
+                for drive in &broker.drives {
+                    drive.disk.crash(&mut |bound| rng.below(bound));
+                }
             }
             End::Killed if registered => broker.last_run = LastRun::DiedSameBoot,
             End::Killed => {}
             End::InOrder => broker.last_run = LastRun::Clean,
         }
         if end != End::PowerCut {
-            disk.kill();
+            broker.drives.iter().for_each(|drive| drive.disk.kill());
         }
         self.say_of(index, format_args!("ends: {end:?}, unflushed records: {lost}"));
         self.break_connections(index, None);

@@ -18,27 +18,33 @@ impl World {
         }
         host.is_registered = false;
         broker.last_run = LastRun::DiedSameBoot;
-        let mut earlier = std::mem::take(&mut host.report.replicas);
+        let mut earlier = std::mem::take(&mut host.recovered);
         for own in process.hosted.values() {
-            let position = earlier.iter().position(|replica| replica.partition == own.named.id);
+            let is_own =
+                |(drive, replica): &(usize, RecoveredReplica)| (*drive, replica.partition) == (own.drive, own.named.id);
+            let position = earlier.iter().position(is_own);
             let before = position.map(|position| earlier.swap_remove(position));
             if own.replica.role() == Role::Stopped {
-                host.report.replicas.extend(before);
+                host.recovered.extend(before);
                 continue;
             }
-            let last_epoch = own.log.last_epoch().unwrap_or(LeaderEpoch::NONE);
+            let before = before.map(|(_, before)| before);
+            let last_epoch = own.log.epochs_with_tier().latest().unwrap_or(LeaderEpoch::NONE);
             let highest = before.as_ref().map_or(last_epoch, |before| before.highest_leader_epoch);
-            host.report.replicas.push(RecoveredReplica {
+            let replica = RecoveredReplica {
                 partition: own.named.id,
                 damage: None,
                 highest_leader_epoch: highest.max(last_epoch),
                 last_epoch,
                 log_end_offset: own.log.log_end_offset(),
                 unflushed: before.is_some_and(|before| before.unflushed),
-            });
+            };
+            host.recovered.push((own.drive, replica));
         }
-        let unopened = earlier.into_iter().filter(|replica| replica.damage.is_some());
-        host.report.replicas.extend(unopened);
+        earlier.retain(|(drive, replica)| {
+            replica.damage.is_some() || host.found.contains_key(&(*drive, replica.partition))
+        });
+        host.recovered.extend(earlier);
         // A connection carries the broker epoch with which it was opened.
         self.break_connections(index, None);
         self.tell_process(index, self.now, AtProcess::RegisterAgain);

@@ -1,16 +1,18 @@
 //! A simulated broker, with the state that survives a crash. The state of its process is in `hosted`; `life` starts,
 //! pauses and ends the process, `process` delivers events to it, and `shell` and `outbound` perform the effects of its
-//! replicas. `hosting` and `flushes` drive the broker's own code in `klamm-hosting` and `klamm-partition`.
+//! replicas. `hosting`, `moving` and `flushes` drive the broker's own code in `klamm-hosting` and `klamm-partition`.
 
 mod compaction;
 mod coordinating;
 mod describe;
 mod disks;
+mod drives;
 mod flushes;
 mod hosted;
 mod hosting;
 mod life;
 mod membership;
+mod moving;
 mod outbound;
 mod process;
 mod requests;
@@ -24,19 +26,20 @@ mod watch;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use klamm_log::SimDisk;
 use klamm_metadata::Image;
 use klamm_metadata_records::requests::LastRun;
-use klamm_types::{BrokerEpoch, DirectoryId, NodeId, Offset};
+use klamm_types::{BrokerEpoch, Incarnation, NodeId, Offset};
 
 pub use disks::read_batches;
-pub use hosted::{Asked, Here, Process, ReplicaId};
+pub use drives::Drive;
+pub use hosted::{Asked, Here, Host, Hosted, Process, ReplicaId};
 pub use hosting::Retiring;
 pub use life::End;
+pub use moving::MoveJob;
 pub use requests::UNANSWERED;
 pub use serving::{FETCH_BYTES, Fetch, batches_of};
 
-use crate::metadata::Registration;
+use crate::metadata::{Registration, ReportedDrive};
 use crate::plan::Time;
 use crate::world::{AtProcess, SimEvent, Whose};
 
@@ -44,11 +47,9 @@ use crate::world::{AtProcess, SimEvent, Whose};
 #[derive(Debug)]
 pub struct Broker {
     pub node: NodeId,
-    pub disk: SimDisk,
-    /// By partition, for each replica that this disk has had.
+    pub drives: Vec<Drive>,
+    /// By partition, for each replica that these disks have had.
     pub files: BTreeMap<usize, Files>,
-    pub directory: DirectoryId,
-    pub stored_epoch: BrokerEpoch,
     /// The image as of the last applied entry; stored in a file across restarts.
     pub image: Image,
     /// The number of process starts. Events for an earlier run are dropped.
@@ -76,6 +77,8 @@ pub struct Broker {
     pub entry_coming: bool,
     /// The machine is lost, or was switched off after its removal from the cluster. It never starts again.
     pub is_gone: bool,
+    /// A fault strikes when the broker next commits a move between its disks.
+    pub awaits_interruption: bool,
 }
 
 /// A worker that waits for a write.
@@ -125,13 +128,13 @@ impl Files {
 }
 
 impl Broker {
-    pub fn new(node: NodeId, directory: DirectoryId) -> Broker {
+    pub fn new(node: NodeId, disks: usize, random: u128) -> Broker {
         Broker {
             node,
-            disk: SimDisk::new(),
+            drives: (0..disks as u128)
+                .map(|number| Drive::new(random ^ (number << 1)))
+                .collect(),
             files: BTreeMap::new(),
-            directory,
-            stored_epoch: BrokerEpoch::NONE,
             image: Image::new(),
             life: 0,
             process: None,
@@ -147,6 +150,7 @@ impl Broker {
             hangs: None,
             entry_coming: false,
             is_gone: false,
+            awaits_interruption: false,
         }
     }
 
@@ -165,8 +169,8 @@ impl Broker {
         self.paused || self.hangs.as_ref().is_some_and(worker_waits)
     }
 
-    /// Replaces the broken disk by an empty one.
-    pub fn replace_disk(&mut self, directory: DirectoryId) {
+    /// Replaces all disks by empty ones.
+    pub fn replace_disks(&mut self, random: u128) {
         let emptied = |(&partition, files): (&usize, &Files)| {
             let end_before_loss = files.end_before_loss.max(files.written);
             (
@@ -186,7 +190,7 @@ impl Broker {
             drift: self.drift,
             image: std::mem::take(&mut self.image),
             entry_coming: self.entry_coming,
-            ..Broker::new(self.node, directory)
+            ..Broker::new(self.node, self.drives.len(), random)
         };
     }
 
@@ -199,16 +203,42 @@ impl Broker {
         self.files.values().any(|files| files.bits_flipped)
     }
 
+    pub fn store_epoch(&mut self, epoch: BrokerEpoch) {
+        for drive in self.drives.iter_mut().filter(|drive| !drive.has_failed) {
+            drive.stored_epoch = epoch;
+        }
+    }
+
+    /// The registration with which the cluster is set up.
+    pub fn first_registration(&self, random: u128) -> Registration {
+        let report = |drive: &Drive| ReportedDrive {
+            directory: drive.directory,
+            stored_epoch: drive.stored_epoch,
+            is_online: true,
+            replicas: Vec::new(),
+        };
+        Registration {
+            node: self.node,
+            incarnation: Incarnation::from_u128(random | 1),
+            last_run: LastRun::Unknown,
+            drives: self.drives.iter().map(report).collect(),
+        }
+    }
+
     /// The process's registration request.
     pub fn registration(&self) -> Option<Registration> {
-        let process = self.process.as_ref()?;
-        Some(Registration {
-            node: self.node,
-            incarnation: process.host.incarnation,
-            directory: self.directory,
-            stored_epoch: self.stored_epoch,
+        let host = &self.process.as_ref()?.host;
+        let mut registration = Registration {
+            incarnation: host.incarnation,
             last_run: self.last_run,
-            replicas: process.host.report.replicas.clone(),
-        })
+            ..self.first_registration(0)
+        };
+        for (number, drive) in registration.drives.iter_mut().enumerate() {
+            drive.is_online = host.directories.contains_key(&number);
+        }
+        for (drive, replica) in &host.recovered {
+            registration.drives[*drive].replicas.push(replica.clone());
+        }
+        Some(registration)
     }
 }

@@ -15,13 +15,13 @@ impl World {
         let Some(mut process) = self.brokers[index].process.take() else {
             return;
         };
+        let of = |partition| ReplicaId {
+            broker: index,
+            partition,
+        };
         match what {
             AtProcess::Replica(partition, what) => {
-                let replica_id = ReplicaId {
-                    broker: index,
-                    partition,
-                };
-                if let Some(mut here) = process.here(replica_id) {
+                if let Some(mut here) = process.here(of(partition)) {
                     self.at_replica(&mut here, what);
                 }
             }
@@ -34,11 +34,7 @@ impl World {
                 has_arrived,
             } => {
                 let arrives = has_arrived || !self.network.is_lost(connection, side, lane, self.now);
-                let replica_id = ReplicaId {
-                    broker: index,
-                    partition,
-                };
-                match process.here(replica_id) {
+                match process.here(of(partition)) {
                     _ if !arrives => {}
                     Some(mut here) => self.message(&mut here, (connection, side), *message),
                     None => self.refuse_unknown(connection, partition, &message),
@@ -47,15 +43,19 @@ impl World {
             AtProcess::Ended { connection, side } => self.ended(index, &mut process, connection, side),
             AtProcess::Entry => self.entry(index, &mut process),
             AtProcess::Registered { epoch } => self.registered(index, &mut process, epoch),
-            AtProcess::Create(named) => self.create_replica(index, &mut process, named),
-            AtProcess::Rename(named) => self.rename_replica(index, &mut process, &named),
+            AtProcess::Create(drive, named) => self.create_replica((index, drive), &mut process, named),
+            AtProcess::Rename(drive, named) => self.rename_replica((index, drive), &mut process, &named),
             AtProcess::Retire(retiring) => self.retire_replica(index, &mut process, *retiring),
-            AtProcess::Remove(path) => process.host.data.remove(&path, &mut || ()),
+            AtProcess::Remove(drive, path) => process.host.remove(drive, &path),
             // Files that cannot be removed now are removed at the next start.
             AtProcess::RemoveSegments(job) => drop(job.run(&mut || ())),
             AtProcess::Grant => self.update_throttles(index, &mut process.host, |_, _| {}),
-            AtProcess::StartFlushes => self.start_flushes(index, &mut process),
-            AtProcess::DiskJob(job) => self.run_disk_job(index, &mut process, *job),
+            AtProcess::StartFlushes(drive) => self.start_flushes((index, drive), &mut process),
+            AtProcess::DiskJob(drive, job) => self.run_disk_job((index, drive), &mut process, *job),
+            AtProcess::DriveFailed(drive) => self.take_offline(index, &mut process, drive),
+            AtProcess::Move(partition, number, job) => self.finish_move_job(of(partition), &mut process, number, *job),
+            AtProcess::DiscardCopy(drive, future) => self.remove_copy(index, &mut process, drive, *future),
+            AtProcess::Download(download) => self.finish_download(index, &mut process.host, *download),
             AtProcess::Beat => self.beat(index, &process),
             AtProcess::Look => self.look_at_worker(index, &mut process),
             AtProcess::SessionRefused => self.register_again(index, &mut process),
@@ -106,6 +106,7 @@ impl World {
             AtReplica::Marked(marked) => self.write_marker(here, *marked),
             AtReplica::Copier(what) => self.at_copier(here, *what),
             AtReplica::Share(what) => self.at_share_leader(here, *what),
+            AtReplica::Tier(what) => self.at_tier(here, *what),
             AtReplica::Fetch(fetch) => self.fetch(here, fetch),
             AtReplica::Called(asked) => self.called(here, *asked),
             AtReplica::ShardLoads { run } => self.shard_loads(here, run),
@@ -156,7 +157,7 @@ impl World {
         }
         process.host.is_registered = true;
         process.host.broker_epoch = epoch;
-        self.brokers[index].stored_epoch = epoch;
+        self.brokers[index].store_epoch(epoch);
         self.say_of(index, format_args!("is registered with epoch {epoch}"));
         let reported = process.host.roster.registered(epoch);
         self.for_each_replica(index, process, |world, here| {

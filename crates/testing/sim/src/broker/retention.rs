@@ -1,7 +1,7 @@
 //! Runs the broker's retention on each replica, and checks what it deletes against the topic's policy (I14).
 
 use klamm_invariants::{Broken, Invariant, RetentionPolicy};
-use klamm_log::{Disk, LogConfig};
+use klamm_log::{Disk, LogConfig, Pressure};
 use klamm_replication::Access;
 use klamm_types::Offset;
 
@@ -12,12 +12,16 @@ use crate::world::{AtProcess, AtReplica, World};
 
 impl World {
     /// The log settings that a partition's topic has in the metadata.
-    pub(super) fn topic_config(&self, partition: usize) -> LogConfig {
-        let policy = self.retention_of(partition);
+    pub(super) fn topic_config(&self, here: &Here<'_>) -> LogConfig {
+        let (policy, image) = (self.retention_of(here.partition), &self.brokers[here.broker].image);
+        let topic = image.topic(here.own.named.id.topic);
+        let tier = topic.and_then(|topic| image.tier_config(&topic.name));
         LogConfig {
             retention_ms: policy.ms.map(u64::cast_signed),
             retention_bytes: policy.bytes,
-            ..self.log_config(partition)
+            local_retention_ms: tier.map(|tier| tier.local_retention_ms).filter(|&ms| ms >= 0),
+            local_retention_bytes: tier.and_then(|tier| u64::try_from(tier.local_retention_bytes).ok()),
+            ..self.log_config(here.partition)
         }
     }
 
@@ -30,7 +34,7 @@ impl World {
 
     /// Replicas are checked at different times, so a follower's log may begin before or after its leader's.
     pub(super) fn schedule_retention(&mut self, here: &Here<'_>) {
-        if self.plan.setup.has_retention() && self.storage_rng.per_mille(500) {
+        if (self.plan.setup.has_retention() || self.plan.setup.tiering) && self.storage_rng.per_mille(500) {
             let at = self.now + self.storage_rng.below(CHECKPOINT_INTERVAL);
             self.tell_replica(here.replica_id(), at, AtReplica::Retain);
         }
@@ -38,14 +42,17 @@ impl World {
 
     /// Deletes expired segments, and those below the log start.
     pub fn retain(&mut self, here: &mut Here<'_>) {
-        // A broker's worker does not have the log while it is being cut.
-        if here.own.is_cutting || self.may_expire_open_transaction(here) {
+        if !here.own.has_log() {
             return;
         }
         let (replica_id, own) = (here.replica_id(), &mut *here.own);
         let before = own.log.log_start_offset();
-        let expired =
-            klamm_partition::delete_expired(&mut own.log, &own.named.name, &own.replica, self.wall(here.broker));
+        let (is_tiered, wall) = (own.replica.tier().is_some(), self.wall(here.broker));
+        let pressure = match is_tiered && self.tiers.rng.per_mille(100) {
+            true => Pressure::LowDisk,
+            false => Pressure::None,
+        };
+        let expired = klamm_partition::delete_expired(&mut own.log, &own.named.name, &own.replica, wall, pressure);
         // A disk may fail after some segments are gone.
         let after = own.log.log_start_offset();
         if after > before {
@@ -53,10 +60,17 @@ impl World {
                 format_args!("{replica_id}"),
                 format_args!("retention deletes {before}..{after}"),
             );
-            self.counts.expired_segments += expired.as_ref().map_or(0, |expired| expired.segments as u64);
-            let permitted = self.check_expired(here, before, after);
+            let segments = expired.as_ref().map_or(0, |expired| expired.segments as u64);
+            let permitted = if is_tiered {
+                self.counts.freed_segments += segments;
+                self.check_starts(here)
+            } else {
+                self.counts.expired_segments += segments;
+                let permitted = self.check_expired(here, before, after);
+                self.ledgers[here.partition].front.may_delete(after);
+                permitted
+            };
             self.hold(permitted.map_err(|broken| broken.at(replica_id)));
-            self.ledgers[here.partition].front.may_delete(after);
             self.files(replica_id).expired_below = after;
         }
         let Some(expired) = expired else { return };
@@ -66,27 +80,6 @@ impl World {
         let at = self.now + expired.remove.delay_ms * MS;
         self.tell_process(here.broker, at, AtProcess::RemoveSegments(expired.remove));
         self.feed(here, expired.event);
-    }
-
-    /// Not simulated, as with DeleteRecords: deleting the first batch of an open transaction. A follower that restarts
-    /// its log while the marker is uncommitted does not learn of that transaction, so its last stable offset advances
-    /// to the transaction's first remaining batch. No reader gets an undecided record, but I21 forbids it.
-    fn may_expire_open_transaction(&self, here: &Here<'_>) -> bool {
-        let first = self.transactions.observer.first_open(here.partition);
-        let Some(first) = first.filter(|_| !self.has_lost_records()) else {
-            return false;
-        };
-        let (ledger, log) = (&self.ledgers[here.partition], &here.own.log);
-        let offsets = log.log_start_offset()..Offset(first.0 + 1);
-        let batches: Vec<_> = ledger.batches_in(offsets, self.true_wall()).collect();
-        // Compaction may have shrunk the batches, so that more bytes remain.
-        let bytes = batches
-            .iter()
-            .filter(|_| !ledger.is_compacted())
-            .map(|batch| batch.bytes);
-        let remaining = log.size_bytes().saturating_sub(bytes.sum());
-        let policy = self.retention_of(here.partition);
-        policy.permits(&batches, remaining, self.wall(here.broker)).is_ok()
     }
 
     /// Checks that retention was allowed to move the log start from `before` to `after`.
@@ -124,8 +117,8 @@ impl World {
     /// The size of a replica's segment files. The log's own count is what retention has used.
     fn bytes_on_disk(&self, here: &Here<'_>) -> u64 {
         let (disk, directory) = (
-            &self.brokers[here.broker].disk,
-            &here.host.data.path.join(&*here.own.named.name),
+            &self.brokers[here.broker].drives[here.own.drive].disk,
+            &here.own.data.path.join(&*here.own.named.name),
         );
         let Ok(entries) = disk.list(directory) else {
             return here.own.log.size_bytes();

@@ -8,6 +8,7 @@ use klamm_log::ReadError;
 use klamm_partition::{Budget, ColdFetch, Consumer, FetchPartition, FetchRead, Fetched, ReadFailure, chain};
 use klamm_record::{Batch, Batches, CheckRules};
 use klamm_replication::{Event, Isolation, Origin, Produce, ReadFrom, Role, event};
+use klamm_tiering::read::Failure;
 use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
 use super::hosted::{Asked, Here, Hosted};
@@ -54,7 +55,11 @@ impl Hosted {
             max_bytes,
         };
         let consumer = Consumer {
-            isolation: Isolation::ReadUncommitted,
+            // The bucket has only stable records, so both levels return the same batches from there.
+            isolation: match self.replica.tier().is_some() && offset < self.reader().local_start() {
+                true => Isolation::ReadCommitted,
+                false => Isolation::ReadUncommitted,
+            },
             from,
             nearby,
         };
@@ -89,6 +94,14 @@ impl World {
         self.feed(here, Event::Produce(Box::new(produce)));
     }
 
+    /// As [`Hosted::fetch_at_once`], but also below the local start.
+    pub fn fetch_from_leader(&mut self, here: &Here<'_>, offset: Offset) -> Result<Fetched, ReadFailure> {
+        match here.own.fetch(offset, ReadFrom::Leader, &[], FETCH_BYTES)? {
+            FetchRead::Tiered(read) => self.fetch_from_tier_at_once(read),
+            read => read.wait(Budget::new(FETCH_BYTES)),
+        }
+    }
+
     pub fn fetch(&mut self, here: &mut Here<'_>, fetch: Fetch) {
         match here.own.fetch(fetch.offset, fetch.from, fetch.nearby, FETCH_BYTES) {
             Ok(FetchRead::Ready(fetched)) => self.answer_fetch(here, fetch, fetched),
@@ -96,6 +109,10 @@ impl World {
                 let at = self.now + self.cold_read_delay();
                 let done = AtReplica::ColdFetch(here.own.opened_at, Box::new((fetch, read)));
                 self.tell_replica(here.replica_id(), at, done);
+            }
+            Ok(FetchRead::Tiered(read)) => {
+                let fetched = self.fetch_from_tier(here, read);
+                self.finish_fetch(here, fetch, fetched);
             }
             Err(ReadFailure::Refused(ErrorCode::OffsetOutOfRange)) => self.fetch_out_of_range(here, fetch),
             Err(ReadFailure::Refused(_)) => self.fetched(fetch, None),
@@ -113,7 +130,10 @@ impl World {
     }
 
     pub(super) fn finish_cold_fetch(&mut self, here: &mut Here<'_>, fetch: Fetch, read: ColdFetch) {
-        let fetched = read.run(Budget::new(FETCH_BYTES));
+        self.finish_fetch(here, fetch, read.run(Budget::new(FETCH_BYTES)));
+    }
+
+    fn finish_fetch(&mut self, here: &mut Here<'_>, fetch: Fetch, fetched: Result<Fetched, ReadFailure>) {
         let fetched = fetched.inspect_err(|failure| self.cold_read_failed(here, failure)).ok();
         let next = fetched.map(|fetched| self.check_fetched(here.partition, fetch.offset, &fetched));
         self.fetched(fetch, next);
@@ -201,8 +221,16 @@ impl World {
         next
     }
 
-    /// Reports damage to the replica. Nothing but a flipped bit may make a read fail.
+    /// Reports damage to the replica. Only a flipped bit, a failing store or an outdated pointer may make a read fail.
     pub fn read_failed(&mut self, here: &mut Here<'_>, failure: &ReadFailure) {
+        let is_retriable = matches!(
+            failure,
+            ReadFailure::Tier(Failure::Unavailable(_) | Failure::Missing(_))
+                | ReadFailure::Refused(ErrorCode::NotLeaderOrFollower)
+        );
+        if is_retriable && here.own.replica.tier().is_some() {
+            return;
+        }
         let what = || format!("a read failed without a fault: {}", chain(failure));
         match failure.report(&here.own.named.name) {
             Some(event @ Event::DamageFound { .. }) if self.files(here.replica_id()).bits_flipped => {

@@ -53,6 +53,9 @@ impl Shell for Step<'_, '_> {
 impl World {
     /// Passes an event to the replica, and then all events that follow from it immediately.
     pub fn feed(&mut self, here: &mut Here<'_>, event: Event) {
+        if let Some(waiting) = &mut here.own.held {
+            return waiting.push(event);
+        }
         klamm_partition::step(&mut Step { world: self, here }, event, &mut Vec::new());
         klamm_partition::keep_producers(&mut here.own.log, &here.own.named.name, here.own.replica.producers());
         self.check_replica(here);
@@ -67,7 +70,7 @@ impl World {
                 batches,
                 aborted,
             } => return Some(self.append(here, append, (&batches, &aborted))),
-            Effect::Flush(wanted) => self.request_flush(here, wanted),
+            Effect::Flush(wanted) => self.request_flush(here, wanted.flush, wanted.lane),
             Effect::PaceCredit { subscription, bytes } => {
                 let at = self.now + self.rng.delay(900, 30 * MS);
                 let paced = Event::CreditPaced { subscription, bytes };
@@ -84,6 +87,8 @@ impl World {
             }
             Effect::Truncate { to } => self.start_cut(here, Cut::To(to)),
             Effect::RestartLog { at, producers } => self.start_cut(here, Cut::RestartAt(at, producers)),
+            Effect::RestartAtTier(start) => self.start_cut(here, Cut::RestartAtTier(start)),
+            Effect::LoadTierState => self.load_tier_state(here),
             Effect::AdvanceLogStart { to } => {
                 if self.plan.setup.mirroring {
                     // A mirror may delete batches in the step that commits them.
@@ -145,9 +150,8 @@ impl World {
     }
 
     fn start_cut(&mut self, here: &mut Here<'_>, cut: Cut) {
-        let (Cut::To(to) | Cut::RestartAt(to, _)) = &cut;
         here.own.is_cutting = true;
-        self.counts.truncations += u64::from(*to < here.own.log.log_end_offset());
+        self.counts.truncations += u64::from(cut.offset() < here.own.log.log_end_offset());
         let at = self.now + self.disk_delay(here.broker, MS, 10 * MS);
         self.tell_replica(
             here.replica_id(),

@@ -40,10 +40,12 @@ impl World {
         let Some(process) = self.brokers[index].process.take() else {
             return;
         };
-        let has_released_logs = process.host.retiring > 0 || process.host.data.has_failed_to_retire();
-        let mut all_closed = process.host.may_stop_cleanly && !has_released_logs;
+        let host = &process.host;
+        let directories = || host.directories.values().map(|directory| &directory.data);
+        let has_released_logs = host.retiring > 0 || directories().any(|data| data.has_failed_to_retire());
+        let mut all_closed = host.may_stop_cleanly && !has_released_logs && host.found.is_empty();
         for (partition, own) in process.hosted {
-            match process.host.data.close(&own.named, &own.replica, own.log) {
+            match own.data.close(&own.named, &own.replica, own.log) {
                 Ok(recovery_point) => {
                     let files = self.brokers[index].files.entry(partition).or_default();
                     files.flushed = files.flushed.max(recovery_point);
@@ -52,7 +54,7 @@ impl World {
                 Err(_) => all_closed = false,
             }
         }
-        if process.host.data.checkpoints.write().is_ok() && all_closed {
+        if directories().all(|data| data.checkpoints.write().is_ok()) && all_closed {
             self.brokers[index].clean_stop = true;
             self.counts.clean_stops += 1;
             self.end_process(index, End::InOrder);

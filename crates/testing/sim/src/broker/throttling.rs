@@ -29,7 +29,7 @@ impl World {
             return;
         }
         host.throttles
-            .set_space(if self.brokers[broker].is_full { 0 } else { u64::MAX });
+            .set_space(0, if self.brokers[broker].is_full { 0 } else { u64::MAX });
         // Some grants are smaller than a batch.
         let bytes_max = if self.rng.per_mille(200) { 1 } else { 6_000 };
         for (id, grant) in host.throttles.grant(now, bytes_max) {

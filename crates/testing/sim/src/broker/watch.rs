@@ -19,6 +19,8 @@ impl World {
                 .leaders
                 .leads(leader_epoch, broker.node, broker.life);
             self.hold(leads);
+            let continues = self.check_leader_continues_tier(here);
+            self.hold(continues.map_err(|broken| broken.at(here.replica_id())));
             if self.has_lost_by_permission(here.partition) {
                 return self.note_unclean_leader(here);
             }
@@ -44,6 +46,7 @@ impl World {
     pub fn raised(&mut self, here: &Here<'_>, alarm: Alarm) {
         let excused = self.has_lost_by_permission(here.partition);
         match alarm {
+            Alarm::DiskFailed if self.brokers[here.broker].drives[here.own.drive].has_failed => {}
             Alarm::DiskFailed if self.brokers[here.broker].disk_state == DiskState::FailsOnce => {}
             Alarm::DiskFailed => self.brokers[here.broker].disk_state = DiskState::Broken,
             Alarm::Damaged { .. } => {}
@@ -73,17 +76,14 @@ impl World {
 
     /// Compares the records newly covered by the high watermark with those that are committed.
     pub fn check_log(&mut self, here: &mut Here<'_>) {
-        let begins = self.ledgers[here.partition]
-            .front
-            .begins(here.own.log.log_start_offset());
-        self.hold(begins);
+        self.hold(self.check_starts(here).map_err(|broken| broken.at(here.replica_id())));
         self.check_expired_stay_deleted(here);
         let replica = &here.own.replica;
         let high_watermark = replica.high_watermark();
         if let Role::Leader { leader_epoch } = replica.role() {
             let leads = self.ledgers[here.partition].marks.leads(leader_epoch, high_watermark);
             self.hold(leads.map_err(|broken| broken.at(here.replica_id())));
-            let (node, log_start) = (self.brokers[here.broker].node, here.own.log.log_start_offset());
+            let (node, log_start) = (self.brokers[here.broker].node, here.own.log_start());
             let serves = self.ledgers[here.partition].front.serves(node, log_start);
             if !self.has_lost_by_permission(here.partition) {
                 self.hold(serves.map_err(|broken| broken.at(here.replica_id())));
@@ -146,7 +146,7 @@ impl World {
         if self.is_skip_reset(here.partition, batch) {
             self.transactions.observer.skipped(here.partition);
         } else if !self.has_lost_records() {
-            let log_start = here.own.log.log_start_offset();
+            let log_start = here.own.log_start();
             let committed = self.transactions.observer.committed(here.partition, batch, log_start);
             self.hold(committed.map_err(|broken| broken.at(here.replica_id())));
         }
@@ -175,7 +175,7 @@ impl World {
             return;
         }
         let last_stable = here.own.replica.last_stable_offset();
-        let log_start = here.own.log.log_start_offset();
+        let log_start = here.own.log_start();
         let observer = &self.transactions.observer;
         let stable = observer.stable(here.partition, last_stable, log_start);
         self.hold(stable.map_err(|broken| broken.at(here.replica_id())));

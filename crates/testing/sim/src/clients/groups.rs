@@ -8,7 +8,7 @@ use klamm_replication::Isolation;
 use klamm_types::{ErrorCode, Offset};
 
 use super::member::{Member, OpenCall, Surroundings, group_name};
-use crate::broker::{FETCH_BYTES, ReplicaId};
+use crate::broker::ReplicaId;
 use crate::plan::{Fault, MS, Setup, Time, What};
 use crate::rng::Rng;
 use crate::world::{AtProcess, AtReplica, CallAsked, GroupCaller, MemberAnswer, SimEvent, World};
@@ -112,19 +112,23 @@ impl World {
         };
         let read = process.here(replica_id).and_then(|mut here| {
             let bound = here.own.replica.fetch_bound(Isolation::ReadUncommitted);
-            self.counts.overtaken_consumers += u64::from(position < here.own.log.log_start_offset());
+            self.counts.overtaken_consumers += u64::from(position < here.own.log_start());
             let position = match has_lost && position > bound {
                 true => bound,
-                false => position.max(here.own.log.log_start_offset()),
+                false => position.max(here.own.log_start()),
             };
             if position >= bound {
                 return Some((position, position));
             }
-            let fetched = here.own.fetch_at_once(position, FETCH_BYTES);
-            let fetched = fetched
-                .inspect_err(|failure| self.read_failed(&mut here, failure))
-                .ok()?;
-            Some((position, self.check_fetched(partition, position, &fetched)))
+            let mut next = position;
+            // A fetch from the bucket returns only one small block.
+            let is_tiered = position < here.own.log.log_start_offset();
+            for _ in 0..if is_tiered { 4 } else { 1 } {
+                let fetched = self.fetch_from_leader(&here, next);
+                let fetched = fetched.inspect_err(|failure| self.read_failed(&mut here, failure));
+                next = self.check_fetched(partition, next, &fetched.ok()?);
+            }
+            Some((position, next))
         });
         self.brokers[index].process = Some(process);
         read

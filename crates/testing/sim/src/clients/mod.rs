@@ -239,7 +239,7 @@ impl World {
             SimEvent::FetchNext { attempt, .. } if attempt == current => self.fetch_next(reader),
             SimEvent::Fetched { attempt, next, .. } if attempt == current => {
                 match next {
-                    Some(next) => self.readers[reader].position = next,
+                    Some(next) => self.readers[reader].position = self.seek(self.readers[reader].partition, next),
                     None => self.readers[reader].target = self.guess_target(self.readers[reader].partition),
                 }
                 let delay = self.rng.between(MS, 6 * MS);

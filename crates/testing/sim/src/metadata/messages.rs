@@ -1,12 +1,14 @@
 //! Builds the requests that brokers and operators send to the controllers, and interprets the replies.
 
+use klamm_metadata::image::DirectoryTarget;
 use klamm_metadata_records::metadata::Listener;
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
 use klamm_metadata_records::requests::{
-    AlterConfigsResource, AlterOperation, AlterPartition as AlterMessage, AlterPartitionRequest,
-    AlterReassignmentsRequest, AlterableConfig, ControlledShutdownRequest, CreatableTopic, CreateTopicsRequest,
-    DamagedReplica, DeletableTopic, DeleteTopicsRequest, DirectoryReport, ElectLeadersRequest,
+    AlterConfigsResource, AlterDirectoriesRequest, AlterOperation, AlterPartition as AlterMessage,
+    AlterPartitionRequest, AlterReassignmentsRequest, AlterableConfig, CommitDirectoriesRequest,
+    ControlledShutdownRequest, CreatableTopic, CreateTopicsRequest, DamagedReplica, DeletableTopic,
+    DeleteTopicsRequest, DirectoryMove, DirectoryPath, DirectoryReport, ElectLeadersRequest,
     IncrementalAlterConfigsRequest, IsrMember, LastRun, PartitionReassignment, RegisterBrokerRequest,
     ReplicaAssignment, ReplicaLog, ReportDamageRequest, ReportDiskFullRequest, TopicSetting,
 };
@@ -18,31 +20,33 @@ use klamm_types::{BrokerEpoch, DirectoryId, ErrorCode, Incarnation, NodeId, Part
 use super::Partition;
 use crate::broker::Broker;
 use crate::plan::Setup;
+use crate::tier::tier_settings;
 
 /// The content of a broker's registration.
 #[derive(Clone, Debug)]
 pub struct Registration {
     pub node: NodeId,
     pub incarnation: Incarnation,
+    pub last_run: LastRun,
+    pub drives: Vec<ReportedDrive>,
+}
+
+#[derive(Clone, Debug)]
+pub struct ReportedDrive {
     pub directory: DirectoryId,
     pub stored_epoch: BrokerEpoch,
-    pub last_run: LastRun,
+    pub is_online: bool,
     pub replicas: Vec<RecoveredReplica>,
 }
 
-pub fn register(registration: &Registration) -> Request {
-    let log = |replica: &RecoveredReplica| ReplicaLog {
-        topic_id: id_bytes(replica.partition.topic.as_bytes()),
-        partition: replica.partition.partition.0,
-        highest_leader_epoch: replica.highest_leader_epoch.0,
-        last_epoch: replica.last_epoch.0,
-        log_end_offset: replica.log_end_offset.0,
-        unflushed: replica.unflushed,
-    };
-    let damaged = registration.replicas.iter().filter(|replica| replica.damage.is_some());
-    Request::RegisterBroker(RegisterBrokerRequest {
+/// The path of the data directory on a broker's disk.
+pub fn drive_path(drive: usize) -> String {
+    format!("/disk{drive}")
+}
+
+pub fn register(registration: &Registration, setup: &Setup) -> Request {
+    let mut request = RegisterBrokerRequest {
         broker: registration.node.0,
-        cluster_id: Bytes::new(),
         incarnation: id_bytes(&registration.incarnation.0.0),
         listeners: vec![Listener {
             name: "CLIENT".to_owned(),
@@ -51,17 +55,45 @@ pub fn register(registration: &Registration) -> Request {
         }],
         grpc_address: format!("broker-{}:9190", registration.node),
         http_port: 7080,
-        rack: None,
-        directories: vec![DirectoryReport {
-            directory_id: id_bytes(&registration.directory.0.0),
-            stored_broker_epoch: registration.stored_epoch.0,
-        }],
         last_run: registration.last_run.into(),
-        boot_id: String::new(),
-        damaged: damaged.map(|replica| damaged_replica(replica.partition)).collect(),
-        replica_logs: registration.replicas.iter().map(log).collect(),
         features: klamm_metadata::feature::supported(),
-    })
+        bucket_url: setup.tiering.then(|| "s3://sim".to_owned()),
+        ..RegisterBrokerRequest::default()
+    };
+    for (number, drive) in registration.drives.iter().enumerate() {
+        let (directory_id, path) = (id_bytes(drive.directory.as_bytes()), drive_path(number));
+        if !drive.is_online {
+            request.offline_directories.push(DirectoryPath { directory_id, path });
+            continue;
+        }
+        let place = if setup.disks > 1 {
+            directory_id.clone()
+        } else {
+            Bytes::new()
+        };
+        for replica in &drive.replicas {
+            request.replica_logs.push(ReplicaLog {
+                topic_id: id_bytes(replica.partition.topic.as_bytes()),
+                partition: replica.partition.partition.0,
+                highest_leader_epoch: replica.highest_leader_epoch.0,
+                last_epoch: replica.last_epoch.0,
+                log_end_offset: replica.log_end_offset.0,
+                unflushed: replica.unflushed,
+                directory_id: place.clone(),
+            });
+            request.damaged.extend(replica.damage.as_ref().map(|_| DamagedReplica {
+                directory_id: place.clone(),
+                ..damaged_replica(replica.partition)
+            }));
+        }
+        request.directories.push(DirectoryReport {
+            directory_id,
+            stored_broker_epoch: drive.stored_epoch.0,
+            path,
+            last_run: None,
+        });
+    }
+    Request::RegisterBroker(request)
 }
 
 /// Creates a topic whose partitions have these replicas.
@@ -98,15 +130,19 @@ pub fn delete_topic(name: &str) -> Request {
 }
 
 /// The initial settings of the producers' topic.
-pub fn topic_settings(setup: &Setup) -> [(&'static str, String); 2] {
+pub fn topic_settings(setup: &Setup) -> Vec<(&'static str, String)> {
     let durability = match setup.durability {
         Durability::Fsync => "fsync",
         Durability::Replicated => "replicated",
     };
-    [
+    let mut settings = vec![
         ("min.insync.replicas", setup.min_insync_replicas.to_string()),
         ("klamm.durability", durability.to_owned()),
-    ]
+    ];
+    if setup.tiering {
+        settings.extend(tier_settings(setup));
+    }
+    settings
 }
 
 pub fn elect_preferred() -> Request {
@@ -130,10 +166,12 @@ pub fn reassign(partition: &Partition, target: Option<&[NodeId]>) -> Request {
 }
 
 pub fn report_disk_full(broker: &Broker, epoch: BrokerEpoch) -> Request {
+    let full = broker.working_drives().filter(|_| broker.is_full);
     Request::ReportDiskFull(ReportDiskFullRequest {
         broker: broker.node.0,
         broker_epoch: epoch.0,
         full: broker.is_full,
+        full_directories: full.map(|drive| id_bytes(drive.directory.as_bytes())).collect(),
     })
 }
 
@@ -169,13 +207,48 @@ pub fn controlled_shutdown(node: NodeId, epoch: BrokerEpoch) -> Request {
     })
 }
 
-pub fn report_damage(node: NodeId, epoch: BrokerEpoch, partition: TopicPartition) -> Request {
+pub fn report_failures(
+    node: NodeId,
+    epoch: BrokerEpoch,
+    replicas: &[TopicPartition],
+    directories: &[DirectoryId],
+) -> Request {
     Request::ReportDamage(ReportDamageRequest {
         broker: node.0,
         broker_epoch: epoch.0,
-        replicas: vec![damaged_replica(partition)],
-        failed_directories: Vec::new(),
+        replicas: replicas.iter().copied().map(damaged_replica).collect(),
+        failed_directories: directories.iter().map(|id| id_bytes(id.as_bytes())).collect(),
     })
+}
+
+pub fn alter_directory(node: NodeId, epoch: BrokerEpoch, partition: TopicPartition, directory: DirectoryId) -> Request {
+    Request::AlterDirectories(AlterDirectoriesRequest {
+        broker: node.0,
+        broker_epoch: epoch.0,
+        moves: vec![directory_move(partition, DirectoryTarget { directory, id: 0 })],
+    })
+}
+
+pub fn commit_directory(
+    node: NodeId,
+    epoch: BrokerEpoch,
+    partition: TopicPartition,
+    target: DirectoryTarget,
+) -> Request {
+    Request::CommitDirectories(CommitDirectoriesRequest {
+        broker: node.0,
+        broker_epoch: epoch.0,
+        moves: vec![directory_move(partition, target)],
+    })
+}
+
+fn directory_move(partition: TopicPartition, target: DirectoryTarget) -> DirectoryMove {
+    DirectoryMove {
+        topic_id: id_bytes(partition.topic.as_bytes()),
+        partition: partition.partition.0,
+        directory: id_bytes(target.directory.as_bytes()),
+        id: target.id,
+    }
 }
 
 pub fn alter_partition(leader: NodeId, epoch: BrokerEpoch, partition: &Partition, asked: &AlterPartition) -> Request {
@@ -222,6 +295,6 @@ fn damaged_replica(partition: TopicPartition) -> DamagedReplica {
     DamagedReplica {
         topic_id: id_bytes(partition.topic.as_bytes()),
         partition: partition.partition.0,
-        reason: String::new(),
+        ..DamagedReplica::default()
     }
 }

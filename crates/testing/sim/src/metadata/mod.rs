@@ -34,8 +34,12 @@ use klamm_types::{BrokerEpoch, NodeId, PartitionId, Timestamp, TopicId, TopicPar
 use crate::mirror::{create_link, create_mirrored_topic};
 use crate::plan::{REPLICAS, Setup};
 
-pub use messages::{Registration, create_topic, delete_topic, elect_preferred, reassign, set_cluster, set_topic};
+pub use messages::{
+    Registration, ReportedDrive, alter_directory, commit_directory, create_topic, delete_topic, drive_path,
+    elect_preferred, reassign, report_failures, set_cluster, set_topic,
+};
 pub use quorum::AtController;
+pub use requests::Sent;
 pub use sessions::{BEAT, Session};
 
 use requests::Pending;
@@ -165,7 +169,7 @@ impl Metadata {
             metadata.decide(&set_cluster("klamm.deleted.topic.retention.ms", "86400000"))?;
         }
         for registration in registrations {
-            let reply = metadata.decide(&messages::register(registration))?;
+            let reply = metadata.decide(&messages::register(registration, setup))?;
             let Reply::RegisterBroker(registered) = reply else {
                 return Err(core_orderings(format!("not an answer to a registration: {reply:?}")));
             };

@@ -5,11 +5,13 @@
 use klamm_invariants::core_orderings;
 use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::requests::controller_request::Request;
-use klamm_metadata_records::requests::{ManagePlanRequest, ReplicaUsage, ReportUsageRequest, UpdatePlanRequest};
+use klamm_metadata_records::requests::{
+    DirectoryUsage, ManagePlanRequest, ReplicaUsage, ReportUsageRequest, UpdatePlanRequest,
+};
 use klamm_planner::{Action, Executor, Managed, Quorum, View};
 use klamm_types::Moment;
 
-use crate::broker::Process;
+use crate::broker::{Broker, Process};
 use crate::plan::MS;
 use crate::world::World;
 
@@ -61,23 +63,43 @@ impl World {
     }
 
     pub(super) fn report_usage(&mut self, node: usize, broker: usize, process: &Process) {
-        let (id, is_full) = (self.brokers[broker].node, self.brokers[broker].is_full);
-        self.with_planner(node, |planner, view| {
-            let replicas = process.hosted.values().map(|own| ReplicaUsage {
-                topic_id: id_bytes(own.named.id.topic.as_bytes()),
-                partition: own.named.id.partition.0,
-                bytes: own.log.size_bytes(),
-            });
-            let used: u64 = replicas.clone().map(|replica| replica.bytes).sum();
-            let report = ReportUsageRequest {
-                broker: id.0,
-                broker_epoch: process.host.broker_epoch.0,
-                capacity_bytes: DISK_BYTES,
-                free_bytes: if is_full { 0 } else { DISK_BYTES - used },
-                low_bytes: DISK_BYTES / 10,
-                replicas: replicas.collect(),
-            };
-            planner.report(view.now, &report);
-        });
+        if self.plan.setup.moves {
+            let report = usage(&self.brokers[broker], process);
+            self.with_planner(node, |planner, view| planner.report(view.now, &report));
+        }
+    }
+}
+
+fn usage(broker: &Broker, process: &Process) -> ReportUsageRequest {
+    let replicas = process.hosted.values().map(|own| ReplicaUsage {
+        topic_id: id_bytes(own.named.id.topic.as_bytes()),
+        partition: own.named.id.partition.0,
+        bytes: own.log.size_bytes(),
+    });
+    let of_drive = |&drive: &usize| {
+        let inside = process.hosted.values().filter(|own| own.drive == drive);
+        let used: u64 = inside.map(|own| own.log.size_bytes()).sum();
+        DirectoryUsage {
+            directory_id: id_bytes(broker.drives[drive].directory.as_bytes()),
+            capacity_bytes: DISK_BYTES,
+            free_bytes: if broker.is_full { 0 } else { DISK_BYTES - used },
+            low_bytes: DISK_BYTES / 10,
+            file_system: drive as u64,
+        }
+    };
+    let directories: Vec<_> = process.host.directories.keys().map(of_drive).collect();
+    ReportUsageRequest {
+        broker: broker.node.0,
+        broker_epoch: process.host.broker_epoch.0,
+        capacity_bytes: directories.iter().map(|one| one.capacity_bytes).sum(),
+        free_bytes: directories.iter().map(|one| one.free_bytes).sum(),
+        low_bytes: directories.iter().map(|one| one.low_bytes).sum(),
+        replicas: replicas.collect(),
+        directories: if broker.drives.len() > 1 {
+            directories
+        } else {
+            Vec::new()
+        },
+        future_replicas: Vec::new(),
     }
 }

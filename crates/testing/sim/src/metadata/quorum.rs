@@ -183,6 +183,7 @@ impl World {
         self.say_changes(&before);
         self.follow_moves(&before);
         self.follow_plans(&before);
+        self.follow_tiers();
         let up_to = self.controller.entries_count();
         for node in 0..CONTROLLERS {
             let at = self.now + self.rng.delay(300, 30 * MS);

@@ -52,7 +52,7 @@ impl Metadata {
             record: Some(Record::BrokerEpochFloor(BrokerEpochFloor { broker_epoch })),
         };
         image.apply(&floor).map_err(core_orderings)?;
-        let mut overlay = Overlay::new(&image, now, 1);
+        let mut overlay = Overlay::new(&image, now, u128::from(self.term) << 32);
         recover_quorum(&mut overlay, EPOCH_MARGIN);
         let batch = overlay.into_batch().map_err(core_orderings)?;
         (self.image, self.leader, self.in_flight) = (image, None, None);
@@ -83,6 +83,7 @@ impl World {
         }
         self.accept_loss_of_purged_topics();
         self.follow_topics();
+        self.follow_tiers();
         self.sessions.fill(None);
         // No fault may elect a controller while requests to the lost quorum are still in flight.
         self.quiet_until = self.quiet_until.max(self.now + down);

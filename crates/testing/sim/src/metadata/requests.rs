@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use klamm_hosting::tier::commit_outcome;
 use klamm_invariants::core_orderings;
 use klamm_metadata::core::{Event, RequestId};
 use klamm_metadata_records::requests::ControllerReply;
@@ -15,6 +16,7 @@ use super::{Registration, messages};
 use crate::broker::{ReplicaId, UNANSWERED};
 use crate::mirror::AtCopier;
 use crate::plan::{MS, Time};
+use crate::tier::AtTier;
 use crate::world::{AtProcess, AtReplica, CONTROLLER, SimEvent, World};
 
 /// How long brokers and operators wait for a reply.
@@ -28,6 +30,13 @@ pub struct Pending {
     what: Asked,
 }
 
+/// A broker's request on its way to the controllers.
+#[derive(Debug)]
+pub struct Sent {
+    sender: Pending,
+    request: Request,
+}
+
 #[derive(Debug)]
 enum Asked {
     Register,
@@ -36,7 +45,10 @@ enum Asked {
     Relieve(Time),
     /// With the partition and the attempt, if a copier waits for the reply.
     Mirror(Option<(usize, u64)>),
-    DiskFull,
+    /// With the partition and the attempt.
+    Pointer(usize, u64),
+    /// The broker learns the outcome from its image.
+    Report,
     /// An operator who doesn't wait for the reply.
     Operator,
 }
@@ -71,20 +83,42 @@ impl World {
                 epoch,
             } => {
                 let node = self.brokers[replica_id.broker].node;
-                let request =
-                    messages::report_damage(node, epoch, self.controller.partition(replica_id.partition).id());
+                let id = self.controller.partition(replica_id.partition).id();
+                let request = messages::report_failures(node, epoch, &[id], &[]);
                 self.ask((replica_id.broker, life), Asked::Damage(replica_id.partition), request);
             }
             SimEvent::MirrorRequest(sent) => {
                 self.ask((sent.broker, sent.life), Asked::Mirror(sent.copier), sent.request)
             }
+            SimEvent::Request(sent) => self.ask((sent.sender.broker, sent.sender.life), sent.sender.what, sent.request),
             _ => {}
         }
     }
 
+    /// Sends a request whose reply the broker ignores.
+    pub fn tell_controller(&mut self, broker: usize, delay: Time, request: Request) {
+        self.send_later(broker, Asked::Report, delay, request);
+    }
+
+    pub fn commit_pointer(&mut self, replica_id: ReplicaId, attempt: u64, delay: Time, request: Request) {
+        self.send_later(
+            replica_id.broker,
+            Asked::Pointer(replica_id.partition, attempt),
+            delay,
+            request,
+        );
+    }
+
+    fn send_later(&mut self, broker: usize, what: Asked, delay: Time, request: Request) {
+        let life = self.brokers[broker].life;
+        let sender = Pending { broker, life, what };
+        let at = self.held_up_until(broker, self.now + delay);
+        self.at(at, SimEvent::Request(Box::new(Sent { sender, request })));
+    }
+
     fn hear_registration(&mut self, broker: usize, life: u32, registration: &Registration) {
         if self.brokers[broker].life == life {
-            let request = messages::register(registration);
+            let request = messages::register(registration, &self.plan.setup);
             self.ask((broker, life), Asked::Register, request);
         }
     }
@@ -108,7 +142,7 @@ impl World {
             self.counts.full_disk_reports += 1;
             self.ask(
                 (index, broker.life),
-                Asked::DiskFull,
+                Asked::Report,
                 messages::report_disk_full(broker, epoch),
             );
         }
@@ -207,6 +241,14 @@ impl World {
                         AtReplica::Copier(Box::new(AtCopier::Reported(attempt, reply.applied_index))),
                     )
                 })
+            }
+            (Asked::Pointer(partition, attempt), Some(Reply::CommitTierPointers(told))) => {
+                let code = told
+                    .partitions
+                    .first()
+                    .map_or(told.error_code, |result| result.error_code);
+                let outcome = AtTier::Committed(attempt, commit_outcome(code));
+                Some(AtProcess::Replica(partition, AtReplica::Tier(Box::new(outcome))))
             }
             (Asked::Relieve(down), Some(_)) => Some(AtProcess::Close { down }),
             _ => None,

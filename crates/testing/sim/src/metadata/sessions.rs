@@ -31,6 +31,7 @@ impl World {
             return;
         }
         self.report_disk_full(index, process.host.broker_epoch);
+        self.report_offline(index, process);
         let lost = self.is_lost_now();
         match self.sessions[index] {
             Some(session) => {

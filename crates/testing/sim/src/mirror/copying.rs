@@ -1,16 +1,19 @@
 //! The shell around a leader's copier. Requests to the source and the controller may be lost, and every message may
 //! be late, including a write to the local leader.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_metadata::mirror::{Phase, Seal};
 use klamm_metadata_records::requests::controller_request::Request;
 use klamm_metadata_records::requests::{MirrorPartitionReport, ReportMirrorRequest};
 use klamm_mirroring::copier::{Answer, Copier, Failure, Fingerprint, Query, Report, Settings, SourceLeader};
+use klamm_partition::Fetched;
+use klamm_record::Batch;
 use klamm_replication::{Event, MirrorAction, MirrorPosition, MirrorWrite, SourceBatches, source_fault};
 use klamm_types::{ErrorCode, LeaderEpoch, Offset, Timestamp, TopicId};
 
-use crate::broker::{Asked, Here, ReplicaId, read_batches};
+use crate::broker::{Asked, Here, ReplicaId, batches_of, read_batches};
 use crate::plan::{MS, Time};
 use crate::world::{AtReplica, WALL_BEGIN, World};
 
@@ -165,7 +168,8 @@ impl World {
         });
         if seals && copying.write.is_none_or(|attempt| attempt.deadline <= self.now) {
             let timeout = Duration::from_micros(TIMEOUT);
-            self.send_write(here, &mut copying, MirrorAction::Seal { timeout });
+            let committed = BTreeSet::new();
+            self.send_write(here, &mut copying, MirrorAction::Seal { timeout, committed });
         }
         self.copy(here, &mut copying, position);
         here.own.copying = Some(copying);
@@ -187,10 +191,22 @@ impl World {
         let Some(end) = copier.wants_last_record() else { return };
         if end <= position.log_start.into() {
             copier.on_last_record(end, None);
-        } else if let Ok(batches) = read_batches(&here.own.log, Offset(end.0 - 1), 1_000, end) {
+        } else if let Some(batches) = self.read_before(here, end) {
             let record = batches.first().and_then(Fingerprint::of_last_record);
             self.counts.compared_records += u64::from(record.is_some());
             copier.on_last_record(end, record);
+        }
+    }
+
+    /// The batch that ends at this offset. `None` until it can be read.
+    fn read_before(&mut self, here: &Here<'_>, end: Offset) -> Option<Vec<Batch>> {
+        let last = Offset(end.0 - 1);
+        if last >= here.own.log.log_start_offset() {
+            return read_batches(&here.own.log, last, 1_000, end).ok();
+        }
+        match self.fetch_from_leader(here, last).ok()? {
+            Fetched::Data(data) => Some(batches_of(&data.records)),
+            Fetched::SkipTo(_) => Some(Vec::new()),
         }
     }
 

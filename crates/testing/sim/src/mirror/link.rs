@@ -87,6 +87,7 @@ pub fn create_mirrored_topic(image: &Image, partitions: usize) -> Option<Request
         new_topics: vec![NewMirrorTopic {
             name: TOPIC.to_owned(),
             source: Some(source),
+            ..NewMirrorTopic::default()
         }],
         ..update(node, image.broker(node)?.epoch)
     }))

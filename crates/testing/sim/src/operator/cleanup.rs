@@ -20,6 +20,8 @@ impl World {
         }
         if let Some(lost) = image.unreported_brokers().first() {
             self.send_request(Request::UnregisterBroker(UnregisterBrokerRequest { broker: lost.0 }));
+        } else if self.has_forgotten_tier() {
+            return self.set_tiering(true);
         } else if image.has_recovery_hold() {
             return self.send_request(set_cluster(RECOVERY_HOLD, "false"));
         }

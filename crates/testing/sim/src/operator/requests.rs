@@ -65,6 +65,13 @@ pub fn draw(kind: &Request, args: &mut Arguments<'_>) -> Option<Request> {
         | Request::ReportUsage(_)
         | Request::UpdatePlan(_)
         | Request::UpdateMirror(_)
+        | Request::AlterDirectories(_)
+        | Request::CommitDirectories(_)
+        | Request::ReportStorage(_)
+        | Request::ClaimBucket(_)
+        | Request::CommitTierPointers(_)
+        | Request::FinishTierPurge(_)
+        | Request::UpdateBackup(_)
         | Request::ReportMirror(_) => return None,
     })
 }
@@ -193,6 +200,7 @@ fn manage_plan(args: &mut Arguments<'_>) -> Request {
         broker: leaver.unwrap_or(UNKNOWN_BROKER),
         topic: args.any(&[TOPIC, "spare", ""]).to_owned(),
         replication_factor: args.any(&[factor, factor, 0, -1, 99]),
+        directory: String::new(),
     };
     let action = args.rng.below(PlanAction::ListDecisions as u64 + 2) as i32;
     Request::ManagePlan(schema::ManagePlanRequest {

@@ -29,6 +29,9 @@ impl Weather {
             | What::LoseBroker
             | What::Throttle => plan.setup.moves,
             What::Administer | What::RecoverQuorum | What::RestoreBackup => plan.setup.careless,
+            What::ToggleTiering | What::StoreOutage | What::HangStore => plan.setup.tiering,
+            What::MoveDirectory | What::FailDisk => plan.setup.disks > 1,
+            What::BreakDisk | What::FailSync => plan.setup.disks == 1,
             _ => true,
         };
         Weather {
@@ -79,7 +82,8 @@ impl Weather {
             What::StopInOrder => self.rng.delay(30 * MS, 300 * MS),
             What::HangDisk => self.rng.between(20 * MS, 1500 * MS),
             What::SlowDisk | What::FullDisk => self.rng.between(20 * MS, 800 * MS),
-            What::BreakDisk => self.rng.between(10 * MS, 600 * MS),
+            What::StoreOutage | What::HangStore => self.rng.between(20 * MS, 300 * MS),
+            What::BreakDisk | What::FailDisk => self.rng.between(10 * MS, 600 * MS),
             What::FailSync => self.rng.between(20 * MS, 150 * MS),
             What::RecoverQuorum | What::RestoreBackup => self.rng.between(25 * MS, 80 * MS),
             What::Reset
@@ -99,6 +103,8 @@ impl Weather {
             | What::OperatePlan
             | What::LoseBroker
             | What::Throttle
+            | What::ToggleTiering
+            | What::MoveDirectory
             | What::KillMember => 0,
         }
     }
@@ -126,6 +132,9 @@ impl Iterator for Weather {
             | What::Administer
             | What::RecoverQuorum
             | What::RestoreBackup
+            | What::ToggleTiering
+            | What::StoreOutage
+            | What::HangStore
             | What::ChangeSetting => Whom::All,
             _ => self.whom(),
         };

@@ -70,6 +70,11 @@ whats! {
     Administer "administer" 90 "A careless operator sends a few requests, with plausible or invalid arguments."
     RecoverQuorum "recover-quorum" 8 "The quorum is recovered from a controller that has missed the last entries."
     RestoreBackup "restore-backup" 4 "The quorum is rebuilt from an old backup."
+    ToggleTiering "toggle-tiering" 25 "Tiering is enabled for the topic, or sometimes disabled."
+    StoreOutage "store-outage" 8 "Every request to the store fails."
+    HangStore "hang-store" 4 "The store answers no request for a while."
+    MoveDirectory "move-directory" 90 "A replica is told to move to a random disk of its broker."
+    FailDisk "fail-disk" 10 "One of a broker's disks fails, and later returns or is replaced."
 }
 
 /// The target of a fault.

@@ -32,6 +32,10 @@ pub struct Options {
     pub careless: Option<Switch>,
     /// The same for eager compaction, in seeds without a mirror or a careless operator.
     pub eager_compaction: Option<Switch>,
+    /// The same for the bucket.
+    pub tiering: Option<Switch>,
+    /// The same for brokers with several disks.
+    pub disks: Option<Switch>,
     /// A known bug to put back into the cores.
     #[cfg(feature = "planted-bugs")]
     pub bug: Option<klamm_types::planted::Bug>,
@@ -47,6 +51,8 @@ impl Default for Options {
             retention: None,
             eager_compaction: None,
             careless: None,
+            tiering: None,
+            disks: None,
             #[cfg(feature = "planted-bugs")]
             bug: None,
         }

@@ -65,10 +65,30 @@ pub struct Setup {
     pub cold_reads: bool,
     /// An operator sends random requests, and rebuilds the quorum from old metadata.
     pub careless: bool,
+    /// The brokers have a bucket.
+    pub tiering: bool,
+    /// Otherwise the producers' topic has records before it is tiered.
+    pub tiered_from_start: bool,
+    /// `local.retention.ms` and `local.retention.bytes`. Where there is no limit, `retention` applies.
+    pub local_retention: RetentionPolicy,
+    /// The number of data directories of each broker.
+    pub disks: usize,
 }
 
 impl Setup {
     pub fn draw(seed: u64, options: &Options) -> Setup {
+        let mut setup = Setup::draw_cluster(seed, options);
+        if is_on(options.tiering, seed ^ 0x71e9_0000, 167) {
+            setup.add_bucket(&mut Rng::new(seed ^ 0xb0c4_0000));
+        }
+        if is_on(options.disks, seed ^ 0xd16d_0000, 167) {
+            setup.add_disks(&mut Rng::new(seed ^ 0xd21e_0000));
+        }
+        setup
+    }
+
+    /// A cluster without a bucket, whose brokers have one disk each.
+    fn draw_cluster(seed: u64, options: &Options) -> Setup {
         let rng = &mut Rng::new(seed);
         let durability = match rng.below(3) {
             0 => Durability::Replicated,
@@ -120,6 +140,10 @@ impl Setup {
             careless: !mirroring && is_on(options.careless, seed ^ 0xca7e_0000, 167),
             retention: draw_retention(seed, options.retention),
             cold_reads: Rng::new(seed ^ 0xc01d_0000).per_mille(200),
+            tiering: false,
+            tiered_from_start: false,
+            local_retention: RetentionPolicy::default(),
+            disks: 1,
         };
         setup.groups = setup.groups.max(usize::from(setup.sharing));
         if setup.moves {
@@ -144,6 +168,32 @@ impl Setup {
         (self.min_insync_replicas, self.disk_losses_max) = (1, 0);
         self.lag_time_max = Duration::from_millis(150);
         self.fault_interval = rng.between(60, 140) * MS;
+    }
+
+    /// Compaction ends when tiering begins, so a compacted partition is tiered only later.
+    fn add_bucket(&mut self, rng: &mut Rng) {
+        self.tiering = true;
+        self.tiered_from_start = rng.per_mille(800) && !self.compacted;
+        let (kind, total) = (rng.below(3), self.retention);
+        let within = |local: u64, total: Option<u64>| local.min(total.unwrap_or(local));
+        self.local_retention = RetentionPolicy {
+            ms: (kind != 0).then(|| within(rng.between(10, 150), total.ms)),
+            bytes: (kind != 1).then(|| within(rng.between(0, 5_000), total.bytes)),
+        };
+        // An unclean leader may contradict the bucket.
+        if rng.per_mille(250) && !self.changes.contains(&Change::Unclean) {
+            self.changes.push(Change::Unclean);
+        }
+    }
+
+    /// Half of these seeds get settings under which the cluster survives the loss of a disk.
+    fn add_disks(&mut self, rng: &mut Rng) {
+        self.disks = rng.between(2, 3) as usize;
+        if rng.per_mille(500) && !self.eager_compaction {
+            (self.durability, self.min_insync_replicas, self.disk_losses_max) = (Durability::Fsync, 2, 1);
+            self.changes.retain(|&change| change == Change::Unclean);
+            self.self_healing = self.moves;
+        }
     }
 
     /// How long compaction keeps tombstones and markers; `None` if the partition is not compacted.
@@ -213,6 +263,11 @@ impl Setup {
             ("retention-bytes", limit(self.retention.bytes)),
             ("careless", u8::from(self.careless).to_string()),
             ("cold-reads", u8::from(self.cold_reads).to_string()),
+            ("tiering", u8::from(self.tiering).to_string()),
+            ("tiered-from-start", u8::from(self.tiered_from_start).to_string()),
+            ("local-retention-ms", limit(self.local_retention.ms)),
+            ("local-retention-bytes", limit(self.local_retention.bytes)),
+            ("disks", self.disks.to_string()),
         ]
     }
 
@@ -247,6 +302,11 @@ impl Setup {
             "retention-bytes" => self.retention.bytes = limit()?,
             "careless" => self.careless = number()? > 0,
             "cold-reads" => self.cold_reads = number()? > 0,
+            "tiering" => self.tiering = number()? > 0,
+            "tiered-from-start" => self.tiered_from_start = number()? > 0,
+            "local-retention-ms" => self.local_retention.ms = limit()?,
+            "local-retention-bytes" => self.local_retention.bytes = limit()?,
+            "disks" => self.disks = number()?.max(1) as usize,
             "disk-losses-max" => self.disk_losses_max = number()? as u32,
             "durability" => {
                 self.durability = match value {

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use klamm_coordinator::{Call, share};
 use klamm_invariants::{Holder, core_orderings};
-use klamm_partition::{Budget, ColdRead, Fitting, Records, ShareBatches, ShareQuery, Sizes};
+use klamm_partition::{Budget, ColdRead, Fitting, Records, ShareBatches, ShareQuery, ShareRead, Sizes};
 use klamm_replication::ReadFrom;
 use klamm_sharing::{
     AcknowledgementBatch, AcquireMode, DeadLetter, Effect, Event, LogOffsets, Member, Read, RequestId, SharePartition,
@@ -131,13 +131,8 @@ impl World {
     }
 
     fn open_share_partition(&self, here: &Here<'_>, leader_epoch: LeaderEpoch) -> Box<Leading> {
-        let epochs = here
-            .own
-            .log
-            .epochs()
-            .iter()
-            .map(|entry| (entry.epoch, entry.start))
-            .collect();
+        let epochs = here.own.replica.epochs().iter();
+        let epochs = epochs.map(|entry| (entry.epoch, entry.start)).collect();
         Box::new(Leading {
             core: SharePartition::new(leader_epoch, epochs, self.shares.settings),
             leader_epoch,
@@ -244,19 +239,24 @@ impl World {
 
     fn read_share(&mut self, here: &mut Here<'_>, own: &mut Leading, id: RequestId, offsets: Range<Offset>) {
         let Some(&fetch) = own.fetches.get(&id) else { return };
-        let from = offsets.start.max(here.own.log.log_start_offset());
+        let from = offsets.start.max(here.own.log_start());
         let query = ShareQuery {
+            partition: here.own.named.id,
             offsets,
             read_committed: self.shares.settings.read_committed,
             records_max: fetch.records_max,
             sizes: own.sizes,
         };
         let read = match here.own.reader().share_fetch(&query, Budget::new(FETCH_BYTES)) {
-            Ok(klamm_partition::Read::Cold(read)) => {
+            Ok(ShareRead::Local(klamm_partition::Read::Cold(read))) => {
                 let delay = self.cold_read_delay();
                 return self.tell_share_leader(here.replica_id(), delay, AtLeader::ColdRead(id, from, read));
             }
-            Ok(klamm_partition::Read::Ready(records)) => records.for_share(),
+            Ok(ShareRead::Local(klamm_partition::Read::Ready(records))) => records.for_share(),
+            Ok(ShareRead::Tiered(read)) => match self.read_from_tier(here, &read) {
+                Some(records) => records.and_then(Records::for_share),
+                None => return self.tell_share_leader(here.replica_id(), 2 * MS, AtLeader::Read(id, query.offsets)),
+            },
             Err(failure) => Err(failure),
         };
         let read = read.inspect_err(|failure| self.read_failed(here, failure)).ok();

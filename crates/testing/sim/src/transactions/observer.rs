@@ -1,6 +1,7 @@
 //! Sees the committed log of each partition, and compares the transactions in it.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use klamm_invariants::{Broken, Ending, Invariant, OffsetsWithTransaction, OpenTransactions, TransactionWhole};
 use klamm_record::{AbortedTransaction, Batch, EndTxnMarker, TxnResult};
@@ -151,6 +152,31 @@ impl Observer {
             what: format!(
                 "of the aborted transactions from {log_start} on, readers miss {missing:?} and get {wrong:?}"
             ),
+        })
+    }
+
+    /// A reader of committed records gets a batch of an ended transaction, along with these aborted transactions.
+    ///
+    /// # Errors
+    /// The reader takes aborted records for committed ones, or the other way round.
+    pub fn read_committed(&self, partition: usize, batch: &Batch, told: &[AbortedTransaction]) -> Result<(), Broken> {
+        let (base, header) = (batch.base_offset(), batch.header());
+        if !header.attributes.is_transactional() || header.attributes.is_control() || header.records_count == 0 {
+            return Ok(());
+        }
+        let covers = |producer, offsets: Range<Offset>| producer == header.producer_id && offsets.contains(&base);
+        let mut aborted = self.aborted[partition].iter();
+        let is_aborted = aborted.any(|known| covers(known.producer, known.first..known.marker));
+        if is_aborted
+            == told
+                .iter()
+                .any(|told| covers(told.producer_id, told.first_offset..told.last_offset))
+        {
+            return Ok(());
+        }
+        Err(Broken {
+            invariant: Invariant::ReadConsistency,
+            what: format!("a reader gets the batch at {base} (aborted: {is_aborted}) with the aborts {told:?}"),
         })
     }
 

@@ -38,6 +38,8 @@ pub enum Ambush {
     Lurk(usize, Time),
     /// This broker is fenced, and does not learn of it until this time.
     Strand(usize, Time),
+    /// This broker is committing a move between these two disks.
+    Interrupt(usize, [usize; 2]),
 }
 
 impl World {
@@ -144,6 +146,7 @@ impl World {
                     self.power_cut(plot.follower, soon);
                 }
             }
+            Ambush::Interrupt(broker, drives) => self.interrupt_move(broker, drives),
             Ambush::Lurk(partition, give_up_at) => self.lay_share_ambush(partition, give_up_at),
             Ambush::Strand(broker, until) => {
                 self.hold_link(broker, CONTROLLER, until - self.now);

@@ -10,9 +10,9 @@ use klamm_partition::Marks;
 use klamm_record::BatchHeader;
 use klamm_replication::event::DeleteRecords;
 use klamm_replication::{Event, Role};
-use klamm_types::{DirectoryId, Offset};
+use klamm_types::Offset;
 
-use crate::broker::{Asked, DiskState, End, Here};
+use crate::broker::{Asked, DiskState, End, Here, ReplicaId};
 use crate::plan::{MS, Time};
 use crate::rng::Rng;
 use crate::world::{SimEvent, World};
@@ -39,7 +39,7 @@ impl World {
         };
         // Either one operation fails and all later ones succeed, or all of them fail.
         let times = if rng.per_mille(400) { 1 } else { u64::MAX };
-        self.brokers[victim].disk.inject(Fault {
+        self.brokers[victim].drives[0].disk.inject(Fault {
             operation: Some(operation),
             path_contains: String::new(),
             skip: rng.below(10),
@@ -55,7 +55,7 @@ impl World {
         if self.brokers[broker].disk_state == DiskState::Broken {
             self.end_process(broker, End::Killed);
             let random = self.random();
-            self.brokers[broker].replace_disk(DirectoryId::from_u128(random | 1));
+            self.brokers[broker].replace_disks(random);
             self.say_of(broker, format_args!("gets an empty disk"));
             self.start_after(broker, 20 * MS);
         }
@@ -74,7 +74,7 @@ impl World {
         self.disk_losses += 1;
         self.counts.disk_faults += 1;
         broker.disk_state = DiskState::FailsOnce;
-        broker.disk.inject(Fault {
+        broker.drives[0].disk.inject(Fault {
             skip: rng.below(2),
             ..Fault::next(Operation::SyncData, ".log", Effect::Io)
         });
@@ -88,7 +88,7 @@ impl World {
         let known = &mut self.brokers[broker];
         if known.disk_state == DiskState::FailsOnce {
             known.disk_state = DiskState::Whole;
-            known.disk.take_faults();
+            known.take_faults();
             if known.process.is_some() {
                 self.crash_for_a_while(broker, End::Killed, 20 * MS);
             }
@@ -119,15 +119,13 @@ impl World {
         self.counts.disk_faults += 1;
         self.brokers[victim].full_until = self.now + lasts;
         if rng.per_mille(700) {
-            self.brokers[victim].disk.inject(Fault {
-                operation: Some(Operation::Write),
-                path_contains: ".log".to_owned(),
-                skip: rng.below(3),
-                times: 1,
-                effect: Effect::Full {
-                    keep: rng.below(300) as usize,
-                },
-            });
+            let (skip, keep) = (rng.below(3), rng.below(300) as usize);
+            for drive in self.brokers[victim].working_drives() {
+                drive.disk.inject(Fault {
+                    skip,
+                    ..Fault::next(Operation::Write, ".log", Effect::Full { keep })
+                });
+            }
         } else {
             self.run_out_of_room(victim);
         }
@@ -138,7 +136,7 @@ impl World {
         self.brokers[broker].is_full = true;
         if self.brokers[broker].disk_state == DiskState::Whole {
             // The disk reserve is large enough for the writes in progress.
-            self.brokers[broker].disk.take_faults();
+            self.brokers[broker].take_faults();
         }
         let until = self.brokers[broker].full_until.max(self.now + MS);
         self.say_of(broker, format_args!("has a full disk until {} ms", until / MS));
@@ -152,8 +150,10 @@ impl World {
         }
         self.counts.disk_faults += 1;
         self.crash_for_a_while(victim, End::Killed, down);
-        let disk = self.brokers[victim].disk.clone();
         for partition in self.assigned_to(victim) {
+            let broker = victim;
+            let drive = self.assigned_drive(ReplicaId { broker, partition });
+            let disk = &self.brokers[victim].drives[drive.unwrap_or(0)].disk;
             let directory = Path::new("/").join(&*self.controller.partition(partition).named().name);
             let entries = disk.list(&directory).unwrap_or_default();
             // The snapshot at the first segment describes deleted records, so it cannot be rebuilt.
@@ -189,11 +189,11 @@ impl World {
         let partition = hosted[rng.below(hosted.len() as u64) as usize];
         let own = &process.hosted[&partition];
         let end = own.log.log_end_offset();
-        let whole = own.log.failure().is_none() && own.log.flushed_offset() == end;
+        let whole = own.log.failure().is_none() && own.log.flushed_offset() == end && own.held.is_none();
         if !whole || !matches!(own.replica.role(), Role::Follower { .. }) {
             return;
         }
-        let disk = broker.disk.clone();
+        let disk = broker.drives[own.drive].disk.clone();
         let directory = &Path::new("/").join(&*own.named.name);
         let entries = disk.list(directory).unwrap_or_default();
         let names = entries.into_iter().map(|entry| entry.name);
@@ -209,7 +209,7 @@ impl World {
         let Some(position) = checked_position(&bytes, wanted, self.ledgers[partition].committed_end()) else {
             return;
         };
-        let checkpoints = &process.host.data.checkpoints;
+        let checkpoints = &own.data.checkpoints;
         let marks = Marks {
             recovery_point: end,
             ..checkpoints.get(own.named.id).unwrap_or_default()
@@ -259,7 +259,7 @@ impl World {
             .min();
         let high_watermark = Offset::from(here.own.replica.high_watermark());
         let end = repeated.map_or(high_watermark, |offset| offset.min(high_watermark)).0;
-        let start = here.own.log.log_start_offset().0;
+        let start = here.own.log_start().0;
         let to = Offset(rng.between(start as u64, end.max(start) as u64) as i64);
         self.counts.deletions += u64::from(to > Offset(start));
         self.ledgers[here.partition].front.may_delete(to);

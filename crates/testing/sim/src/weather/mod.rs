@@ -3,6 +3,7 @@
 
 mod ambush;
 mod disks;
+mod drives;
 mod links;
 mod moves;
 mod plans;
@@ -76,6 +77,11 @@ impl World {
             What::Administer => self.administer(rng),
             What::RecoverQuorum => self.recover_from_survivor(lasts, rng),
             What::RestoreBackup => self.restore_backup(lasts, rng),
+            What::ToggleTiering => self.toggle_tiering(rng),
+            What::StoreOutage => self.tiers.store.down_until = self.now + lasts,
+            What::HangStore => self.tiers.store.hangs_until = self.now + lasts,
+            What::MoveDirectory => self.move_directory(victim, self.partition_of(&fault), rng),
+            What::FailDisk => self.fail_drive(victim, rng.below(self.plan.setup.disks as u64) as usize, lasts),
             What::ClockJump => {
                 let hour = 3_600_000;
                 self.brokers[victim].wall_offset += rng.between(0, 2 * hour) as i64 - hour as i64;

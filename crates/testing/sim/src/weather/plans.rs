@@ -6,10 +6,10 @@ use klamm_invariants::core_orderings;
 use klamm_metadata::Image;
 use klamm_metadata_records::metadata::{Goal, GoalKind, PlanState};
 use klamm_metadata_records::requests::{ManagePlanRequest, PlanAction};
-use klamm_types::DirectoryId;
 
 use super::moves::{RATES, SUFFICIENT_RATE};
 use crate::broker::End;
+use crate::metadata::drive_path;
 use crate::rng::Rng;
 use crate::world::World;
 
@@ -42,6 +42,14 @@ impl World {
             }
             _ => goal.set_kind(GoalKind::Balance),
         }
+        if self.plan.setup.disks > 1 && rng.per_mille(400) {
+            goal = Goal {
+                kind: GoalKind::DrainDirectory.into(),
+                broker: self.brokers[victim].node.0,
+                directory: drive_path(rng.below(self.plan.setup.disks as u64) as usize),
+                ..Goal::default()
+            };
+        }
         self.manage_plan(&ManagePlanRequest {
             goal: Some(goal),
             ..request(PlanAction::Execute, rate)
@@ -63,7 +71,7 @@ impl World {
 
     fn switch_off(&mut self, broker: usize) {
         self.end_process(broker, End::Killed);
-        self.brokers[broker].replace_disk(DirectoryId::default());
+        self.brokers[broker].replace_disks(0);
         self.brokers[broker].is_gone = true;
         self.say_of(broker, format_args!("is gone for good"));
     }

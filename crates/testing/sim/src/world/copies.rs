@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use klamm_invariants::{Broken, copies_kept};
 use klamm_log::disk::read_small;
-use klamm_log::{Disk, PartitionMetadata};
+use klamm_log::{Disk, PartitionMetadata, SimDisk};
 use klamm_metadata::Image;
 use klamm_metadata::image::PartitionState;
 use klamm_record::BatchHeader;
@@ -87,15 +87,15 @@ impl World {
     /// The end of the committed records that a broker's disk has; `None` without a log.
     pub fn end_on_disk(&self, replica_id: ReplicaId) -> Option<Offset> {
         let (broker, ledger) = (&self.brokers[replica_id.broker], &self.ledgers[replica_id.partition]);
-        let directory = self.directory_on_disk(replica_id)?;
+        let (disk, directory) = self.directory_on_disk(replica_id)?;
         let mut end = None;
-        for entry in broker.disk.list(&directory).ok()? {
+        for entry in disk.list(&directory).ok()? {
             let Some(base) = entry.name.strip_suffix(".log").and_then(|base| base.parse().ok()) else {
                 continue;
             };
-            // The records below the first segment were deleted on request.
+            // The records below the first segment were deleted on request, or are in the bucket.
             end = end.or(Some(Offset(base)));
-            let bytes = read_small(&broker.disk, &directory.join(&entry.name)).ok()??;
+            let bytes = read_small(disk, &directory.join(&entry.name)).ok()??;
             let mut rest = &bytes[..];
             while let Ok(header) = BatchHeader::parse(rest)
                 && let Some(behind) = rest.get(header.size()..)
@@ -111,19 +111,35 @@ impl World {
         end.max(awaits_replay.then(|| broker.flushed(replica_id.partition)))
     }
 
-    /// Deleting or restoring a topic renames its directories, so only the topic id identifies a log.
-    pub(super) fn directory_on_disk(&self, replica_id: ReplicaId) -> Option<PathBuf> {
-        let (disk, root) = (&self.brokers[replica_id.broker].disk, Path::new("/"));
-        let partition = self.controller.partition(replica_id.partition);
+    /// Each disk of the broker that has a log of the partition, with the log's directory. Deleting or restoring a topic
+    /// renames its directories, so only the topic id identifies a log.
+    pub fn folders_of(&self, replica_id: ReplicaId) -> impl Iterator<Item = (usize, PathBuf)> {
+        let (partition, root) = (self.controller.partition(replica_id.partition), Path::new("/"));
         let ending = format!("-{}", partition.number);
-        let entries = disk
-            .list(root)
-            .ok()?
-            .into_iter()
-            .filter(|entry| entry.name.ends_with(&ending));
-        entries.map(|entry| root.join(entry.name)).find(|directory| {
-matches!(PartitionMetadata::read(disk, directory), Ok(Some(metadata)) if metadata.topic_id == partition.topic)
-})
+        let drives = self.brokers[replica_id.broker].drives.iter().enumerate();
+        drives.filter_map(move |(number, drive)| {
+            let is_own = |directory: &PathBuf| {
+                let metadata = PartitionMetadata::read(&drive.disk, directory);
+                matches!(metadata, Ok(Some(metadata)) if metadata.topic_id == partition.topic)
+            };
+            let entries = drive.disk.list(root).ok()?.into_iter();
+            let entries = entries.filter(|entry| entry.name.ends_with(&ending));
+            Some((number, entries.map(|entry| root.join(entry.name)).find(is_own)?))
+        })
+    }
+
+    /// The disk that the newest metadata name for a replica.
+    pub fn assigned_drive(&self, replica_id: ReplicaId) -> Option<usize> {
+        let broker = &self.brokers[replica_id.broker];
+        broker.drive_of(self.controller.state(replica_id.partition)?.directory_of(broker.node)?)
+    }
+
+    /// Of two logs, the log on the assigned disk counts.
+    pub(super) fn directory_on_disk(&self, replica_id: ReplicaId) -> Option<(&SimDisk, PathBuf)> {
+        let assigned = self.assigned_drive(replica_id);
+        let folders = self.folders_of(replica_id);
+        let (drive, directory) = folders.max_by_key(|(drive, _)| Some(*drive) == assigned)?;
+        Some((&self.brokers[replica_id.broker].drives[drive].disk, directory))
     }
 
     /// Describes a disk that lacks an assigned replica, or still has a replica that has moved away.
@@ -131,7 +147,10 @@ matches!(PartitionMetadata::read(disk, directory), Ok(Some(metadata)) if metadat
         let state = self.controller.state(partition)?;
         let known = self.controller.partition(partition);
         let retired = format!("-{}.{}", known.number, known.topic);
-        let may_have_strays = self.has_lost_by_permission(partition) || self.controller.recovered_image().is_some();
+        // An interrupted move between disks may leave a second log that has other uncommitted records.
+        let may_have_strays = self.has_lost_by_permission(partition)
+            || self.controller.recovered_image().is_some()
+            || self.counts.spare_logs + self.counts.failed_disks > 0;
         let is_kept = |name: &str| name.ends_with("-aside") || (may_have_strays && name.ends_with("-stray"));
         let is_leftover = |name: &str| name.contains(&retired) && !is_kept(name);
         for (index, broker) in self.brokers.iter().enumerate().filter(|(_, broker)| !broker.is_gone) {
@@ -140,9 +159,10 @@ matches!(PartitionMetadata::read(disk, directory), Ok(Some(metadata)) if metadat
                 partition,
             };
             let is_assigned = state.replicas.contains(&broker.node);
-            let is_present = self.directory_on_disk(replica_id).is_some();
-            if is_assigned && !is_present {
-                return Some(format!("{replica_id} has no directory"));
+            let drives: Vec<usize> = self.folders_of(replica_id).map(|(drive, _)| drive).collect();
+            let assigned = self.assigned_drive(replica_id);
+            if is_assigned && !drives.contains(&assigned.unwrap_or(0)) {
+                return Some(format!("{replica_id} has no directory on disk {assigned:?}"));
             }
             let is_hosted = broker
                 .process
@@ -151,8 +171,9 @@ matches!(PartitionMetadata::read(disk, directory), Ok(Some(metadata)) if metadat
             if is_hosted && !is_assigned {
                 return Some(format!("{replica_id} has moved away, but is still hosted"));
             }
-            let entries = broker.disk.list(Path::new("/")).unwrap_or_default();
-            let has_leftover = is_present != is_assigned || entries.iter().any(|entry| is_leftover(&entry.name));
+            let listings = broker.drives.iter().flat_map(|drive| drive.disk.list(Path::new("/")));
+            let entries: Vec<String> = listings.flatten().map(|entry| entry.name).collect();
+            let has_leftover = drives.len() > usize::from(is_assigned) || entries.iter().any(|name| is_leftover(name));
             if has_leftover && !broker.files.get(&partition).is_some_and(|files| files.rename_failed) {
                 return Some(format!("the old log of {replica_id} is not deleted: {entries:?}"));
             }

@@ -5,18 +5,20 @@ use std::path::PathBuf;
 use klamm_coordinator::{Call, Reply};
 use klamm_hosting::NamedPartition;
 use klamm_log::RemoveJob;
-use klamm_partition::{ColdFetch, Cut, DiskJob};
+use klamm_partition::{ColdFetch, Cut, DiskJob, FutureReplica};
 use klamm_record::Batch;
 use klamm_replication::effect::Push;
 use klamm_replication::{Acks, AlterAttempt, AlterOutcome, AlterPartition, Event, Lane};
+use klamm_tiering::read::Download;
 use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, LogStartOffset, Moment, Offset};
 
 use super::network::{ConnectionId, Message, Side};
-use crate::broker::{Fetch, ReplicaId, Retiring};
-use crate::metadata::{AtController, Registration};
+use crate::broker::{Fetch, MoveJob, ReplicaId, Retiring};
+use crate::metadata::{AtController, Registration, Sent};
 use crate::mirror::{AtCopier, MirrorRequest};
 use crate::plan::Time;
 use crate::shares::{AtConsumer, AtLeader, ShareCaller};
+use crate::tier::{AtTier, StoreCall};
 use crate::transactions::{AtTransactions, Marked, Written};
 use crate::weather::{Ambush, MoveStep};
 
@@ -52,6 +54,10 @@ pub enum SimEvent {
         epoch: BrokerEpoch,
         down: Time,
     },
+    /// Any other request of a broker.
+    Request(Box<Sent>),
+    /// A request reaches the bucket.
+    Store(Box<StoreCall>),
     /// At the controllers.
     Controller(AtController),
     /// Checks whether everything is healthy.
@@ -125,6 +131,9 @@ pub enum SimEvent {
     DiskUsedAgain {
         broker: usize,
     },
+    DriveRepaired {
+        broker: usize,
+    },
     MachineDies {
         broker: usize,
     },
@@ -158,22 +167,30 @@ pub enum AtProcess {
     Registered {
         epoch: BrokerEpoch,
     },
-    /// A background thread creates the log of a new replica.
-    Create(NamedPartition),
+    /// A background thread creates the log of a new replica on this disk.
+    Create(usize, NamedPartition),
     /// A background thread renames the directory of a released replica.
     Retire(Box<Retiring>),
     /// The directory of a running replica gets this name.
-    Rename(NamedPartition),
+    Rename(usize, NamedPartition),
     /// A background thread deletes a renamed directory.
-    Remove(PathBuf),
+    Remove(usize, PathBuf),
     /// A background thread deletes the files of expired segments.
     RemoveSegments(RemoveJob),
     /// The timer of the replication throttles fires.
     Grant,
     /// The worker has handled a group of commands.
-    StartFlushes,
+    StartFlushes(usize),
     /// The disk completes a sync, or a round of the journal.
-    DiskJob(Box<DiskJob>),
+    DiskJob(usize, Box<DiskJob>),
+    /// The process notices that this disk has failed.
+    DriveFailed(usize),
+    /// A job of a partition's move to another disk has ended. The job has a number.
+    Move(usize, u64, Box<MoveJob>),
+    /// A background thread deletes a copy from this disk.
+    DiscardCopy(usize, Box<FutureReplica>),
+    /// The store answers a download for the cache.
+    Download(Box<Download>),
     /// Time for a heartbeat.
     Beat,
     /// Checks whether the worker is stuck.
@@ -205,15 +222,24 @@ impl AtProcess {
         !matches!(
             self,
             AtProcess::Look
-                | AtProcess::StartFlushes
+                | AtProcess::StartFlushes(_)
                 | AtProcess::RemoveSegments(_)
-                | AtProcess::Replica(_, AtReplica::Share(_) | AtReplica::Retain | AtReplica::ColdFetch(..))
+                | AtProcess::Move(..)
+                | AtProcess::Download(_)
+                | AtProcess::Replica(
+                    _,
+                    AtReplica::Share(_) | AtReplica::Tier(_) | AtReplica::Retain | AtReplica::ColdFetch(..)
+                )
         )
     }
 
     pub fn is_for(&self) -> Whose {
         match self {
-            AtProcess::Entry | AtProcess::Beat | AtProcess::Look | AtProcess::RegisterAgain => Whose::Others,
+            AtProcess::Entry
+            | AtProcess::Beat
+            | AtProcess::Look
+            | AtProcess::RegisterAgain
+            | AtProcess::Download(_) => Whose::Others,
             AtProcess::Replica(
                 _,
                 AtReplica::Called(_)
@@ -225,15 +251,18 @@ impl AtProcess {
             | AtProcess::Message { .. }
             | AtProcess::Ended { .. }
             | AtProcess::Registered { .. }
-            | AtProcess::Create(_)
+            | AtProcess::Create(..)
             | AtProcess::Retire(_)
-            | AtProcess::Rename(_)
-            | AtProcess::Remove(_)
+            | AtProcess::Rename(..)
+            | AtProcess::Remove(..)
             | AtProcess::RemoveSegments(_)
             | AtProcess::Grant
             | AtProcess::SessionRefused
-            | AtProcess::StartFlushes
-            | AtProcess::DiskJob(_)
+            | AtProcess::StartFlushes(_)
+            | AtProcess::DiskJob(..)
+            | AtProcess::DriveFailed(_)
+            | AtProcess::Move(..)
+            | AtProcess::DiscardCopy(..)
             | AtProcess::Close { .. }
             | AtProcess::Checkpoint => Whose::Worker,
         }
@@ -265,6 +294,7 @@ pub enum AtReplica {
     Marked(Box<Marked>),
     Copier(Box<AtCopier>),
     Share(Box<AtLeader>),
+    Tier(Box<AtTier>),
     Fetch(Fetch),
     Latest,
     /// A call from a group member to its coordinator.

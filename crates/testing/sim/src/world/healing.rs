@@ -34,11 +34,13 @@ impl World {
         self.held_until.fill(0);
         self.held_up.fill((0, 0));
         self.controller.loses_next = false;
+        (self.tiers.store.down_until, self.tiers.store.hangs_until) = (0, 0);
         for member in &mut self.members {
             member.paused_until = self.now.min(member.paused_until);
         }
         for broker in 0..self.brokers.len() {
-            self.brokers[broker].disk.take_faults();
+            self.brokers[broker].take_faults();
+            self.repair_drive(broker);
             self.brokers[broker].is_full = false;
             self.use_disk_again(broker);
             self.replace_disk(broker);
@@ -65,6 +67,7 @@ impl World {
                 for partition in 0..self.ledgers.len() {
                     let agree = self
                         .logs_agree(partition)
+                        .and_then(|()| self.check_tier(partition))
                         .and_then(|()| self.check_set_aside(partition));
                     self.hold(agree.map_err(|broken| broken.at(format!("partition {partition}"))));
                     let aborted = self.aborted_agree(partition);
@@ -158,6 +161,8 @@ impl World {
                 ))
             })
             .or_else(|| self.find_separated_history())
+            .or_else(|| (0..self.ledgers.len()).find_map(|partition| self.what_the_tier_lacks(partition)))
+            .or_else(|| self.find_unfinished_directory_move())
             .or_else(|| (0..self.ledgers.len()).find_map(|partition| self.find_misplaced_log(partition)))
     }
 

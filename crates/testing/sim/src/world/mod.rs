@@ -18,7 +18,7 @@ use std::fmt::Arguments;
 
 use klamm_invariants::{Broken, Invariant, core_orderings};
 use klamm_metadata_records::metadata::Cause;
-use klamm_types::{BrokerEpoch, DirectoryId, Incarnation, NodeId, Timestamp};
+use klamm_types::{BrokerEpoch, NodeId, Timestamp};
 
 pub use events::{AtProcess, AtReplica, CallAsked, GroupCaller, MemberAnswer, ProduceAsked, SimEvent, Whose};
 pub use ledger::{Ledger, Writer};
@@ -35,6 +35,7 @@ use crate::mirror::Mirror;
 use crate::plan::{Fault, MS, Options, Plan, Setup, Time, Weather};
 use crate::rng::Rng;
 use crate::shares::Shares;
+use crate::tier::Tiers;
 use crate::transactions::Transactions;
 
 /// The index of the controllers in the table of links.
@@ -65,7 +66,7 @@ impl Faults {
 pub struct World {
     pub plan: Plan,
     pub rng: Rng,
-    /// Times retention and cold reads, so that they do not shift the other random decisions.
+    /// Times retention, cold reads and moves between disks, so that they shift no other random decisions.
     pub storage_rng: Rng,
     pub now: Time,
     queue: Queue,
@@ -102,6 +103,7 @@ pub struct World {
     pub transactions: Transactions,
     pub mirror: Mirror,
     pub shares: Shares,
+    pub tiers: Tiers,
     pub attempts: u64,
     /// By partition.
     pub ledgers: Vec<Ledger>,
@@ -142,19 +144,18 @@ impl World {
         let mut rng = Rng::new(plan.seed ^ plan.noise.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0xc0de);
         let count = plan.setup.brokers;
         let mut random = || (u128::from(rng.number()) << 64) | u128::from(rng.number());
-        let broker =
-            |index: usize, random: u128| Broker::new(NodeId(index as i32 + 1), DirectoryId::from_u128(random | 1));
+        let broker = |index: usize, random: u128| Broker::new(NodeId(index as i32 + 1), plan.setup.disks, random);
         let mut brokers: Vec<Broker> = (0..count).map(|index| broker(index, random())).collect();
         let first: Vec<Registration> = brokers
             .iter()
-            .map(|broker| first_registration(broker, random()))
+            .map(|broker| broker.first_registration(random()))
             .collect();
         let controller = Metadata::new(&plan.setup, &first, random())?;
         for broker in &mut brokers {
             // The topics are created while the brokers' first processes run. Those processes then end and start again
             // like all others.
             let registered = controller.image().broker(broker.node);
-            broker.stored_epoch = registered.map_or(BrokerEpoch::NONE, |registered| registered.epoch);
+            broker.store_epoch(registered.map_or(BrokerEpoch::NONE, |registered| registered.epoch));
             broker.drift = rng.between(0, 2 * DRIFT_MAX) as i64 - DRIFT_MAX as i64;
         }
         let producers = (0..plan.setup.producers)
@@ -190,6 +191,7 @@ impl World {
             transactions: Transactions::new(&plan.setup),
             mirror: Mirror::new(&plan),
             shares: Shares::new(&plan),
+            tiers: Tiers::new(&plan),
             attempts: 0,
             ledgers: ledgers(controller.partitions_count(), &plan.setup),
             controller,
@@ -291,7 +293,9 @@ impl World {
             | SimEvent::Alter { .. }
             | SimEvent::Damage { .. }
             | SimEvent::MirrorRequest(_)
+            | SimEvent::Request(_)
             | SimEvent::Relieve { .. } => self.hear_request(event),
+            SimEvent::Store(call) => self.at_store(call),
             SimEvent::Controller(what) => self.controller(what),
             SimEvent::Look => {
                 self.after(5 * MS, SimEvent::Look);
@@ -316,24 +320,18 @@ impl World {
             SimEvent::Fault => self.fault(),
             SimEvent::Ambush(ambush) => self.ambush(ambush),
             SimEvent::MoveStep { partition, step } => self.take_move_step(partition, step),
-            SimEvent::Start { broker, life } => {
-                if self.brokers[broker].life == life && self.brokers[broker].process.is_none() {
-                    self.start(broker);
-                }
-            }
-            SimEvent::Resume { broker, life } => {
-                if self.brokers[broker].life == life {
-                    self.resume(broker);
-                }
-            }
-            SimEvent::WriteEnds { broker, life } => {
-                if self.brokers[broker].life == life {
-                    self.write_ends(broker);
-                }
-            }
+            SimEvent::Start { broker, life }
+            | SimEvent::Resume { broker, life }
+            | SimEvent::WriteEnds { broker, life }
+                if self.brokers[broker].life != life => {}
+            SimEvent::Start { broker, .. } if self.brokers[broker].process.is_some() => {}
+            SimEvent::Start { broker, .. } => self.start(broker),
+            SimEvent::Resume { broker, .. } => self.resume(broker),
+            SimEvent::WriteEnds { broker, .. } => self.write_ends(broker),
             SimEvent::LinkBack { one, other } => self.link_back(one, other),
             SimEvent::DiskReplaced { broker } => self.replace_disk(broker),
             SimEvent::DiskUsedAgain { broker } => self.use_disk_again(broker),
+            SimEvent::DriveRepaired { broker } => self.repair_drive(broker),
             SimEvent::MachineDies { broker } => self.machine_dies(broker),
             SimEvent::RoomAgain { broker } => {
                 if self.now >= self.brokers[broker].full_until {
@@ -466,15 +464,4 @@ fn ledgers(count: usize, setup: &Setup) -> Vec<Ledger> {
     };
     let ledger = |partition| Ledger::new(writer(partition), setup.delete_retention_ms(partition));
     (0..count).map(ledger).collect()
-}
-
-fn first_registration(broker: &Broker, random: u128) -> Registration {
-    Registration {
-        node: broker.node,
-        incarnation: Incarnation::from_u128(random | 1),
-        directory: broker.directory,
-        stored_epoch: BrokerEpoch::NONE,
-        last_run: klamm_metadata_records::requests::LastRun::Unknown,
-        replicas: Vec::new(),
-    }
 }

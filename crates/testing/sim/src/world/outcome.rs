@@ -124,6 +124,31 @@ counts! {
     /// Loads of a share-partition that were refused because a later leader had loaded it.
     fenced_share_leaders
     dead_letters
+    /// Committed pointers, and those of them that continued a tier after a quorum recovery.
+    pointers
+    adoptions
+    /// Segments that a replica deleted while its partition was tiered.
+    freed_segments
+    /// Commits of a log start that the total retention had moved.
+    expired_tiers
+    deleted_objects
+    /// Reads that the cache of the bucket served.
+    tiered_reads
+    /// Logs that restarted at the tiered end, and those of them whose replica was about to lead.
+    tier_restarts
+    overruled_leaders
+    /// Partitions whose tiering was disabled after they had committed a pointer.
+    ended_tiers
+    store_failures
+    /// Replicas that have moved to another disk of their broker.
+    directory_moves
+    /// Copies that were given up, and those of them that failed.
+    discarded_copies
+    failed_copies
+    /// Second logs of a replica that a start has found.
+    spare_logs
+    /// Failures of one of a broker's several disks.
+    failed_disks
     committed_batches
     acknowledged
 }
