@@ -202,6 +202,10 @@ def test_a_disk_that_vanishes_loses_its_leaders_and_a_new_one_is_filled_again(st
     assert log_dirs(cluster, "t", node)[str(second)]["error"] and cluster.nodes[node].pid() == pid
 
     cluster.stop(node)
+    settings = cluster.folder / "node.toml"
+    settings.write_text(f'node_id = {node}\ndata_dir = "{second.with_name("data")}"\nmore_data_dirs = ["{second}"]\n')
+    cluster.run(f"format --config {settings} --ignore-formatted")
+    assert not (second / "identity.json").exists()
     cluster.run(f"format --data-dir {second} --node {node}")
     cluster.start(node)
     assert not any(one["error"] for one in log_dirs(cluster, "t", node).values())

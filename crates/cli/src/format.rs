@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use klamm_node::ClusterName;
 use klamm_node::config::{NodeConfig, Sources};
+use klamm_node::lifecycle::directories::unmounted;
 use klamm_node::lifecycle::directory::{DataDirectory, kernel_boot_id, stored_cluster};
 use klamm_types::{ClusterId, DirectoryId, NodeId};
 use serde_json::json;
@@ -36,10 +37,18 @@ pub struct Args {
 
 pub fn run(common: &Common, args: &Args) -> Result<ExitCode, Failure> {
     let config = node_config(args)?;
-    let paths = args
+    let mut paths = args
         .data_dir
         .clone()
         .map_or_else(|| config.data_dirs(), |path| vec![path]);
+    // Scripts format with this flag before every start, when a disk may be missing by mistake.
+    for path in unmounted(&paths).into_iter().filter(|_| args.ignore_formatted) {
+        paths.retain(|other| *other != path);
+        let path = path.display();
+        output::note(format_args!(
+            "warning: skipping {path}, whose disk may be unmounted; for a new disk, omit --ignore-formatted"
+        ));
+    }
     let node = NodeId(args.node.unwrap_or(config.node_id));
     let (mut directories, mut stored) = (Vec::new(), None);
     for path in &paths {

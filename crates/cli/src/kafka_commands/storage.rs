@@ -106,7 +106,8 @@ fn format(args: &Format) -> Outcome {
     if !args.feature.is_empty() {
         output::note("warning: --feature has no effect: a new cluster starts with all features enabled");
     }
-    let is_kept = args.ignore_formatted && stored_cluster(&config.data_dir).is_ok_and(|stored| stored.is_some());
+    let is_formatted = |path: &PathBuf| stored_cluster(path).is_ok_and(|stored| stored.is_some());
+    let is_kept = args.ignore_formatted && config.data_dirs().iter().any(is_formatted);
     let mut words = vec![
         format!("--config={}", args.config),
         format!("--cluster-id={}", args.cluster_id),

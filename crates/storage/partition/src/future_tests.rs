@@ -226,7 +226,8 @@ fn a_discarded_copy_leaves_nothing_behind() {
         assert_eq!(data.checkpoints.get(named("t-0").id), None);
         write(&mut log, 10..11, 1);
         log.flush().unwrap();
-        assert_eq!(batches(&after_power_cut(&source).unwrap().0), batches(&log));
+        let expected = batches(&log);
+        assert_eq!(batches(&after_power_cut(&source).unwrap().0), expected);
     }
 }
 
@@ -242,5 +243,6 @@ fn a_late_copy_leaves_a_rebuilt_replica_alone() {
     rebuilt.flush().unwrap();
     assert!(complete(&mut future, &mut log, OpenedLog::default()).is_err());
     data.remove(&future.discard().unwrap(), &mut || ());
-    assert_eq!(batches(&after_power_cut(&target).unwrap().0), batches(&rebuilt));
+    let expected = batches(&rebuilt);
+    assert_eq!(batches(&after_power_cut(&target).unwrap().0), expected);
 }

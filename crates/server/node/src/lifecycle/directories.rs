@@ -197,6 +197,20 @@ impl DataDirectories {
     }
 }
 
+/// The paths that lack an identity although another directory lists them. Their disks may merely be unmounted.
+pub fn unmounted(paths: &[PathBuf]) -> Vec<PathBuf> {
+    let (mut listed, mut empty) = (BTreeSet::new(), Vec::new());
+    for path in paths {
+        match read_identity(path) {
+            Ok(Found::Identity(stored)) => listed.extend(stored.siblings.into_iter().map(|sibling| sibling.path)),
+            Ok(Found::Nothing) => empty.push(path.clone()),
+            Ok(Found::Damaged) | Err(_) => {}
+        }
+    }
+    empty.retain(|path| listed.contains(&absolute(path)));
+    empty
+}
+
 /// The path as clients and the metadata see it.
 pub fn absolute(path: &Path) -> PathBuf {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
@@ -393,6 +407,8 @@ mod tests {
             );
             assert!(!root.join("b").exists());
         }
+        let paths = ["a", "b", "c", "new"].map(|name| root.join(name));
+        assert_eq!(unmounted(&paths), [root.join("b")]);
         let fresh = DirectoryId::from_u128(77);
         let mut formatted = DataDirectory::open(&root.join("b"), NodeId(1), fresh, "boot").unwrap();
         formatted.join(ClusterId::from_u128(10)).unwrap();

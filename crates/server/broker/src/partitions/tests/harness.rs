@@ -1,11 +1,11 @@
 //! Brokers without a controller: tests change a metadata image by records, and the nodes apply it.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select_all;
-use klamm_log::{Disk, RealDisk, SimDisk};
+use klamm_log::{Disk, SimDisk};
 use klamm_metadata::Image;
 use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::metadata::metadata_record::Record;
@@ -20,6 +20,7 @@ use tonic::service::Routes;
 
 pub use super::asking::*;
 pub use super::orders::*;
+pub use super::storage::Storage;
 use crate::coordinator::{PeerService, Started};
 use crate::data_threads::DataThreads;
 use crate::grpc::kafka::FrontEnd;
@@ -254,62 +255,6 @@ impl Node {
         let stopped = tokio::task::spawn_blocking(move || partitions.stop()).await.unwrap();
         self.server.await.unwrap();
         stopped
-    }
-}
-
-/// Where a broker keeps its logs.
-pub struct Storage {
-    disk: Arc<dyn Disk>,
-    /// Each has a data directory at the same path.
-    pub more_disks: Vec<Arc<dyn Disk>>,
-    pub path: PathBuf,
-    checkpoint_interval: Duration,
-    pub journal_bytes: u64,
-    pub data_threads: usize,
-    /// The directory is removed when this is dropped.
-    _dir: Option<tempfile::TempDir>,
-}
-
-impl Storage {
-    fn real() -> Storage {
-        let dir = tempfile::tempdir().unwrap();
-        Storage {
-            disk: Arc::new(RealDisk),
-            path: dir.path().to_owned(),
-            checkpoint_interval: Duration::from_millis(50),
-            journal_bytes: 1 << 20,
-            data_threads: 2,
-            more_disks: Vec::new(),
-            _dir: Some(dir),
-        }
-    }
-
-    /// The same directory. The result must not outlive this value.
-    fn share(&self) -> Storage {
-        Storage {
-            disk: Arc::clone(&self.disk),
-            path: self.path.clone(),
-            checkpoint_interval: self.checkpoint_interval,
-            journal_bytes: self.journal_bytes,
-            data_threads: self.data_threads,
-            more_disks: self.more_disks.clone(),
-            _dir: None,
-        }
-    }
-
-    pub fn simulated(disk: &Arc<SimDisk>) -> Storage {
-        let path = PathBuf::from("/data");
-        disk.create_dir(&path).unwrap();
-        disk.sync_dir(Path::new("/")).unwrap();
-        Storage {
-            disk: Arc::<SimDisk>::clone(disk),
-            path,
-            checkpoint_interval: Duration::from_millis(50),
-            journal_bytes: 0,
-            data_threads: 2,
-            more_disks: Vec::new(),
-            _dir: None,
-        }
     }
 }
 

@@ -16,5 +16,6 @@ mod replicated;
 mod shares;
 mod single;
 mod slow_link;
+mod storage;
 mod suspects;
 mod unflushed;
