@@ -10,7 +10,8 @@ use crate::error::RequestError;
 use crate::net::Reply;
 
 pub use description::{
-    Mirror, MirrorPartition, MirrorPreview, MirrorPreviewTopic, MirrorState, MirrorTopic, NotCopied, SkippedRange,
+    BucketSource, Mirror, MirrorPartition, MirrorPreview, MirrorPreviewTopic, MirrorState, MirrorTopic, NotCopied,
+    SkippedRange,
 };
 
 /// A mirror to create.
@@ -18,7 +19,7 @@ pub use description::{
 #[non_exhaustive]
 pub struct NewMirror {
     pub name: String,
-    /// The source's brokers as host:port, separated by commas.
+    /// The source's brokers as host:port, separated by commas, or the URL of its bucket.
     pub bootstrap_servers: String,
     /// A client properties file for the source. The file must exist on every broker of this cluster.
     pub config_path: Option<String>,
@@ -29,6 +30,22 @@ pub struct NewMirror {
     pub copy_acls: bool,
     /// A limit in bytes per second.
     pub rate: Option<u64>,
+    /// Set if the source is a Klamm cluster's bucket.
+    pub bucket: Option<BucketOptions>,
+}
+
+/// How a mirror reads a bucket.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BucketOptions {
+    /// Chooses among several clusters that share the bucket's prefix.
+    pub generation: Option<String>,
+    /// Reads the last recovery point up to this Unix time, and no later one.
+    pub as_of_ms: Option<i64>,
+    /// Restores the whole cluster, which must be empty. The topics become writable without a promotion.
+    pub restores: bool,
+    /// The restore finishes even if something is missing.
+    pub accept_omissions: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -47,6 +64,8 @@ enum Action {
     Failover = 11,
     Recopy = 12,
     Delete = 13,
+    CheckTakeover = 14,
+    TakeOver = 15,
 }
 
 impl NewMirror {
@@ -60,6 +79,7 @@ impl NewMirror {
             exclude_pattern: None,
             copy_acls: false,
             rate: None,
+            bucket: None,
         }
     }
 }
@@ -235,6 +255,35 @@ impl Admin {
         accepted("deleting the mirror", &self.call_any(Kind::Change, &request).await?).map(drop)
     }
 
+    /// Declares the cluster that wrote to a bucket gone, so that this cluster may delete the objects that it has inherited.
+    /// `generation` chooses among several clusters in the bucket.
+    ///
+    /// # Errors
+    /// Nothing was inherited from there (`RESOURCE_NOT_FOUND`), or the other cluster still writes (`POLICY_VIOLATION`).
+    pub async fn take_over_bucket(&self, url: &str, generation: Option<&str>) -> Result<BucketSource, AdminError> {
+        self.takeover(Action::TakeOver, url, generation).await
+    }
+
+    /// Makes the checks of [`Admin::take_over_bucket`] without changing anything.
+    ///
+    /// # Errors
+    /// The same as for [`Admin::take_over_bucket`].
+    pub async fn check_bucket_takeover(&self, url: &str, generation: Option<&str>) -> Result<BucketSource, AdminError> {
+        self.takeover(Action::CheckTakeover, url, generation).await
+    }
+
+    async fn takeover(&self, action: Action, url: &str, generation: Option<&str>) -> Result<BucketSource, AdminError> {
+        let request = ManageMirrorRequest {
+            bootstrap_servers: url,
+            source_kind: 1,
+            generation: generation.unwrap_or_default(),
+            ..self.mirror_request(action, "", None)
+        };
+        let reply = self.call_any(Kind::Read, &request).await.map_err(explain_old_broker)?;
+        let preview = MirrorPreview::from_wire(&accepted("taking over the bucket", &reply)?);
+        required(preview.bucket, ApiKey::ManageMirror, "the generation")
+    }
+
     /// One broker's part of the status. A single attempt.
     #[doc(hidden)]
     pub async fn mirror_status_on(&self, broker: NodeId, name: &str) -> Result<Mirror, AdminError> {
@@ -261,7 +310,14 @@ impl Admin {
     }
 
     fn new_mirror_request<'a>(&self, action: Action, mirror: &'a NewMirror) -> ManageMirrorRequest<'a> {
+        let bucket = mirror.bucket.as_ref();
+        let generation = bucket.and_then(|bucket| bucket.generation.as_deref());
         ManageMirrorRequest {
+            source_kind: bucket.map_or(0, |bucket| if bucket.restores { 2 } else { 1 }),
+            generation: generation.unwrap_or_default(),
+            // A time before 1970 must not turn into "the newest point".
+            as_of_ms: bucket.and_then(|bucket| bucket.as_of_ms).map_or(-1, |ms| ms.max(0)),
+            accept_omissions: bucket.is_some_and(|bucket| bucket.accept_omissions),
             bootstrap_servers: &mirror.bootstrap_servers,
             config_path: mirror.config_path.as_deref().unwrap_or_default(),
             excluded_topics: mirror.exclude_pattern.as_deref().filter(|pattern| !pattern.is_empty()),
@@ -290,7 +346,9 @@ fn explain_old_broker(error: AdminError) -> AdminError {
         } => AdminError::Refused {
             what: "sending the request".to_owned(),
             code: ErrorCode::UnsupportedVersion,
-            message: "The broker is too old to exclude topics or to accept omissions. Upgrade the cluster.".to_owned(),
+            message: "The broker is too old to exclude topics, to accept omissions or to read a bucket. Upgrade the \
+                      cluster."
+                .to_owned(),
         },
         error => error,
     }

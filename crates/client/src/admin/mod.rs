@@ -29,15 +29,18 @@ macro_rules! states {
 }
 
 mod access;
+mod backups;
 mod batches;
 mod cluster;
 mod configs;
 mod deleted_topics;
+mod disks;
 mod eligible_leaders;
 mod features;
 mod group_offsets;
 mod groups;
 mod health;
+mod log_dirs;
 mod mirrors;
 mod offsets;
 mod plans;
@@ -46,6 +49,7 @@ mod reassignments;
 mod records;
 mod resets;
 mod share_groups;
+mod tiers;
 mod topics;
 mod transactions;
 mod users;
@@ -58,6 +62,7 @@ use klamm_wire::{ApiKey, DecodeError, Request};
 use tokio::time::{Instant, sleep};
 
 pub use access::{AccessRule, AccessRuleFilter, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
+pub use backups::{BackupStatus, NewestRecoveryPoint, RecoveryPoint};
 #[doc(hidden)]
 pub use batches::FetchedBatches;
 pub use cluster::{
@@ -66,13 +71,14 @@ pub use cluster::{
 };
 pub use configs::{AlterConfig, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym, ConfigValueType};
 pub use deleted_topics::{DeletedTopic, DeletedTopics, RestoreMode};
+pub use disks::{Disk, DiskFailure, DiskReplica};
 pub use eligible_leaders::EligibleLeaders;
 pub use features::{FeatureDescription, FeatureUpdate, LevelChange};
 pub use groups::{GroupDescription, GroupListing, GroupMember, GroupState, GroupType};
 pub use health::{Problem, ProblemArea, Severity};
 pub use mirrors::{
-    Mirror, MirrorPartition, MirrorPreview, MirrorPreviewTopic, MirrorState, MirrorTopic, NewMirror, NotCopied,
-    SkippedRange,
+    BucketOptions, BucketSource, Mirror, MirrorPartition, MirrorPreview, MirrorPreviewTopic, MirrorState, MirrorTopic,
+    NewMirror, NotCopied, SkippedRange,
 };
 pub use offsets::{EpochEnd, ListedOffset, OffsetSpec};
 pub use plans::{BrokerLoad, Plan, PlanBroker, PlanDecision, PlanGoal, PlanMove, PlanRate, PlanState};
@@ -81,6 +87,7 @@ pub use reassignments::{Reassignment, ReplicationFactorChange};
 pub use records::DeleteBefore;
 pub use resets::{GroupReset, GroupResetPartition};
 pub use share_groups::{ShareGroupOffset, ShareGroupStatus};
+pub use tiers::{PartitionTiers, TierOffsets};
 pub use topics::{CreateMode, CreatedTopic, NewTopic, PartitionDescription, TopicDescription, TopicListing};
 pub use transactions::{ProducerDescription, TransactionDescription, TransactionListing, TransactionState};
 pub use users::{CredentialDescription, UserDescription};

@@ -34,6 +34,7 @@ pub enum Kind {
     Group,
     Password,
     Acl,
+    Quota,
     Setting,
 }
 
@@ -70,6 +71,7 @@ impl Kind {
             Kind::Group => "group",
             Kind::Password => "password",
             Kind::Acl => "acl",
+            Kind::Quota => "quota",
             Kind::Setting => "setting",
         }
     }

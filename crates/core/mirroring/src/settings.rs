@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use klamm_metadata::Image;
 use klamm_metadata::config::{check_topic_setting, topic_setting};
-use klamm_metadata::mirror::COPIED_SETTINGS;
+use klamm_metadata::mirror::{COPIED_SETTINGS, TIER_SETTINGS};
 use klamm_types::counted;
 
 use crate::omission::{Kind, Omission};
@@ -74,6 +74,32 @@ pub fn select(source: &[SourceSetting]) -> Selection {
         }
     }
     selection
+}
+
+impl Selection {
+    /// Makes a new copy of a tiered topic tiered too, if this cluster can. Otherwise the history would fill the disks.
+    #[must_use]
+    pub fn with_tier(mut self, source: &[SourceSetting], image: &Image, topic: &str) -> Selection {
+        if !will_tier(source, image) {
+            return self;
+        }
+        self.omitted.retain(|name, _| !TIER_SETTINGS.contains(&name.as_str()));
+        if image.topic_by_name(topic).is_none() {
+            for SourceSetting { name, value, .. } in source {
+                let value = check_topic_setting(name, value).ok();
+                let value = value.filter(|_| TIER_SETTINGS.contains(&name.as_str()));
+                self.copied.extend(value.map(|value| (name.clone(), value)));
+            }
+            self.copied.insert(TIERING[0].to_owned(), "true".to_owned());
+        }
+        self
+    }
+}
+
+/// Whether a new copy of the topic is tiered. Some products also tier compacted topics, which Klamm does not.
+pub fn will_tier(source: &[SourceSetting], image: &Image) -> bool {
+    let compacts = |setting: &SourceSetting| setting.name == "cleanup.policy" && setting.value.contains("compact");
+    is_tiered(source) && !source.iter().any(compacts) && image.lacks_bucket().is_none()
 }
 
 /// Whether the topic may have segments that DescribeLogDirs does not count.

@@ -39,6 +39,21 @@ pub struct Mirror {
     pub warnings: Vec<NotCopied>,
     /// The mirror has not finished its first look at the source, or its work after a promotion. Only in a status.
     pub busy: bool,
+    /// Set if the source is a bucket, whose URL is then in `bootstrap_servers`.
+    pub bucket: Option<BucketSource>,
+    /// The mirror restores this cluster from the bucket. The restore has finished once the mirror is `closed`.
+    pub restores: bool,
+}
+
+/// The cluster whose objects a mirror reads from a bucket.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BucketSource {
+    /// The cluster's folder below the bucket's prefix.
+    pub generation: String,
+    pub cluster_id: String,
+    /// The Unix time of the recovery point. `None` if the cluster has no backups.
+    pub point_time_ms: Option<i64>,
 }
 
 /// A topic of a mirror.
@@ -130,6 +145,14 @@ pub struct MirrorPreview {
     pub groups: Vec<String>,
     /// How many ACLs would be copied.
     pub acls: u64,
+    /// How many users a restore would add.
+    pub users: u64,
+    /// How many quotas a restore would add.
+    pub quotas: u64,
+    /// How many cluster and group settings a restore would add.
+    pub settings: u64,
+    /// Set if the source is a bucket.
+    pub bucket: Option<BucketSource>,
     pub not_copied: Vec<NotCopied>,
     /// Risks that the operator should check.
     pub warnings: Vec<NotCopied>,
@@ -143,6 +166,14 @@ pub struct MirrorPreviewTopic {
     pub partitions: i32,
     /// The size of one replica, if the source reports it.
     pub bytes: Option<u64>,
+    /// The part of the size that stays in the source's bucket, and is not copied.
+    pub inherited_bytes: u64,
+    /// Where each partition would end. Empty unless the source is a bucket.
+    pub end_offsets: Vec<Offset>,
+    /// How many offsets after these ends the bucket shows to have existed.
+    pub later_offsets: u64,
+    /// The transactions that would be aborted. A transaction counts once for each of its partitions.
+    pub open_transactions: u32,
 }
 
 /// An item at the source that a mirror leaves out or warns about.
@@ -178,7 +209,19 @@ impl Mirror {
             not_copied: response.not_copied.iter().map(NotCopied::from_wire).collect(),
             warnings: response.warnings.iter().map(NotCopied::from_warning).collect(),
             busy: mirror.busy,
+            bucket: BucketSource::from_wire(mirror.generation, mirror.source_cluster_id, mirror.point_time_ms),
+            restores: mirror.restores,
         }
+    }
+}
+
+impl BucketSource {
+    fn from_wire(generation: &str, cluster_id: &str, point_time_ms: i64) -> Option<BucketSource> {
+        (!generation.is_empty()).then(|| BucketSource {
+            generation: generation.to_owned(),
+            cluster_id: cluster_id.to_owned(),
+            point_time_ms: (point_time_ms >= 0).then_some(point_time_ms),
+        })
     }
 }
 
@@ -268,11 +311,23 @@ impl MirrorPreview {
             name: topic.name.to_owned(),
             partitions: topic.partitions,
             bytes: topic.size_bytes.try_into().ok(),
+            inherited_bytes: topic.inherited_bytes.try_into().unwrap_or(0),
+            end_offsets: topic.end_offsets.iter().copied().map(Offset).collect(),
+            later_offsets: topic.later_offsets.try_into().unwrap_or(0),
+            open_transactions: topic.open_transactions.try_into().unwrap_or(0),
         });
         MirrorPreview {
             topics: topics.collect(),
             groups: response.preview_groups.iter().map(|&group| group.to_owned()).collect(),
             acls: response.preview_acls.try_into().unwrap_or(0),
+            users: response.preview_users.try_into().unwrap_or(0),
+            quotas: response.preview_quotas.try_into().unwrap_or(0),
+            settings: response.preview_settings.try_into().unwrap_or(0),
+            bucket: BucketSource::from_wire(
+                response.preview_generation,
+                response.preview_cluster_id,
+                response.preview_point_time_ms,
+            ),
             not_copied: response.not_copied.iter().map(NotCopied::from_wire).collect(),
             warnings: response.warnings.iter().map(NotCopied::from_warning).collect(),
         }

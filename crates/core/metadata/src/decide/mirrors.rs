@@ -3,6 +3,7 @@
 //!
 //! The controller never contacts a source.
 
+mod buckets;
 mod leaders;
 mod operator;
 mod rules;

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{MirrorExclusion, MirrorRule};
-use klamm_types::{NodeId, TopicId, TopicPartition};
+use klamm_types::{NodeId, TopicId, TopicPartition, Uuid};
 
-use super::Image;
+use super::content::default_or_group;
+use super::{Image, Resource};
 use crate::decide::mix;
-use crate::mirror::{CopiedRules, Link, MirroredPartition, MirroredTopic, Phase, State};
+use crate::mirror::{BucketOrigin, CopiedRules, Link, MirroredPartition, MirroredTopic, Phase, State};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Mirrors {
@@ -17,11 +18,14 @@ pub(super) struct Mirrors {
     pub topics: BTreeMap<TopicId, Arc<MirroredTopic>>,
     /// By link. No entry is empty.
     pub rules: BTreeMap<String, Arc<CopiedRules>>,
+    /// By generation. An origin outlives its link, as the inherited objects do.
+    pub origins: BTreeMap<Uuid, Arc<BucketOrigin>>,
 }
 
 impl Mirrors {
     pub fn to_records(&self) -> Vec<Record> {
-        let mut records = Vec::new();
+        let origins = self.origins.values();
+        let mut records = Vec::from_iter(origins.map(|origin| Record::BucketOrigin(BucketOrigin::clone(origin))));
         for link in self.links.values() {
             records.push(Record::MirrorLink(link.to_message()));
             for topic in &link.excluded {
@@ -60,6 +64,25 @@ impl Image {
 
     pub fn mirror_link(&self, name: &str) -> Option<&Arc<Link>> {
         self.mirrors.links.get(name)
+    }
+
+    /// Whether a restore from a bucket has begun, but not finished.
+    pub fn is_restoring(&self) -> bool {
+        self.mirror_links().any(|link| link.is_restoring())
+    }
+
+    /// The generations of other clusters whose objects this cluster may have inherited.
+    pub fn bucket_origins(&self) -> impl ExactSizeIterator<Item = &BucketOrigin> {
+        self.mirrors.origins.values().map(Arc::as_ref)
+    }
+
+    pub fn bucket_origin(&self, generation: Uuid) -> Option<&BucketOrigin> {
+        self.mirrors.origins.get(&generation).map(Arc::as_ref)
+    }
+
+    /// The cluster or group, and its setting, for the name in a record that is about no single topic or broker.
+    pub fn shared_setting(name: &str) -> (Resource, &str) {
+        default_or_group(name)
     }
 
     /// The ACLs that the link has copied.
@@ -127,6 +150,12 @@ impl Image {
             return Some(format!(
                 "The topic '{name}' is a read-only copy that the mirror '{link}' no longer updates. \
                  `klamm mirror failover {link} --topics {name}` makes it writable."
+            ));
+        }
+        if *phase != Phase::Promoted && self.mirror_link(link).is_some_and(|link| link.restores()) {
+            return Some(format!(
+                "The topic '{name}' is read-only until the restore of this cluster has finished. \
+                 `klamm mirror status {link}` shows the progress."
             ));
         }
         (*phase != Phase::Promoted).then(|| {

@@ -7,6 +7,7 @@
 //!   promoting            copying     the topic is left out: the source deletes it, or the operator excludes it
 //!   promoting            sealing     the link's task finds that nothing is missing
 //!   copying, promoting   sealing     the operator's failover
+//!   copying              sealing     the task of a restore finds that nothing is missing
 //!   sealing              promoted    the last leader reports its seal
 //! ```
 
@@ -24,14 +25,16 @@ use klamm_types::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicPar
 pub use pattern::{PATTERN_BYTES_MAX, PatternError, TopicPattern};
 pub use rules::{COPIED_RULES_MAX, CopiedRules, room_for_copied_rules};
 pub use schema::{
-    AbortedSourceTransaction, MirrorPhase as Phase, MirrorRuleOwner as RuleOwner, MirrorSeal as Seal,
-    MirrorSkip as Skip, SourceEpoch,
+    AbortedSourceTransaction, BucketOrigin, MirrorBucket, MirrorPhase as Phase, MirrorRuleOwner as RuleOwner,
+    MirrorSeal as Seal, MirrorSkip as Skip, SourceEpoch,
 };
 pub use selection::{Selection, is_mirrorable, select};
 
 pub const LINKS_MAX: usize = 32;
 /// The limit for each of a link's bootstrap servers list, config path and source cluster id.
 pub const LINK_TEXT_BYTES_MAX: usize = 4096;
+/// From how many generations a cluster can inherit objects.
+pub const ORIGINS_MAX: usize = 1024;
 /// How many deleted topics a link remembers.
 pub const EXCLUSIONS_MAX: usize = 10_000;
 /// A partition drops older source epochs.
@@ -59,14 +62,19 @@ pub const COPIED_SETTINGS: &[&str] = &[
     "segment.ms",
 ];
 
+/// The settings that the copy of a tiered topic takes from its source once, when it is created.
+pub const TIER_SETTINGS: &[&str] = &["local.retention.bytes", "local.retention.ms", "remote.storage.enable"];
+
 /// A link to a source cluster. Users call it a mirror.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Link {
     pub name: String,
     /// Distinguishes the link from earlier links with the same name.
     pub id: u64,
-    /// host:port, separated by commas.
+    /// host:port, separated by commas, or the URL of a bucket.
     pub bootstrap_servers: String,
+    /// Set if the source is a bucket.
+    pub bucket: Option<MirrorBucket>,
     /// A client properties file on every broker; empty if there is none.
     pub config_path: String,
     pub pattern: TopicPattern,
@@ -128,6 +136,8 @@ pub struct MirroredPartition {
     pub seal: Option<Seal>,
     /// The offsets that the source deleted before they were copied.
     pub skipped: Option<Skip>,
+    /// For a link to a bucket: the recopy offset of the backup that is being copied.
+    pub source_recopy_offset: Option<Offset>,
 }
 
 static UNREPORTED: MirroredPartition = MirroredPartition {
@@ -138,6 +148,7 @@ static UNREPORTED: MirroredPartition = MirroredPartition {
     sealing_epoch: None,
     seal: None,
     skipped: None,
+    source_recopy_offset: None,
 };
 
 /// The state that users see: the phase, combined with pauses and failures. The ManageMirror API uses these numbers.
@@ -160,7 +171,19 @@ impl Link {
     }
 
     pub fn selection(&self, topic: &str) -> Selection {
-        select(&self.pattern, &self.exclusion, topic)
+        match select(&self.pattern, &self.exclusion, topic) {
+            Selection::Vendor(_) if self.restores() => Selection::Selected,
+            selection => selection,
+        }
+    }
+
+    /// Whether the link restores the whole cluster from a bucket, or has done so.
+    pub fn restores(&self) -> bool {
+        self.bucket.as_ref().is_some_and(|bucket| bucket.restores)
+    }
+
+    pub fn is_restoring(&self) -> bool {
+        self.restores() && !self.closed
     }
 
     /// The link has no deleted topics, which are separate records.
@@ -169,6 +192,7 @@ impl Link {
             name: message.name.clone(),
             id: message.id,
             bootstrap_servers: message.bootstrap_servers.clone(),
+            bucket: message.bucket.clone(),
             config_path: message.config_path.clone(),
             pattern: TopicPattern::stored(&message.topic_pattern),
             exclusion: TopicPattern::stored(&message.exclude_pattern),
@@ -188,6 +212,7 @@ impl Link {
             name: self.name.clone(),
             id: self.id,
             bootstrap_servers: self.bootstrap_servers.clone(),
+            bucket: self.bucket.clone(),
             config_path: self.config_path.clone(),
             topic_pattern: self.pattern.as_str().to_owned(),
             exclude_pattern: self.exclusion.as_str().to_owned(),
@@ -251,6 +276,7 @@ impl MirroredPartition {
             sealing_epoch: message.sealing_epoch.map(LeaderEpoch),
             seal: message.seal.clone(),
             skipped: message.skipped,
+            source_recopy_offset: message.source_recopy_offset.map(Offset),
         }
     }
 
@@ -265,6 +291,7 @@ impl MirroredPartition {
             sealing_epoch: self.sealing_epoch.map(|epoch| epoch.0),
             seal: self.seal.clone(),
             skipped: self.skipped,
+            source_recopy_offset: self.source_recopy_offset.map(|offset| offset.0),
         }
     }
 }

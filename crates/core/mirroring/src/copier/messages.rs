@@ -118,6 +118,7 @@ impl Report {
             failure: self.failure.as_ref().map(Failure::to_string),
             seal: None,
             skipped: self.skipped,
+            source_recopy_offset: None,
         }
     }
 }

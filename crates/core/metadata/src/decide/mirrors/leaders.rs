@@ -90,6 +90,7 @@ fn note_progress(state: &mut MirroredPartition, report: &MirrorPartitionReport) 
     // The latest report wins, so that a leader with a wrong clock does no lasting harm.
     state.caught_up_at = report.caught_up_at_ms.map(Timestamp).or(state.caught_up_at);
     state.source_end = report.source_end_offset.map(Offset).or(state.source_end);
+    state.source_recopy_offset = report.source_recopy_offset.map(Offset).or(state.source_recopy_offset);
 }
 
 fn bounded(seal: &Seal) -> Seal {

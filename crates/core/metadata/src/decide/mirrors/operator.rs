@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::metadata::metadata_record::Record;
-use klamm_metadata_records::metadata::{MirrorExclusion, MirrorLink, MirrorTopic, RemoveMirrorLink, RemoveTopic};
+use klamm_metadata_records::metadata::{MirrorExclusion, MirrorLink, MirrorTopic, RemoveMirrorLink};
 use klamm_metadata_records::requests::alter_mirror_request::Change;
 use klamm_metadata_records::requests::{AlterMirrorReply, AlterMirrorRequest, MirrorSettings};
 use klamm_types::{ErrorCode, counted, validate_topic_name};
 
 use super::{
-    PAUSED, close_finished, edit_link, fence_copying, find_link, invalid, next_phase, pause, require_level, resume,
-    rules, set_left_out, topics_of,
+    PAUSED, buckets, close_finished, edit_link, fence_copying, find_link, invalid, next_phase, pause, require_level,
+    resume, rules, set_left_out, topics_of,
 };
 use crate::decide::overlay::{Overlay, Refusal, error_fields};
+use crate::decide::tiers::remove_topic;
 use crate::decide::topics::check_deletable;
 use crate::image::Image;
 use crate::mirror::{LINK_TEXT_BYTES_MAX, LINKS_MAX, Link, MirroredTopic, Phase, Selection, State, TopicPattern};
@@ -33,17 +33,20 @@ fn change(overlay: &mut Overlay, request: &AlterMirrorRequest) -> Result<(), Ref
     if let Some(reason) = overlay.image().lacks_mirroring() {
         return Err(Refusal::new(ErrorCode::UnsupportedVersion, reason));
     }
-    if validate_topic_name(&request.name).is_err() {
+    let change = request.change.as_ref();
+    let change = change.ok_or_else(|| invalid("The change is unknown."))?;
+    if validate_topic_name(&request.name).is_err() && !matches!(change, Change::TakeOver(_)) {
         return Err(invalid(
             "A mirror's name must consist of 1 to 249 ASCII letters, digits, '.', '_' and '-'.",
         ));
     }
     let link = find_link(overlay.image(), &request.name);
-    match request
-        .change
-        .as_ref()
-        .ok_or_else(|| invalid("The change is unknown."))?
-    {
+    let is_restoring = link.as_ref().is_ok_and(|link| link.is_restoring());
+    match change {
+        Change::TakeOver(origins) => buckets::take_over(overlay, origins)?,
+        Change::PromoteAcceptingOmissions(topics) if is_restoring && topics.is_empty() => {
+            buckets::accept_omissions(overlay, &*link?);
+        }
         Change::Create(asked) => create(overlay, &request.name, asked)?,
         Change::Alter(settings) => alter_settings(overlay, &*link?, settings)?,
         Change::SetPaused(true) => pause(overlay, &link?.name, PAUSED),
@@ -99,6 +102,7 @@ fn create(overlay: &mut Overlay, name: &str, asked: &MirrorLink) -> Result<(), R
         require_level(image, "exclusions")?;
         pattern(&asked.exclude_pattern)?;
     }
+    buckets::check_new_link(image, asked)?;
     if image.mirror_links().len() >= LINKS_MAX {
         return Err(not_allowed(format!("A cluster can have at most {LINKS_MAX} mirrors.")));
     }
@@ -118,6 +122,7 @@ fn alter_settings(overlay: &mut Overlay, link: &Link, settings: &MirrorSettings)
     if let Some(text) = &settings.topic_pattern {
         check_storable(overlay.image(), text)?;
         check_open(link)?;
+        buckets::check_not_restoring(link)?;
         edit_link(overlay, &link.name, |link| link.topic_pattern.clone_from(text));
     }
     if let Some(rate) = settings.rate {
@@ -131,6 +136,7 @@ fn set_exclusion(overlay: &mut Overlay, link: &Link, text: &str) -> Result<(), R
     require_level(overlay.image(), "exclusions")?;
     let exclusion = pattern(text)?;
     check_open(link)?;
+    buckets::check_not_restoring(link)?;
     edit_link(overlay, &link.name, |link| text.clone_into(&mut link.exclude_pattern));
     for topic in topics_of(overlay.image(), &link.name) {
         set_left_out(overlay, &topic, topic.source_deleted, exclusion.excludes(&topic.name));
@@ -140,6 +146,7 @@ fn set_exclusion(overlay: &mut Overlay, link: &Link, text: &str) -> Result<(), R
 
 /// Topics that have failed or are left out stay read-only, and don't hold up the others.
 fn promote(overlay: &mut Overlay, link: &Link, selection: &str, accepts_omissions: bool) -> Result<(), Refusal> {
+    buckets::check_not_restoring(link)?;
     let mut topics = select(overlay.image(), link, selection)?;
     let obstacles: Option<Vec<String>> = topics.iter().map(|topic| why_unpromotable(topic)).collect();
     if let Some(first) = obstacles.and_then(|obstacles| obstacles.into_iter().next()) {
@@ -191,6 +198,7 @@ fn explain_left_out(topic: &MirroredTopic) -> String {
 
 /// A topic that is left out becomes writable only if a pattern asks for it.
 fn fail_over(overlay: &mut Overlay, link: &Link, selection: &str) -> Result<(), Refusal> {
+    buckets::check_not_restoring(link)?;
     let mut topics = select(overlay.image(), link, selection)?;
     if selection.is_empty() {
         if let Some(first) = topics
@@ -257,9 +265,9 @@ fn recopy(overlay: &mut Overlay, link: &Link, name: &str) -> Result<(), Refusal>
         )));
     }
     check_deletable(image, name)?;
-    let (topic, topic_id) = (Arc::clone(topic), id_bytes(topic.id.as_bytes()));
+    let topic = Arc::clone(topic);
     rules::revoke_on_topic(overlay, &topic);
-    overlay.write(Record::RemoveTopic(RemoveTopic { topic_id }));
+    remove_topic(overlay, topic.id);
     Ok(())
 }
 
@@ -281,6 +289,7 @@ fn delete(overlay: &mut Overlay, name: &str) -> Result<(), Refusal> {
         )));
     }
     if let Some(first) = topics.iter().map(|topic| &topic.name).min() {
+        buckets::check_not_restoring(&*find_link(overlay.image(), name)?)?;
         return Err(not_allowed(format!(
             "The mirror '{name}' still has {}, such as '{first}'. Delete its topics, or keep them with \
              `klamm mirror promote {name}` or `klamm mirror failover {name}`.",

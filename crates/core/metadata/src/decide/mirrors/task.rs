@@ -1,6 +1,7 @@
 //! The steps of a link's task. A step is refused if its broker no longer runs the task, or if the topic has changed
 //! since the task read it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use klamm_metadata_records::metadata::MirrorTopic;
@@ -11,16 +12,18 @@ use klamm_metadata_records::requests::{
     UpdateMirrorRequest,
 };
 use klamm_metadata_records::{id_bytes, uuid};
-use klamm_types::{BrokerEpoch, ErrorCode, NodeId, TopicId};
+use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, PartitionId, TopicId, TopicPartition};
 
 use super::{
-    close_finished, fail_partition, fence_copying, find_link, invalid, next_phase, outdated, partitions_of,
+    buckets, close_finished, fail_partition, fence_copying, find_link, invalid, next_phase, outdated, partitions_of,
     refuse_promotion, require_level, result, rules, set_left_out,
 };
 use crate::decide::configs::follow_source;
 use crate::decide::overlay::{Overlay, Refusal, error_fields};
+use crate::decide::registration::LEADER_EPOCH_MAX;
+use crate::decide::tiers;
 use crate::decide::topics::{self, ClusterLimits, PARTITIONS_PER_REQUEST_MAX};
-use crate::mirror::{COPIED_SETTINGS, Link, MirroredTopic, Phase};
+use crate::mirror::{COPIED_SETTINGS, Link, MirroredTopic, Phase, TIER_SETTINGS};
 
 /// The limits on the topics and partitions that one request creates.
 struct Budget {
@@ -29,8 +32,13 @@ struct Budget {
 }
 
 pub(in crate::decide) fn update(overlay: &mut Overlay, request: &UpdateMirrorRequest) -> UpdateMirrorReply {
-    let link = check_sender(overlay, request);
     let mut reply = UpdateMirrorReply::default();
+    let link = check_sender(overlay, request).and_then(|link| {
+        if let Some(step) = &request.bucket_step {
+            reply.restored = buckets::take_step(overlay, &link, step)?;
+        }
+        Ok(link)
+    });
     (reply.error_code, reply.error_message) = error_fields(&link);
     let Ok(link) = link else {
         return reply;
@@ -40,9 +48,13 @@ pub(in crate::decide) fn update(overlay: &mut Overlay, request: &UpdateMirrorReq
         partitions: PARTITIONS_PER_REQUEST_MAX,
     };
     for topic in &request.new_topics {
-        reply
-            .new_topics
-            .push(result(&create(overlay, &link, topic, &mut budget)));
+        // A pointer is checked only after its topic is written, and a refusal must leave nothing behind.
+        let before = (!topic.inherited.is_empty()).then(|| overlay.clone());
+        let created = create(overlay, &link, topic, &mut budget);
+        if let Some(before) = before.filter(|_| created.is_err()) {
+            *overlay = before;
+        }
+        reply.new_topics.push(result(&created));
     }
     for step in &request.steps {
         reply.steps.push(result(&take_step(overlay, &link, step, &mut budget)));
@@ -80,7 +92,7 @@ fn create(overlay: &mut Overlay, link: &Link, asked: &NewMirrorTopic, budget: &m
         .source
         .as_ref()
         .ok_or_else(|| invalid("The source topic is missing."))?;
-    check_source(source)?;
+    check_source(source, |name| link.bucket.is_some() || TIER_SETTINGS.contains(&name))?;
     if source.partitions > budget.partitions {
         let text = format!("At most {PARTITIONS_PER_REQUEST_MAX} partitions can be created at once.");
         return Err(Refusal::new(ErrorCode::PolicyViolation, text));
@@ -88,11 +100,35 @@ fn create(overlay: &mut Overlay, link: &Link, asked: &NewMirrorTopic, budget: &m
     let topic = CreatableTopic {
         name: asked.name.clone(),
         num_partitions: source.partitions,
-        replication_factor: -1,
+        replication_factor: if asked.replication_factor > 0 {
+            asked.replication_factor
+        } else {
+            -1
+        },
+        topic_id: asked.topic_id.clone(),
         configs: source.configs.clone(),
         ..CreatableTopic::default()
     };
-    let id = topics::create(overlay, &topic, &mut budget.limits)?;
+    let inherited = asked.inherited.iter();
+    let epochs: BTreeMap<_, _> = inherited
+        .map(|one| (one.partition, LeaderEpoch(one.leader_epoch)))
+        .collect();
+    if epochs.values().any(|epoch| !(0..=LEADER_EPOCH_MAX).contains(&epoch.0)) {
+        return Err(invalid("The inherited objects hold an impossible leader epoch."));
+    }
+    let id = topics::create_at_epochs(overlay, &topic, &mut budget.limits, &epochs)?;
+    for inherited in &asked.inherited {
+        let key = TopicPartition {
+            topic: id,
+            partition: PartitionId(inherited.partition),
+        };
+        let pointer = inherited
+            .pointer
+            .as_ref()
+            .filter(|_| asked.topic_id[..] == id.as_bytes()[..]);
+        let pointer = pointer.ok_or_else(|| invalid("The pointer is missing, or belongs to another topic."))?;
+        tiers::inherit(overlay, key, pointer)?;
+    }
     budget.partitions -= source.partitions;
     let phase = if link.closing { Phase::Promoting } else { Phase::Copying };
     let is_accepting = |topic: &Arc<MirroredTopic>| topic.phase == Phase::Promoting && topic.accepts_omissions;
@@ -119,7 +155,9 @@ fn take_step(overlay: &mut Overlay, link: &Link, asked: &MirrorTopicStep, budget
     let topic = topic.ok_or_else(|| outdated("The topic's mirror state has changed."))?;
     match asked.step.as_ref().ok_or_else(|| invalid("The step is unknown."))? {
         Step::Follow(source) => follow(overlay, &topic, source, budget)?,
-        Step::Seal(_) if topic.phase != Phase::Promoting => return Err(outdated("The topic is not being promoted.")),
+        Step::Seal(_) if topic.phase != Phase::Promoting && !link.is_restoring() => {
+            return Err(outdated("The topic is not being promoted."));
+        }
         Step::Seal(_) => {
             overlay.write(Record::MirrorTopic(next_phase(overlay, &topic, Phase::Sealing)));
             fence_copying(overlay, id);
@@ -149,7 +187,7 @@ fn follow(
     source: &SourceTopic,
     budget: &mut Budget,
 ) -> Result<(), Refusal> {
-    check_source(source)?;
+    check_source(source, |_| false)?;
     if topic
         .source_topic_id
         .zip(source_id(source))
@@ -182,7 +220,8 @@ fn follow(
     follow_source(overlay, &topic.name, &source.configs)
 }
 
-fn check_source(source: &SourceTopic) -> Result<(), Refusal> {
+/// A new topic may take more settings than those that follow the source.
+fn check_source(source: &SourceTopic, is_extra: impl Fn(&str) -> bool) -> Result<(), Refusal> {
     if source.partitions < 1 {
         return Err(Refusal::new(
             ErrorCode::InvalidPartitions,
@@ -190,7 +229,7 @@ fn check_source(source: &SourceTopic) -> Result<(), Refusal> {
         ));
     }
     let mut names = source.configs.iter().map(|setting| setting.name.as_str());
-    match names.find(|name| !COPIED_SETTINGS.contains(name)) {
+    match names.find(|name| !COPIED_SETTINGS.contains(name) && !is_extra(name)) {
         Some(name) => Err(Refusal::new(
             ErrorCode::InvalidConfig,
             format!("Mirrors do not copy {name}."),

@@ -1,5 +1,6 @@
 //! The life of links and mirrored topics. After every request, the image must survive a snapshot.
 
+mod buckets;
 mod left_out;
 mod rules;
 
@@ -97,6 +98,7 @@ impl World {
         request.new_topics.push(r::NewMirrorTopic {
             name: name.into(),
             source: Some(source(2, "retention.ms", "-1")),
+            ..Default::default()
         });
         self.send(Request::UpdateMirror(request))
     }

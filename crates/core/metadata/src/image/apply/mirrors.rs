@@ -30,6 +30,19 @@ impl Image {
         Ok(())
     }
 
+    pub(super) fn apply_bucket_origin(&mut self, message: &schema::BucketOrigin) -> Applied {
+        if self.metadata_level() < SAFEGUARDS_LEVEL {
+            return Err(Misfit::Kind(
+                "BucketOrigin",
+                "needs a higher metadata level than the cluster has",
+            ));
+        }
+        let generation = uuid("generation", &message.generation)?;
+        let origins = &mut Arc::make_mut(&mut self.mirrors).origins;
+        origins.insert(generation, Arc::new(message.clone()));
+        Ok(())
+    }
+
     pub(super) fn apply_remove_mirror_link(&mut self, message: &schema::RemoveMirrorLink) -> Applied {
         let misfit = |what| Misfit::Kind("RemoveMirrorLink", what);
         let name = &message.name;

@@ -1,0 +1,274 @@
+//! Decisions about links whose source is a bucket: their recovery point, the origins of inherited objects, and the
+//! settings, users, ACLs and quotas that a restore adds.
+
+use klamm_metadata_records::metadata::metadata_record::Record;
+use klamm_metadata_records::metadata::{
+    BucketOrigin, ClientQuota, Config, MetadataRecord, MirrorLink, MirrorTopic, ProducerIds, ResourceType,
+};
+use klamm_metadata_records::requests::{
+    AlterClientQuotasRequest, AlterConfigsResource, AlterOperation, AlterableConfig, BucketStep, MirrorResult,
+    QuotaAlteration, QuotaChange, TakeOverOrigins,
+};
+use klamm_metadata_records::uuid;
+use klamm_types::{ErrorCode, counted};
+
+use super::{edit_link, invalid, outdated, require_level, result, topics_of};
+use crate::access::ScramMechanism;
+use crate::config::is_internal_topic;
+use crate::decide::overlay::{Overlay, Refusal};
+use crate::decide::{access, configs, quotas};
+use crate::image::{Image, Resource};
+use crate::mirror::{LINK_TEXT_BYTES_MAX, Link, ORIGINS_MAX, Phase};
+use crate::quota::{Entity, Kind};
+
+/// Kafka's numbers for the resources of settings.
+const BROKER: i32 = 4;
+const GROUP: i32 = 32;
+
+/// A restore adds users and ACLs, so it must not hit a cluster that is in use.
+pub(super) fn check_new_link(image: &Image, link: &MirrorLink) -> Result<(), Refusal> {
+    let Some(bucket) = &link.bucket else {
+        return Ok(());
+    };
+    require_level(image, "links to buckets")?;
+    uuid("generation", &bucket.generation)?;
+    if bucket.point.len().max(bucket.operator.len()) > LINK_TEXT_BYTES_MAX {
+        return Err(invalid("The recovery point's key or the user's name is too long."));
+    }
+    if link.copy_acls {
+        return Err(invalid("An attached bucket brings no ACLs; only a restore does."));
+    }
+    if !bucket.restores {
+        return Ok(());
+    }
+    let topics = image.live_topics().filter(|topic| !is_internal_topic(&topic.name));
+    let text = match (
+        topics.clone().map(|topic| &topic.name).min(),
+        image.mirror_links().next(),
+    ) {
+        (Some(first), _) => format!(
+            "A restore needs an empty cluster, but this one has {}, such as '{first}'. `klamm bucket attach` adds \
+             topics to a cluster that is in use.",
+            counted(topics.count(), "topic")
+        ),
+        (None, Some(other)) => format!(
+            "A restore needs an empty cluster, but this one has the mirror '{}'.",
+            other.name
+        ),
+        (None, None) => return Ok(()),
+    };
+    Err(Refusal::new(ErrorCode::PolicyViolation, text))
+}
+
+/// Refuses an operator's change that would leave a restore inconsistent.
+pub(super) fn check_not_restoring(link: &Link) -> Result<(), Refusal> {
+    if !link.is_restoring() {
+        return Ok(());
+    }
+    let text = format!(
+        "The mirror '{0}' is restoring this cluster, and makes all its topics writable once they are complete. To give \
+         up, delete the topics and run `klamm mirror delete {0}`.",
+        link.name
+    );
+    Err(Refusal::new(ErrorCode::PolicyViolation, text))
+}
+
+pub(super) fn accept_omissions(overlay: &mut Overlay, link: &Link) {
+    edit_link(overlay, &link.name, |link| {
+        link.bucket
+            .iter_mut()
+            .for_each(|bucket| bucket.accepts_omissions = true);
+    });
+}
+
+pub(super) fn take_over(overlay: &mut Overlay, asked: &TakeOverOrigins) -> Result<(), Refusal> {
+    require_level(overlay.image(), "links to buckets")?;
+    let image = overlay.image();
+    let origins = image.bucket_origins();
+    let origins: Vec<_> = origins
+        .filter(|origin| asked.generations.contains(&origin.generation))
+        .cloned()
+        .collect();
+    let Some(first) = origins.first() else {
+        let text = "This cluster has inherited no objects from that cluster.";
+        return Err(Refusal::new(ErrorCode::ResourceNotFound, text));
+    };
+    let reads = |link: &Link| link.bucket.is_some() && !link.closed && link.bootstrap_servers == first.url;
+    if let Some(link) = image.mirror_links().find(|link| reads(link)) {
+        let text = format!(
+            "The mirror '{}' still reads from that bucket. First wait for the restore, or promote the mirror.",
+            link.name
+        );
+        return Err(Refusal::new(ErrorCode::PolicyViolation, text));
+    }
+    if let Some(name) = earlier_copy(image) {
+        let text = format!(
+            "An earlier topic '{name}' may share objects with the present one. Purge it, and repeat the takeover once \
+             its own objects are deleted."
+        );
+        return Err(Refusal::new(ErrorCode::PolicyViolation, text));
+    }
+    for origin in origins.into_iter().filter(|origin| !origin.taken_over) {
+        overlay.write(Record::BucketOrigin(BucketOrigin {
+            taken_over: true,
+            ..origin
+        }));
+    }
+    Ok(())
+}
+
+/// A tiered topic with a deleted namesake, whose purge would delete the objects that both have inherited.
+fn earlier_copy(image: &Image) -> Option<&str> {
+    let deleted = image
+        .deleted_topics()
+        .filter(|deleted| image.is_tiered(&deleted.topic.name));
+    let purged = image.tier_purges().filter(|purge| purge.is_topic_gone());
+    let mut names = deleted
+        .map(|deleted| deleted.name)
+        .chain(purged.map(|purge| purge.name.as_str()));
+    names.find(|name| image.is_tiered(name))
+}
+
+/// Returns a result for each restored record.
+pub(super) fn take_step(overlay: &mut Overlay, link: &Link, step: &BucketStep) -> Result<Vec<MirrorResult>, Refusal> {
+    let bucket = link.bucket.as_ref().filter(|_| !link.closed);
+    let bucket = bucket.ok_or_else(|| outdated("The mirror does not read from a bucket."))?;
+    if !bucket.restores && (step.finish || !step.restored.is_empty()) {
+        return Err(invalid("The mirror is not a restore."));
+    }
+    step.origins.iter().try_for_each(|origin| add_origin(overlay, origin))?;
+    if !step.point.is_empty() && step.point != bucket.point {
+        if bucket.pinned || step.point_time_ms < bucket.point_time_ms || step.point.len() > LINK_TEXT_BYTES_MAX {
+            return Err(outdated("The mirror cannot move to that recovery point."));
+        }
+        move_on(overlay, link, step);
+    }
+    if !step.finish {
+        return Ok(restore_all(overlay, &step.restored));
+    }
+    let topics = topics_of(overlay.image(), &link.name);
+    if topics.iter().any(|topic| topic.phase != Phase::Promoted) {
+        return Err(outdated("A topic of the restore is still read-only."));
+    }
+    // These records may lock the operator out, who must still be able to accept an omission.
+    let mut trial = overlay.clone();
+    let results = restore_all(&mut trial, &step.restored);
+    if bucket.accepts_omissions || results.iter().all(|result| result.error_code == 0) {
+        *overlay = trial;
+        edit_link(overlay, &link.name, |link| link.closed = true);
+    }
+    Ok(results)
+}
+
+fn add_origin(overlay: &mut Overlay, origin: &BucketOrigin) -> Result<(), Refusal> {
+    let image = overlay.image();
+    if image.bucket_origin(uuid("generation", &origin.generation)?).is_some() {
+        return Ok(());
+    }
+    if image.bucket_origins().len() >= ORIGINS_MAX
+        || origin.url.len().max(origin.config_path.len()) > LINK_TEXT_BYTES_MAX
+    {
+        let text = format!("A cluster can inherit objects from at most {ORIGINS_MAX} generations with valid URLs.");
+        return Err(Refusal::new(ErrorCode::PolicyViolation, text));
+    }
+    overlay.write(Record::BucketOrigin(BucketOrigin {
+        taken_over: false,
+        ..origin.clone()
+    }));
+    Ok(())
+}
+
+/// The new revisions refuse a seal that was decided for the former point, whose successor may be copied in part.
+fn move_on(overlay: &mut Overlay, link: &Link, step: &BucketStep) {
+    edit_link(overlay, &link.name, |link| {
+        if let Some(bucket) = &mut link.bucket {
+            (bucket.point, bucket.point_time_ms) = (step.point.clone(), step.point_time_ms);
+        }
+    });
+    for topic in topics_of(overlay.image(), &link.name) {
+        if topic.phase == Phase::Promoting {
+            overlay.write(Record::MirrorTopic(MirrorTopic {
+                revision: topic.revision + 1,
+                ..topic.to_message()
+            }));
+        }
+    }
+}
+
+fn restore_all(overlay: &mut Overlay, records: &[MetadataRecord]) -> Vec<MirrorResult> {
+    records.iter().map(|record| result(&restore(overlay, record))).collect()
+}
+
+/// The records come from a bucket, so they get the checks of a client's request. Nothing that exists is replaced.
+fn restore(overlay: &mut Overlay, record: &MetadataRecord) -> Result<(), Refusal> {
+    let image = overlay.image();
+    match &record.record {
+        Some(Record::Config(setting)) => restore_setting(overlay, setting),
+        Some(Record::AccessRule(rule)) => access::create_rule(overlay, rule),
+        Some(Record::ClientQuota(quota)) => restore_quota(overlay, quota),
+        Some(Record::UserScramCredential(credential)) => {
+            let mechanism = ScramMechanism::from_code(credential.mechanism);
+            let exists =
+                mechanism.is_some_and(|mechanism| image.scram_credential(&credential.name, mechanism).is_some());
+            match access::check_credential(image, credential)? {
+                Some(record) if !exists => access::write(overlay, record),
+                _ => Ok(()),
+            }
+        }
+        Some(Record::ProducerIds(ids)) => {
+            if ids.next_producer_id > image.next_producer_id().0 {
+                overlay.write(Record::ProducerIds(ProducerIds {
+                    broker: -1,
+                    broker_epoch: -1,
+                    next_producer_id: ids.next_producer_id,
+                }));
+            }
+            Ok(())
+        }
+        _ => Err(invalid("A restore cannot add this kind of record.")),
+    }
+}
+
+fn restore_setting(overlay: &mut Overlay, setting: &Config) -> Result<(), Refusal> {
+    if setting.resource_type != i32::from(ResourceType::Broker) || !setting.resource_name.is_empty() {
+        return Err(invalid("A restore adds only settings of the cluster and of groups."));
+    }
+    let (resource, name) = Image::shared_setting(&setting.name);
+    if overlay.image().config(&resource, name).is_some() {
+        return Ok(());
+    }
+    let (resource_type, resource_name) = match &resource {
+        Resource::Group(group) => (GROUP, group.to_string()),
+        _ => (BROKER, String::new()),
+    };
+    let change = AlterConfigsResource {
+        resource_type,
+        resource_name,
+        configs: vec![AlterableConfig {
+            name: name.to_owned(),
+            operation: AlterOperation::Set.into(),
+            value: setting.value.clone(),
+        }],
+    };
+    configs::alter(overlay, &change, false)
+}
+
+fn restore_quota(overlay: &mut Overlay, quota: &ClientQuota) -> Result<(), Refusal> {
+    let known = Entity::from_message(&quota.entity).ok().zip(Kind::from_key(&quota.key));
+    if known.is_some_and(|(entity, kind)| overlay.image().quotas().get(&entity, kind).is_some()) {
+        return Ok(());
+    }
+    let request = AlterClientQuotasRequest {
+        entries: vec![QuotaAlteration {
+            entity: quota.entity.clone(),
+            changes: vec![QuotaChange {
+                key: quota.key.clone(),
+                value: quota.value,
+            }],
+        }],
+        ..AlterClientQuotasRequest::default()
+    };
+    let results = quotas::alter(overlay, &request).results;
+    let refused = results.into_iter().find(|result| result.error_code != 0);
+    refused.map_or(Ok(()), |refused| Err(invalid(refused.error_message)))
+}
