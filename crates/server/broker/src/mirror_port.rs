@@ -6,6 +6,7 @@
 //!       │ append … append       │ seal: aborts, producer reset  │ local producers
 //! ```
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use klamm_metadata::Image;
 use klamm_metadata_records::requests::{controller_reply, controller_request};
 use klamm_record::Batch;
 pub use klamm_replication::{MirrorPosition, SourceBatches, is_source_fault};
-use klamm_types::{LeaderEpoch, NodeId, Offset, TopicPartition};
+use klamm_types::{LeaderEpoch, NodeId, Offset, ProducerId, TopicPartition};
 use tokio::sync::watch;
 
 use crate::api::PartitionError;
@@ -21,6 +22,7 @@ pub use crate::api::Sealed;
 use crate::backend::{Backend, RequestError};
 use crate::partitions::Partitions;
 use crate::space::Level;
+use crate::tier::Tier;
 
 /// A mirror's access to this broker's partitions and metadata. Cloning is cheap.
 #[derive(Clone)]
@@ -55,6 +57,11 @@ impl MirrorPort {
         timeout: Duration,
     ) -> Result<controller_reply::Reply, RequestError> {
         self.backend.submit(request, timeout).await
+    }
+
+    /// This broker's access to its own bucket, if it has one.
+    pub fn tier(&self) -> Option<&Tier> {
+        self.partitions.tier()
     }
 
     /// The epoch in which this broker leads the partition; `None` if it does not.
@@ -111,14 +118,15 @@ impl MirrorPort {
         self.partitions.append_mirrored(partition, leader_epoch, source).await
     }
 
-    /// Aborts the open transactions, resets the producers, and waits until both are committed. A repeated call returns
-    /// the same result, also on a later leader.
+    /// Ends the open transactions, resets the producers, and waits until both are committed. Only the transactions of
+    /// the `committed` producers are not aborted. A repeated call returns the same result, also on a later leader.
     pub async fn seal(
         &self,
         partition: TopicPartition,
         leader_epoch: LeaderEpoch,
+        committed: BTreeSet<ProducerId>,
         timeout: Duration,
     ) -> Result<Sealed, PartitionError> {
-        self.partitions.seal(partition, leader_epoch, timeout).await
+        self.partitions.seal(partition, leader_epoch, committed, timeout).await
     }
 }

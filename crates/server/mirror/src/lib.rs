@@ -1,6 +1,7 @@
-//! Mirrors topics from another cluster at the same offsets. These tasks run in every broker and do the I/O for
+//! Mirrors topics from another cluster or from its bucket, at the same offsets. These tasks run in every broker and do the I/O for
 //! `klamm-mirroring`, which makes the decisions.
 
+mod bucket;
 mod fetcher;
 mod leadership;
 mod link;

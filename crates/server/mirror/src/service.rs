@@ -7,6 +7,7 @@ use std::time::Duration;
 use klamm_broker::backend::Mirrors;
 use klamm_broker::data_threads::DataThreads;
 use klamm_broker::mirror_port::MirrorPort;
+use klamm_bucket::Buckets;
 use klamm_node::Node;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::{AbortHandle, JoinSet};
@@ -32,6 +33,7 @@ impl Service {
         let (port, weak) = (node.mirror_port()?, Arc::downgrade(node));
         let links = Links::new(
             port.clone(),
+            node.buckets().clone(),
             progress.clone(),
             Arc::new(move || local_client::start(&weak)),
         );
@@ -73,9 +75,11 @@ async fn supervise(port: MirrorPort, progress: Progress, links: Arc<Links>) {
         match Threads::start() {
             Ok((_threads, handle)) => {
                 handle.spawn(links.clone().run());
-                handle.spawn(seals::run(port.clone()));
+                handle.spawn(seals::run(port.clone(), links.buckets.clone()));
                 // The threads end with the last link.
-                let _ = handle.spawn(run_fetchers(port.clone(), progress.clone())).await;
+                let _ = handle
+                    .spawn(run_fetchers(port.clone(), links.buckets.clone(), progress.clone()))
+                    .await;
             }
             Err(error) => {
                 tracing::error!(%error, "starting the threads for mirrors failed; retrying");
@@ -86,7 +90,7 @@ async fn supervise(port: MirrorPort, progress: Progress, links: Arc<Links>) {
 }
 
 /// Keeps one fetcher running for each link, until there is no link.
-async fn run_fetchers(port: MirrorPort, progress: Progress) {
+async fn run_fetchers(port: MirrorPort, buckets: Buckets, progress: Progress) {
     let (mut running, mut fetchers) = (BTreeMap::<u64, AbortHandle>::new(), JoinSet::new());
     let writer = fetcher::Writer::new(port.clone());
     loop {
@@ -97,7 +101,13 @@ async fn run_fetchers(port: MirrorPort, progress: Progress) {
         }
         running.retain(|_, fetcher| !fetcher.is_finished());
         for link in image.mirror_links() {
-            let start = || fetchers.spawn(fetcher::run(writer.clone(), progress.clone(), link.clone()));
+            let start = || {
+                let (writer, progress, link) = (writer.clone(), progress.clone(), link.clone());
+                match link.bucket {
+                    Some(_) => fetchers.spawn(fetcher::bucket::run(writer, progress, buckets.clone(), link)),
+                    None => fetchers.spawn(fetcher::run(writer, progress, link)),
+                }
+            };
             running.entry(link.id).or_insert_with(start);
         }
         tokio::select! {

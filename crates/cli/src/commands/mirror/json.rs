@@ -1,7 +1,7 @@
 //! Mirrors and dry runs as JSON. Unknown numbers are null.
 
 use klamm_client::Offset;
-use klamm_client::admin::{Mirror, MirrorPartition, MirrorPreview, MirrorTopic, NotCopied};
+use klamm_client::admin::{BucketSource, Mirror, MirrorPartition, MirrorPreview, MirrorTopic, NotCopied};
 use serde_json::{Value, json};
 
 pub fn mirror(mirror: &Mirror) -> Value {
@@ -10,6 +10,8 @@ pub fn mirror(mirror: &Mirror) -> Value {
         "from": mirror.bootstrap_servers,
         "from_config": mirror.config_path,
         "source_cluster_id": mirror.source_cluster_id,
+        "bucket": mirror.bucket.as_ref().map(bucket),
+        "restores": mirror.restores,
         "topics_pattern": mirror.topic_pattern,
         "exclude_pattern": mirror.exclude_pattern,
         "acls": mirror.copy_acls,
@@ -21,6 +23,10 @@ pub fn mirror(mirror: &Mirror) -> Value {
         "not_copied": items(&mirror.not_copied),
         "warnings": items(&mirror.warnings),
     })
+}
+
+pub fn bucket(source: &BucketSource) -> Value {
+    json!({"generation": source.generation, "cluster_id": source.cluster_id, "point_time_ms": source.point_time_ms})
 }
 
 fn topic(topic: &MirrorTopic) -> Value {
@@ -60,11 +66,21 @@ fn partition(partition: &MirrorPartition) -> Value {
 }
 
 pub fn preview(name: &str, preview: &MirrorPreview) -> Value {
-    let topics = preview
-        .topics
-        .iter()
-        .map(|topic| json!({"topic": topic.name, "partitions": topic.partitions, "bytes": topic.bytes}));
+    let topics = preview.topics.iter().map(|topic| {
+        let mut value = json!({"topic": topic.name, "partitions": topic.partitions, "bytes": topic.bytes});
+        if preview.bucket.is_some() {
+            value["inherited_bytes"] = json!(topic.inherited_bytes);
+            value["end_offsets"] = topic.end_offsets.iter().map(|end| end.0).collect();
+            value["later_offsets"] = json!(topic.later_offsets);
+            value["open_transactions"] = json!(topic.open_transactions);
+        }
+        value
+    });
     json!({
+        "bucket": preview.bucket.as_ref().map(bucket),
+        "users": preview.users,
+        "quotas": preview.quotas,
+        "settings": preview.settings,
         "mirror": name,
         "bytes": total_bytes(preview),
         "topics": topics.collect::<Value>(),

@@ -1,7 +1,10 @@
 //! `klamm mirror`: creates and controls mirrors. The brokers do the copying, so no command has to stay alive for it.
 
+mod bucket;
 mod json;
+mod losses;
 mod promote;
+mod restore;
 mod status;
 mod text;
 mod verify;
@@ -12,6 +15,8 @@ use klamm_client::admin::{Admin, AdminError, Mirror, MirrorState, NewMirror, Not
 use klamm_client::{ErrorCode, RequestError};
 use klamm_metadata::mirror::TopicPattern;
 
+pub use self::bucket::{Attach, TakeOver};
+pub use self::restore::Restore;
 use super::connect;
 use crate::Common;
 use crate::confirm::{Confirmation, Preview, note_dry_run, print_dry_run};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_client::admin::{Mirror, MirrorPreview, MirrorState, MirrorTopic, NotCopied};
-use klamm_types::counted;
+use klamm_types::{Timestamp, counted};
 
 use super::json::total_bytes;
 use crate::output::Table;
@@ -17,6 +17,9 @@ pub fn summary(mirror: &Mirror) -> String {
         mirror.bootstrap_servers,
         states(mirror)
     );
+    if let Some(time) = mirror.bucket.as_ref().and_then(|bucket| bucket.point_time_ms) {
+        line += &format!("; as of {}", Timestamp(time).utc());
+    }
     if let Some(pattern) = &mirror.topic_pattern {
         line += &format!("; pattern {pattern}");
     }
@@ -189,7 +192,7 @@ fn states(mirror: &Mirror) -> String {
 }
 
 /// Each cause appears once, because an outage affects every topic in the same way.
-fn problems(mirror: &Mirror) -> Vec<String> {
+pub fn problems(mirror: &Mirror) -> Vec<String> {
     let mut causes = BTreeMap::<&str, Vec<&str>>::new();
     for topic in &mirror.topics {
         let obstacle = topic
@@ -252,7 +255,7 @@ pub fn omissions(not_copied: &[NotCopied], warnings: &[NotCopied]) -> String {
     paragraphs([items("Omissions:", missing), items("Warnings:", warnings)])
 }
 
-fn notes(not_copied: &[NotCopied]) -> String {
+pub fn notes(not_copied: &[NotCopied]) -> String {
     items("Not copied:", not_copied.iter().filter(|item| !item.blocks_promotion))
 }
 

@@ -55,6 +55,12 @@ struct Problem {
 pub async fn run(common: &Common, client: &Client, args: &Args) -> Result<(), Failure> {
     let selection = &args.selection;
     let mirror = status::fetch(&client.admin(), selection).await?;
+    if mirror.bucket.is_some() && args.from.is_none() {
+        return Err(Failure::usage(format!(
+            "mirror {} reads a bucket; name the brokers of a running source with --from, or use `klamm bucket check`",
+            mirror.name
+        )));
+    }
     let source = connect_to_source(common, args, &mirror).await?;
     let read =
         |text: &Option<String>| TopicPattern::new(text.as_deref().unwrap_or_default()).context("reading the mirror");

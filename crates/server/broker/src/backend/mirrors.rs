@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use futures_util::future::BoxFuture;
 use klamm_metadata::mirror::Link;
-use klamm_types::{Offset, TopicPartition};
+use klamm_types::{Offset, Timestamp, TopicPartition, Uuid};
 
 use super::RequestError;
 
@@ -17,6 +17,16 @@ pub trait Mirrors: Send + Sync {
 
     /// Connects to the source, and returns its cluster id.
     fn check_source<'a>(&'a self, link: &'a Link) -> BoxFuture<'a, Result<String, RequestError>>;
+
+    /// Completes a new link to a bucket with the source's generation, cluster id and recovery point.
+    fn find_in_bucket(&self, link: Link, choice: BucketChoice) -> BoxFuture<'_, Result<Link, RequestError>>;
+
+    /// Checks that the cluster in a bucket has stopped writing.
+    fn check_takeover<'a>(
+        &'a self,
+        url: &'a str,
+        choice: BucketChoice,
+    ) -> BoxFuture<'a, Result<Takeover, RequestError>>;
 
     /// Lists what the link would copy, and what it would leave out.
     fn dry_run<'a>(&'a self, link: &'a Link) -> BoxFuture<'a, Result<MirrorPreview, RequestError>>;
@@ -32,6 +42,28 @@ pub enum MirrorScope {
     AllBrokers,
 }
 
+/// An operator's choice among the clusters and recovery points in a bucket.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BucketChoice {
+    pub generation: Option<Uuid>,
+    pub as_of: Option<Timestamp>,
+}
+
+/// A cluster in a bucket.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BucketSource {
+    pub generation: String,
+    pub cluster_id: String,
+    pub point_time: Option<Timestamp>,
+}
+
+/// A cluster that may be declared gone.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Takeover {
+    pub source: BucketSource,
+    pub generations: Vec<Uuid>,
+}
+
 /// Holds the node's [`Mirrors`]. The reference is weak because the implementation holds the backend.
 #[derive(Debug, Default)]
 pub struct MirrorSlot(OnceLock<Weak<dyn Mirrors>>);
@@ -42,16 +74,26 @@ pub struct MirrorPreview {
     /// The groups with committed offsets for these topics.
     pub groups: Vec<String>,
     pub acls: u64,
+    pub users: u64,
+    pub quotas: u64,
+    pub settings: u64,
+    pub bucket: Option<BucketSource>,
     pub not_copied: Vec<NotCopied>,
     pub warnings: Vec<NotCopied>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PreviewTopic {
     pub name: String,
     pub partitions: i32,
     /// The size of one replica, if the source reports it.
     pub bytes: Option<u64>,
+    /// The other fields are for a bucket. These bytes are not copied.
+    pub inherited_bytes: u64,
+    pub ends: Vec<Offset>,
+    /// The offsets after the ends that the bucket shows to have existed.
+    pub later_offsets: u64,
+    pub open_transactions: u32,
 }
 
 /// An item at the source that the link leaves out or warns about.

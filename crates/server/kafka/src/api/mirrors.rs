@@ -1,11 +1,12 @@
 //! ManageMirror (20001), which only Klamm has. Descriptions come from the image, and changes go to the controller.
 //! Everything that needs the source or the other brokers goes to the node's [`Mirrors`].
 
+mod buckets;
 mod response;
 
 use std::sync::Arc;
 
-use klamm_broker::backend::{MirrorPreview, MirrorScope, MirrorStatus, Mirrors, RequestError};
+use klamm_broker::backend::{BucketChoice, MirrorPreview, MirrorScope, MirrorStatus, Mirrors, RequestError};
 use klamm_metadata::Image;
 use klamm_metadata::access::Operation;
 use klamm_metadata::feature::SAFEGUARDS_LEVEL;
@@ -17,6 +18,7 @@ use klamm_types::ErrorCode;
 use klamm_wire::{ManageMirrorRequest, ManageMirrorResponse};
 use tokio::time::{Instant, timeout_at};
 
+pub(crate) use self::buckets::RESTORE;
 use super::controller;
 use crate::access::Resource;
 use crate::context::Client;
@@ -40,6 +42,8 @@ pub(crate) enum Action {
     Failover,
     Recopy,
     Delete,
+    CheckTakeover,
+    TakeOver,
 }
 
 /// The content of a successful response.
@@ -47,7 +51,7 @@ enum Outcome {
     Done,
     List,
     Mirror(Arc<Link>, MirrorStatus),
-    Preview(MirrorPreview),
+    Preview(Box<MirrorPreview>),
 }
 
 /// A request that has passed its checks.
@@ -55,6 +59,8 @@ struct Call<'a> {
     client: &'a Client,
     asked: &'a ManageMirrorRequest<'a>,
     action: Action,
+    /// Set if the request names a bucket.
+    choice: Option<BucketChoice>,
     deadline: Instant,
 }
 
@@ -64,10 +70,11 @@ pub(crate) async fn manage(client: &Client, request: &Request) -> Answer {
     // Boxed, so that this rare request does not enlarge the future of every other request.
     let outcome = Box::pin(async { Call::check(client, &asked)?.perform().await }).await;
     let image = client.image();
+    let generations = response::generations(&image);
     request.answer(&match &outcome {
         Ok(Outcome::Done) => ManageMirrorResponse::default(),
-        Ok(Outcome::List) => response::list(&image),
-        Ok(Outcome::Mirror(link, status)) => response::mirror(&image, link, status),
+        Ok(Outcome::List) => response::list(&image, &generations),
+        Ok(Outcome::Mirror(link, status)) => response::mirror(&image, &generations, link, status),
         Ok(Outcome::Preview(preview)) => response::preview(preview),
         Err(error) => ManageMirrorResponse {
             error_code: error.code.code(),
@@ -94,6 +101,8 @@ impl Action {
             11 => Action::Failover,
             12 => Action::Recopy,
             13 => Action::Delete,
+            14 => Action::CheckTakeover,
+            15 => Action::TakeOver,
             _ => return None,
         })
     }
@@ -112,7 +121,9 @@ impl<'a> Call<'a> {
         let invalid = |message| error(ErrorCode::InvalidRequest, message);
         let action = Action::from_wire(asked.action);
         let action = action.ok_or_else(|| invalid(format!("The action {} is unknown.", asked.action)))?;
-        client.access().check(action.operation(), Resource::Cluster)?;
+        if !buckets::watches_own_restore(client, asked, action) {
+            client.access().check(action.operation(), Resource::Cluster)?;
+        }
         if asked.rate < -1 {
             return Err(invalid(format!("The rate {} is negative.", asked.rate)));
         }
@@ -140,11 +151,13 @@ impl<'a> Call<'a> {
             return Err(error(ErrorCode::UnsupportedVersion, reason));
         }
         check_options(&client.image(), asked, action)?;
+        let choice = buckets::check(client, &client.image(), asked, action)?;
         let deadline = Instant::now() + controller::timeout(asked.timeout_ms)?;
         Ok(Call {
             client,
             asked,
             action,
+            choice,
             deadline,
         })
     }
@@ -162,8 +175,16 @@ impl<'a> Call<'a> {
             }
             Action::DryRun => {
                 let link = self.checked_link().await?;
-                let preview = self.wait_for("the source", self.mirrors()?.dry_run(&link)).await??;
-                return Ok(Outcome::Preview(preview));
+                let mut preview = self.wait_for("the source", self.mirrors()?.dry_run(&link)).await??;
+                self.warn_of_open_access(&mut preview);
+                return Ok(Outcome::Preview(Box::new(preview)));
+            }
+            Action::CheckTakeover | Action::TakeOver => return self.take_over().await,
+            Action::Create if self.asked.source_kind == RESTORE => {
+                match self.begin_restore(self.choice.unwrap_or_default()).await? {
+                    Some(change) => change,
+                    None => return self.describe(),
+                }
             }
             Action::Create => Change::Create(self.checked_link().await?.to_message()),
             Action::Alter => match self.asked.excluded_topics {
@@ -204,16 +225,23 @@ impl<'a> Call<'a> {
 
     /// The controller validates the link before any broker reads the file or contacts the source.
     async fn checked_link(&self) -> Result<Link, RequestError> {
+        if let Some(choice) = self.choice {
+            return self.checked_bucket_link(choice).await;
+        }
         let mut link = self.new_link();
-        let mut trial = self.request(Change::Create(link.to_message()));
-        trial.validate_only = true;
-        self.submit(trial).await?;
+        self.try_create(&link).await?;
         self.check_config(&link, MirrorScope::AllBrokers).await?;
         let cluster_id = self
             .wait_for("the source", self.mirrors()?.check_source(&link))
             .await??;
         link.source_cluster_id = cluster_id;
         Ok(link)
+    }
+
+    async fn try_create(&self, link: &Link) -> Result<(), RequestError> {
+        let mut trial = self.request(Change::Create(link.to_message()));
+        trial.validate_only = true;
+        self.submit(trial).await
     }
 
     async fn check_config(&self, link: &Link, scope: MirrorScope) -> Result<(), RequestError> {
@@ -234,6 +262,7 @@ impl<'a> Call<'a> {
             exclude_pattern: self.asked.excluded_topics.unwrap_or_default().to_owned(),
             copy_acls: self.asked.copy_acls,
             rate: self.asked.rate.try_into().unwrap_or(0),
+            bucket: self.new_bucket(),
             ..MirrorLink::default()
         })
     }

@@ -4,7 +4,7 @@ use std::future::{pending, ready};
 use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt};
-use klamm_broker::backend::{MirrorPreview, MirrorScope, MirrorStatus, Mirrors, RequestError};
+use klamm_broker::backend::{BucketChoice, MirrorPreview, MirrorScope, MirrorStatus, Mirrors, RequestError, Takeover};
 use klamm_metadata::feature::MIRROR_LEVEL;
 use klamm_metadata::mirror::Link;
 use klamm_metadata_records::metadata::MirrorLink;
@@ -40,6 +40,14 @@ impl Mirrors for FakeMirrors {
             "silent" => pending().boxed(),
             _ => ready(Ok("source-id".to_owned())).boxed(),
         }
+    }
+
+    fn find_in_bucket(&self, link: Link, _: BucketChoice) -> BoxFuture<'_, Result<Link, RequestError>> {
+        ready(Ok(link)).boxed()
+    }
+
+    fn check_takeover<'a>(&'a self, _: &'a str, _: BucketChoice) -> BoxFuture<'a, Result<Takeover, RequestError>> {
+        ready(Ok(Takeover::default())).boxed()
     }
 
     fn dry_run<'a>(&'a self, _: &'a Link) -> BoxFuture<'a, Result<MirrorPreview, RequestError>> {

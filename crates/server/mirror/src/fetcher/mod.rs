@@ -4,6 +4,7 @@
 //! source broker does not block the others. Each source broker has one fetch in flight, which is sent while the
 //! previous response is still being written.
 
+pub(crate) mod bucket;
 mod partition;
 mod remote;
 mod requests;
@@ -30,7 +31,8 @@ use crate::progress::Progress;
 use crate::source::describe;
 use partition::{CopierId, Partition, Written};
 use remote::{Exchanged, Remote, RemoteError};
-use requests::{Round, wall_clock};
+use requests::Round;
+pub(crate) use requests::wall_clock;
 pub(crate) use writer::Writer;
 
 /// Interval between checks of high watermarks and suspended partitions, and between updates of the progress.

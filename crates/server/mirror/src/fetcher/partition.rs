@@ -99,7 +99,7 @@ pub(super) async fn write(
     })
 }
 
-fn hindrance(port: &MirrorPort, key: TopicPartition, position: MirrorPosition) -> Option<String> {
+pub(super) fn hindrance(port: &MirrorPort, key: TopicPartition, position: MirrorPosition) -> Option<String> {
     if port.is_disk_low() {
         return Some("the leader is low on disk space".to_owned());
     }
@@ -108,8 +108,8 @@ fn hindrance(port: &MirrorPort, key: TopicPartition, position: MirrorPosition) -
     }
     // A follower without any room left stops replicating, and so would never learn the log start that frees its disk.
     let image = port.image();
-    let isr = &image.partition(key.topic, key.partition)?.isr;
-    let full = isr.iter().find(|&&node| image.is_disk_full(node))?;
+    let state = image.partition(key.topic, key.partition)?;
+    let full = state.isr.iter().find(|&&node| image.is_replica_full(state, node))?;
     Some(format!("the follower on broker {full} is low on disk space"))
 }
 

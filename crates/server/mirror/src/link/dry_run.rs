@@ -11,7 +11,7 @@ use klamm_client::{Cluster, TopicPartition};
 use klamm_metadata::Image;
 use klamm_metadata::mirror::Link;
 use klamm_mirroring::omission::{Kind, Omission, hidden_groups};
-use klamm_mirroring::settings::{SourceSetting, differing_defaults, is_tiered, short_tombstone_retention};
+use klamm_mirroring::settings::{SourceSetting, differing_defaults, is_tiered, short_tombstone_retention, will_tier};
 use klamm_types::{ErrorCode, counted};
 use klamm_wire::{MetadataRequest, OffsetForLeaderEpochRequest};
 
@@ -76,7 +76,13 @@ pub(super) async fn preview(image: &Image, link: &Link, local: &Peer) -> Result<
     omitted.extend(records.unwrap_or_else(|error| vec![unchecked(Kind::Records, "of all topics", error)]));
     // Users and sizes need Describe on the cluster, which a mirror does not require.
     omitted.extend(users.unwrap_or_default());
-    let topics = with_sizes(cluster, &sizes.unwrap_or_default(), &survey.settings, &mut omitted);
+    let topics = with_sizes(
+        image,
+        cluster,
+        &sizes.unwrap_or_default(),
+        &survey.settings,
+        &mut omitted,
+    );
     let bytes = topics
         .iter()
         .try_fold(0_u64, |sum, topic| sum.checked_add(topic.bytes?));
@@ -97,6 +103,7 @@ pub(super) async fn preview(image: &Image, link: &Link, local: &Peer) -> Result<
         acls,
         not_copied,
         warnings,
+        ..MirrorPreview::default()
     })
 }
 
@@ -187,6 +194,7 @@ async fn sizes(link: &Link, cluster: &Cluster) -> Result<BTreeMap<TopicPartition
 }
 
 fn with_sizes(
+    image: &Image,
     cluster: &Cluster,
     sizes: &BTreeMap<TopicPartition, u64>,
     settings: &BTreeMap<String, Vec<SourceSetting>>,
@@ -197,9 +205,13 @@ fn with_sizes(
         let mut bytes = topic.partitions.iter().try_fold(0_u64, |sum, partition| {
             sum.checked_add(*sizes.get(&TopicPartition::new(name.clone(), partition.id.0))?)
         });
-        if settings.get(&**name).is_some_and(|settings| is_tiered(settings)) {
-            let reason =
-                "the size is unknown because the source uses tiered storage; all records will be on local disks";
+        if let Some(settings) = settings.get(&**name).filter(|settings| is_tiered(settings)) {
+            let reason = match will_tier(settings, image) {
+                true => "the size is unknown because the source uses tiered storage; the copy will be tiered too",
+                false => {
+                    "the size is unknown because the source uses tiered storage; all records will be on local disks"
+                }
+            };
             omitted.push(Kind::Topic.warn(&**name, reason));
             bytes = None;
         }
@@ -207,6 +219,7 @@ fn with_sizes(
             name: name.to_string(),
             partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
             bytes,
+            ..PreviewTopic::default()
         });
     }
     topics

@@ -5,12 +5,17 @@ use std::time::Duration;
 use klamm_client::admin::AdminError;
 use klamm_types::{ErrorCode, counted};
 
+use crate::bucket::BucketError;
 use crate::source::SourceError;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
     #[error(transparent)]
     Open(#[from] SourceError),
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
+    #[error(transparent)]
+    Tier(#[from] klamm_broker::tier::TierError),
     #[error("querying {side}")]
     Admin { side: Side, source: AdminError },
     #[error("querying {side}")]

@@ -3,6 +3,7 @@
 
 mod access;
 mod acls;
+mod bucket;
 mod cluster;
 mod dry_run;
 mod error;
@@ -17,9 +18,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, join_all};
-use klamm_broker::backend::{MirrorPreview, MirrorScope, MirrorStatus, Mirrors, NotCopied, RequestError};
+use klamm_broker::backend::{
+    BucketChoice, MirrorPreview, MirrorScope, MirrorStatus, Mirrors, NotCopied, RequestError, Takeover,
+};
 use klamm_broker::mirror_port::MirrorPort;
-use klamm_client::admin::{AdminError, NewMirror};
+use klamm_bucket::Buckets;
+use klamm_client::admin::{AdminError, BucketOptions, NewMirror};
 use klamm_client::{Client, Cluster};
 use klamm_metadata::Image;
 use klamm_metadata::mirror::Link;
@@ -28,6 +32,7 @@ use klamm_types::{ErrorCode, NodeId, TopicId, counted};
 use parking_lot::Mutex;
 use tokio::task::{AbortHandle, JoinSet};
 
+use crate::bucket::generation_of;
 use crate::progress::Progress;
 use crate::source::describe;
 use cluster::Peer;
@@ -43,6 +48,7 @@ pub type StartLocalClient = Arc<dyn Fn() -> Option<Client> + Send + Sync>;
 /// This broker's share of the work on all links.
 pub struct Links {
     port: MirrorPort,
+    pub(crate) buckets: Buckets,
     progress: Progress,
     start_local: StartLocalClient,
     local: Mutex<Option<Peer>>,
@@ -79,9 +85,10 @@ impl Drop for ClientGuard<'_> {
 }
 
 impl Links {
-    pub fn new(port: MirrorPort, progress: Progress, start_local: StartLocalClient) -> Arc<Links> {
+    pub fn new(port: MirrorPort, buckets: Buckets, progress: Progress, start_local: StartLocalClient) -> Arc<Links> {
         Arc::new(Links {
             port,
+            buckets,
             progress,
             start_local,
             local: Mutex::default(),
@@ -121,11 +128,12 @@ impl Links {
             let running = former.remove(&link.id).filter(|running| !running.handle.is_finished());
             let running = running.unwrap_or_else(|| {
                 let findings = Arc::default();
-                let task = Task::new(Arc::clone(self), Arc::clone(link), Arc::clone(&findings));
-                Running {
-                    handle: spawned.spawn(task.run()),
-                    findings,
-                }
+                let (links, link, shared) = (Arc::clone(self), Arc::clone(link), Arc::clone(&findings));
+                let handle = match link.bucket {
+                    Some(_) => spawned.spawn(bucket::run(links, link, shared)),
+                    None => spawned.spawn(Task::new(links, link, shared).run()),
+                };
+                Running { handle, findings }
             });
             tasks.insert(link.id, running);
         }
@@ -168,6 +176,11 @@ impl Links {
     async fn check_config_on(&self, broker: NodeId, link: &Link) -> Result<(), RequestError> {
         let mut mirror = NewMirror::new(&link.name, &link.bootstrap_servers);
         mirror.config_path = Some(link.config_path.clone());
+        mirror.bucket = generation_of(link).map(|generation| {
+            let mut options = BucketOptions::default();
+            options.generation = Some(generation.to_string());
+            options
+        });
         let checked = async {
             let local = self.new_local()?;
             local
@@ -190,13 +203,15 @@ impl Links {
 impl Mirrors for Links {
     fn check_config<'a>(&'a self, link: &'a Link, scope: MirrorScope) -> BoxFuture<'a, Result<(), RequestError>> {
         Box::pin(async move {
-            if let Err(error) = crate::source::open(&link.name, &link.bootstrap_servers, &link.config_path).await {
+            if link.bucket.is_some() {
+                bucket::check_access(self, link).await?;
+            } else if let Err(error) = crate::source::open(&link.name, &link.bootstrap_servers, &link.config_path).await
+            {
                 let (broker, cause) = (self.port.node(), describe(&error));
                 return Err(invalid(format!(
                     "Broker {broker} cannot use the settings for the source: {cause}"
                 )));
-            }
-            if link.config_path.is_empty() {
+            } else if link.config_path.is_empty() {
                 return Ok(());
             }
             let checks = self
@@ -223,7 +238,22 @@ impl Mirrors for Links {
         })
     }
 
+    fn find_in_bucket(&self, link: Link, choice: BucketChoice) -> BoxFuture<'_, Result<Link, RequestError>> {
+        Box::pin(bucket::find(self, link, choice))
+    }
+
+    fn check_takeover<'a>(
+        &'a self,
+        url: &'a str,
+        choice: BucketChoice,
+    ) -> BoxFuture<'a, Result<Takeover, RequestError>> {
+        Box::pin(bucket::check_takeover(self, url, choice))
+    }
+
     fn dry_run<'a>(&'a self, link: &'a Link) -> BoxFuture<'a, Result<MirrorPreview, RequestError>> {
+        if link.bucket.is_some() {
+            return Box::pin(bucket::preview(self, link));
+        }
         Box::pin(async move {
             let preview = async { dry_run::preview(&self.port.image(), link, &self.new_local()?).await };
             preview.await.map_err(|error| unusable(link, &error))

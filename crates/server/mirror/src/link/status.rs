@@ -118,7 +118,7 @@ async fn source_ends(links: &Links, link: &Link) -> Option<Offsets> {
     let image = links.port.image();
     let topics = image.topics_of_mirror(&link.name).filter(|topic| is_followed(topic));
     let names: Vec<String> = topics.map(|topic| topic.name.to_string()).collect();
-    if names.is_empty() {
+    if names.is_empty() || link.bucket.is_some() {
         return None;
     }
     // Only a client that works is put back.

@@ -303,14 +303,19 @@ impl Task {
     }
 }
 
-fn promoted_topics(image: &Image, link: &Link) -> BTreeSet<TopicId> {
+pub(super) fn promoted_topics(image: &Image, link: &Link) -> BTreeSet<TopicId> {
     let topics = image.topics_of_mirror(&link.name);
     let promoted = topics.filter(|topic| topic.phase == Phase::Promoted);
     promoted.map(|topic| topic.id).collect()
 }
 
 /// Waits until the link, its promotions or its promoted topics differ from the given ones.
-async fn changed(port: &MirrorPort, link: &Arc<Link>, requests: &[Candidates], promoted: &BTreeSet<TopicId>) {
+pub(super) async fn changed(
+    port: &MirrorPort,
+    link: &Arc<Link>,
+    requests: &[Candidates],
+    promoted: &BTreeSet<TopicId>,
+) {
     loop {
         let image = port.image();
         if image.mirror_link(&link.name) != Some(link)
@@ -331,7 +336,7 @@ pub(super) fn step((topic, revision): (TopicId, u64), step: TopicStep) -> Mirror
     }
 }
 
-/// Returns the results of the new topics, followed by the results of the steps.
+/// Returns the results of the restored records, the new topics and the steps, in this order.
 pub(super) async fn update(
     port: &MirrorPort,
     link: &Link,
@@ -348,5 +353,5 @@ pub(super) async fn update(
         return Err(Error::NotReady);
     };
     accepted(reply.error_code, reply.error_message)?;
-    Ok([reply.new_topics, reply.steps].concat())
+    Ok([reply.restored, reply.new_topics, reply.steps].concat())
 }

@@ -50,7 +50,7 @@ pub(super) async fn survey(source: &Peer, cluster: &Cluster, image: &Image, link
                 .unwrap_or(Err(ErrorCode::UnknownTopicOrPartition))
             {
                 Ok(described) => {
-                    let selection = settings::select(&described);
+                    let selection = settings::select(&described).with_tier(&described, image, name);
                     for (setting, reason) in selection.omitted {
                         omitted.push(Kind::Setting.omit(format!("{setting} of {name}"), reason));
                     }
@@ -100,6 +100,7 @@ pub(super) async fn follow(
                 None => request.new_topics.push(NewMirrorTopic {
                     name,
                     source: Some(source),
+                    ..NewMirrorTopic::default()
                 }),
             }
         }

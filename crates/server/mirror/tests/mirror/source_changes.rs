@@ -183,6 +183,7 @@ async fn nothing_is_copied_from_another_cluster_at_the_same_address() {
                 partitions: 1,
                 ..Default::default()
             }),
+            ..Default::default()
         }],
         ..Default::default()
     };

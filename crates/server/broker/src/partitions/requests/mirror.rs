@@ -1,11 +1,12 @@
 //! A mirror's requests, in the caller's task. `MirrorPort` describes them.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use klamm_record::{Batch, Batches};
 use klamm_replication::{MirrorAction, MirrorPosition, SourceBatches, source_fault};
-use klamm_types::{ErrorCode, LeaderEpoch, Offset, TopicPartition};
+use klamm_types::{ErrorCode, LeaderEpoch, Offset, ProducerId, TopicPartition};
 use tokio::sync::oneshot;
 
 use crate::api::{
@@ -13,6 +14,7 @@ use crate::api::{
 };
 use crate::partitions::Partitions;
 use crate::partitions::state::command::{Command, MirrorCommand};
+use crate::partitions::state::health::Patience;
 
 impl Partitions {
     pub(crate) async fn mirror_position(&self, partition: TopicPartition) -> Result<MirrorPosition, PartitionError> {
@@ -68,10 +70,11 @@ impl Partitions {
         &self,
         partition: TopicPartition,
         leader_epoch: LeaderEpoch,
+        committed: BTreeSet<ProducerId>,
         timeout: Duration,
     ) -> Result<Sealed, PartitionError> {
         let sealed = self
-            .mirror(partition, leader_epoch, MirrorAction::Seal { timeout })
+            .mirror(partition, leader_epoch, MirrorAction::Seal { timeout, committed })
             .await?;
         let copied_end = sealed.base_offset;
         // Every transaction that sealing has aborted spans the copied end, whichever leader wrote its marker. A read of
@@ -127,9 +130,10 @@ impl Partitions {
             done,
         };
         self.shared.workers.send(partition, Command::Mirror(Box::new(command)));
-        match answer.await {
-            Ok(result) => result.map_err(|refused| explained(refused.error)),
-            Err(_) => Err(self.shared.hosting.not_hosted(partition)),
+        let worker = self.shared.workers.owner(partition);
+        match self.shared.workers.reply(worker, Patience::Write, answer).await {
+            Some(result) => result.map_err(|refused| explained(refused.error)),
+            None => Err(self.shared.hosting.not_hosted(partition)),
         }
     }
 }

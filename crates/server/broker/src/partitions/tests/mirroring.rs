@@ -108,7 +108,10 @@ async fn retain(node: &Node) -> i64 {
 async fn seal(node: &Node) -> Sealed {
     led(node, ORDERS).await;
     let epoch = node.partitions.leads(ORDERS).unwrap();
-    node.partitions.seal(ORDERS, epoch, TIMEOUT).await.unwrap()
+    node.partitions
+        .seal(ORDERS, epoch, Default::default(), TIMEOUT)
+        .await
+        .unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -36,7 +36,7 @@ impl Worker {
         let write = MirrorWrite {
             request: self.ctx.next_request(),
             leader_epoch,
-            disk_full: self.ctx.shared.space.level() >= refused_from,
+            disk_full: self.ctx.directory.space.level() >= refused_from,
             action,
         };
         let pending = PendingProduce {

@@ -1,9 +1,11 @@
 //! Builds the responses to ManageMirror from the image and from the brokers' status.
 
+use std::collections::BTreeMap;
+
 use klamm_broker::backend::{MirrorPartitionStatus, MirrorPreview, MirrorStatus, NotCopied};
 use klamm_metadata::Image;
 use klamm_metadata::mirror::{Link, MirroredPartition, MirroredTopic};
-use klamm_types::{Offset, PartitionId, TopicPartition};
+use klamm_types::{Offset, PartitionId, TopicPartition, Uuid};
 use klamm_wire::ManageMirrorResponse;
 use klamm_wire::manage_mirror_response::{
     AbortedData, MirrorData, NotCopiedData, PartitionData, PreviewTopicData, TopicData, WarningData,
@@ -11,19 +13,37 @@ use klamm_wire::manage_mirror_response::{
 
 const TEXT_CHARS_MAX: usize = 4096;
 
-pub(super) fn list(image: &Image) -> ManageMirrorResponse<'_> {
+/// The source generations of the links to buckets as text, by link id.
+pub(super) type Generations = BTreeMap<u64, String>;
+
+pub(super) fn generations(image: &Image) -> Generations {
+    let of = |link: &Link| {
+        Some((
+            link.id,
+            Uuid::from_slice(&link.bucket.as_ref()?.generation)?.to_string(),
+        ))
+    };
+    image.mirror_links().filter_map(|link| of(link)).collect()
+}
+
+pub(super) fn list<'a>(image: &'a Image, generations: &'a Generations) -> ManageMirrorResponse<'a> {
     ManageMirrorResponse {
         mirrors: image
             .mirror_links()
-            .map(|link| mirror_data(image, link, None))
+            .map(|link| mirror_data(image, generations, link, None))
             .collect(),
         ..Default::default()
     }
 }
 
-pub(super) fn mirror<'a>(image: &'a Image, link: &'a Link, status: &'a MirrorStatus) -> ManageMirrorResponse<'a> {
+pub(super) fn mirror<'a>(
+    image: &'a Image,
+    generations: &'a Generations,
+    link: &'a Link,
+    status: &'a MirrorStatus,
+) -> ManageMirrorResponse<'a> {
     ManageMirrorResponse {
-        mirrors: vec![mirror_data(image, link, Some(status))],
+        mirrors: vec![mirror_data(image, generations, link, Some(status))],
         not_copied: status.not_copied.iter().map(not_copied_data).collect(),
         warnings: status.warnings.iter().map(warning_data).collect(),
         ..Default::default()
@@ -35,11 +55,22 @@ pub(super) fn preview(preview: &MirrorPreview) -> ManageMirrorResponse<'_> {
         name: &topic.name,
         partitions: topic.partitions,
         size_bytes: topic.bytes.map_or(-1, signed),
+        inherited_bytes: signed(topic.inherited_bytes),
+        end_offsets: topic.ends.iter().map(|end| end.0).collect(),
+        later_offsets: signed(topic.later_offsets),
+        open_transactions: topic.open_transactions.try_into().unwrap_or(i32::MAX),
     });
+    let bucket = preview.bucket.as_ref();
     ManageMirrorResponse {
         preview_topics: topics.collect(),
         preview_groups: preview.groups.iter().map(String::as_str).collect(),
         preview_acls: signed(preview.acls),
+        preview_users: signed(preview.users),
+        preview_quotas: signed(preview.quotas),
+        preview_settings: signed(preview.settings),
+        preview_generation: bucket.map_or("", |bucket| &bucket.generation),
+        preview_cluster_id: bucket.map_or("", |bucket| &bucket.cluster_id),
+        preview_point_time_ms: bucket.and_then(|bucket| bucket.point_time).map_or(-1, |time| time.0),
         not_copied: preview.not_copied.iter().map(not_copied_data).collect(),
         warnings: preview.warnings.iter().map(warning_data).collect(),
         ..Default::default()
@@ -54,10 +85,16 @@ pub(super) fn text(text: &str) -> &str {
 }
 
 /// Without a status, the topics have no partitions.
-fn mirror_data<'a>(image: &'a Image, link: &'a Link, status: Option<&'a MirrorStatus>) -> MirrorData<'a> {
+fn mirror_data<'a>(
+    image: &'a Image,
+    generations: &'a Generations,
+    link: &'a Link,
+    status: Option<&'a MirrorStatus>,
+) -> MirrorData<'a> {
     let topics = image.topics_of_mirror(&link.name);
     let mut topics: Vec<_> = topics.filter_map(|topic| topic_data(image, topic, status)).collect();
     topics.sort_unstable_by_key(|topic| topic.name);
+    let with_point = link.bucket.as_ref().filter(|bucket| !bucket.point.is_empty());
     MirrorData {
         name: &link.name,
         bootstrap_servers: &link.bootstrap_servers,
@@ -73,6 +110,9 @@ fn mirror_data<'a>(image: &'a Image, link: &'a Link, status: Option<&'a MirrorSt
         source_cluster_id: &link.source_cluster_id,
         created_at_ms: link.created_at_ms,
         error: status.and_then(|status| status.error.as_deref()).map(text),
+        generation: generations.get(&link.id).map_or("", String::as_str),
+        point_time_ms: with_point.map_or(-1, |bucket| bucket.point_time_ms),
+        restores: link.restores(),
         topics,
     }
 }

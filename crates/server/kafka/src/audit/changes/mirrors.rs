@@ -3,13 +3,16 @@
 use klamm_wire::ManageMirrorRequest;
 
 use super::{Change, Changes, Exchange, cluster, short};
-use crate::api::mirrors::Action;
+use crate::api::mirrors::{Action, RESTORE};
 
 pub(super) fn manage_mirror(exchange: &Exchange) -> Changes {
     let asked: ManageMirrorRequest<'_> = exchange.asked()?;
     let action = match Action::from_wire(asked.action) {
         Some(Action::CheckConfig) => "check mirror config",
         Some(Action::DryRun) => "preview mirror",
+        Some(Action::Create) if asked.source_kind == RESTORE => "restore cluster",
+        Some(Action::CheckTakeover) => "check bucket takeover",
+        Some(Action::TakeOver) => "take over bucket",
         Some(Action::Create) => "create mirror",
         Some(Action::Alter) => "change mirror",
         Some(Action::Pause) => "pause mirror",
@@ -23,7 +26,10 @@ pub(super) fn manage_mirror(exchange: &Exchange) -> Changes {
     let given = |label, text: &str| (!text.is_empty()).then(|| format!("{label} {}", short(text)));
     let details = [
         given("mirror", asked.name),
-        given("from", asked.bootstrap_servers),
+        // A URL with credentials is refused, and must not be logged.
+        given("from", asked.bootstrap_servers).filter(|_| !asked.bootstrap_servers.contains(['@', '?'])),
+        given("generation", asked.generation),
+        (asked.as_of_ms >= 0).then(|| format!("as of {}", asked.as_of_ms)),
         given("config", asked.config_path),
         given("topics", asked.topics.unwrap_or_default()),
         asked.excluded_topics.map(|pattern| match pattern {

@@ -1,0 +1,179 @@
+//! `klamm cluster restore`: shows what a restore loses, begins it, and follows it. The brokers do the work, so the
+//! command can be interrupted and repeated.
+
+use std::time::{Duration, Instant};
+
+use anyhow::anyhow;
+use klamm_client::ErrorCode;
+use klamm_client::admin::{Admin, BucketOptions, Mirror, NewMirror, NotCopied};
+use klamm_types::counted;
+
+use super::bucket::{Source, describe, patient};
+use super::losses::Losses;
+use super::status::{self, PROGRESS_INTERVAL};
+use super::{print, text, with_upgrade_hint};
+use crate::Common;
+use crate::command_config::CommandConfig;
+use crate::commands::connect;
+use crate::confirm::{Confirmation, Preview, note_dry_run};
+use crate::failure::Failure;
+use crate::output;
+use crate::runtime::stop_signals;
+
+/// The name of the mirror that does the work.
+const NAME: &str = "restore";
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
+
+#[derive(clap::Args)]
+pub struct Restore {
+    #[command(flatten)]
+    source: Source,
+    /// Finish although records, topics, group offsets, settings, users or ACLs are missing.
+    #[arg(long)]
+    accept_omissions: bool,
+    /// The old cluster's brokers, if it still runs. The records that it has got since the recovery point are counted.
+    #[arg(long, value_name = "HOST:PORT,…")]
+    old_cluster: Option<String>,
+    /// A Kafka client properties file on this machine, with TLS and SASL settings for --old-cluster.
+    #[arg(long, value_name = "FILE", requires = "old_cluster")]
+    old_cluster_config: Option<CommandConfig>,
+    #[command(flatten)]
+    preview: Preview,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+impl Restore {
+    pub async fn run(&self, common: &Common) -> Result<(), Failure> {
+        self.restore(common).await.map_err(with_upgrade_hint)
+    }
+
+    async fn restore(&self, common: &Common) -> Result<(), Failure> {
+        let (client, patient) = (connect(common).await?, patient(common).await?);
+        let mut options = BucketOptions::default();
+        (options.restores, options.accept_omissions) = (true, self.accept_omissions);
+        let mut mirror = self.source.mirror(NAME, options);
+        let earlier = match client.admin().describe_mirror(NAME).await {
+            Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => None,
+            described => Some(described?).filter(|mirror| mirror.restores),
+        };
+        if self.preview.is_dry_run() || earlier.is_none() {
+            let losses = self.survey(common, &patient.admin(), &mirror).await?;
+            if self.preview.is_dry_run() {
+                output::print(common.output, &losses.json(), |_| losses.text())?;
+                note_dry_run();
+                return self.check_complete(&losses.preview.not_copied, "");
+            }
+            output::note(losses.text());
+            self.check_complete(&losses.preview.not_copied, "; nothing was changed")?;
+            self.confirmation
+                .ask("a restore adds the old cluster's topics, settings, users and ACLs to this cluster")?;
+            if let Some((options, chosen)) = mirror.bucket.as_mut().zip(losses.preview.bucket) {
+                options.generation = Some(chosen.generation);
+            }
+        }
+        if earlier
+            .as_ref()
+            .is_some_and(|earlier| earlier.closed && !earlier.deleted_topics.is_empty())
+        {
+            return Err(Failure::refused(format!(
+                "this cluster has already been restored (see `klamm mirror status {NAME}`); to restore it again, delete \
+                 its topics and run `klamm mirror delete {NAME}`"
+            )));
+        }
+        patient.admin().create_mirror(&mirror).await?;
+        let (mut stop, admin) = (stop_signals()?, client.admin());
+        let finished = tokio::select! {
+            ended = self.follow(common, &admin) => ended?,
+            () = stop.recv() => return Err(anyhow!("interrupted; the restore continues, and the same command follows it again").into()),
+        };
+        print(common, &finished, outcome)
+    }
+
+    async fn survey(&self, common: &Common, admin: &Admin, mirror: &NewMirror) -> Result<Losses, Failure> {
+        let mut losses = Losses::new(admin.preview_mirror(mirror).await?);
+        if let Some(bootstrap) = &self.old_cluster {
+            losses
+                .ask_old_cluster(common, bootstrap, self.old_cluster_config.as_ref())
+                .await?;
+        } else if self.preview.is_dry_run() {
+            losses.ask_if_source(admin).await?;
+        }
+        Ok(losses)
+    }
+
+    fn check_complete(&self, items: &[NotCopied], consequence: &str) -> Result<(), Failure> {
+        match items.iter().filter(|item| item.blocks_promotion).count() {
+            count @ 1.. if !self.accept_omissions => Err(Failure::refused(format!(
+                "the restore has {}, which only --accept-omissions accepts{consequence}",
+                counted(count, "omission")
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the status of the finished restore.
+    async fn follow(&self, common: &Common, admin: &Admin) -> Result<Mirror, Failure> {
+        let (begin, mut reported, mut lag_max) = (Instant::now(), Instant::now(), None);
+        let (mut moved_at, mut copied) = (Instant::now(), 0);
+        loop {
+            tokio::time::sleep((begin.elapsed() / 20).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
+            let mirror = match admin.mirror_status(NAME).await {
+                // Another broker may not have seen the start yet.
+                Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) && begin.elapsed() < common.timeout => {
+                    continue;
+                }
+                status => status?,
+            };
+            if mirror.closed {
+                return Ok(mirror);
+            }
+            if mirror.paused {
+                return Err(status::paused(&mirror));
+            }
+            let stays = "; the topics stay read-only until the causes are removed";
+            if let Err(failure) = self.check_complete(&mirror.not_copied, stays) {
+                output::note(text::omissions(&mirror.not_copied, &[]));
+                return Err(failure);
+            }
+            let partitions = mirror.topics.iter().flat_map(|topic| &topic.partitions);
+            let ends = partitions.fold(0_i64, |sum, one| {
+                sum.saturating_add(one.end_offset.map_or(0, |end| end.0))
+            });
+            match text::problems(&mirror).into_iter().next().filter(|_| ends <= copied) {
+                None => (moved_at, copied) = (Instant::now(), ends),
+                Some(problem) if moved_at.elapsed() >= common.timeout * 2 => {
+                    return Err(anyhow!(
+                        "the restore is stuck ({problem}); the brokers keep trying, and the same command follows them \
+                         again. If an object is lost, --accept-omissions gives up its partition's records up to its end"
+                    )
+                    .into());
+                }
+                Some(_) => {}
+            }
+            if reported.elapsed() >= PROGRESS_INTERVAL {
+                output::note(text::progress(&mirror, &mut lag_max));
+                reported = Instant::now();
+            }
+        }
+    }
+}
+
+fn outcome(mirror: &Mirror) -> String {
+    let partitions = mirror.topics.iter().flat_map(|topic| &topic.partitions);
+    let inherits = format!(
+        "If topics are tiered and the old cluster is gone for good, run `klamm bucket take-over --from {}`.",
+        mirror.bootstrap_servers
+    );
+    text::paragraphs([
+        format!(
+            "restored {} with {}: {}",
+            counted(mirror.topics.len(), "topic"),
+            counted(partitions.count(), "partition"),
+            mirror.bucket.as_ref().map(describe).unwrap_or_default()
+        ),
+        text::omissions(&mirror.not_copied, &mirror.warnings),
+        inherits,
+    ])
+}

@@ -1,0 +1,149 @@
+//! The parts of ManageMirror that concern a bucket: attaching it, restoring from it, and taking its objects over.
+
+use klamm_broker::backend::{BucketChoice, MirrorPreview, MirrorScope, NotCopied, RequestError};
+use klamm_metadata::Image;
+use klamm_metadata::access::Operation;
+use klamm_metadata::feature::SAFEGUARDS_LEVEL;
+use klamm_metadata::mirror::{Link, MirrorBucket};
+use klamm_metadata_records::id_bytes;
+use klamm_metadata_records::requests::TakeOverOrigins;
+use klamm_metadata_records::requests::alter_mirror_request::Change;
+use klamm_types::{ErrorCode, Timestamp, Uuid};
+use klamm_wire::ManageMirrorRequest;
+
+use super::{Action, Call, Outcome, error};
+use crate::access::Resource;
+use crate::context::Client;
+use klamm_broker::access::AccessMode;
+
+const CLUSTER: i8 = 0;
+const ATTACH: i8 = 1;
+pub(crate) const RESTORE: i8 = 2;
+
+/// The restored ACLs may deny the user who began the restore everything else.
+pub(super) fn watches_own_restore(client: &Client, asked: &ManageMirrorRequest<'_>, action: Action) -> bool {
+    let image = client.image();
+    let bucket = image.mirror_link(asked.name).and_then(|link| link.bucket.as_ref());
+    action == Action::Status
+        && bucket.is_some_and(|bucket| bucket.restores && bucket.operator == client.principal().to_string())
+}
+
+/// Returns `None` unless the request names a bucket.
+pub(super) fn check(
+    client: &Client,
+    image: &Image,
+    asked: &ManageMirrorRequest<'_>,
+    action: Action,
+) -> Result<Option<BucketChoice>, RequestError> {
+    let invalid = |message: &str| Err(error(ErrorCode::InvalidRequest, message.to_owned()));
+    let is_takeover = matches!(action, Action::CheckTakeover | Action::TakeOver);
+    let names_source = matches!(action, Action::Create | Action::DryRun | Action::CheckConfig);
+    match asked.source_kind {
+        CLUSTER if !is_takeover && asked.generation.is_empty() && asked.as_of_ms == -1 => return Ok(None),
+        ATTACH | RESTORE if (names_source || is_takeover) && asked.as_of_ms >= -1 => {}
+        _ => return invalid("The kind of source, the generation or the time does not fit the action."),
+    }
+    if asked.source_kind == RESTORE {
+        client.access().check(Operation::AlterConfigs, Resource::Cluster)?;
+    }
+    if let Some(reason) = image.lacks_level(SAFEGUARDS_LEVEL, "links to buckets") {
+        return Err(error(ErrorCode::UnsupportedVersion, reason));
+    }
+    let generation = Some(asked.generation).filter(|text| !text.is_empty());
+    let Ok(generation) = generation.map(str::parse::<Uuid>).transpose() else {
+        return invalid("A generation is the name of a folder below the bucket's prefix, and has 22 characters.");
+    };
+    Ok(Some(BucketChoice {
+        generation,
+        as_of: (asked.as_of_ms >= 0).then_some(Timestamp(asked.as_of_ms)),
+    }))
+}
+
+impl Call<'_> {
+    /// The bucket of a new link, as far as the request describes it.
+    pub(super) fn new_bucket(&self) -> Option<MirrorBucket> {
+        let (choice, restores) = (self.choice?, self.asked.source_kind == RESTORE);
+        let operator = restores.then(|| self.client.principal().to_string());
+        Some(MirrorBucket {
+            generation: id_bytes(&choice.generation.unwrap_or(Uuid::ZERO).0),
+            pinned: restores || choice.as_of.is_some(),
+            restores,
+            accepts_omissions: restores && self.asked.accept_omissions,
+            operator: operator.unwrap_or_default(),
+            ..MirrorBucket::default()
+        })
+    }
+
+    /// A restore's dry run also works on a cluster that is in use, where it shows what a disaster would cost.
+    pub(super) async fn checked_bucket_link(&self, choice: BucketChoice) -> Result<Link, RequestError> {
+        let mirrors = self.mirrors()?;
+        let found = mirrors.find_in_bucket(self.new_link(), choice);
+        let link = self.wait_for("the bucket", found).await??;
+        if !link.restores() {
+            self.try_create(&link).await?;
+        }
+        self.check_config(&link, MirrorScope::AllBrokers).await?;
+        Ok(link)
+    }
+
+    /// The metadata do not show whether the nodes enforce ACLs.
+    pub(super) fn warn_of_open_access(&self, preview: &mut MirrorPreview) {
+        let is_enforced = self.client.shared.settings.access.mode == AccessMode::On;
+        if self.asked.source_kind == RESTORE && preview.acls > 0 && !is_enforced {
+            preview.warnings.push(NotCopied {
+                kind: "setting".to_owned(),
+                name: "authorization".to_owned(),
+                reason: "this cluster enforces no ACLs, so every client can read the restored topics".to_owned(),
+                blocks_promotion: false,
+            });
+        }
+    }
+
+    /// The change for a restore; `None` if the same restore exists already, and needs no change.
+    pub(super) async fn begin_restore(&self, choice: BucketChoice) -> Result<Option<Change>, RequestError> {
+        let existing = self.link().ok().filter(|link| link.restores());
+        let Some((link, bucket)) = existing.as_ref().and_then(|link| Some((link, link.bucket.as_ref()?))) else {
+            return Ok(Some(Change::Create(
+                self.checked_bucket_link(choice).await?.to_message(),
+            )));
+        };
+        let generation = choice.generation.or(Uuid::from_slice(&bucket.generation));
+        let asked = self.checked_bucket_link(BucketChoice { generation, ..choice }).await?;
+        // The source may have taken later recovery points since the restore began.
+        let has_same_point = asked.bucket.as_ref().is_some_and(|asked| match choice.as_of {
+            Some(_) => asked.point == bucket.point,
+            None => asked.generation == bucket.generation,
+        });
+        let source = |link: &Link| {
+            (
+                link.bootstrap_servers.clone(),
+                link.pattern.clone(),
+                link.exclusion.clone(),
+            )
+        };
+        if !has_same_point || source(&asked) != source(link) {
+            let message = format!(
+                "This cluster already has a restore from {} with another recovery point or other topics. To begin again, \
+                 use a new cluster, or delete the topics and run `klamm mirror delete {}`.",
+                link.bootstrap_servers, link.name
+            );
+            return Err(error(ErrorCode::DuplicateResource, message));
+        }
+        let accepts = self.asked.accept_omissions && !link.closed;
+        Ok(accepts.then(|| Change::PromoteAcceptingOmissions(String::new())))
+    }
+
+    pub(super) async fn take_over(&self) -> Result<Outcome, RequestError> {
+        let mirrors = self.mirrors()?;
+        let checked = mirrors.check_takeover(self.asked.bootstrap_servers, self.choice.unwrap_or_default());
+        let takeover = self.wait_for("the bucket", checked).await??;
+        let generations = takeover.generations.iter().map(|id| id_bytes(&id.0)).collect();
+        let mut request = self.request(Change::TakeOver(TakeOverOrigins { generations }));
+        request.validate_only = self.action == Action::CheckTakeover;
+        self.submit(request).await?;
+        Ok(Outcome::Preview(Box::new(MirrorPreview {
+            bucket: Some(takeover.source),
+            ..MirrorPreview::default()
+        })))
+    }
+}

@@ -1,0 +1,320 @@
+//! The loop of a link to a bucket. It moves the link on to later recovery points, creates the topics, and seals them
+//! for a promotion or a restore.
+
+mod choice;
+mod groups;
+mod preview;
+mod restore;
+mod topics;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use klamm_client::IsolationLevel;
+use klamm_metadata::mirror::{Link, MirroredTopic};
+use klamm_metadata_records::requests::mirror_topic_step::Step;
+use klamm_metadata_records::requests::{BucketStep, SealMirrorTopic, UpdateMirrorRequest};
+use klamm_mirroring::omission::{Kind, Omission};
+use klamm_mirroring::presence::Absences;
+use klamm_mirroring::promotion::{self, Candidates};
+use klamm_recovery_points::Bounds;
+use klamm_recovery_points::restore::groups::Groups;
+use klamm_types::{Offset, TopicId};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep_until};
+
+pub(super) use self::choice::{check_access, check_takeover, find};
+pub(super) use self::preview::preview;
+use super::error::Error;
+use super::task::{TOPICS_PER_REQUEST, changed, promoted_topics, step, update};
+use super::{Findings, Links, markers};
+use crate::bucket::{Catalog, Source, generation_of, partitions_of};
+use crate::fetcher::wall_clock;
+use crate::source::describe;
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const SYNC_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// A promotion keeps its recovery point for so long. A source that is still running could otherwise outrun it.
+const PROMOTION_SYNC_PAUSE: Duration = Duration::from_secs(600);
+const OBSERVE_PAUSE: Duration = Duration::from_millis(100);
+/// A pause is this multiple of the last step's duration, which limits the load on a large cluster or bucket.
+const PAUSE_FACTOR: u32 = 4;
+
+struct Task {
+    links: Arc<Links>,
+    /// The link as of the last sync.
+    link: Arc<Link>,
+    source: Source,
+    findings: Arc<Mutex<Findings>>,
+    started: Instant,
+    sync_at: Instant,
+    /// The topics whose promotion the last sync has preceded.
+    promoting: BTreeSet<TopicId>,
+    catalog: Option<Arc<Catalog>>,
+    /// The findings of the last sync.
+    omitted: Vec<Omission>,
+    /// The bounds that the local topics must reach in the catalog's view.
+    targets: BTreeMap<TopicId, Vec<Bounds>>,
+    absences: Absences,
+    /// The ids for the next attempts to create topics, by source id. A failed attempt may have written manifests.
+    new_ids: BTreeMap<TopicId, TopicId>,
+    /// The records that new topics could not inherit, by topic.
+    lost: BTreeMap<String, Vec<Omission>>,
+    /// The groups in the recovery point with this key.
+    groups: Option<(String, Arc<Groups>)>,
+    restore: restore::State,
+    /// The promoted topics whose group offsets are past the seal.
+    settled: BTreeSet<TopicId>,
+}
+
+/// Runs until the link is deleted.
+pub(super) async fn run(links: Arc<Links>, link: Arc<Link>, findings: Arc<Mutex<Findings>>) {
+    let source = match Source::of(&links.buckets, &link) {
+        Ok(source) => source,
+        Err(error) => {
+            findings.lock().error = Some(error.to_string());
+            return std::future::pending().await;
+        }
+    };
+    let (port, name) = (links.port.clone(), link.name.clone());
+    let mut task = Task {
+        links,
+        link,
+        source,
+        findings,
+        started: Instant::now(),
+        sync_at: Instant::now(),
+        promoting: BTreeSet::new(),
+        catalog: None,
+        omitted: Vec::new(),
+        targets: BTreeMap::new(),
+        absences: Absences::default(),
+        new_ids: BTreeMap::new(),
+        lost: BTreeMap::new(),
+        groups: None,
+        restore: restore::State::default(),
+        settled: BTreeSet::new(),
+    };
+    loop {
+        let (image, began) = (port.image(), Instant::now());
+        let Some(link) = image.mirror_link(&name).cloned() else {
+            return;
+        };
+        let (requests, promoted) = (promotion::candidates(&image, &link), promoted_topics(&image, &link));
+        drop(image);
+        let outcome = task.round(&link, &requests, &promoted).await;
+        let wake_at = match &outcome {
+            Err(_) => Some(Instant::now() + RETRY_PAUSE),
+            Ok(()) if link.paused || link.closed => None,
+            Ok(()) if requests.is_empty() && !link.restores() => Some(task.sync_at),
+            Ok(()) => Some(Instant::now() + (began.elapsed() * PAUSE_FACTOR).clamp(OBSERVE_PAUSE, RETRY_PAUSE)),
+        };
+        task.report(&outcome, promoted.clone());
+        tokio::select! {
+            biased;
+            () = changed(&port, &link, &requests, &promoted) => {}
+            () = sleep_until(wake_at.unwrap_or(began)), if wake_at.is_some() => {}
+        }
+    }
+}
+
+impl Task {
+    async fn round(
+        &mut self,
+        link: &Arc<Link>,
+        requests: &[Candidates],
+        promoted: &BTreeSet<TopicId>,
+    ) -> Result<(), Error> {
+        let pending: BTreeSet<TopicId> = promoted.difference(&self.settled).copied().collect();
+        if !pending.is_empty() {
+            markers::skip(&self.links.local()?, &self.links.port.image(), &pending).await?;
+            self.settled.clone_from(promoted);
+        }
+        if link.paused || link.closed {
+            self.link = Arc::clone(link);
+            return Ok(());
+        }
+        let promoting: BTreeSet<TopicId> = requests.iter().flatten().map(|&(id, _)| id).collect();
+        if *link != self.link || promoting != self.promoting || Instant::now() >= self.sync_at {
+            (self.link, self.promoting, self.sync_at) = (Arc::clone(link), promoting, Instant::now());
+            self.sync().await?;
+        }
+        let outcome = match link.restores() {
+            true => self.advance_restore().await,
+            false => self.promote().await,
+        };
+        outcome.inspect_err(|_| self.sync_at = Instant::now())
+    }
+
+    /// Brings the link to the newest state of the bucket, and copies everything but records and groups.
+    async fn sync(&mut self) -> Result<(), Error> {
+        let began = Instant::now();
+        self.move_on().await?;
+        let catalog = Arc::new(self.source.catalog(&self.link, self.catalog.as_deref()).await?);
+        self.catalog = Some(Arc::clone(&catalog));
+        self.targets.clear();
+        let mut omitted = match self.link.restores() {
+            true => self.restore_items(&catalog).await?,
+            false => vec![limit_of(&catalog)],
+        };
+        self.follow_topics(&catalog, &mut omitted).await?;
+        self.findings.lock().omitted.clone_from(&omitted);
+        self.omitted = omitted;
+        let age = catalog
+            .point()
+            .map(|point| wall_clock().0.saturating_sub(point.name.time.0));
+        let age = Duration::from_millis(age.map_or(0, |ms| ms.try_into().unwrap_or(0)));
+        let pause = match age.is_zero() {
+            _ if !self.promoting.is_empty() => PROMOTION_SYNC_PAUSE,
+            _ if self.link.restores() => RETRY_PAUSE * 2,
+            // Without recovery points, the link looks often only while it is new.
+            true => (self.started.elapsed() / PAUSE_FACTOR).clamp(RETRY_PAUSE, SYNC_PAUSE_MAX),
+            false => (age / PAUSE_FACTOR).clamp(RETRY_PAUSE, SYNC_PAUSE_MAX),
+        };
+        self.sync_at = Instant::now() + pause.max(began.elapsed() * PAUSE_FACTOR);
+        Ok(())
+    }
+
+    async fn move_on(&mut self) -> Result<(), Error> {
+        let bucket = self.link.bucket.as_ref();
+        let Some(bucket) = bucket.filter(|bucket| !bucket.pinned && !bucket.point.is_empty()) else {
+            return Ok(());
+        };
+        let lineage = self.source.lineage(&[], generation_of(&self.link)).await?;
+        let later = self.source.later_point(&lineage, &bucket.point).await?;
+        // The source's next backup broker may have a slower clock.
+        let Some(later) = later.filter(|later| later.name.time.0 >= bucket.point_time_ms) else {
+            return Ok(());
+        };
+        let request = UpdateMirrorRequest {
+            bucket_step: Some(BucketStep {
+                point: later.key(),
+                point_time_ms: later.name.time.0,
+                ..BucketStep::default()
+            }),
+            ..UpdateMirrorRequest::default()
+        };
+        update(&self.links.port, &self.link, request).await?;
+        let image = self.links.port.image();
+        self.link = Arc::clone(image.mirror_link(&self.link.name).ok_or(Error::NotReady)?);
+        Ok(())
+    }
+
+    async fn promote(&mut self) -> Result<(), Error> {
+        let image = self.links.port.image();
+        // The revisions in this image fence a seal against every later change of the recovery point.
+        if image.mirror_link(&self.link.name) != Some(&self.link) {
+            return Ok(());
+        }
+        for candidates in promotion::candidates(&image, &self.link) {
+            let topics = Vec::from_iter(
+                candidates
+                    .iter()
+                    .filter_map(|&(id, _)| image.mirrored_topic(id).cloned()),
+            );
+            if topics.iter().any(|topic| !self.promoting.contains(&topic.id)) || !self.has_copied(&topics).await? {
+                continue;
+            }
+            let omitted = [self.omitted.clone(), self.commit_groups(&topics).await?].concat();
+            let names = Vec::from_iter(topics.iter().map(|topic| topic.name.to_string()));
+            let refusal = promotion::refusal(&self.link, &names, &omitted);
+            self.findings.lock().omitted = omitted;
+            let next = match refusal.filter(|_| !topics.iter().all(|topic| topic.accepts_omissions)) {
+                Some(reason) => Step::RefusePromotion(reason),
+                None => Step::Seal(SealMirrorTopic {}),
+            };
+            self.take_step(&topics, next).await?;
+        }
+        Ok(())
+    }
+
+    /// The next round repeats a step that is refused as outdated.
+    async fn take_step(&self, topics: &[Arc<MirroredTopic>], next: Step) -> Result<(), Error> {
+        for chunk in topics.chunks(TOPICS_PER_REQUEST) {
+            let request = UpdateMirrorRequest {
+                steps: chunk
+                    .iter()
+                    .map(|topic| step((topic.id, topic.revision), next.clone()))
+                    .collect(),
+                ..UpdateMirrorRequest::default()
+            };
+            update(&self.links.port, &self.link, request).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether the leaders have committed all records of the view, and have deleted those that the source had deleted.
+    async fn has_copied(&mut self, topics: &[Arc<MirroredTopic>]) -> Result<bool, Error> {
+        for topic in topics {
+            if !self.targets.contains_key(&topic.id) {
+                let bounds = self.bounds_of(topic).await?;
+                self.targets.insert(topic.id, bounds);
+            }
+        }
+        let (local, names) = (
+            self.links.local()?,
+            Vec::from_iter(topics.iter().map(|topic| topic.name.to_string())),
+        );
+        let cluster = local.metadata(&names).await?;
+        let (starts, ends) = tokio::join!(
+            local.starts(&cluster),
+            local.ends(&cluster, IsolationLevel::ReadUncommitted)
+        );
+        Ok(topics.iter().all(|topic| {
+            (0..).zip(&self.targets[&topic.id]).all(|(number, bounds)| {
+                let key = klamm_client::TopicPartition::new(topic.name.clone(), number);
+                let has_start = starts.get(&key).is_ok_and(|start| start >= bounds.log_start);
+                let has_end = ends.get(&key).is_ok_and(|end| end >= bounds.end);
+                topic.partition(key.partition).failure.is_some() || (has_start && has_end)
+            })
+        }))
+    }
+
+    async fn bounds_of(&self, topic: &MirroredTopic) -> Result<Vec<Bounds>, Error> {
+        let catalog = self.catalog.as_ref().ok_or(Error::NotReady)?;
+        let theirs = topic.source_topic_id.and_then(|id| catalog.topic(id));
+        let theirs = theirs.filter(|theirs| theirs.has_records || self.link.restores());
+        let mut bounds = Vec::new();
+        for key in partitions_of(theirs.ok_or_else(|| Error::OtherTopic(topic.name.to_string()))?) {
+            bounds.push(match catalog.point() {
+                Some(point) => point.entry(key).map(|entry| entry.bounds).unwrap_or_default(),
+                None => {
+                    let located = self.source.locate(&catalog.view, key).await?;
+                    self.source.log(&located, Offset(i64::MAX)).await?.bounds
+                }
+            });
+        }
+        Ok(bounds)
+    }
+
+    fn report(&self, outcome: &Result<(), Error>, promoted: BTreeSet<TopicId>) {
+        let (mut findings, error) = (
+            self.findings.lock(),
+            outcome.as_ref().err().map(|error| describe(error)),
+        );
+        if let (None, Some(error)) = (&findings.error, &error) {
+            tracing::warn!(mirror = self.link.name, error, "reading from a bucket failed; retrying");
+        }
+        self.links.progress.synced(self.link.id, error.as_deref());
+        (findings.error, findings.link, findings.settled) = (error, Some(Arc::clone(&self.link)), promoted);
+    }
+}
+
+/// What an attached bucket cannot have.
+fn limit_of(catalog: &Catalog) -> Omission {
+    match catalog.point() {
+        Some(point) => {
+            let reason = format!(
+                "the recovery point lacks the source's writes after {}",
+                point.name.time.utc()
+            );
+            Kind::Cluster.omit("later records", reason)
+        }
+        None => Kind::Cluster.warn(
+            "backups",
+            "the source has none, so the bucket lacks untiered topics, the latest records, group offsets and default \
+             settings, and a promotion may split transactions",
+        ),
+    }
+}
