@@ -11,6 +11,7 @@ mod anomaly;
 pub mod bench;
 mod changes;
 mod check;
+pub mod drill;
 mod history;
 mod judge;
 mod mark;
@@ -34,6 +35,6 @@ pub use queue::{QueueJudge, QueueTotals};
 pub use report::{Description, Queue, Report, Transactions, Unavailability, to_html};
 pub use transactions::{TransactionJudge, TransactionTotals};
 pub use workload::{
-    Live, Load, Progress, QueueMonitor, QueueRun, Recorder, Run, TransactionMonitor, TransactionRun, WhenCut, Workload,
-    WorkloadError,
+    DrillRun, Live, Load, Progress, QueueMonitor, QueueRun, Recorder, Run, TransactionMonitor, TransactionRun, WhenCut,
+    Workload, WorkloadError, read_restored,
 };

@@ -6,6 +6,7 @@
 //!   producers wait for outstanding sends ─► read_to_end: all readers read to the end
 //! ```
 
+mod drill;
 mod member;
 mod producer;
 mod queue;
@@ -21,6 +22,7 @@ use klamm_client::admin::AdminError;
 use klamm_client::{Client, Connector, GroupProtocol, MetadataError, ProducerConfigError, QueueError, Security};
 use tokio::time::Instant;
 
+pub use drill::{DrillRun, read_restored};
 pub use queue::{QueueMonitor, QueueRun};
 pub use recorder::{Live, Progress, Recorder};
 pub use run::Run;

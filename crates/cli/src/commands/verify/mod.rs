@@ -4,6 +4,7 @@
 //! It causes no failures itself. A person or script that does can note them in a file, which the report includes.
 
 mod display;
+mod drill;
 mod watch;
 
 use std::path::{Path, PathBuf};
@@ -92,6 +93,16 @@ pub struct Args {
     /// Write the report as JSON.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
+    /// Test a backup instead: run transactions and a group, and list the commits in this new file. The topics are kept.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["queue", "report", "json", "mark_file"])]
+    before_restore: Option<PathBuf>,
+    /// Check a restored cluster against the file from --before-restore.
+    #[arg(long, value_name = "FILE", requires = "max_loss",
+          conflicts_with_all = ["before_restore", "topic", "queue", "report", "json", "mark_file"])]
+    after_restore: Option<PathBuf>,
+    /// How much time the restore may have lost.
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_duration, requires = "after_restore")]
+    max_loss: Option<Duration>,
 }
 
 fn group_protocol(text: &str) -> Result<GroupProtocol, String> {
@@ -105,6 +116,16 @@ fn group_protocol(text: &str) -> Result<GroupProtocol, String> {
 pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
     let client = connect(common).await?;
     let load = load(common, &args, &client).await?;
+    if let Some(journal) = &args.before_restore {
+        let load = Load {
+            records_per_second: args.transactions.unwrap_or(100),
+            ..load
+        };
+        return drill::before(common, load, args.duration, journal).await;
+    }
+    if let Some((journal, max_loss)) = args.after_restore.as_ref().zip(args.max_loss) {
+        return drill::after(common, load, max_loss, journal).await;
+    }
     let mut stop = stop_signals()?;
     let live = Arc::new(Live::new(monitor(&load, &args)));
     let run = tokio::select! {
