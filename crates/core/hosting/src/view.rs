@@ -98,6 +98,7 @@ pub fn view_of(image: &Image, state: &PartitionState, settings: Settings) -> Par
         throttles: BTreeMap::new(),
         access: Access::Writable,
         sealing_epoch: None,
+        is_changing_directory: false,
         tier: None,
         settings: Settings {
             min_insync_replicas,

@@ -68,6 +68,8 @@ pub struct PartitionView {
     pub access: Access,
     /// The leader epoch in which sealing began, if the partition belongs to a mirror and has reached that phase.
     pub sealing_epoch: Option<LeaderEpoch>,
+    /// This broker's replica is moving to another data directory.
+    pub is_changing_directory: bool,
     /// Set while the topic has `remote.storage.enable`.
     pub tier: Option<Tier>,
 }

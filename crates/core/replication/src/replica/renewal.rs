@@ -13,7 +13,8 @@ impl Replica {
     /// leads that epoch. This is as safe as a delayed message, since those followers acknowledge nothing meanwhile.
     pub(super) fn heard_from_follower(&mut self, leader_epoch: LeaderEpoch) {
         let is_next = matches!(&self.role, RoleState::Leader(leader) if leader.epoch.next() == leader_epoch);
-        let is_moving = |view: &PartitionView| view.replicas.len() > view.replication_factor;
+        let is_moving =
+            |view: &PartitionView| view.replicas.len() > view.replication_factor || view.is_changing_directory;
         if !(is_next && self.view.as_ref().is_some_and(is_moving)) {
             self.heard_of(leader_epoch);
         }
@@ -22,9 +23,10 @@ impl Replica {
     /// Whether `view` ends a move and gives this broker the very next epoch, so that no other broker has led in between.
     pub(super) fn is_renewed_by(&self, view: &PartitionView) -> bool {
         self.view.as_ref().is_some_and(|known| {
-            view.leader == Some(self.me)
-                && view.leader_epoch == known.leader_epoch.next()
-                && (view.replicas != known.replicas || view.replication_factor != known.replication_factor)
+            let ends_move = view.replicas != known.replicas
+                || view.replication_factor != known.replication_factor
+                || (known.is_changing_directory && !view.is_changing_directory);
+            ends_move && view.leader == Some(self.me) && view.leader_epoch == known.leader_epoch.next()
         })
     }
 

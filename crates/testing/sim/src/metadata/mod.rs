@@ -216,7 +216,7 @@ impl Metadata {
             return self.create_topic(TOPIC, &replicas, &settings, random);
         }
         let reply = self.decide(&create_link())?;
-        let request = create_mirrored_topic(&self.image, setup.partitions);
+        let request = create_mirrored_topic(&self.image, setup);
         let request = request.ok_or_else(|| core_orderings(format!("the link could not be created: {reply:?}")))?;
         self.create_with(TOPIC, &request, random)?;
         for (name, value) in &settings {

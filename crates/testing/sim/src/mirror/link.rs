@@ -18,7 +18,7 @@ use klamm_types::{BrokerEpoch, NodeId, Offset};
 use super::workload::LULL_MAX;
 use super::{TICK_MAX, first_source_topic};
 use crate::metadata::TOPIC;
-use crate::plan::{MS, Time};
+use crate::plan::{MS, Setup, Time};
 use crate::rng::Rng;
 use crate::world::World;
 
@@ -73,14 +73,16 @@ pub fn create_link() -> Request {
 }
 
 /// The request with which the link's task creates the topic; `None` if no broker runs the task.
-pub fn create_mirrored_topic(image: &Image, partitions: usize) -> Option<Request> {
+pub fn create_mirrored_topic(image: &Image, setup: &Setup) -> Option<Request> {
+    // A compacted topic cannot be tiered.
+    let policy = if setup.tiering { "delete" } else { "compact,delete" };
     let node = image.mirror_task_broker(LINK)?;
     let source = SourceTopic {
         topic_id: id_bytes(first_source_topic().as_bytes()),
-        partitions: partitions as i32,
+        partitions: setup.partitions as i32,
         configs: vec![TopicSetting {
             name: "cleanup.policy".to_owned(),
-            value: Some("compact,delete".to_owned()),
+            value: Some(policy.to_owned()),
         }],
     };
     Some(Request::UpdateMirror(UpdateMirrorRequest {

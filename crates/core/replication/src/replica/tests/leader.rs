@@ -251,9 +251,12 @@ fn a_newer_epoch_from_anyone_ends_the_leadership_at_once() {
 
 #[test]
 fn producers_keep_waiting_if_the_leader_stays_after_a_move() {
-    for (leader, epoch) in [(1, 6), (1, 7), (2, 6)] {
+    for (leader, epoch, between_disks) in [(1, 6, false), (1, 7, false), (2, 6, false), (1, 6, true), (1, 7, true)] {
         let mut stage = Stage::with_followers();
-        stage.image(|view| view.replication_factor = 2);
+        stage.image(|view| match between_disks {
+            true => view.is_changing_directory = true,
+            false => view.replication_factor = 2,
+        });
         stage.produce(1, plain(1), Acks::All);
         stage.written_and_pushed(1, 1);
         stage.flushed(1, 1);
@@ -263,8 +266,9 @@ fn producers_keep_waiting_if_the_leader_stays_after_a_move() {
         assert_eq!(stage.step(Event::Subscribe(early)), []);
         let answers = completions(&stage.image(|view| {
             (view.leader, view.leader_epoch) = (Some(NodeId(leader)), LeaderEpoch(epoch));
-            view.replicas.retain(|&node| node != NodeId(3));
+            view.replicas.retain(|&node| between_disks || node != NodeId(3));
             view.isr.remove(&NodeId(3));
+            view.is_changing_directory = false;
         }));
         if (leader, epoch) == (1, 6) {
             assert_eq!(answers, [], "the old epoch's acknowledgement does not count");
