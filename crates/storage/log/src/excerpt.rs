@@ -91,14 +91,19 @@ impl Log {
         Ok(self.excerpt_of(None, self.replay(offsets.start), offsets))
     }
 
-    /// Like [`Log::excerpt`], but begins at the newest producer snapshot at or below the first offset, or else with the
-    /// log's first batch. Waits for the disk.
+    /// Like [`Log::excerpt`], but begins at the newest producer snapshot at or below the first offset. To bound the
+    /// work, it reaches back one segment at most, and then has no snapshot. Waits for the disk.
     ///
     /// # Errors
     /// The log does not hold the first offset, or the disk failed.
     pub fn excerpt_from_snapshot(&self, offsets: Range<Offset>) -> Result<Excerpt, ReadError> {
         self.check_held(offsets.start)?;
-        let (snapshot, batches) = self.producer_state_at(offsets.start)?;
+        let holding = self.segments.partition_point(|segment| segment.end <= offsets.start);
+        let earliest = self.segments[holding.saturating_sub(1)].base;
+        let (snapshot, batches) = match self.producer_state_at(offsets.start)? {
+            (_, batches) if batches.begins_at() < earliest => (None, self.replay(earliest)),
+            found => found,
+        };
         Ok(self.excerpt_of(snapshot, batches, offsets))
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use klamm_bucket::Bucket;
 use klamm_hosting::tier::{Term, policy, setup};
 use klamm_log::Bookmark;
-use klamm_tiering::writer::{Effect, Event, StoreError, StoreReply, StoreRequest, Time, Writer};
+use klamm_tiering::writer::{Effect, Event, Policy, StoreError, StoreReply, StoreRequest, Time, Writer};
 use klamm_tiering::{Address, KeyName};
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
@@ -34,6 +34,15 @@ struct Task {
     shared: Arc<LeaderShared>,
 }
 
+/// What earlier ticks have found, so that the tick of an idle partition costs almost nothing.
+#[derive(Default)]
+struct Known {
+    bookmark: Bookmark,
+    policy: Arc<Policy>,
+    /// The image from which the policy comes.
+    applied_index: Option<u64>,
+}
+
 impl Task {
     async fn new_writer(&self) -> Result<Writer, TierError> {
         let image = self.tier.image().ok_or(TierError::NoReplica)?;
@@ -47,7 +56,7 @@ impl Task {
 
     /// Returns when the writer has ended. Its requests are cancelled then.
     async fn drive(&self, mut writer: Writer) {
-        let (clock, mut bookmark) = (Clock::new(), Bookmark::default());
+        let (clock, mut known) = (Clock::new(), Known::default());
         let (mut effects, mut running) = (Vec::new(), JoinSet::new());
         let mut ticks = tokio::time::interval(TICK.min(self.tier.0.config.limits.upload_interval));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -59,7 +68,7 @@ impl Task {
             };
             let event = match answer {
                 Some(answer) => answer.ok(),
-                None => self.tick(&writer, &mut bookmark).await,
+                None => self.tick(&writer, &mut known).await,
             };
             let Some(event) = event else { return };
             let (is_tick, now) = (matches!(event, Event::Tick { .. }), clock.now());
@@ -74,14 +83,18 @@ impl Task {
         }
     }
 
-    async fn tick(&self, writer: &Writer, bookmark: &mut Bookmark) -> Option<Event> {
+    async fn tick(&self, writer: &Writer, known: &mut Known) -> Option<Event> {
         let (partition, port) = (self.term.prefix.partition, &self.tier.links().ok()?.partitions);
-        let log = port.log_view(self.term, writer.tiered_end(), *bookmark).await;
+        let log = port.log_view(self.term, writer.tiered_end(), known.bookmark).await;
         let log = log.map(|(log, moved)| {
-            *bookmark = moved;
+            known.bookmark = moved;
             log
         });
-        let policy = Arc::new(policy(&*self.tier.image()?, partition)?);
+        let image = self.tier.image()?;
+        if known.applied_index.replace(image.applied_index()) != Some(image.applied_index()) {
+            known.policy = Arc::new(policy(&image, partition)?);
+        }
+        let policy = Arc::clone(&known.policy);
         Some(Event::Tick { policy, log })
     }
 
