@@ -45,8 +45,7 @@ pub(super) fn configure(
         Credentials::File => {
             let path = settings.credentials_file.clone().unwrap_or_default();
             let profile = variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
-            let latest = Mutex::new((Instant::now(), Arc::new(read_keys(&path, &profile)?)));
-            builder.with_credentials(Arc::new(KeyFile { path, profile, latest }))
+            builder.with_credentials(Arc::new(KeyFile::open(path, profile)?))
         }
         Credentials::WebIdentity => {
             let both = variable("AWS_WEB_IDENTITY_TOKEN_FILE").zip(variable("AWS_ROLE_ARN"));
@@ -123,12 +122,47 @@ fn read_keys(path: &Path, profile: &str) -> Result<AwsCredential, OpenError> {
     })
 }
 
-/// Keys that can be replaced while the node runs.
+/// Keys that can be replaced while the node runs. While the file is unreadable or hangs, the previous keys stay in use.
 #[derive(Debug)]
 struct KeyFile {
+    keys: Arc<parking_lot::Mutex<Arc<AwsCredential>>>,
+    /// Locked during a read.
+    reader: Arc<Mutex<Reader>>,
+}
+
+#[derive(Debug)]
+struct Reader {
     path: PathBuf,
     profile: String,
-    latest: Mutex<(Instant, Arc<AwsCredential>)>,
+    read_at: Instant,
+    has_failed: bool,
+}
+
+impl KeyFile {
+    fn open(path: PathBuf, profile: String) -> Result<KeyFile, OpenError> {
+        let keys = Arc::new(read_keys(&path, &profile)?);
+        let reader = Reader {
+            path,
+            profile,
+            read_at: Instant::now(),
+            has_failed: false,
+        };
+        Ok(KeyFile {
+            keys: Arc::new(keys.into()),
+            reader: Arc::new(reader.into()),
+        })
+    }
+}
+
+impl Reader {
+    fn read(&mut self) -> Option<AwsCredential> {
+        let outcome = read_keys(&self.path, &self.profile);
+        if let (Err(error), false) = (&outcome, self.has_failed) {
+            tracing::warn!(%error, "keeping the bucket's previous keys");
+        }
+        self.has_failed = outcome.is_err();
+        outcome.ok()
+    }
 }
 
 #[async_trait]
@@ -136,16 +170,18 @@ impl CredentialProvider for KeyFile {
     type Credential = AwsCredential;
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        let mut latest = self.latest.lock().await;
-        if latest.0.elapsed() >= REREAD_AFTER {
-            let (path, profile) = (self.path.clone(), self.profile.clone());
-            let read = tokio::task::spawn_blocking(move || read_keys(&path, &profile)).await?;
-            let keys = read.map_err(|error| object_store::Error::Generic {
-                store: "S3",
-                source: Box::new(error),
-            })?;
-            *latest = (Instant::now(), Arc::new(keys));
+        if let Ok(mut reader) = self.reader.clone().try_lock_owned()
+            && reader.read_at.elapsed() >= REREAD_AFTER
+        {
+            reader.read_at = Instant::now();
+            let keys = self.keys.clone();
+            let reread = move || {
+                if let Some(new) = reader.read() {
+                    *keys.lock() = Arc::new(new);
+                }
+            };
+            tokio::task::spawn_blocking(reread).await?;
         }
-        Ok(latest.1.clone())
+        Ok(self.keys.lock().clone())
     }
 }

@@ -198,10 +198,12 @@ async fn a_replaced_file_changes_the_keys() {
         ..Settings::default()
     };
     let (fake, bucket) = open(&settings, &[]).unwrap();
+    std::fs::write(&file, "[default]\naws_access_key_id = HALF").unwrap();
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(1)).await;
     put(&fake, &bucket).await;
     assert!(fake.header("authorization").contains("Credential=OLD/"));
     write("NEW");
-    tokio::time::pause();
     tokio::time::advance(Duration::from_secs(1)).await;
     put(&fake, &bucket).await;
     assert!(fake.header("authorization").contains("Credential=NEW/"));

@@ -161,9 +161,6 @@ pub(super) fn cause(error: object_store::Error) -> Cause {
     if let Some(refusal) = chain().find_map(|error| error.downcast_ref::<Refusal>()) {
         return refusal.cause();
     }
-    if let Some(error) = chain().find_map(|error| error.downcast_ref::<OpenError>()) {
-        return Cause::Denied(error.to_string());
-    }
     let innermost = chain().last().unwrap_or(first);
     let step = chain().filter_map(|error| error.downcast_ref::<klamm_http_client::Error>());
     match step.last() {
