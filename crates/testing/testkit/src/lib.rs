@@ -54,11 +54,12 @@ struct Member {
     server: Server,
     mirrors: Option<klamm_mirror::Service>,
     mirror_progress: klamm_mirror::Progress,
+    backups: Option<klamm_backup::Service>,
 }
 
 impl Member {
     async fn stop(self) {
-        drop(self.mirrors);
+        drop((self.mirrors, self.backups));
         self.server.stop().await;
         if let Err(error) = self.node.stop().await {
             tracing::warn!(%error, "a node did not stop cleanly");
@@ -241,11 +242,13 @@ async fn start_node(settings: &[(String, String)], level: u32) -> anyhow::Result
     node.set_front_end(server.inside());
     let (node, mirror_progress) = (Arc::new(node), klamm_mirror::Progress::default());
     let mirrors = klamm_mirror::Service::start(&node, mirror_progress.clone());
+    let backups = node.backup_port().map(klamm_backup::Service::start);
     Ok(Member {
         node,
         server,
         mirrors,
         mirror_progress,
+        backups,
     })
 }
 

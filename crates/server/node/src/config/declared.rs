@@ -107,7 +107,7 @@ settings! {
     /// The directory for this node's logs and metadata.
     data_dir: PathBuf = PathBuf::from("klamm-data"), "", "a path", |_| true;
     /// Further directories for logs, each on a disk of its own. A failed directory affects only its own replicas.
-    more_data_dirs: Vec<PathBuf> = Vec::new(), "", "at most 63 paths", |list| list.len() <= 63;
+    more_data_dirs: Vec<PathBuf> = Vec::new(), "", "at most 255 paths", |list| list.len() <= 255;
     /// With several data directories, one whose disk answers nothing for this long has failed.
     data_dir_hang_timeout_ms: u64 = 30_000, "ms", "1000 or more", |&ms| ms >= 1000;
     /// How long a broker tries to report a failed directory to the controller before it exits.
@@ -319,7 +319,7 @@ settings! {
     /// How long a request to the store may take, plus one second for each MiB that it transfers.
     bucket_request_timeout_ms: u64 = 10_000, "ms", "100 to 600000", |&ms| (100..=600_000).contains(&ms);
     /// The size of the objects in the bucket. A partition uploads once this much data is waiting.
-    tier_object_bytes: usize = 32 << 20, "bytes", "1024 to 134217728", |&bytes| (1024..=128 << 20).contains(&bytes);
+    tier_object_bytes: usize = 32 << 20, "bytes", "1024 to 33554432", |&bytes| (1024..=32 << 20).contains(&bytes);
     /// The longest time that a record waits for its object to fill up.
     tier_upload_interval_ms: u64 = 3_600_000, "ms", "100 or more", |&ms| ms >= 100;
     /// The memory for uploads in progress.
@@ -332,7 +332,7 @@ settings! {
     tier_copy_bytes_per_second_max: u64 = 0, "bytes/s", "0 or more", |_| true;
     /// The maximum rate at which this node downloads from the bucket for consumers. 0 means no limit.
     tier_fetch_bytes_per_second_max: u64 = 0, "bytes/s", "0 or more", |_| true;
-    /// How long a timestamp search may wait for the bucket, unless the request has its own timeout.
+    /// How long a timestamp search may wait for the bucket. A request's own timeout can only shorten the wait.
     tier_list_offsets_timeout_ms: u64 = 30_000, "ms", "1 or more", |&ms| ms > 0;
     /// The largest request a client may send.
     socket_request_bytes_max: usize = 104_857_600, "bytes", "1024 to 1073741824",
