@@ -189,9 +189,11 @@ pub(super) fn fail_directories(overlay: &mut Overlay, broker: NodeId, failed: &[
     });
     drop_dead_targets(overlay, broker);
     let is_affected = |state: &PartitionState| state.directory_of(broker).is_some_and(|id| failed.contains(&id));
-    // A replica often reports its own I/O error first. Without another replica, its log must count if the disk returns.
+    // A replica often reports its own I/O error first. If no other log is complete, its own must count if the disk
+    // returns.
     let is_given_up = |state: &PartitionState| {
-        state.replicas == [broker] && state.last_known_elr.iter().any(|known| known.log_end.is_none())
+        let is_last_known = state.last_known_elr.iter().any(|known| known.broker == broker);
+        state.isr.is_empty() && state.elr.is_empty() && is_last_known && state.last_known_end(broker).is_none()
     };
     for key in overlay.partitions_where(|_, state| is_affected(state) && is_given_up(state)) {
         overlay.change(key, why, |draft| {

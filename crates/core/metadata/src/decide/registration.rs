@@ -287,6 +287,7 @@ fn settle_partition(
     let known_end = state.last_known_end(broker);
     let missing = known_end.filter(|&end| end.is_missing() && end != LogEnd::OFFLINE);
     let claim = missing.or(found.log.map(|log| log.end));
+    let is_given_up = known_end.is_none() && state.last_known_elr.iter().any(|known| known.broker == broker);
     if !report.is_current(assigned) && !is_planted(Bug::TrustEmptyDirectory) {
         draft.disqualified.insert(broker, None);
         why.cause = Cause::Directory;
@@ -297,10 +298,14 @@ fn settle_partition(
         why.evidence = "the replica was found damaged at startup";
     } else if found.directory != assigned && report.is_current(assigned) {
         // The log may also be the outdated original of a move, so it competes by its end alone.
-        let is_given_up = known_end.is_none() && state.last_known_elr.iter().any(|known| known.broker == broker);
         draft.disqualified.insert(broker, claim.filter(|_| !is_given_up));
         why.cause = Cause::Directory;
         why.evidence = "the replica's log was found in another directory";
+    } else if found.log.is_none() && report.may_hide_log(state) {
+        let claim = claim.or(Some(LogEnd::EMPTY));
+        draft.disqualified.insert(broker, claim.filter(|_| !is_given_up));
+        why.cause = Cause::Directory;
+        why.evidence = "the replica's log is in none of the broker's working directories";
     } else if let Some(evidence) = lost_with_the_machine(report, &found, durability) {
         draft.disqualified.insert(broker, claim);
         why.cause = Cause::UncleanStop;

@@ -178,6 +178,10 @@ pub struct LogEnd {
 }
 
 impl LogEnd {
+    pub(crate) const EMPTY: LogEnd = LogEnd {
+        last_epoch: LeaderEpoch::NONE,
+        end_offset: LogEndOffset(0),
+    };
     /// After a quorum recovery, the replica has no log because its data directory was replaced.
     pub(crate) const NEW_DISK: LogEnd = LogEnd {
         last_epoch: LeaderEpoch::NONE,

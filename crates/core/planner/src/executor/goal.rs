@@ -170,7 +170,18 @@ fn check_drain(image: &Image, id: NodeId, path: &str) -> Result<Vec<String>, Ref
         return refuse(ErrorCode::LogDirNotFound, message);
     };
     let warning = format!("{path} is offline, so its replicas are given up and copied again from their leaders");
-    Ok(directory.offline.then_some(warning).into_iter().collect())
+    let warning = directory.offline.then_some(warning);
+    Ok(warning
+        .or_else(|| metadata_warning(image, id, path))
+        .into_iter()
+        .collect())
+}
+
+/// A broker lists first the directory that holds the metadata log, which no plan moves.
+pub(super) fn metadata_warning(image: &Image, id: NodeId, path: &str) -> Option<String> {
+    let broker = image.broker(id)?;
+    let is_first = broker.directory_at(path)?.id == broker.directory_states.first()?.id;
+    is_first.then(|| format!("{path} also holds the node's metadata, so it must stay in the node's settings"))
 }
 
 fn check_factor(image: &Image, name: &str, factor: usize) -> Result<Vec<String>, Refusal> {

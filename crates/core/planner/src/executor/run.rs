@@ -8,7 +8,7 @@ use klamm_metadata_records::node_ids;
 use klamm_types::{NodeId, TopicPartition, counted};
 
 use super::backlog::{Backlog, added, obstacle, partition_name};
-use super::goal::Goal;
+use super::goal::{Goal, metadata_warning};
 use super::survey::survey;
 use super::update::Update;
 use super::{Action, Executor, View, disks, voters};
@@ -104,6 +104,7 @@ impl Executor {
         let mut outcome = format!("{} completed", counted(update.plan.moves_done, "move"));
         if let Goal::Drain(id, path) = goal {
             outcome = format!("{outcome}; {path} of broker {id} is empty and takes no new replicas");
+            outcome.extend(metadata_warning(view.image, id, path).map(|warning| format!("; {warning}")));
         }
         if let Some(obstacle) = &backlog.obstacle {
             outcome = format!("{outcome}, but {obstacle}");

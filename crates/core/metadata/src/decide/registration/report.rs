@@ -12,7 +12,7 @@ use klamm_types::{
 use super::{Basis, LEADER_EPOCH_MAX, malformed};
 use crate::decide::leadership::read_partition;
 use crate::decide::overlay::Refusal;
-use crate::image::{Directory, Image, Listener, LogEnd, is_same_path};
+use crate::image::{Directory, Image, Listener, LogEnd, PartitionState, is_same_path};
 
 const BROKER_EPOCH_MAX: i64 = i64::MAX / 2;
 const DIRECTORIES_MAX: usize = 256;
@@ -209,6 +209,13 @@ impl Report {
         let has_other_copy = || self.find(key, Some(assigned), Basis::Metadata).log.is_some();
         let state = self.states.iter().find(|directory| directory.id == assigned);
         state.is_some_and(|state| state.offline && (!state.removed || (self.is_alone_in(isr) && !has_other_copy())))
+    }
+
+    /// Whether a log that was not found may have been moved to a disk that the broker does not see. A crash right after
+    /// the partition's creation leaves no log either, so a sole replica is doubted only while a disk is offline.
+    pub fn may_hide_log(&self, state: &PartitionState) -> bool {
+        let mut states = self.states.iter();
+        states.any(|directory| directory.offline || state.replicas.len() > 1)
     }
 
     /// The committed directory decides between two copies. After a quorum recovery the longest log decides instead.

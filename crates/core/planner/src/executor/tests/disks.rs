@@ -58,6 +58,8 @@ fn a_drained_directory_stays_cordoned_unless_the_plan_is_cancelled() {
     let mut refusal = |goal| world.ask(Execute, goal).unwrap_err().code;
     assert_eq!(refusal(drain(1, "/disk7")), ErrorCode::LogDirNotFound);
     assert_eq!(refusal(drain(2, "/disk0")), ErrorCode::InvalidRequest);
+    let mut warnings = |path| world.ask(Preview, drain(1, path)).unwrap().warnings.concat();
+    assert!(warnings("/disk0").contains("holds the node's metadata") && warnings("/disk1").is_empty());
     world.ask(Execute, drain(1, "/disk0/")).unwrap();
     world.run(1);
     assert_eq!(world.image.directory_targets().count(), 2);
@@ -65,6 +67,7 @@ fn a_drained_directory_stays_cordoned_unless_the_plan_is_cancelled() {
     assert_eq!(world.image.directory_targets().count(), 0);
     world.ask(Execute, drain(1, "/disk0")).unwrap();
     finish(&mut world);
+    assert!(world.plan().message.contains("holds the node's metadata"));
     world.create("u", 20, 3);
     assert_eq!(world.disk_loads(1), [0, 16, 16]);
 }
