@@ -73,9 +73,9 @@ def offsets(cluster, topic, partition):
         client.close()
 
 
-def restored(start, bucket, tmp_path):
-    target = start(nodes=1, bucket_url=f"file://{tmp_path}/target")
-    target.run(f"cluster restore --from file://{bucket} --accept-omissions --yes")
+def restored(start, bucket, tmp_path, nodes=1):
+    target = start(nodes=nodes, bucket_url=f"file://{tmp_path}/target")
+    target.run(f"cluster restore --from file://{bucket} --yes")
     return target
 
 
@@ -155,7 +155,7 @@ def test_a_first_backup_shows_progress_and_survives_its_leader(start, bucket, tm
 
     (index,) = objects(bucket, "index")[-1:]
     assert sum(name.encode() in index.read_bytes() for name in before) >= 8
-    assert read(restored(start, bucket, tmp_path), "large") == list(range(count))
+    assert read(restored(start, bucket, tmp_path, nodes=3), "large") == list(range(count))
 
 
 def test_expired_points_go_and_lost_objects_come_back(start, bucket, tmp_path):

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-/// The first attempt holds commits for at most this long. A cut usually needs a few milliseconds of it.
-const HOLD_FIRST: Duration = Duration::from_millis(250);
+/// The limit of a hold, unless the cluster has shown that it needs more. A hold ends as soon as the cut is read.
+pub const HOLD_MIN: Duration = Duration::from_millis(250);
 pub const HOLD_MAX: Duration = Duration::from_secs(2);
 const RETRY_FIRST: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(10);
@@ -18,16 +18,17 @@ pub fn wait(max_loss: Duration, age: Duration, took: Duration) -> Duration {
     interval.max(took.saturating_add(REST_MIN)).saturating_sub(age)
 }
 
-/// The wait after so many failed attempts in a row. It is at least four times the hold that the last one has used.
+/// The wait after so many failed attempts in a row. It is at least twice the hold that the last one has used.
 pub fn retry_wait(max_loss: Duration, failures: u32, held: Duration) -> Duration {
     let doubled = RETRY_FIRST.saturating_mul(1 << failures.saturating_sub(1).min(16));
     let longest = (max_loss / 4).clamp(RETRY_FIRST, RETRY_MAX);
-    doubled.min(longest).max(held.min(HOLD_MAX) * 4)
+    doubled.min(longest).max(held.min(HOLD_MAX) * 2)
 }
 
-/// The limit of the hold, after so many holds have been too short.
-pub fn hold(too_short: u32) -> Duration {
-    (HOLD_FIRST * (1 << too_short.min(8))).min(HOLD_MAX)
+/// The limit of the next hold, after a cut has taken this long. The limit falls slowly, so that a busy cluster does not
+/// begin each point with attempts that fail.
+pub fn next_hold(limit: Duration, took: Duration) -> Duration {
+    (limit / 4 * 3).max(took.saturating_mul(2)).clamp(HOLD_MIN, HOLD_MAX)
 }
 
 /// The time between two sweeps. Each sweep lists all objects.
@@ -54,7 +55,14 @@ mod tests {
     fn failing_attempts_leave_most_of_the_time_to_commits() {
         assert_eq!(retry_wait(seconds(60), 1, Duration::ZERO), RETRY_FIRST);
         assert_eq!(retry_wait(seconds(600), u32::MAX, Duration::ZERO), RETRY_MAX);
-        assert_eq!(retry_wait(seconds(1), 9, hold(u32::MAX)), seconds(8));
-        assert_eq!([hold(0), hold(1)], [HOLD_FIRST, HOLD_FIRST * 2]);
+        assert_eq!(retry_wait(seconds(1), 9, HOLD_MAX), seconds(4));
+    }
+
+    #[test]
+    fn the_hold_rises_at_once_and_falls_slowly() {
+        let ms = Duration::from_millis;
+        let after = |limit, took| next_hold(ms(limit), ms(took)).as_millis();
+        assert_eq!([after(250, 5), after(250, 300), after(600, 5000)], [250, 600, 2000]);
+        assert_eq!(after(2000, 5), 1500);
     }
 }

@@ -45,8 +45,8 @@ pub(crate) struct Rounds {
     /// Failed attempts in a row.
     failures: u32,
     has_warned: bool,
-    /// The holds that have run out since the last point.
-    short_holds: u32,
+    /// The limit of the next hold.
+    hold: Duration,
     /// How long the last attempt has held commits, if its cut has failed.
     held: Duration,
 }
@@ -67,7 +67,7 @@ impl Rounds {
             metadata: None,
             failures: 0,
             has_warned: false,
-            short_holds: 0,
+            hold: schedule::HOLD_MIN,
             held: Duration::ZERO,
         }
     }
@@ -84,7 +84,7 @@ impl Rounds {
             if std::mem::take(&mut self.has_warned) {
                 tracing::info!("recovery points are taken again");
             }
-            (self.failures, self.short_holds) = (0, 0);
+            self.failures = 0;
         }
     }
 
@@ -110,7 +110,8 @@ impl Rounds {
         self.failures = self.failures.saturating_add(1);
         let (problem, image) = (failure.to_string(), self.port.image());
         tracing::debug!(problem, "an attempt at a recovery point has failed");
-        let is_lasting = self.failures > FAILURES_UNREPORTED || took >= PROGRESS_INTERVAL;
+        let is_late = millis(image.backup_loss_ms(now()).unwrap_or(0)) > max_loss(&image);
+        let is_lasting = is_late || self.failures > FAILURES_UNREPORTED || took >= PROGRESS_INTERVAL;
         if is_lasting && !matches!(failure, Failure::Restoring) && !std::mem::replace(&mut self.has_warned, true) {
             tracing::warn!(problem, "no recovery point can be taken; retrying");
         }
@@ -182,15 +183,13 @@ impl Rounds {
 
     /// Takes the cut, and has the quorum grant the round. That entry makes the image current enough to confirm the cut.
     async fn cut(&mut self, steps: &mut Steps<'_>, layout: Layout, round: u64) -> Result<(Cut, Arc<Image>), Failure> {
-        let (mut cutter, hold) = (Cutter::new(layout), schedule::hold(self.short_holds));
-        if let Err(failure) = steps.cut(&mut cutter, hold).await {
-            self.held = steps.held();
-            let needs_time = matches!(failure, Failure::Cut(Obstacle::Committed | Obstacle::Unfinished(_)));
-            self.short_holds = self
-                .short_holds
-                .saturating_add(u32::from(needs_time && self.held >= hold));
-            return Err(failure);
+        let mut cutter = Cutter::new(layout);
+        let outcome = steps.cut(&mut cutter, self.hold).await;
+        // A longer hold does not help against a broker that is down or not ready.
+        if let Ok(()) | Err(Failure::Cut(Obstacle::Committed | Obstacle::Unfinished(_))) = outcome {
+            self.hold = schedule::next_hold(self.hold, steps.held());
         }
+        outcome.inspect_err(|_| self.held = steps.held())?;
         self.update(Update::BeginRound(round)).await?;
         let image = self.port.image();
         Ok((cutter.confirm(&Layout::of(&image)?)?, image))
