@@ -359,6 +359,7 @@ impl Roster {
                 .mirrored_partition(id)
                 .and_then(|mirrored| mirrored.sealing_epoch),
             tier: tier_of(pass.image, id),
+            is_changing_directory: pass.image.directory_target(id, self.node).is_some(),
             ..view_of(pass.image, state, configured.settings)
         };
         let entry = self.replicas.get_mut(&id);

@@ -209,7 +209,7 @@ impl DiskReports {
     }
 
     async fn usage(&self, epoch: BrokerEpoch) -> ReportUsageRequest {
-        let statuses = self.partitions.statuses().await;
+        let statuses = self.partitions.complete_statuses().await;
         let usage = |partition: TopicPartition, bytes| ReplicaUsage {
             topic_id: id_bytes(partition.topic.as_bytes()),
             partition: partition.partition.0,

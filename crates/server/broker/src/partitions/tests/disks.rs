@@ -210,11 +210,8 @@ async fn batches_keep_their_order_while_a_leader_or_a_follower_changes_disks() {
         let ((), tickets) = cluster.govern(async { tokio::join!(moving, producing) }).await;
         let count = tickets.len();
         for (number, ticket) in (0..).zip(tickets) {
-            match cluster.govern(ticket.wait()).await {
-                Ok(produced) => assert_eq!(produced.base_offset, Offset(number)),
-                // The new leader epoch ends the wait of a batch that is already appended.
-                Err(refused) => assert_eq!(refused.error.code, ErrorCode::NotLeaderOrFollower),
-            }
+            let produced = cluster.govern(ticket.wait()).await.unwrap();
+            assert_eq!(produced.base_offset, Offset(number));
         }
         let expected: Vec<_> = (0..count).map(|number| number.to_string()).collect();
         assert_eq!(cluster.govern(read(cluster.node(0), at, count)).await, expected);

@@ -115,8 +115,8 @@ impl Worker {
         }
     }
 
-    /// Continues the moves that are due. One replica at a time is copied to each directory, so that a replica that
-    /// stands still does not share the disk with many copies.
+    /// Continues the moves that are due. A worker copies one replica at a time to each directory, so that a replica
+    /// that stands still does not share the disk with many copies.
     pub(super) fn poll_moves(&mut self) {
         for partition in std::mem::take(&mut self.moves.committed) {
             self.depart(partition);
