@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use crate::ask::{self, Asker};
 use crate::catch_up::{self, CatchUp, Leaders};
 use crate::damage::{damage, log_ends};
-use crate::fault::{Ask, Loss, Step, Ways, Weather};
+use crate::fault::{Ask, Loss, Step, Trouble, Ways, Weather};
 use crate::ledger::{Gaps, Ledger};
 use crate::loss::Facts;
 use crate::node_disk::SmallDisk;
@@ -168,14 +168,7 @@ impl<'a> Steps<'a> {
                 self.testbed.reset()
             }
             Step::Clear => self.testbed.clear(),
-            Step::Trouble(trouble) => {
-                self.strike().await?;
-                let topic = &self.run.load().topic;
-                for &victim in &victims {
-                    self.testbed.breakable_disk(victim)?.set(trouble, topic);
-                }
-                Ok(())
-            }
+            Step::Trouble(trouble) => self.break_disks(trouble).await,
             Step::Mend => self.mend(),
             Step::LosePower => {
                 self.facts.power_lost = Some(self.run.elapsed());
@@ -205,6 +198,19 @@ impl<'a> Steps<'a> {
         self.strike().await?;
         let mut victims = self.victims.iter();
         victims.try_for_each(|victim| fill(self.testbed.small_disk(*victim)?))
+    }
+
+    async fn break_disks(&mut self, trouble: Trouble) -> anyhow::Result<()> {
+        self.strike().await?;
+        // A second disk may hold only followers, so the gaps of all partitions count.
+        if let (Trouble::Dead | Trouble::Hang, Some(blow)) = (trouble, self.blows.last_mut()) {
+            blow.partitions = (0..self.run.load().partitions).collect();
+        }
+        for &victim in &self.victims {
+            let disk = self.testbed.breakable_disk(victim)?;
+            disk.set(trouble, &self.run.load().topic);
+        }
+        Ok(())
     }
 
     async fn kill_with_address(&mut self) -> anyhow::Result<()> {
