@@ -24,6 +24,8 @@ def first_block(page: str, language: str) -> str:
 class Scene:
     # Maps the start of a command to a text that its output must contain.
     expected: dict[str, str] = {}
+    # The options of `klamm dev` that the page needs.
+    dev_options = ""
 
     def __init__(self, terminal: Terminal) -> None:
         self.terminal = terminal
@@ -32,7 +34,8 @@ class Scene:
         """Runs before the page's first command."""
 
     def run(self, command: str) -> str:
-        if command == "klamm dev":  # The terminal has already started it, on free ports.
+        # The terminal has already started the cluster, on free ports.
+        if command == f"klamm dev {self.dev_options}".strip():
             return self.terminal.output(self.terminal.dev)
         return self.terminal.run(command)
 
@@ -211,9 +214,20 @@ class Testing(Scene):
         return super().run(f"{command} >FILE" if "--print-plan" in command else command)
 
 
+class Disks(Scene):
+    dev_options = "--disks 2"
+    expected = {"klamm cluster disks": "node-3/data-2"}
+
+
+class WithBucket(Scene):
+    dev_options = "--bucket"
+
+
 SCENES = {
     "README.md": Readme,
+    "docs/guide/backup.md": WithBucket,
     "docs/guide/coming-from-kafka.md": ComingFromKafka,
+    "docs/guide/disks.md": Disks,
     "docs/guide/mirroring.md": Mirroring,
     "docs/guide/operations.md": Operations,
     "docs/guide/queues.md": Queues,
@@ -221,5 +235,6 @@ SCENES = {
     "docs/guide/schemas.md": Schemas,
     "docs/guide/security.md": Security,
     "docs/contributing/testing.md": Testing,
+    "docs/guide/tiered-storage.md": WithBucket,
     "docs/guide/verify.md": Verify,
 }

@@ -17,6 +17,7 @@ PROGRAMS["target/release/"] = ""
 # Other commands could change the machine, or listen on its well-known ports.
 RUNNABLE = re.compile(
     r"(echo|printf|seq|bin/kafka-console-[a-z-]+|klamm-sim|klamm-faults|klamm(?! server| dev -| healthcheck)) "
+    r"|klamm dev( --bucket| --disks \d)+$"
 )
 
 
@@ -31,13 +32,13 @@ def is_runnable(command: str) -> bool:
 
 
 class Terminal:
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, dev_options: str) -> None:
         self.directory = directory
         self.replacements = dict(PROGRAMS)
         self.processes: list[subprocess.Popen[bytes]] = []
         self.nodes: list[dict[str, str]] = []
         # ACLs can be created in this mode, but deny nothing.
-        self.dev = self.spawn("exec klamm dev --port 0 --console-port 0 --set authorization=report")
+        self.dev = self.spawn(f"exec klamm dev --port 0 --console-port 0 --set authorization=report {dev_options}")
 
     def wait_for_cluster(self) -> None:
         """Waits for the nodes, and maps the pages' example addresses to theirs."""

@@ -77,9 +77,13 @@ def test_links_resolve() -> None:
 @pytest.mark.parametrize("page", sorted({*filter(to_run, PAGES), *SCENES}))
 def test_commands_work(page: str) -> None:
     assert to_run(page), "the page has a scene, but no commands"
-    with tempfile.TemporaryDirectory(prefix="klamm-manual-") as scratch, closing(Terminal(Path(scratch))) as terminal:
+    scene_type = SCENES.get(page, Scene)
+    with (
+        tempfile.TemporaryDirectory(prefix="klamm-manual-") as scratch,
+        closing(Terminal(Path(scratch), scene_type.dev_options)) as terminal,
+    ):
         terminal.wait_for_cluster()
-        scene = SCENES.get(page, Scene)(terminal)
+        scene = scene_type(terminal)
         scene.prepare()
         unchecked, stale = dict(scene.expected), []
         for block in to_run(page):
