@@ -160,7 +160,7 @@ def test_five_hundred_partitions_pass_through_a_small_cache(store, start):
     until("every partition is read", has_read_everything)
     client.close()
     size = sum(store.sizes(".data").values())
-    assert 4 * 16 * MIB < size and node.metric("klamm_tier_fetch_bytes_total") - before < 2 * size
+    assert size > 4 * 16 * MIB and node.metric("klamm_tier_fetch_bytes_total") - before < 2 * size
 
 
 def test_searches_agree_with_an_untiered_twin_during_uploads_and_deletions(start, tmp_path):

@@ -82,10 +82,10 @@ impl Pool {
         self.queue.len()
     }
 
-    /// The entry of this level that covers `offset`.
+    /// The entry of this level that covers `offset`. Only manifests overlap, and a later one never begins earlier.
     pub fn find(&self, scope: Scope, level: Level, offset: Offset) -> Option<(Key, &Entry)> {
         let mut later = self.ending_in(scope, level, offset..Offset(i64::MAX));
-        later.find(|(key, _)| key.base <= offset)
+        later.next().filter(|(key, _)| key.base <= offset)
     }
 
     /// The entries whose last offsets lie in the range.
@@ -100,9 +100,9 @@ impl Pool {
         self.entries.range(keys).map(|(&key, entry)| (key, entry))
     }
 
-    /// Queues an item that has no entry. Returns false if the queue is full.
+    /// Returns false if the queue is full, or if the item has an entry.
     pub fn request(&mut self, now: Moment, item: Item) -> bool {
-        let has_room = self.queue.len() < QUEUE_MAX;
+        let has_room = self.queue.len() < QUEUE_MAX && !self.entries.contains_key(&item.key);
         if has_room {
             self.queue.push_back(item.key);
             self.entries
@@ -169,10 +169,11 @@ impl Pool {
         }
     }
 
-    /// Reserves room for items that no reader waits for and that have no entries. Evicts only read or abandoned items.
+    /// Reserves room for items that no reader waits for. Evicts only read or abandoned items.
     pub fn admit_spare(&mut self, now: Moment, items: &[Item]) -> bool {
         let bytes = items.iter().map(Item::reservation).sum();
-        let has_room = self.queue.is_empty() && bytes <= self.bytes_max && self.make_room(bytes, now);
+        let are_new = items.iter().all(|item| !self.entries.contains_key(&item.key));
+        let has_room = are_new && self.queue.is_empty() && bytes <= self.bytes_max && self.make_room(bytes, now);
         if has_room {
             items.iter().for_each(|item| self.reserve(now, item));
         }

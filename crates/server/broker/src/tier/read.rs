@@ -118,7 +118,7 @@ impl Tier {
             let candidate = reads.with_cache(|cache, now| search.poll(cache, now));
             self.start_downloads();
             match candidate.inspect_err(|failure| self.report(partition, failure))? {
-                Candidate::Exhausted => return Ok(search.local),
+                Candidate::Exhausted => return Ok(search.best),
                 Candidate::Downloading => {
                     let _ = tokio::time::timeout(Cache::POLL_INTERVAL, downloaded).await;
                 }
@@ -126,13 +126,11 @@ impl Tier {
                     let permit = Arc::clone(&reads.scans).acquire_owned().await;
                     let scan = self.0.runtime.spawn_blocking(move || {
                         let _permit = permit;
-                        (search.scan(&block), search)
+                        search.scan(&block);
+                        search
                     });
-                    match scan.await {
-                        Ok((None, rest)) => search = rest,
-                        Ok((found, _)) => return Ok(found),
-                        Err(_) => return Err(ReadFailure::Refused(ErrorCode::NotLeaderOrFollower)),
-                    }
+                    let is_stopping = |_| ReadFailure::Refused(ErrorCode::NotLeaderOrFollower);
+                    search = scan.await.map_err(is_stopping)?;
                 }
             }
         }

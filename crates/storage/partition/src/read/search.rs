@@ -3,7 +3,7 @@
 //! A search takes the local segments and the pointer at the same moment, and gives the bucket exactly the offsets below
 //! those segments. A segment that is deleted meanwhile fails the search with a retriable error, and is never skipped.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use klamm_log::{TimestampLookup, TimestampOffset};
 use klamm_record::{Batch, BatchError, Batches, DECOMPRESSED_SIZE_MAX};
@@ -41,11 +41,15 @@ pub enum Searched {
 #[derive(Debug)]
 pub struct TieredSearch {
     source: Source,
-    /// The offsets that are not ruled out yet.
+    start: Offset,
+    /// The offsets that are not ruled out for `target`.
     offsets: Range<Offset>,
     target: Timestamp,
-    /// The result if the bucket has no such record.
-    pub local: Option<TimestampOffset>,
+    /// The targets that could improve the result. The pointer's largest timestamp may belong to a deleted record, and a
+    /// search for the largest one then bisects this range.
+    targets: RangeInclusive<i64>,
+    /// The result, once the candidates are exhausted.
+    pub best: Option<TimestampOffset>,
 }
 
 impl Reader<'_> {
@@ -75,20 +79,23 @@ impl Search {
         let Some((source, offsets)) = self.tier else {
             return Ok(Searched::Done(local));
         };
-        let target = match self.target {
-            SearchTarget::AtOrAfter(target) => target,
-            SearchTarget::Largest => source
-                .max_timestamp
-                .max(local.map_or(Timestamp(0), |found| found.timestamp)),
+        let (low, high) = match self.target {
+            SearchTarget::AtOrAfter(target) => (target, target),
+            SearchTarget::Largest => (
+                local.map_or(Timestamp(0), |found| found.timestamp),
+                source.max_timestamp,
+            ),
         };
-        if target > source.max_timestamp {
+        if low > source.max_timestamp {
             return Ok(Searched::Done(local));
         }
         Ok(Searched::Tiered(Box::new(TieredSearch {
             source,
+            start: offsets.start,
             offsets,
-            target,
-            local,
+            target: high,
+            targets: low.0..=high.0,
+            best: local,
         })))
     }
 }
@@ -101,11 +108,22 @@ impl TieredSearch {
     /// # Errors
     /// A download has failed.
     pub fn poll(&mut self, cache: &mut Cache, now: Moment) -> Result<Candidate, ReadFailure> {
-        Ok(cache.search(now, &self.source, &mut self.offsets, self.target)?)
+        while !self.targets.is_empty() {
+            match cache.search(now, &self.source, &mut self.offsets, self.target)? {
+                Candidate::Exhausted => self.narrow(*self.targets.start()..=self.target.0.saturating_sub(1)),
+                candidate => return Ok(candidate),
+            }
+        }
+        Ok(Candidate::Exhausted)
     }
 
-    /// Looks for the record in a candidate, which may mean decompressing batches. After `None`, poll again.
-    pub fn scan(&mut self, block: &CachedBlock) -> Option<TimestampOffset> {
+    fn narrow(&mut self, targets: RangeInclusive<i64>) {
+        self.target = Timestamp(targets.start().midpoint(*targets.end()));
+        (self.offsets.start, self.targets) = (self.start, targets);
+    }
+
+    /// Looks for the record in a candidate, which may mean decompressing batches. Poll again afterwards.
+    pub fn scan(&mut self, block: &CachedBlock) {
         let batches = Batches::new(block.bytes.clone()).map_while(Result::ok);
         let found = batches.filter(|batch| self.may_match(batch)).find_map(|batch| {
             // The checksum is valid, so this is not damage: the producer sent records that cannot be read.
@@ -116,7 +134,12 @@ impl TieredSearch {
             })
         });
         self.offsets.start = block.offsets.end;
-        found
+        if let Some(found) = found {
+            self.best = Some(found);
+            // This range is empty if no target exceeds the record's timestamp.
+            let high = (*self.targets.end()).min(i64::MAX - 1);
+            self.narrow(found.timestamp.0.saturating_add(1)..=high);
+        }
     }
 
     fn may_match(&self, batch: &Batch) -> bool {

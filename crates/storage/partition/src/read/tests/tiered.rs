@@ -107,12 +107,8 @@ impl Tiered {
         loop {
             match search.poll(&mut self.cache, AT).unwrap() {
                 Candidate::Downloading => self.download(),
-                Candidate::Exhausted => return search.local,
-                Candidate::Block(block) => {
-                    if let Some(found) = search.scan(&block) {
-                        return Some(found);
-                    }
-                }
+                Candidate::Exhausted => return search.best,
+                Candidate::Block(block) => search.scan(&block),
             }
         }
     }
@@ -247,4 +243,16 @@ fn a_search_skips_deleted_records_and_needs_no_store_for_newer_ones() {
     );
     let deleted = tiered.fetch(2, UNCOMMITTED, Budget::new(ALL));
     assert_eq!(deleted.unwrap_err().code(), ErrorCode::OffsetOutOfRange);
+}
+
+#[test]
+fn the_largest_timestamp_is_found_although_the_pointer_names_a_deleted_one() {
+    let time = |offset: i64| (offset * 7 + 3) % 17;
+    let mut tiered = Tiered::new(&unordered(8), 8).drop_uploaded_segments();
+    for start in 0..16 {
+        tiered.change_tier(|tier| tier.log_start = Offset(start).into());
+        let searched = begin_search(&tiered.leader, SearchTarget::Largest).run().unwrap();
+        let found = tiered.finish(searched).map(|found| found.offset.0);
+        assert_eq!(found, (start..16).max_by_key(|&offset| time(offset)), "from {start}");
+    }
 }
