@@ -15,7 +15,7 @@ pub struct Explained {
 /// An accepted difference: the beginning of the case's name, the field, Kafka's value and Klamm's value.
 #[derive(Clone, Copy, Debug)]
 pub struct Accepted {
-    case: &'static str,
+    pub case: &'static str,
     field: &'static str,
     kafka: &'static str,
     klamm: &'static str,

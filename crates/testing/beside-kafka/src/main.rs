@@ -1,9 +1,10 @@
 //! Compares Klamm with Apache Kafka: sends the same valid and invalid requests to a cluster of each, and compares every
 //! field of every response. Fails if a difference is not explained in `accepted.txt`.
 //!
-//!     klamm-beside-kafka KAFKA KLAMM [--only TEXT] [--names PREFIX] [--edges] [--accepted]
+//!     klamm-beside-kafka KAFKA KLAMM [--storage] [--only TEXT] [--names PREFIX] [--edges] [--accepted]
 //!
 //! KAFKA and KLAMM are bootstrap addresses of clusters with the brokers 1, 2 and 3, which nothing else may use.
+//! `--storage` runs the cases for clusters with tiered storage and two data directories, instead of the others.
 //! `--only` runs the cases whose name contains the text, `--names` sets a prefix for topic names (for a second run on
 //! the same clusters), `--edges` runs only the first and last version of each case, and `--accepted` also prints the
 //! accepted differences. `scripts/prove beside-kafka-answers` starts both clusters and runs this program. Behaviour
@@ -22,7 +23,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 
-use cases::Case;
+use cases::{Case, Suite};
 use cluster::Cluster;
 use report::Report;
 use session::{Answer, Exchange, Session};
@@ -31,6 +32,7 @@ use value::Names;
 struct Arguments {
     kafka: String,
     klamm: String,
+    suite: Suite,
     only: String,
     names: String,
     edges: bool,
@@ -38,12 +40,13 @@ struct Arguments {
 }
 
 fn arguments() -> Result<Arguments> {
-    let mut plain = Vec::new();
+    let (mut plain, mut suite) = (Vec::new(), Suite::Plain);
     let (mut only, mut names) = (String::new(), String::from("b"));
     let (mut edges, mut show_accepted) = (false, false);
     let mut given = std::env::args().skip(1);
     while let Some(argument) = given.next() {
         match argument.as_str() {
+            "--storage" => suite = Suite::Storage,
             "--only" => only = given.next().context("--only needs part of a case name")?,
             "--names" => names = given.next().context("--names needs a prefix")?,
             "--edges" => edges = true,
@@ -58,6 +61,7 @@ fn arguments() -> Result<Arguments> {
     Ok(Arguments {
         kafka,
         klamm,
+        suite,
         only,
         names,
         edges,
@@ -70,7 +74,7 @@ fn main() -> Result<ExitCode> {
     let mut kafka = Cluster::open("Kafka", &arguments.kafka)?;
     let mut klamm = Cluster::open("Klamm", &arguments.klamm)?;
     let mut report = Report::default();
-    for (number, case) in cases::all().iter().enumerate() {
+    for (number, case) in cases::all(arguments.suite).iter().enumerate() {
         if !case.name.contains(&arguments.only) {
             continue;
         }
@@ -92,7 +96,7 @@ fn main() -> Result<ExitCode> {
     report.sent = kafka.sent.max(klamm.sent);
     report.print(arguments.show_accepted);
     let whole = arguments.only.is_empty() && !arguments.edges;
-    Ok(if report.passed(whole) {
+    Ok(if report.passed(arguments.suite, whole) {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_wire::ApiKey;
 
 use crate::accepted::{ACCEPTED, Place, explanation, places};
-use crate::cases::Case;
+use crate::cases::{Case, Suite};
 use crate::session::Exchange;
 use crate::value::{Difference, Names, differences, normalise};
 
@@ -127,10 +127,10 @@ impl Report {
         );
     }
 
-    /// Whether no difference is unexplained and, in a complete run, every explanation was needed.
-    pub fn passed(&self, whole: bool) -> bool {
+    /// Whether no difference is unexplained and, in a complete run, every explanation for the suite was needed.
+    pub fn passed(&self, suite: Suite, whole: bool) -> bool {
         let unused: Vec<_> = places()
-            .filter(|(place, _)| !self.accepted.contains_key(place))
+            .filter(|(place, accepted)| Suite::of(accepted.case) == suite && !self.accepted.contains_key(place))
             .collect();
         if whole && !unused.is_empty() {
             for (_, difference) in &unused {

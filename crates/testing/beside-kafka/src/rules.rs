@@ -142,6 +142,9 @@ const RULES: &[(&str, Rule, &str)] = &[
     (".last_fetch_timestamp", Rule::Sign, "a time"),
     (".last_caught_up_timestamp", Rule::Sign, "a time"),
     ("DescribeQuorum.nodes", Rule::Keyed("node_id"), "a set"),
+    ("DescribeLogDirs.results", Rule::Keyed("log_dir"), "a set"),
+    (".total_bytes", Rule::Sign, "the size of the disk"),
+    (".usable_bytes", Rule::Sign, "the free space on the disk"),
 ];
 
 /// The rule for a field's path.

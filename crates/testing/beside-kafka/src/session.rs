@@ -65,6 +65,11 @@ impl<'c> Session<'c> {
         format!("{}-{what}", self.prefix)
     }
 
+    /// A topic name that all cases of an API share. The topic may not exist.
+    pub fn shared_name(&self, what: impl std::fmt::Display) -> String {
+        format!("{}-{what}", self.shared)
+    }
+
     /// The topic of this case, created if needed. Partition n is led by broker 1 + n mod 3.
     pub fn topic(&mut self, partitions: i32) -> Result<Topic> {
         let name = self.name("topic");
@@ -74,7 +79,7 @@ impl<'c> Session<'c> {
     /// A topic that all cases of an API share, and whether this is its first use. A case that changes it must do so in
     /// every run.
     pub fn shared(&mut self, what: &str, partitions: i32) -> Result<(Topic, bool)> {
-        let name = format!("{}-{what}-{partitions}", self.shared);
+        let name = self.shared_name(format!("{what}-{partitions}"));
         let fresh = !self.cluster.topics.contains_key(&name);
         Ok((self.cluster.topic(&name, partitions, &[])?, fresh))
     }

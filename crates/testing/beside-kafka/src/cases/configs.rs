@@ -11,7 +11,7 @@ use super::topics::settings;
 use super::{ALL, Cases, bad_names, from};
 use crate::session::Session;
 
-const TOPIC: i8 = 2;
+pub const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 
 pub fn cases(cases: &mut Cases) {

@@ -11,7 +11,7 @@ use crate::batches;
 use crate::cluster::Topic;
 use crate::session::Session;
 
-fn request<'a>(topics: &[(&'a str, &[(i32, i64)])]) -> DeleteRecordsRequest<'a> {
+pub fn request<'a>(topics: &[(&'a str, &[(i32, i64)])]) -> DeleteRecordsRequest<'a> {
     let partition = |&(partition_index, offset): &(i32, i64)| DeleteRecordsPartition {
         partition_index,
         offset,

@@ -11,7 +11,7 @@ use crate::batches::{self, TIME};
 use crate::cluster::Topic;
 use crate::session::Session;
 
-fn at(partition_index: i32, timestamp: i64) -> ListOffsetsPartition {
+pub fn at(partition_index: i32, timestamp: i64) -> ListOffsetsPartition {
     ListOffsetsPartition {
         partition_index,
         timestamp,
@@ -19,7 +19,7 @@ fn at(partition_index: i32, timestamp: i64) -> ListOffsetsPartition {
     }
 }
 
-fn request(name: &str, partitions: Vec<ListOffsetsPartition>) -> ListOffsetsRequest<'_> {
+pub fn request(name: &str, partitions: Vec<ListOffsetsPartition>) -> ListOffsetsRequest<'_> {
     ListOffsetsRequest {
         replica_id: -1,
         topics: vec![ListOffsetsTopic { name, partitions }],

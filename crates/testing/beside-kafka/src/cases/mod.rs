@@ -16,6 +16,7 @@ mod metadata;
 mod produce;
 mod produce_batches;
 mod share_fetch;
+pub mod storage;
 mod topics;
 
 use std::ops::RangeInclusive;
@@ -52,6 +53,8 @@ pub fn until(version: i16) -> RangeInclusive<i16> {
 pub struct Cases {
     /// The API of the cases that are added next.
     api: ApiKey,
+    /// The beginning of their names.
+    mark: &'static str,
     list: Vec<Case>,
 }
 
@@ -69,7 +72,7 @@ impl Cases {
         versions: RangeInclusive<i16>,
         run: impl Fn(&mut Session<'_>, i16) -> Result<()> + 'static,
     ) {
-        let name = format!("{}: {}", self.api, name.into());
+        let name = format!("{}: {}{}", self.api, self.mark, name.into());
         self.list.push(Case {
             name,
             api: self.api,
@@ -86,12 +89,34 @@ impl Cases {
     }
 }
 
-/// All cases, in the order in which they run.
-pub fn all() -> Vec<Case> {
+/// Each suite needs clusters with its own settings.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Suite {
+    Plain,
+    Storage,
+}
+
+impl Suite {
+    /// The suite of the cases whose names begin with this text.
+    pub fn of(case: &str) -> Suite {
+        match case.contains(storage::MARK) {
+            true => Suite::Storage,
+            false => Suite::Plain,
+        }
+    }
+}
+
+/// All cases of a suite, in the order in which they run.
+pub fn all(suite: Suite) -> Vec<Case> {
     let mut cases = Cases {
         api: ApiKey::ApiVersions,
+        mark: "",
         list: Vec::new(),
     };
+    if suite == Suite::Storage {
+        storage::cases(&mut cases);
+        return cases.list;
+    }
     cases.add_all(&[
         api_versions::cases,
         metadata::cases,
