@@ -1,0 +1,396 @@
+"""Restores a cluster from its bucket, and attaches a bucket, with real processes."""
+
+import json
+import time
+
+import pytest
+from confluent_kafka import Producer, ShareConsumer, TopicPartition
+from confluent_kafka.admin import AdminClient, ConfigResource
+from harness import TIMEOUT, until
+from topics import TIERED, consumer, create, leader, producer, read, value, wait_until_tiered, watermarks, write
+
+REFUSED = 4
+WITH_ACLS = {"authorization": "on", "allow_everyone_if_no_acl_found": "true"}
+
+
+@pytest.fixture
+def bucket(tmp_path):
+    return tmp_path / "bucket"
+
+
+def url(folder):
+    return f"file://{folder}"
+
+
+def back_up(cluster):
+    """Takes a recovery point. Returns a time that chooses this point."""
+    cluster.run("config alter --cluster klamm.backup.max.loss.ms=1h")
+    cluster.run("backup now")
+    return time.time_ns() // 1_000_000
+
+
+def destroy(cluster):
+    for node in cluster.nodes:
+        cluster.kill(node)
+
+
+def commit(cluster, group, topic, offset):
+    client = consumer(cluster, **{"group.id": group})
+    client.commit(offsets=[TopicPartition(topic, 0, offset)], asynchronous=False)
+    client.close()
+
+
+def committed(cluster, group, topic):
+    client = consumer(cluster, **{"group.id": group})
+    offset = client.committed([TopicPartition(topic, 0)], TIMEOUT)[0].offset
+    client.close()
+    return offset
+
+
+def transactional(cluster, name):
+    client = producer(cluster, **{"transactional.id": name, "transaction.timeout.ms": 120_000})
+    client.init_transactions(TIMEOUT)
+    client.begin_transaction()
+    return client
+
+
+def own_settings(cluster, topic):
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    (described,) = admin.describe_configs([ConfigResource("topic", topic)]).values()
+    return {name: entry.value for name, entry in described.result(TIMEOUT).items() if entry.source == 1}
+
+
+def refusal(cluster, line):
+    done = cluster.attempt(line)
+    assert done.returncode == REFUSED, done
+    return done.stdout + done.stderr
+
+
+def is_read_only(cluster, topic):
+    client, errors = Producer({"bootstrap.servers": cluster.bootstrap, "retries": 0}), []
+    client.produce(topic, value(-1), on_delivery=lambda error, _: errors.append(error))
+    client.flush(TIMEOUT)
+    return errors[0] is not None and errors[0].name() == "POLICY_VIOLATION"
+
+
+def tiered_objects(bucket):
+    return sorted(bucket.glob("*/*/0/*.data"))
+
+
+@pytest.mark.quick
+def test_a_new_cluster_gets_records_groups_settings_users_and_schemas(start, bucket):
+    old, new = (start(nodes=1, bucket_url=url(bucket), **WITH_ACLS) for _ in range(2))
+    create(old, "orders")
+    create(old, "state", settings={"cleanup.policy": "compact"})
+    write(old, "orders", range(1500))
+    old.run("produce state --key-separator =", stdin="a=1\nb=2\n")
+    commit(old, "billing", "orders", 700)
+    old.run("user create ann", stdin="a-long-password\n")
+    old.run("acl create --allow-principal ann --topic payroll --operation read")
+    old.run("quota set --user ann producer_byte_rate=1000")
+    old.run("config alter --cluster num.partitions=5")
+    status, schema = old.nodes[1].request("POST", "/subjects/orders-value/versions", {"schema": '"string"'})
+    assert status == 200, schema
+    wait_until_tiered(old, "orders")
+    back_up(old)
+    lists = ["user list", "acl list", "quota list"]
+    expected = [old.json(line) for line in lists], own_settings(old, "orders")
+    destroy(old)
+    inherited = tiered_objects(bucket)
+
+    preview = new.json(f"cluster restore --from {url(bucket)} --dry-run")
+    assert (preview["groups"], preview["users"], preview["acls"], preview["quotas"]) == (["billing"], 1, 1, 1)
+    (orders,) = (topic for topic in preview["topics"] if topic["topic"] == "orders")
+    assert orders["end_offsets"] == [1500] and orders["inherited_bytes"] > 1 << 19
+    new.run(f"cluster restore --from {url(bucket)}")
+
+    assert ([new.json(line) for line in lists], own_settings(new, "orders")) == expected
+    assert committed(new, "billing", "orders") == 700
+    write(new, "orders", range(1500, 1510))
+    assert read(new, "orders") == list(range(1510))
+    assert read(new, "orders", 1499) == list(range(1499, 1510))
+    assert read(new, "state") == [1, 2]
+    assert (
+        json.loads(new.nodes[1].request("GET", f"/schemas/ids/{json.loads(schema)['id']}")[1])["schema"] == '"string"'
+    )
+    assert all(path.exists() for path in inherited)
+    # A second run finds its work done.
+    new.run(f"cluster restore --from {url(bucket)}")
+
+
+def test_a_restore_beside_the_running_original_aborts_what_was_open_at_the_point(start, store):
+    old, new = start(**store.settings), start(**store.settings)
+    for topic in "left", "right":
+        create(old, topic)
+    write(old, "left", range(1200))
+    for node in leader(old, "left"), None:
+        # The inherited batches get leader epochs above a new partition's.
+        node = node or leader(old, "left")
+        old.stop(node)
+        old.start(node)
+    open_one = transactional(old, "open")
+    write(old, "left", range(1200, 2400), using=open_one)
+    write(old, "right", [7], using=open_one)
+    point = back_up(old)
+    open_one.commit_transaction(TIMEOUT)
+    write(old, "left", range(2400, 3600))
+    wait_until_tiered(old, "left", 2000)
+    back_up(old)
+
+    restore = f"cluster restore --from {store.url} --as-of @{point}"
+    preview = new.json(f"{restore} --dry-run --old-cluster {old.bootstrap}")
+    assert [(topic["later_offsets"], topic["open_transactions"]) for topic in preview["topics"]] in (
+        [(1201, 1), (1, 1)],
+        [(1, 1), (1201, 1)],
+    )
+    assert "needs an empty cluster" in refusal(old, f"{restore} --generation={preview['bucket']['generation']}")
+    assert "no recovery point that early" in refusal(new, f"cluster restore --from {store.url} --as-of 2001-01-01")
+    new.run(restore)
+    assert "another recovery point" in refusal(new, f"cluster restore --from {store.url} --as-of 2999-01-01")
+
+    write(new, "left", range(5000, 6500))
+    wait_until_tiered(new, "left", 2500)
+    new.kill(leader(new, "left"))
+    assert read(new, "left") == [*range(1200), *range(5000, 6500)]
+    assert read(new, "right") == []
+    assert read(old, "left") == list(range(3600))
+    assert "--generation" in start(nodes=1, **store.settings).attempt(f"cluster restore --from {store.url}").stderr
+
+
+def test_a_restored_cluster_is_backed_up_and_restored_in_turn(start, bucket, tmp_path):
+    first, second = start(nodes=1, bucket_url=url(bucket)), start(nodes=1, bucket_url=url(tmp_path / "second"))
+    create(first, "orders")
+    for cluster, numbers in (first, range(1500)), (second, range(1500, 3000)):
+        client = transactional(cluster, "writer")
+        write(cluster, "orders", numbers, using=client)
+        client.commit_transaction(TIMEOUT)
+        wait_until_tiered(cluster, "orders", numbers[1])
+        if cluster is first:
+            back_up(first)
+            destroy(first)
+            second.run(f"cluster restore --from {url(bucket)}")
+    second.run("backup now")
+    destroy(second)
+    third, restore = (
+        start(nodes=1, bucket_url=url(tmp_path / "third")),
+        f"cluster restore --from {url(tmp_path / 'second')}",
+    )
+    assert f"bucket {url(bucket)}" in third.run(f"{restore} --dry-run")
+    third.run(restore)
+    write(third, "orders", [3000])
+    assert read(third, "orders") == list(range(3001))
+
+
+def test_deleted_records_do_not_return(start, bucket):
+    old, new = start(bucket_url=url(bucket)), start(bucket_url=url(bucket))
+    for topic in "inside", "beyond":
+        create(old, topic)
+        write(old, topic, range(1500))
+        wait_until_tiered(old, topic)
+    old.run("config alter --topic beyond remote.log.copy.disable=true local.retention.bytes=-2")
+    write(old, "beyond", range(1500, 1600))
+    create(old, "emptied", settings={})
+    write(old, "emptied", range(10))
+    starts = {"inside": 333, "beyond": 1550, "emptied": 10}
+    admin = AdminClient({"bootstrap.servers": old.bootstrap})
+    for deleted in admin.delete_records([TopicPartition(name, 0, start) for name, start in starts.items()]).values():
+        deleted.result(TIMEOUT)
+    back_up(old)
+    destroy(old)
+    new.run(f"cluster restore --from {url(bucket)}")
+    for _ in range(2):
+        assert {topic: watermarks(new, topic)[0] for topic in starts} == starts
+        assert read(new, "inside", 333) == list(range(333, 1500))
+        assert read(new, "beyond", 1550) == list(range(1550, 1600))
+        for node in new.nodes:
+            new.stop(node)
+            new.start(node)
+
+
+def test_a_restore_survives_killed_brokers_and_a_failing_store(start, store):
+    old, new = start(**store.settings), start(**store.settings)
+    create(old, "plain", partitions=3, settings={})
+    for partition in range(3):
+        write(old, "plain", range(2000), partition)
+    commit(old, "billing", "plain", 2000)
+    back_up(old)
+    destroy(old)
+    with store.proxy.fault(method="GET", key=r"\.data$", delay=0.3):
+        command = new.spawn(new.klamm, f"--bootstrap={new.bootstrap}", "cluster", "restore", "--from", store.url)
+        until("the restore has begun", lambda: "plain" in new.attempt("mirror status restore").stdout)
+        with store.proxy.fault(method="GET", key=r"\.data$", status=503):
+            command.close()
+            assert is_read_only(new, "plain")
+            assert "is restoring" in refusal(new, "mirror failover restore")
+            for node in new.nodes:
+                new.kill(node)
+                new.start(node)
+    new.run(f"cluster restore --from {store.url}")
+    assert all(read(new, "plain", partition=partition) == list(range(2000)) for partition in range(3))
+    assert committed(new, "billing", "plain") == watermarks(new, "plain")[1]
+
+
+def test_lost_objects_need_the_operators_consent(start, bucket):
+    old, new = start(nodes=1, bucket_url=url(bucket)), start(nodes=1, bucket_url=url(bucket))
+    create(old, "orders")
+    create(old, "plain", settings={})
+    create(old, "cache", settings={"klamm.backup.enable": "false"})
+    for topic in "orders", "plain", "cache":
+        write(old, topic, range(1500))
+    wait_until_tiered(old, "orders")
+    back_up(old)
+    destroy(old)
+    restore = f"cluster restore --from {url(bucket)}"
+    # A flipped bit shows only in the download.
+    damaged = next(path for path in bucket.glob("*/cluster/partitions/*/0/*.data") if value(0) in path.read_bytes())
+    damaged.write_bytes(damaged.read_bytes().replace(value(0), value(1)))
+    assert "restored empty" in new.run(f"{restore} --dry-run")
+    expired = tiered_objects(bucket)[0]
+    expired.unlink()
+    assert f"{expired.name} has expired" in refusal(new, f"{restore} --dry-run")
+    assert "nothing was changed" in refusal(new, restore)
+    outcome = new.run(f"{restore} --accept-omissions")
+    assert "records orders-0" in outcome and "records plain-0" in outcome
+    for topic in "orders", "plain":
+        first = watermarks(new, topic)[0]
+        assert 0 < first < 1500 and read(new, topic, first) == list(range(first, 1500))
+    assert read(new, "cache") == []
+
+
+def test_a_damaged_object_stops_the_restore(start, bucket):
+    old, new = start(nodes=1, bucket_url=url(bucket)), start(nodes=1)
+    create(old, "plain", settings={})
+    write(old, "plain", range(10))
+    back_up(old)
+    destroy(old)
+    (path,) = bucket.glob("*/cluster/partitions/*/0/*.data")
+    intact = path.read_bytes()
+    path.write_bytes(intact.replace(value(0), value(1)))
+    stuck = new.attempt(f"cluster restore --from {url(bucket)} --timeout 2")
+    assert stuck.returncode == 1 and "fails its checksum" in stuck.stderr and is_read_only(new, "plain")
+    path.write_bytes(intact)
+    new.run(f"cluster restore --from {url(bucket)}")
+    assert read(new, "plain") == list(range(10))
+
+
+def test_restored_acls_neither_lock_the_operator_out_midway_nor_hide_the_outcome(start, bucket):
+    old, new = start(nodes=1, bucket_url=url(bucket), **WITH_ACLS), start(nodes=1, **WITH_ACLS)
+    create(old, "orders", settings={})
+    old.run("config alter --cluster klamm.backup.max.loss.ms=1s")
+    old.run("acl create --allow-principal admin --cluster --operation all")
+    restore = f"cluster restore --from {url(bucket)}"
+    until("the ACL is backed up", lambda: " 1 ACL," in new.attempt(f"{restore} --dry-run").stdout)
+    assert "enforces no ACLs" in start(nodes=1).run(f"{restore} --dry-run")
+    new.run("acl create --allow-principal ANONYMOUS --cluster --operation alter")
+    assert "CLUSTER_AUTHORIZATION_FAILED" in refusal(new, f"{restore} --dry-run")
+    new.run("acl delete --allow-principal ANONYMOUS --cluster --operation alter")
+    assert "restored 1 topic" in new.run(restore)
+    assert "CLUSTER_AUTHORIZATION_FAILED" in refusal(new, "mirror list")
+
+
+def test_a_share_group_resumes_at_its_start_offset(start, bucket):
+    old, new = start(nodes=1, bucket_url=url(bucket)), start(nodes=1)
+    create(old, "jobs", settings={})
+    write(old, "jobs", range(10))
+    old.run("config alter --group workers share.record.lock.duration.ms=45000")
+    old.run("group reset-offsets workers --topic jobs --share --to 7 --execute")
+    back_up(old)
+    new.run(f"cluster restore --from {url(bucket)}")
+    assert "45000" in json.dumps(new.json("config describe --group workers --changed"))
+    client, numbers = ShareConsumer({"bootstrap.servers": new.bootstrap, "group.id": "workers"}), []
+    client.subscribe(["jobs"])
+    until("the jobs arrive", lambda: numbers.extend(int(job.value().split()[0]) for job in client.poll(0.1)) or numbers)
+    client.close()
+    assert numbers == [7, 8, 9]
+
+
+def is_current(standby, source, topic):
+    status = standby.json("mirror status old")
+    ends = [one["partitions"][0]["end_offset"] for one in status["topics"] if one["topic"] == topic]
+    return ends == [watermarks(source, topic)[1]]
+
+
+def test_an_attached_bucket_follows_the_points_and_is_promoted_and_taken_over(start, bucket, tmp_path):
+    old, new = start(nodes=1, bucket_url=url(bucket)), start(nodes=1, bucket_url=url(tmp_path / "own"))
+    create(old, "orders")
+    write(old, "orders", range(1500))
+    wait_until_tiered(old, "orders")
+    inherited = tiered_objects(bucket)[0]
+    old.run("config alter --cluster klamm.backup.max.loss.ms=1s")
+    old.run("backup now")
+    new.run(f"bucket attach old --from {url(bucket)}")
+    create(old, "later", settings={})
+    for topic, numbers in ("orders", range(1500, 3000)), ("later", range(5)):
+        write(old, topic, numbers)
+        until(f"{topic} is copied", lambda topic=topic: is_current(new, old, topic))
+    assert read(new, "orders") == list(range(3000)) and is_read_only(new, "orders")
+    commit(old, "billing", "orders", 2999)
+    old.run("backup now")
+    take_over = f"bucket take-over --from {url(bucket)}"
+    new.run("mirror promote old")
+    assert committed(new, "billing", "orders") == 2999
+    assert "may still be running" in refusal(new, take_over)
+    destroy(old)
+
+    new.run("topic delete-records orders --partition 0 --before 2000")
+    until("the old cluster is silent", lambda: new.attempt(f"{take_over} --dry-run").returncode == 0)
+    assert inherited.exists()
+    new.run(take_over)
+    until("the inherited object is deleted", lambda: not inherited.exists())
+    assert read(new, "orders", 2000) == list(range(2000, 3000))
+
+
+@pytest.mark.parametrize("has_bucket", [True, False])
+def test_without_backups_the_tiered_records_are_attached(start, bucket, tmp_path, has_bucket):
+    old = start(nodes=1, bucket_url=url(bucket))
+    new = start(nodes=1, **({"bucket_url": url(tmp_path / "own")} if has_bucket else {}))
+    create(old, "orders")
+    create(old, "plain", settings={})
+    for numbers, end in (range(700), "abort"), (range(700, 1400), "commit"):
+        client = transactional(old, "writer")
+        write(old, "orders", numbers, using=client)
+        getattr(client, f"{end}_transaction")(TIMEOUT)
+    wait_until_tiered(old, "orders")
+    assert "klamm bucket attach" in refusal(new, f"cluster restore --from {url(bucket)}")
+    assert "cannot attach itself" in old.attempt(f"bucket attach me --from {url(bucket)}").stderr
+    new.run(f"bucket attach old --from {url(bucket)}")
+    write(old, "orders", range(1400, 1500))
+    until("the new records are copied", lambda: is_current(new, old, "orders"))
+    new.run("mirror promote old")
+    assert [topic["topic"] for topic in new.json("mirror status old")["topics"]] == ["orders"]
+    assert read(new, "orders") == list(range(700, 1500))
+    assert ("remote.storage.enable" in own_settings(new, "orders")) == has_bucket
+
+
+@pytest.mark.parametrize("has_bucket", [True, False])
+@pytest.mark.parametrize("end", ["commit", "abort"])
+def test_a_transaction_across_the_tiered_end_ends_as_at_the_source(start, bucket, tmp_path, has_bucket, end):
+    old = start(nodes=1, bucket_url=url(bucket), tier_delete_delay_ms=600_000)
+    new = start(nodes=1, **({"bucket_url": url(tmp_path / "own")} if has_bucket else {}))
+    create(old, "orders")
+    client = transactional(old, "writer")
+    write(old, "orders", range(6000), using=client)
+    getattr(client, f"{end}_transaction")(TIMEOUT)
+    wait_until_tiered(old, "orders", 4000)
+    destroy(old)
+    # As if the cluster had died after its first upload.
+    manifests = [path for path in sorted(bucket.glob("*/*/0/*.manifest")) if b".data" in path.read_bytes()]
+    for path in manifests[1:]:
+        path.unlink()
+    new.run(f"bucket attach old --from {url(bucket)}")
+    new.run("mirror promote old")
+    copied = new.json("mirror status old")["topics"][0]["partitions"][0]["copied_end_offset"]
+    assert 0 < copied < 6000
+    assert read(new, "orders") == (list(range(copied)) if end == "commit" else [])
+
+
+def test_the_mirror_of_a_tiered_topic_is_tiered(start, bucket):
+    old, new = start(nodes=1, bucket_url=url(bucket)), start(nodes=1, bucket_url=url(bucket))
+    create(old, "orders")
+    write(old, "orders", range(3000))
+    wait_until_tiered(old, "orders")
+    new.run(f"mirror create old --from {old.bootstrap}")
+    new.run("mirror status old --until-caught-up")
+    wait_until_tiered(new, "orders")
+    assert own_settings(new, "orders").items() >= {name: str(text) for name, text in TIERED.items()}.items()
+    assert read(new, "orders") == list(range(3000))
