@@ -200,6 +200,8 @@ impl Follower {
     }
 
     pub fn truncated(&mut self, ctx: &mut Context<'_>) {
+        // A log that restarts with a batch around the leader's log start begins below it again.
+        self.log_start_asked = LogStartOffset(0);
         if self.state == State::Cutting {
             self.subscribe(ctx);
         }

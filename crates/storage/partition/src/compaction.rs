@@ -11,6 +11,9 @@ use crate::chain;
 /// Prepares a compaction run, if the topic is compacted and a run is worthwhile.
 pub fn start_compaction(replica: &Replica, log: &Log, now: Now) -> Option<CompactionJob> {
     let retention = Duration::from_millis(log.config().compaction.as_ref()?.delete_retention_ms.unsigned_abs());
+    if replica.tier().is_some() {
+        return None;
+    }
     // Nobody knows yet whether the records of an open transaction are committed.
     let job = log.start_compaction(now.wall, HighWatermark::from(replica.last_stable_offset()))?;
     Some(job.keeping_tombstones_from(replica.tombstones_needed_from(now.moment, retention)))

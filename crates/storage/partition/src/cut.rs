@@ -1,9 +1,10 @@
 //! Cuts a log back, as the replication core orders it after an election.
 
 use klamm_log::{ChangeError, DiskError, Log, ReadError};
-use klamm_replication::{Event, ProducerTable, event};
-use klamm_types::{LogStartOffset, Offset, Timestamp};
+use klamm_replication::{Event, ProducerTable, TierStart, event};
+use klamm_types::{Offset, Timestamp};
 
+use crate::chain;
 use crate::open::{Producers, producers, rebuild_aborted};
 use crate::write::write_first_snapshot;
 
@@ -13,6 +14,18 @@ pub enum Cut {
     To(Offset),
     /// Start the log again at this offset, with the known state of the producers below it.
     RestartAt(Offset, ProducerTable),
+    /// Start the log again at the tiered end.
+    RestartAtTier(Box<TierStart>),
+}
+
+impl Cut {
+    /// Where the log ends afterwards, unless the offset lies inside a batch.
+    pub fn offset(&self) -> Offset {
+        match self {
+            Cut::To(offset) | Cut::RestartAt(offset, _) => *offset,
+            Cut::RestartAtTier(start) => start.offset(),
+        }
+    }
 }
 
 /// Why a log could not be cut.
@@ -54,12 +67,22 @@ pub fn cut(
             log.truncate_fully_and_start_at(at)?;
             write_first_snapshot(name, log, &producers);
         }
+        Cut::RestartAtTier(start) => {
+            lower(Offset(0))?;
+            log.truncate_fully_and_start_at(start.offset())?;
+            // The epochs come last: if a crash leaves the log without them, it is restarted again.
+            write_first_snapshot(name, log, &start.producers);
+            if let Err(error) = log.store_tiered_epochs(start.epochs.entries(), start.offset()) {
+                let error = chain(&error);
+                tracing::warn!(partition = name, error, "storing the epochs of tiered records failed");
+            }
+        }
     }
     let unread = rebuild_aborted(log, name, now)?;
     let (snapshot, replay) = log.producer_state()?;
     let Producers { table, damaged, .. } = producers(log, name, snapshot, replay, now)?;
     let truncated = Event::Truncated(event::Truncated {
-        log_start: LogStartOffset::from(log.log_start_offset()),
+        local_start: log.log_start_offset().into(),
         log_end: log.log_end_offset(),
         producers: Box::new(table),
     });

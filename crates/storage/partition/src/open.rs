@@ -11,7 +11,7 @@ use klamm_log::{
 use klamm_record::AbortedTransaction;
 use klamm_replication::{OpenedLog, ProducerTable};
 use klamm_types::planted::{Bug, is_planted};
-use klamm_types::{HighWatermark, LogStartOffset, Offset, Timestamp};
+use klamm_types::{HighWatermark, Offset, Timestamp};
 
 use crate::{Marks, chain};
 
@@ -60,9 +60,11 @@ pub fn open(data: &Path, partition: &NamedPartition, opening: Opening<'_>) -> Re
     }
     let marks = opening.marks.unwrap_or_default();
     // Unflushed records may be gone, and the log start with them. What is left was deleted then.
-    if !is_planted(Bug::LoseLogStart) {
-        log.advance_log_start(marks.log_start.min(log.log_end_offset()))?;
-    }
+    let log_start = match is_planted(Bug::LoseLogStart) {
+        true => Offset(0),
+        false => marks.log_start.min(log.log_end_offset()),
+    };
+    log.advance_log_start(log_start)?;
     let snapshot = recovery.producer_snapshot;
     let replayed_from = snapshot.as_ref().map_or(Offset(0), |snapshot| snapshot.offset);
     let found = producers(&log, name, snapshot, recovery.replay, opening.now)?;
@@ -84,10 +86,11 @@ pub fn open(data: &Path, partition: &NamedPartition, opening: Opening<'_>) -> Re
     let damage = recovery.damage.map(|damage| damage.offset);
     let damaged = damage.into_iter().chain(unread).chain(met).min();
     let opened = OpenedLog {
-        log_start: LogStartOffset::from(log.log_start_offset()),
+        log_start: log_start.into(),
+        local_start: log.log_start_offset().into(),
         log_end: log.log_end_offset(),
         flushed: log.flushed_offset(),
-        epochs: log.epochs().iter().map(|entry| (entry.epoch, entry.start)).collect(),
+        epochs: log.epochs_with_tier(),
         producers: table,
         high_watermark: HighWatermark::from(committed),
         recopy_offset: log.recopy_offset(),
@@ -175,7 +178,10 @@ pub(crate) fn producers(
     now: Timestamp,
 ) -> Result<Producers, ReadError> {
     let mut table = match snapshot.map(|snapshot| ProducerTable::decode(&snapshot.bytes)) {
-        Some(Ok(table)) => table,
+        Some(Ok(mut table)) => {
+            table.recall_markers(|offset| log.header_at(offset));
+            table
+        }
         Some(Err(error)) => {
             let error = chain(&error);
             tracing::warn!(

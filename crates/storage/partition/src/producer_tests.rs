@@ -9,8 +9,8 @@ use klamm_record::{
     AbortedTransaction, Batch, BatchBuilder, BatchOptions, EndTxnMarker, MarkerBatch, ProducerStamp, TxnResult,
 };
 use klamm_replication::producers::Verdict;
-use klamm_replication::{OpenedLog, ProducerTable};
-use klamm_types::{HighWatermark, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use klamm_replication::{OpenedLog, ProducerTable, TierStart};
+use klamm_types::{EpochStarts, HighWatermark, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use crate::cut::cut;
 use crate::open::{Opening, open};
@@ -235,4 +235,31 @@ fn a_producer_reset_holds_after_a_restart_until_it_is_truncated() {
         matches!(&events[..], [klamm_replication::Event::Truncated(cut)] if *cut.producers == before),
         "{events:?}"
     );
+}
+
+#[test]
+fn a_log_that_begins_at_the_tiered_end_knows_the_earlier_epochs_and_producers_after_a_power_cut() {
+    let (_, producers, _) = fill(&SimDisk::new());
+    let epochs: EpochStarts = [(LeaderEpoch(0), Offset(0)), (LeaderEpoch(1), Offset(2))]
+        .into_iter()
+        .collect();
+    let start = TierStart {
+        epochs: epochs.clone(),
+        producers: producers.below(Offset(3), usize::MAX),
+    };
+    let disk = SimDisk::new();
+    let (mut log, _) = restart(&disk, 0);
+    cut(&mut log, NAME, Cut::RestartAtTier(Box::new(start)), NOW, |_| Ok(())).unwrap();
+    drop(log);
+    disk.crash(&mut |_| 0);
+
+    let (_, opened) = restart(&disk, 0);
+    assert_eq!((opened.log_start.0, opened.local_start.0, opened.log_end.0), (0, 3, 3));
+    assert_eq!(opened.epochs, epochs);
+    let open: Vec<_> = opened
+        .producers
+        .iter()
+        .map(|(id, entry)| (id, entry.transaction_start))
+        .collect();
+    assert!(open.contains(&(ProducerId(8), Some(Offset(1)))), "{open:?}");
 }

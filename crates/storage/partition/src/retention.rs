@@ -1,12 +1,13 @@
 //! Deletes the segments that a topic's retention no longer keeps, and those below the log start.
 //!
 //! Every replica decides for itself, by its own clock and its own segments. A follower also adopts its leader's log
-//! start.
+//! start. In a tiered partition, only the leader's uploader moves the log start, and each replica applies only the
+//! local retention.
 
-use klamm_log::{Log, LogConfig, RemoveJob};
+use klamm_log::{Log, LogConfig, Pressure, RemoveJob, Uploaded};
 use klamm_replication::{Access, Event, Replica};
+use klamm_types::Timestamp;
 use klamm_types::planted::{Bug, is_planted};
-use klamm_types::{LogStartOffset, Timestamp};
 
 use crate::chain;
 use crate::write::write_first_snapshot;
@@ -20,20 +21,36 @@ pub struct Expired {
     pub segments: usize,
     /// The call has reached its limit. Call again once other work has had its turn.
     pub has_more: bool,
-    /// Tells the replica its new log start.
+    /// Tells the replica its new local start.
     pub event: Event,
     pub remove: RemoveJob,
 }
 
 /// Deletes a few segments from the front of the log, never above the high watermark. Returns `None` if there were none,
 /// or if the disk failed. Waits for the disk.
-pub fn delete_expired(log: &mut Log, name: &str, replica: &Replica, now: Timestamp) -> Option<Expired> {
+pub fn delete_expired(
+    log: &mut Log,
+    name: &str,
+    replica: &Replica,
+    now: Timestamp,
+    pressure: Pressure,
+) -> Option<Expired> {
     let committed = match is_planted(Bug::ExpireUncommitted) {
         true => replica.log_end().into(),
         false => replica.high_watermark(),
     };
-    let retired = log
-        .delete_oldest_segments(now, committed, SEGMENTS_MAX)
+    let retired = match replica.tier() {
+        None => log.delete_oldest_segments(now, committed, SEGMENTS_MAX),
+        Some(_) => {
+            let end = match is_planted(Bug::DeleteBeforeUpload) {
+                true => committed.into(),
+                false => replica.uploaded_end().unwrap_or_default(),
+            };
+            let epochs = replica.epochs();
+            log.delete_uploaded_segments(now, committed, Uploaded { end, epochs, pressure }, SEGMENTS_MAX)
+        }
+    };
+    let retired = retired
         .inspect_err(|error| tracing::warn!(partition = name, error = chain(error), "deleting old segments failed"))
         .ok()??;
     // Not before the deletion: this state omits transactions that have ended since, so it must never be used for a log
@@ -43,8 +60,8 @@ pub fn delete_expired(log: &mut Log, name: &str, replica: &Replica, now: Timesta
     Some(Expired {
         segments: retired.segments.len(),
         has_more: retired.segments.len() == SEGMENTS_MAX,
-        event: Event::LogStartAdvanced {
-            log_start: LogStartOffset::from(retired.log_start_offset),
+        event: Event::LocalStartAdvanced {
+            local_start: retired.log_start_offset.into(),
         },
         remove: retired.remove,
     })
@@ -52,7 +69,7 @@ pub fn delete_expired(log: &mut Log, name: &str, replica: &Replica, now: Timesta
 
 /// The log settings of one partition of a topic. A mirror follows its source's log start and has no retention of its
 /// own: its segments end at other offsets, so it could delete records that the source still serves. A topic that
-/// the mirror leaves out has no log start to follow, so its retention runs.
+/// the mirror leaves out has no log start to follow, so its retention runs. Local retention always runs.
 pub fn log_config_for(mut topic: LogConfig, access: Access) -> LogConfig {
     if matches!(access, Access::Mirrored | Access::Sealing { .. }) {
         (topic.retention_ms, topic.retention_bytes) = (None, None);

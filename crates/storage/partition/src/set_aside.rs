@@ -143,9 +143,8 @@ pub(crate) fn save(
     cut: &Cut,
     protection: Protection,
 ) -> Result<Option<PathBuf>, CutError> {
-    // A restart also removes the records below its offset, but retention or a request has deleted them on the leader.
-    let (Cut::To(offset) | Cut::RestartAt(offset, _)) = cut;
-    let from = log.log_start_offset().max(*offset);
+    // A restart also removes the records below its offset, but the bucket has them, or the leader has deleted them.
+    let from = log.log_start_offset().max(cut.offset());
     if from > log.log_end_offset() || !protection.covers(log, from) {
         return Ok(None);
     }

@@ -60,9 +60,7 @@ pub(crate) fn write_first_snapshot(name: &str, log: &mut Log, below: &ProducerTa
 /// Moves the log start, and returns the event for the core. `None` if the log does not reach that far.
 pub fn advance_log_start(log: &mut Log, name: &str, to: LogStartOffset) -> Option<Event> {
     match log.advance_log_start(to.into()) {
-        Ok(()) => Some(Event::LogStartAdvanced {
-            log_start: LogStartOffset::from(log.log_start_offset()),
-        }),
+        Ok(()) => Some(Event::LogStartAdvanced { log_start: to }),
         Err(error) => {
             let error = chain(&error);
             tracing::warn!(partition = name, error, "advancing the log start failed");

@@ -49,6 +49,8 @@ fn a_set_of_seeds_is_clean_and_stormy() {
     assert!(count(|it| it.share_consumer_crashes > 0 && it.dead_letters > 0) > 0);
     assert!(count(|it| it.expired_segments > 0 && it.overtaken_followers > 0 && it.overtaken_consumers > 0) > 1);
     assert!(count(|it| it.cold_reads > 0) > 0);
+    assert!(count(|it| it.tiered_reads > 0 && it.tier_restarts > 0 && it.store_failures > 0) > 1);
+    assert!(count(|it| it.directory_moves > 0) > 1);
 }
 
 #[test]
@@ -102,6 +104,33 @@ fn a_careless_operator_destroys_no_records() {
     assert!(any(|it| it.unregistered_brokers > 0));
     assert!(any(|it| it.forced_elections > 0));
     assert!(any(|it| it.batches_set_aside > 0));
+}
+
+#[test]
+fn tiers_and_disks_survive_unclean_elections_and_quorum_recoveries() {
+    let options = Options {
+        tiering: Some(Switch::On),
+        disks: Some(Switch::On),
+        careless: Some(Switch::On),
+        mirroring: Some(Switch::Off),
+        ..Options::default()
+    };
+    let outcomes = outcomes([0, 1, 2, 4, 5, 14].into_iter(), options);
+    for outcome in &outcomes {
+        let seed = outcome.plan.seed;
+        assert_eq!(
+            outcome.violation, None,
+            "seed {seed} with --tiering on --disks on --careless on --mirroring off"
+        );
+    }
+    let any = |happened: fn(&Counts) -> bool| outcomes.iter().any(|outcome| happened(&outcome.counts));
+    assert!(any(|it| it.adoptions > 0));
+    assert!(any(|it| it.overruled_leaders > 0));
+    assert!(any(|it| it.expired_tiers > 0 && it.deleted_objects > 0));
+    assert!(any(|it| it.ended_tiers > 0));
+    assert!(any(|it| it.failed_disks > 0));
+    assert!(any(|it| it.spare_logs > 0));
+    assert!(any(|it| it.discarded_copies > 0));
 }
 
 #[test]

@@ -4,14 +4,14 @@
 use bytes::Bytes;
 use klamm_log::BatchBytes;
 use klamm_proto::replica::v1::{
-    Accepted, Acknowledgement, Diverged, HighWatermarkUpdate, OutOfRange, PartitionBatches, ReceivingPartition,
-    Refused, Subscription, SubscriptionAnswer, Unsubscription, subscription_answer,
+    Accepted, Acknowledgement, Diverged, EpochStart, HighWatermarkUpdate, OutOfRange, PartitionBatches,
+    ReceivingPartition, Refused, Subscription, SubscriptionAnswer, Tiered, Unsubscription, subscription_answer,
 };
 use klamm_record::{BatchError, Batches, CheckRules};
 use klamm_replication::effect::AcknowledgeToLeader;
 use klamm_replication::{
     Acknowledge, Event, Lane, ProducerTable, ReplicaBatches, SnapshotError, Subscribe, SubscribeAnswer,
-    SubscriptionNumber, event,
+    SubscriptionNumber, TierStart, event,
 };
 use klamm_types::{
     BrokerEpoch, ErrorCode, HighWatermark, LeaderEpoch, LogStartOffset, NodeId, Offset, PartitionId, TopicId,
@@ -29,6 +29,8 @@ pub enum MessageError {
     ErrorCode { code: i32 },
     #[error("reassembling batches of partition {partition}: a fragment does not follow the previous one")]
     Part { partition: TopicPartition },
+    #[error("reassembling a leader's producer state: a part does not follow the previous one")]
+    AnswerPart,
     #[error("reading a leader's producer state")]
     Producers(#[source] SnapshotError),
     #[error("checking a batch of partition {partition}")]
@@ -173,6 +175,7 @@ pub fn to_answer(key: SubscriptionKey, answer: &SubscribeAnswer) -> Subscription
                 is_recopy: matches!(answer, SubscribeAnswer::Recopy { .. }),
             })
         }
+        SubscribeAnswer::Tiered(start) => Answer::Tiered(to_tiered(start)),
         SubscribeAnswer::Refused { error, leader_epoch } => Answer::Refused(Refused {
             error: i32::from(error.code()),
             leader_epoch: leader_epoch.0,
@@ -211,6 +214,7 @@ pub fn from_answer(message: &SubscriptionAnswer, leader: NodeId) -> Result<Event
                 false => ProducerTable::decode(&range.producers).map_err(MessageError::Producers)?,
             },
         },
+        Answer::Tiered(tiered) => SubscribeAnswer::Tiered(Box::new(from_tiered(tiered)?)),
         Answer::Refused(refused) => SubscribeAnswer::Refused {
             error: i16::try_from(refused.error)
                 .ok()
@@ -225,6 +229,28 @@ pub fn from_answer(message: &SubscriptionAnswer, leader: NodeId) -> Result<Event
         leader_epoch: LeaderEpoch(message.leader_epoch),
         answer,
     }))
+}
+
+fn to_tiered(start: &TierStart) -> Tiered {
+    let epochs = start.epochs.entries().iter().map(|entry| EpochStart {
+        epoch: entry.epoch.0,
+        start_offset: entry.start.0,
+    });
+    Tiered {
+        epochs: epochs.collect(),
+        producers: start.producers.encode(),
+        bytes_left: 0,
+    }
+}
+
+fn from_tiered(message: &Tiered) -> Result<TierStart, MessageError> {
+    let producers = ProducerTable::decode(&message.producers).map_err(MessageError::Producers)?;
+    let entries = message.epochs.iter();
+    let epochs = entries.map(|entry| (LeaderEpoch(entry.epoch), Offset(entry.start_offset)));
+    Ok(TierStart {
+        epochs: epochs.filter(|&(_, start)| start < producers.end()).collect(),
+        producers,
+    })
 }
 
 pub fn to_batches(key: SubscriptionKey, bounds: Bounds, from: Offset, batches: BatchBytes) -> PartitionBatches {

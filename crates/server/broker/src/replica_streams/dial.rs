@@ -22,6 +22,7 @@ use tonic::{Code, Status};
 use tonic_prost::ProstEncoder;
 use tower::ServiceExt as _;
 
+use super::answer_parts::AnswerJoiner;
 use super::convert::{self, MessageError};
 use super::framing::{self, Decoder};
 use super::links::LeaderLink;
@@ -112,14 +113,15 @@ async fn carry(host: &Arc<impl StreamHost>, link: &Arc<LeaderLink>, lane: Lane) 
     });
     let (mut body, mut decoder) = (response?, Decoder::default());
     link.stream_opened();
-    let mut joiner = Joiner::default();
+    let (mut joiner, mut answers) = (Joiner::default(), AnswerJoiner::default());
     loop {
         let message = traffic
             .unless_silent(SILENCE_MAX, receive(&mut body, &mut decoder))
             .await;
         let message = message.map_err(|_| LinkError::Silent)?;
         let message = message.map_err(|status| LinkError::Stream(Box::new(status)))?;
-        let events = read(link.target.leader, lane, message.ok_or(LinkError::Ended)?, &mut joiner)?;
+        let message = message.ok_or(LinkError::Ended)?;
+        let events = read(link.target.leader, lane, message, &mut joiner, &mut answers)?;
         host.tell(events);
         if let Some(receiving) = joiner.tell(Instant::now()) {
             link.outbox(lane).put(|queue| queue.push_receiving(receiving));
@@ -178,6 +180,7 @@ fn read(
     lane: Lane,
     message: LeaderMessage,
     joiner: &mut Joiner,
+    answer_joiner: &mut AnswerJoiner,
 ) -> Result<Vec<(TopicPartition, Event)>, LinkError> {
     use leader_message::Message;
     let mut events = Vec::new();
@@ -190,9 +193,11 @@ fn read(
             });
         }
         Message::Answers(answers) => {
-            for answer in &answers.answers {
-                let partition = convert::partition_of(&answer.topic_id, answer.partition)?;
-                events.push((partition, convert::from_answer(answer, leader)?));
+            for part in answers.answers {
+                if let Some(answer) = answer_joiner.add(part)? {
+                    let partition = convert::partition_of(&answer.topic_id, answer.partition)?;
+                    events.push((partition, convert::from_answer(&answer, leader)?));
+                }
             }
         }
         Message::Batches(batches) => {

@@ -2,8 +2,10 @@
 //!
 //! * `service`, `followers`: the leader's side. * `links`, `dial`: the follower's side.
 //! * `outbox`: messages waiting to be sent, on either side. * `parts`: batches too large for one message.
+//! * `answer_parts`: producer state too large for one message.
 //! * `convert`: converts between messages and the core's types. * `framing`: gRPC's framing, without copies.
 
+pub(crate) mod answer_parts;
 pub(crate) mod convert;
 mod dial;
 pub(crate) mod followers;

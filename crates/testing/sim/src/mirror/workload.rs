@@ -234,7 +234,7 @@ impl World {
         let source = &mut sources[partition];
         match rng.below(200) {
             0..12 => source.elect(),
-            12..28 if workload.may_compact() => source.compact(wall, rng),
+            12..28 if workload.may_compact() && !self.plan.setup.tiering => source.compact(wall, rng),
             // Retention could delete the only evidence of a rewritten log, along with the differing records.
             28..36 if !workload.is_rewritten => {
                 let copied = first_open.unwrap_or(self.ledgers[partition].committed_end());

@@ -3,6 +3,7 @@
 use super::fault::{Fault, What, Whom};
 use super::{MS, Plan, Time};
 use crate::rng::Rng;
+use crate::weather::Change;
 
 /// An endless sequence of the faults of a seed, in order.
 #[derive(Clone, Debug)]
@@ -30,6 +31,7 @@ impl Weather {
             | What::Throttle => plan.setup.moves,
             What::Administer | What::RecoverQuorum | What::RestoreBackup => plan.setup.careless,
             What::ToggleTiering | What::StoreOutage | What::HangStore => plan.setup.tiering,
+            What::ElectStraggler => plan.setup.tiering && plan.setup.changes.contains(&Change::Unclean),
             What::MoveDirectory | What::FailDisk => plan.setup.disks > 1,
             What::BreakDisk | What::FailSync => plan.setup.disks == 1,
             _ => true,
@@ -83,6 +85,7 @@ impl Weather {
             What::HangDisk => self.rng.between(20 * MS, 1500 * MS),
             What::SlowDisk | What::FullDisk => self.rng.between(20 * MS, 800 * MS),
             What::StoreOutage | What::HangStore => self.rng.between(20 * MS, 300 * MS),
+            What::ElectStraggler => self.rng.between(60 * MS, 300 * MS),
             What::BreakDisk | What::FailDisk => self.rng.between(10 * MS, 600 * MS),
             What::FailSync => self.rng.between(20 * MS, 150 * MS),
             What::RecoverQuorum | What::RestoreBackup => self.rng.between(25 * MS, 80 * MS),

@@ -73,6 +73,7 @@ whats! {
     ToggleTiering "toggle-tiering" 25 "Tiering is enabled for the topic, or sometimes disabled."
     StoreOutage "store-outage" 8 "Every request to the store fails."
     HangStore "hang-store" 4 "The store answers no request for a while."
+    ElectStraggler "elect-straggler" 20 "A follower falls behind the bucket, and then wins an unclean election."
     MoveDirectory "move-directory" 90 "A replica is told to move to a random disk of its broker."
     FailDisk "fail-disk" 10 "One of a broker's disks fails, and later returns or is replaced."
 }

@@ -38,6 +38,8 @@ pub enum Ambush {
     Lurk(usize, Time),
     /// This broker is fenced, and does not learn of it until this time.
     Strand(usize, Time),
+    /// All replicas of the partition die, except the straggler on this broker.
+    Desert(usize, usize),
     /// This broker is committing a move between these two disks.
     Interrupt(usize, [usize; 2]),
 }
@@ -120,6 +122,36 @@ impl World {
         self.after(60 * MS, SimEvent::Ambush(Ambush::Strand(broker, until)));
     }
 
+    /// Cuts a replica off from the others, which go on uploading. Later it is the only replica left.
+    pub(super) fn make_straggler(&mut self, partition: usize, away: Time, rng: &mut Rng) {
+        let (Some(leader), Some(state)) = (self.leader_index(partition), self.controller.state(partition)) else {
+            return;
+        };
+        let chosen = state.replicas[rng.below(state.replicas.len() as u64) as usize];
+        let Some(straggler) = self.broker_index(chosen).filter(|_| self.may_be_ambushed(leader)) else {
+            return;
+        };
+        self.set_topic("unclean.leader.election.enable", "true");
+        self.quiet_until = self.now + away;
+        for other in (0..self.brokers.len()).filter(|&other| other != straggler) {
+            self.hold_link(straggler, other, away + 50 * MS);
+        }
+        self.held_until[straggler] = self.now + 30 * MS;
+        self.suspect(straggler);
+        self.after(away, SimEvent::Ambush(Ambush::Desert(partition, straggler)));
+    }
+
+    fn desert(&mut self, partition: usize, straggler: usize) {
+        let replicas = self.controller.state(partition).map(|state| state.replicas.clone());
+        for node in replicas.filter(|_| self.has_noticed_power_cuts()).unwrap_or_default() {
+            if let Some(broker) = self.broker_index(node).filter(|&broker| broker != straggler) {
+                let down = self.rng.between(60 * MS, 200 * MS);
+                self.crash_for_a_while(broker, End::Killed, down);
+                self.suspect(broker);
+            }
+        }
+    }
+
     fn may_be_ambushed(&self, leader: usize) -> bool {
         let lives = |broker: &crate::broker::Broker| {
             broker.is_gone || (broker.process.is_some() && broker.acts() && broker.disk_state == DiskState::Whole)
@@ -146,6 +178,7 @@ impl World {
                     self.power_cut(plot.follower, soon);
                 }
             }
+            Ambush::Desert(partition, straggler) => self.desert(partition, straggler),
             Ambush::Interrupt(broker, drives) => self.interrupt_move(broker, drives),
             Ambush::Lurk(partition, give_up_at) => self.lay_share_ambush(partition, give_up_at),
             Ambush::Strand(broker, until) => {

@@ -80,6 +80,9 @@ impl World {
             What::ToggleTiering => self.toggle_tiering(rng),
             What::StoreOutage => self.tiers.store.down_until = self.now + lasts,
             What::HangStore => self.tiers.store.hangs_until = self.now + lasts,
+            What::ElectStraggler => {
+                self.make_straggler(self.partition_of(&fault) % self.plan.setup.partitions, lasts, rng)
+            }
             What::MoveDirectory => self.move_directory(victim, self.partition_of(&fault), rng),
             What::FailDisk => self.fail_drive(victim, rng.below(self.plan.setup.disks as u64) as usize, lasts),
             What::ClockJump => {

@@ -58,7 +58,7 @@ impl World {
         self.set_topic(name, &value);
     }
 
-    fn set_topic(&mut self, name: &str, value: &str) {
+    pub(super) fn set_topic(&mut self, name: &str, value: &str) {
         let resource = Resource::Topic(TOPIC.into());
         if self.controller.image().config(&resource, name) != Some(value) {
             self.counts.setting_changes += 1;

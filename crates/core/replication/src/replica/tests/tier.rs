@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use klamm_record::{EndTxnMarker, TxnResult};
 use klamm_types::{
-    EpochStarts, ErrorCode, HighWatermark, LeaderEpoch, LocalStartOffset, LogStartOffset, Offset, ProducerId, Timestamp,
+    EpochStarts, ErrorCode, HighWatermark, LeaderEpoch, LocalStartOffset, LogStartOffset, NodeId, Offset, ProducerId,
+    Timestamp,
 };
 
-use super::{Stage, accepted, answered, subscribed, truncated};
+use super::{Stage, accepted, answered, plain, restart, subscribed, truncated};
 use crate::event::{DeleteRecords, Truncated};
 use crate::producers::Verdict;
 use crate::producers::tests::{batch, in_transaction};
 use crate::{
-    Access, Effect, EpochEnd, Event, OpenedLog, ProducerTable, ReadFrom, RequestId, Role, SubscribeAnswer, Tier,
-    TierStart, TierState,
+    Access, Effect, EpochEnd, Event, Lane, OpenedLog, ProducerTable, ReadFrom, ReplicaBatches, RequestId, Role,
+    SubscribeAnswer, Tier, TierStart, TierState,
 };
 
 fn epochs(entries: &[(i32, i64)]) -> EpochStarts {
@@ -234,6 +235,41 @@ fn a_new_replica_knows_every_producer_and_epoch_of_the_bucket() {
             .replica
             .defers_to_leader(Offset(4_500), ReadFrom::InSyncReplica)
     );
+}
+
+#[test]
+fn a_follower_adopts_a_log_start_inside_its_first_batch_after_each_restart() {
+    let mut stage = tiered(OpenedLog::default());
+    stage.view.tier = Some(Tier::default());
+    let (log_start, producers) = (LogStartOffset(1), ProducerTable::new(Offset(1)));
+    let accepted = SubscribeAnswer::Accepted {
+        high_watermark: HighWatermark(2),
+        log_start,
+        recopy_offset: Offset(0),
+    };
+    let push = |subscription| {
+        Event::ReplicaBatches(ReplicaBatches {
+            leader: NodeId(2),
+            lane: Lane::CatchUp,
+            subscription,
+            leader_epoch: LeaderEpoch(5),
+            from: Offset(1),
+            batches: vec![plain(2).assigned(Offset(0), LeaderEpoch(5))],
+            high_watermark: HighWatermark(2),
+            log_start,
+        })
+    };
+    let advance = Effect::AdvanceLogStart { to: log_start };
+    let (number, ..) = subscribed(&stage.follow(2, 5));
+    stage.step(answered(number, SubscribeAnswer::OutOfRange { log_start, producers }));
+    let (number, ..) = subscribed(&stage.step(truncated(1, 1)));
+    assert!(stage.step(answered(number, accepted.clone())).contains(&advance));
+    stage.step(Event::LogStartAdvanced { log_start });
+    assert!(stage.step(push(number)).contains(&restart(0)));
+    let (number, ..) = subscribed(&stage.step(truncated(0, 0)));
+    stage.step(answered(number, accepted));
+    stage.step(push(number));
+    assert!(stage.written(1).contains(&advance));
 }
 
 #[test]
