@@ -70,8 +70,10 @@ impl Items {
         items
     }
 
-    pub fn count(&self, kind: Kind) -> usize {
-        let mut names = Vec::from_iter(self.first.iter().chain(&self.last).filter(|item| item.kind == kind));
+    /// How many items of this kind a cluster has.
+    pub fn count(image: &Image, kind: Kind) -> usize {
+        let items = image.to_records().into_iter().filter_map(Item::of);
+        let mut names = Vec::from_iter(items.filter(|item| item.kind == kind));
         // A user may have a password for each mechanism.
         names.dedup_by(|one, next| kind == Kind::Password && one.name == next.name);
         names.len()

@@ -307,7 +307,7 @@ fn existing_items_stay_and_acls_on_the_cluster_come_last() {
             "User:ann on allowed"
         ]
     );
-    assert_eq!((items.last.len(), items.count(Kind::Acl)), (1, 3));
+    assert_eq!((items.last.len(), Items::count(&source, Kind::Acl)), (1, 3));
     assert_eq!(
         items.omitted,
         [Kind::Setting.warn("num.partitions", "this cluster keeps its own")]

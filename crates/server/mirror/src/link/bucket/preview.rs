@@ -26,6 +26,7 @@ struct Survey<'a> {
     source: &'a Source,
     catalog: &'a Catalog,
     image: &'a Image,
+    restores: bool,
     /// The newest recovery point, if the link reads an earlier one.
     later: Option<&'a Point>,
 }
@@ -55,6 +56,7 @@ pub(in crate::link) async fn preview(links: &Links, link: &Link) -> Result<Mirro
         source: &source,
         catalog: &catalog,
         image: &image,
+        restores: link.restores(),
         later: later.as_ref(),
     };
     let keys = selected
@@ -113,10 +115,9 @@ async fn later_point(source: &Source, link: &Link) -> Result<Option<Point>, Buck
 }
 
 fn add_items(preview: &mut MirrorPreview, omitted: &mut Vec<Omission>, theirs: &Image, ours: &Image) {
-    let items = Items::of(theirs, ours);
     [preview.users, preview.acls, preview.quotas, preview.settings] =
-        [Kind::Password, Kind::Acl, Kind::Quota, Kind::Setting].map(|kind| items.count(kind) as u64);
-    omitted.extend(items.omitted);
+        [Kind::Password, Kind::Acl, Kind::Quota, Kind::Setting].map(|kind| Items::count(theirs, kind) as u64);
+    omitted.extend(Items::of(theirs, ours).omitted);
     let is_restored = |topic| {
         ours.mirrored_topic(topic)
             .and_then(|topic| ours.mirror_link(&topic.link))
@@ -200,10 +201,12 @@ impl Survey<'_> {
         Ok(Surveyed {
             end: log.bounds.end,
             bytes: size(&log.objects),
-            inherited_bytes: self
-                .image
-                .lacks_bucket()
-                .map_or_else(|| size(inheritable(self.image, &log)), |_| 0),
+            inherited_bytes: match (self.image.lacks_bucket(), self.restores) {
+                (Some(_), _) => 0,
+                // The dry run may come from the source itself, which is not where a restore would take place.
+                (None, true) => size(log.inheritable()),
+                (None, false) => size(inheritable(self.image, &log)),
+            },
             later_offsets: (tiered_end.max(later_end.unwrap_or_default()).0 - log.bounds.end.0)
                 .try_into()
                 .unwrap_or(0),

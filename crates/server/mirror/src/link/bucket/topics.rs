@@ -50,8 +50,12 @@ pub(super) fn select<'a>(image: &Image, link: &Link, catalog: &'a Catalog) -> (V
         ));
     }
     if link.restores() {
-        // An empty cluster is a valid backup.
-        omitted.retain(|item| item.kind != Kind::Pattern || !link.pattern.as_str().is_empty());
+        // An empty cluster is a valid backup, but a mistyped pattern must not look like a success.
+        if let Some(index) = omitted.iter().position(|item| item.kind == Kind::Pattern) {
+            let pattern = omitted.remove(index).name;
+            let unmatched = Kind::Pattern.missing(pattern, "no topic of the recovery point is selected");
+            omitted.extend((!wanted.is_empty()).then_some(unmatched));
+        }
         let deleted = omitted
             .iter_mut()
             .filter(|item| item.kind == Kind::Topic && link.excluded.contains(&*item.name));
