@@ -127,6 +127,9 @@ run_faults() {
   [ -n "$quick" ] || "$tested/klamm-faults" run kill-leader --tls
 }
 
+step tiering 45 needs=venv,weed,binaries reads="$python",tests/tiering
+run_tiering() { tests/tiering/run "$tested/klamm" ${quick:+--quick}; }
+
 step containers 15 needs=venv,containers,binaries reads="$python",tests/containers,tests/kubernetes,deploy,scripts
 run_containers() {
   tests/containers/run "$tested/klamm" ${quick:+--quick}
@@ -172,4 +175,5 @@ install_packages() {
     [ -n "$(missing java)" ] || tests/applications/run --install java
   fi
   [ -n "$(missing npm)" ] || tests/console/install
+  [ -n "$(missing venv)$(missing weed)" ] || python3 tests/lib/s3_server.py
 }

@@ -14,6 +14,7 @@ missing() { # TOOL
   # Debian has the module venv even without the package python3-venv, but not ensurepip.
   venv) works python3 -c 'import sys, ensurepip; assert sys.version_info >= (3, 11)' || echo "no Python 3.11 with venv" ;;
   java) { have java && have javac && have mvn; } || echo "no JDK with Maven" ;;
+  weed) [ -n "${WEED:-}" ] || have weed || have micromamba || echo "no SeaweedFS, and no micromamba to install it" ;;
   chromium) have "${CHROMIUM:-chromium}" || echo "no Chromium" ;;
   namespaces) { have nsenter && works unshare --map-root-user --net --mount ip link set lo up; } || echo "no user namespaces with ip" ;;
   fuse) { [ "$EUID" = 0 ] && [ -e /dev/fuse ]; } || echo "no root with /dev/fuse" ;;

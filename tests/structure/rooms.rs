@@ -21,6 +21,8 @@ const ROOMS: &[&str] = &[
     "grpc",
     "backend",
     "controllers",
+    // Uploads to the bucket and reads from it. It reaches the partitions through a trait.
+    "tier",
     "producer_ids",
     // Streams to and from other brokers.
     "replica_streams",
@@ -28,8 +30,10 @@ const ROOMS: &[&str] = &[
     "partitions/topic",
     "partitions/to_controller",
     // The state and the messages of a worker, and what the whole data path shares.
+    "partitions/state/compaction_holds",
     "partitions/state/config",
     "partitions/state/fetches",
+    "partitions/state/health",
     "partitions/state/inbox",
     "partitions/state/log_starts",
     "partitions/state/mailbox",
@@ -43,6 +47,8 @@ const ROOMS: &[&str] = &[
     "partitions/state/hosting",
     "partitions/state/threads",
     "partitions/state/workers",
+    "partitions/state/directory",
+    "partitions/state/directory_moves",
     "partitions/state/shared",
     "partitions/state/context",
     "partitions/state/mod",
@@ -60,6 +66,7 @@ const ROOMS: &[&str] = &[
     "coordinator",
     "services",
     "mirror_port",
+    "backup_port",
 ];
 
 fn sources() -> PathBuf {
