@@ -118,11 +118,15 @@ impl Log {
         high_watermark: HighWatermark,
         count_max: usize,
     ) -> Result<Option<Retired>, ChangeError> {
+        self.delete_first_segments(self.expired(now, high_watermark, count_max))
+    }
+
+    /// Deletes `count` segments from the front. If the open one is among them, a new one begins.
+    pub(crate) fn delete_first_segments(&mut self, mut count: usize) -> Result<Option<Retired>, ChangeError> {
         // Old segments are deleted even if the disk is full or the log is damaged.
         if self.failure() == Some(Failure::Flush) {
             return Err(ChangeError::Failed(Failure::Flush));
         }
-        let mut count = self.expired(now, high_watermark, count_max);
         if count == 0 {
             return Ok(None);
         }

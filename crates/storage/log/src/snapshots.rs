@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use klamm_record::{Batch, crc32c};
+use klamm_record::{Batch, BatchHeader, crc32c};
 use klamm_types::Offset;
 
 use crate::disk::{Disk, OpenMode, read_small, remove_if_present, write_cache};
@@ -160,6 +160,19 @@ impl Log {
             .as_ref()
             .map_or(self.segments[0].base, |snapshot| snapshot.offset);
         Ok((newest, self.replay(from)))
+    }
+
+    /// The header of the batch that contains `offset`; `None` if the segments lack it or it cannot be read. Waits for
+    /// the disk.
+    pub fn header_at(&self, offset: Offset) -> Option<BatchHeader> {
+        let segment = Some(self.segment_of(offset)).filter(|segment| (segment.base..segment.end).contains(&offset))?;
+        let located = locate(
+            &segment.view(&self.config),
+            hint(segment, offset),
+            offset,
+            Wait::Allowed,
+        );
+        located.ok().map(|located| located.header)
     }
 
     /// All batches of the log, for a caller that cannot use any snapshot.

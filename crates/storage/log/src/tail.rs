@@ -65,14 +65,14 @@ pub enum ForClient {
 }
 
 impl BatchBytes {
-    pub(crate) fn empty(offset: Offset) -> BatchBytes {
+    pub fn empty(offset: Offset) -> BatchBytes {
         BatchBytes {
             next_offset: offset,
             ..BatchBytes::default()
         }
     }
 
-    pub(crate) fn one(bytes: Bytes, next_offset: Offset) -> BatchBytes {
+    pub fn one(bytes: Bytes, next_offset: Offset) -> BatchBytes {
         BatchBytes {
             size: bytes.len(),
             chunks: vec![bytes],
@@ -82,7 +82,8 @@ impl BatchBytes {
 
     /// Lets batches that were read from `offset` on begin there if the first one is a placeholder left by compaction.
     /// Otherwise a follower whose log ends inside the placeholder would be sent offsets that it already has.
-    pub(crate) fn trimmed(mut self, offset: Offset) -> BatchBytes {
+    #[must_use]
+    pub fn trimmed(mut self, offset: Offset) -> BatchBytes {
         let Some(first) = self.chunks.first() else {
             return self;
         };

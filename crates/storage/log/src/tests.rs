@@ -9,6 +9,7 @@ mod faults;
 mod machine;
 mod recovery;
 mod retention;
+mod tiered;
 mod timestamps;
 mod twin;
 mod without_timestamps;

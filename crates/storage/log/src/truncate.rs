@@ -140,6 +140,7 @@ impl Log {
 
     fn start_again(&mut self, offset: Offset) -> Result<(), DiskError> {
         progress::remove(&*self.disk, &self.dir)?;
+        self.remove_tiered_epochs()?;
         self.tail.clear();
         self.forget_above(Offset::NONE)?;
         let path = self.dir.join(EPOCHS_FILE);

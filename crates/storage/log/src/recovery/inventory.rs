@@ -8,6 +8,7 @@ use crate::compaction::{finish_joining, progress};
 use crate::disk::EntryKind;
 use crate::error::DiskError;
 use crate::names::{self, FileKind};
+use crate::tiered::{self, TieredEpochs};
 
 /// The files in the directory.
 pub(super) struct Inventory {
@@ -17,6 +18,7 @@ pub(super) struct Inventory {
     pub snapshots: Vec<Offset>,
     has_compacted_offset: bool,
     has_recopy_offset: bool,
+    has_tiered_epochs: bool,
 }
 
 impl Opening {
@@ -37,6 +39,7 @@ impl Opening {
         let entries = self.disk.list(dir).map_err(DiskError::at("listing", dir))?;
         let has_compacted_offset = entries.iter().any(|entry| entry.name == progress::FILE);
         let has_recopy_offset = entries.iter().any(|entry| entry.name == recopy::FILE);
+        let has_tiered_epochs = entries.iter().any(|entry| entry.name == tiered::FILE);
         let (mut bases, mut snapshots, mut indexes) = (Vec::new(), Vec::new(), Vec::new());
         for entry in entries.into_iter().filter(|entry| entry.kind == EntryKind::File) {
             match names::kind(&entry.name) {
@@ -61,6 +64,7 @@ impl Opening {
             snapshots,
             has_compacted_offset,
             has_recopy_offset,
+            has_tiered_epochs,
         })
     }
 
@@ -68,6 +72,13 @@ impl Opening {
         match found.has_recopy_offset {
             true => RecopyOffset::load(&*self.disk, &self.dir, compacted_to),
             false => Ok(RecopyOffset::without_file(compacted_to)),
+        }
+    }
+
+    pub(super) fn tiered_epochs(&self, found: &Inventory) -> Result<Option<TieredEpochs>, DiskError> {
+        match found.has_tiered_epochs {
+            true => TieredEpochs::load(&*self.disk, &self.dir).map(Some),
+            false => Ok(None),
         }
     }
 

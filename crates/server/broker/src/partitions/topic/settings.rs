@@ -29,6 +29,9 @@ impl TopicSettings {
         }
         if image.holds_cleanup(name) {
             (log.retention_ms, log.retention_bytes, log.compaction) = (None, None, None);
+        } else if let Some(tier) = image.tier_config(name) {
+            log.local_retention_ms = (tier.local_retention_ms >= 0).then_some(tier.local_retention_ms);
+            log.local_retention_bytes = u64::try_from(tier.local_retention_bytes).ok();
         }
         TopicSettings {
             produce: produce_rules(&topic),

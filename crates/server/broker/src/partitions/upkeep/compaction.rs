@@ -16,6 +16,7 @@ use klamm_types::{Moment, PartitionId, TopicPartition};
 use crate::pace::background::Piece;
 use crate::partitions::state::command::{Command, CompactionResult};
 use crate::partitions::state::context::Context;
+use crate::partitions::state::directory::Directory;
 use crate::partitions::state::hosted::{Compaction, Hosted, Slot, Slots};
 use crate::partitions::state::shared::Shared;
 use crate::space::Level;
@@ -36,10 +37,11 @@ pub(crate) fn compact(slots: &mut Slots, ctx: &mut Context) {
             Compaction::Resting => true,
             Compaction::UnderWay => false,
             Compaction::OutOfSpace { space_bytes, retry_at } => {
-                ctx.now.moment >= retry_at || usable_space(&ctx.shared) > space_bytes.saturating_add(space_bytes / 8)
+                ctx.now.moment >= retry_at || usable_space(&ctx.directory) > space_bytes.saturating_add(space_bytes / 8)
             }
         };
         if may_start
+            && ctx.shared.compaction_holds.allows(partition, ctx.now.moment)
             && let Some(job) = start_compaction(&hosted.replica, log, now)
             && begin(ctx, partition, job)
         {
@@ -84,13 +86,13 @@ pub(crate) fn compacted(slots: &mut Slots, ctx: &mut Context, compacted: Compact
 
 /// Returns false if too many logs are queued already.
 fn begin(ctx: &Context, partition: TopicPartition, job: CompactionJob) -> bool {
-    let (shared, inbox) = (Arc::clone(&ctx.shared), ctx.inbox());
-    let submitted = ctx.shared.threads.compactions.submit(move || {
-        let pauses = Pauses::new(&shared);
-        let result = job.within(usable_space(&shared)).run(&|bytes| {
+    let (shared, directory, inbox) = (Arc::clone(&ctx.shared), Arc::clone(&ctx.directory), ctx.inbox());
+    let submitted = ctx.directory.threads.compactions.submit(move || {
+        let pauses = Pauses::new(&shared, &directory);
+        let result = job.within(usable_space(&directory)).run(&|bytes| {
             pauses.after(bytes);
             // The new files are removed when a run is stopped.
-            !shared.threads.ending.load(Ordering::Relaxed) && shared.space.level() < Level::ReadOnly
+            !directory.threads.ending.load(Ordering::Relaxed) && directory.space.level() < Level::ReadOnly
         });
         // The worker may have ended.
         let _ = inbox.push(Command::Compacted(Box::new(CompactionResult { partition, result })));
@@ -99,10 +101,10 @@ fn begin(ctx: &Context, partition: TopicPartition, job: CompactionJob) -> bool {
 }
 
 /// The disk space that a run may use now.
-fn usable_space(shared: &Shared) -> u64 {
-    let room = shared.space.room();
+fn usable_space(directory: &Directory) -> u64 {
+    let room = directory.space.room();
     // The housekeeper's last measurement does not include the files of the previous run.
-    let measured = shared.data.disk.space(&shared.data.path);
+    let measured = directory.data.disk.space(&directory.data.path);
     room.marks
         .for_compaction(measured.map_or(room.available, |space| space.available))
 }
@@ -110,16 +112,18 @@ fn usable_space(shared: &Shared) -> u64 {
 /// Pauses a run between its pieces.
 struct Pauses<'a> {
     shared: &'a Shared,
+    directory: &'a Directory,
     /// When the last pause ended.
     resumed: Cell<Moment>,
     /// How many bytes the broker had appended when it began.
     appended: Cell<u64>,
 }
 
-impl Pauses<'_> {
-    fn new(shared: &Shared) -> Pauses<'_> {
+impl<'a> Pauses<'a> {
+    fn new(shared: &'a Shared, directory: &'a Directory) -> Pauses<'a> {
         Pauses {
             shared,
+            directory,
             resumed: Cell::new(shared.clock.moment()),
             appended: Cell::new(shared.metrics.appended_bytes.get()),
         }
@@ -133,8 +137,13 @@ impl Pauses<'_> {
             took: now.since(self.resumed.get()),
             beside_appends: self.appended.replace(appended) != appended,
         };
-        let is_urgent = shared.space.level() != Level::Ample;
-        let wait = shared.threads.background_pace.lock().pause(now, piece, is_urgent);
+        let is_urgent = self.directory.space.level() != Level::Ample;
+        let wait = self
+            .directory
+            .threads
+            .background_pace
+            .lock()
+            .pause(now, piece, is_urgent);
         if wait > PAUSE_MIN {
             std::thread::sleep(wait);
             shared.metrics.compaction_pause_seconds.observe(wait);
@@ -147,7 +156,8 @@ fn exchange(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, done: Compact
     let exchanged = log.exchange_compacted(done);
     if let Some(remove) = log.take_replaced() {
         let delay = Duration::from_millis(remove.delay_ms);
-        Arc::clone(&ctx.shared).remove_later(delay, move |shared| shared.remove_segments(remove));
+        ctx.directory
+            .remove_later(delay, move |directory| directory.remove_segments(remove));
     }
     match exchanged {
         Ok(Exchanged::Partly(rest)) => {
@@ -159,7 +169,7 @@ fn exchange(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, done: Compact
             None
         }
         Ok(Exchanged::Wholly(outcome)) if outcome.is_out_of_space && outcome.segments == 0 => {
-            let (space_bytes, retry_at) = (usable_space(&ctx.shared), ctx.now.moment + OUT_OF_SPACE_WAIT);
+            let (space_bytes, retry_at) = (usable_space(&ctx.directory), ctx.now.moment + OUT_OF_SPACE_WAIT);
             hosted.compaction = Compaction::OutOfSpace { space_bytes, retry_at };
             ctx.shared.metrics.compaction_failures.add(1);
             tracing::warn!(

@@ -1,8 +1,8 @@
 //! Deletes expired segments.
 
-use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_log::Pressure;
 use klamm_partition::delete_expired;
 use klamm_replication::Event;
 use klamm_types::TopicPartition;
@@ -10,8 +10,9 @@ use klamm_types::TopicPartition;
 use crate::partitions::state::command::Command;
 use crate::partitions::state::context::Context;
 use crate::partitions::state::hosted::{Slot, Slots};
+use crate::space::Level;
 
-/// Checks the log of a partition. Returns the event of its new log start, if it has one.
+/// Checks the log of a partition. Returns the event of its new local start, if it has one.
 pub(crate) fn retain(slots: &mut Slots, ctx: &mut Context, partition: TopicPartition) -> Option<Event> {
     let Some(Slot::Ready(hosted, log)) = slots.get_mut(&partition) else {
         return None;
@@ -20,13 +21,24 @@ pub(crate) fn retain(slots: &mut Slots, ctx: &mut Context, partition: TopicParti
         // The segment that is to be truncated must still exist when the cut is tried again.
         return None;
     }
-    let expired = delete_expired(log, &hosted.name, &hosted.replica, ctx.shared.clock.now().wall)?;
+    let pressure = match ctx.directory.space.level() >= Level::Low {
+        true => Pressure::LowDisk,
+        false => Pressure::None,
+    };
+    let expired = delete_expired(
+        log,
+        &hosted.name,
+        &hosted.replica,
+        ctx.shared.clock.now().wall,
+        pressure,
+    )?;
     if expired.has_more {
         let _ = ctx.inbox().push(Command::Retain(partition));
     }
     ctx.shared.metrics.segments_deleted.add(expired.segments as u64);
     let delay = Duration::from_millis(expired.remove.delay_ms);
-    Arc::clone(&ctx.shared).remove_later(delay, move |shared| shared.remove_segments(expired.remove));
+    ctx.directory
+        .remove_later(delay, move |directory| directory.remove_segments(expired.remove));
     ctx.touch(hosted);
     Some(expired.event)
 }

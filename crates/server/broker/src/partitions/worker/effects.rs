@@ -79,8 +79,16 @@ fn perform(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, effect: Effect
         Effect::RemoveUnflushedMark => unflushed::change(ctx, hosted, log, unflushed::Change::Remove),
         Effect::Truncate { to } => hosted.cut = Some(Cut::To(to)),
         Effect::RestartLog { at, producers } => hosted.cut = Some(Cut::RestartAt(at, producers)),
+        Effect::RestartAtTier(start) => hosted.cut = Some(Cut::RestartAtTier(start)),
+        Effect::LoadTierState => ctx.shared.tier.as_ref()?.load_state(hosted.id),
         Effect::AdvanceLogStart { to } => {
             ctx.touch(hosted);
+            // DeleteRecords waits until the pointer has the new log start.
+            if let Some(tier) = &ctx.shared.tier
+                && hosted.replica.tier().is_some_and(|pointer| pointer.log_start < to)
+            {
+                tier.wake(hosted.id);
+            }
             return advance_log_start(log, &hosted.name, to);
         }
         Effect::StoreLogStart { log_start } => deletions::store(ctx, hosted, log, log_start),
@@ -163,7 +171,7 @@ fn complete_produce(ctx: &Context, hosted: &mut Hosted, request: RequestId, resu
         Err(error) => {
             ctx.shared.metrics.produce_errors.add(1);
             let mut told = hosted.error(error.code);
-            if error.code == ErrorCode::KafkaStorageError && ctx.shared.space.level() >= Level::Full {
+            if error.code == ErrorCode::KafkaStorageError && ctx.directory.space.level() >= Level::Full {
                 told.message =
                     Some("the disk is full; retry until the partition has another leader or space is free".to_owned());
             }

@@ -11,6 +11,7 @@ use klamm_types::{ErrorCode, LogStartOffset};
 
 use crate::partitions::state::command::DeleteRecordsCommand;
 use crate::partitions::state::context::Context;
+use crate::partitions::state::directory::Directory;
 use crate::partitions::state::hosted::Hosted;
 use crate::partitions::state::shared::Shared;
 
@@ -37,22 +38,22 @@ pub(crate) fn complete(hosted: &mut Hosted, request: RequestId, result: Result<L
 pub(crate) fn store(ctx: &Context, hosted: &Hosted, log: &Log, log_start: LogStartOffset) {
     // The core of a log that has failed is about to stop.
     let Some(marks) = hosted.marks(log) else { return };
-    ctx.shared.data.checkpoints.update(hosted.id, marks);
-    ctx.shared.log_starts.0.lock().push((hosted.id, log_start));
-    let shared = Arc::clone(&ctx.shared);
-    ctx.shared.threads.background.submit_owed(move || {
+    ctx.directory.data.checkpoints.update(hosted.id, marks);
+    ctx.directory.log_starts.0.lock().push((hosted.id, log_start));
+    let (shared, directory) = (Arc::clone(&ctx.shared), Arc::clone(&ctx.directory));
+    ctx.directory.threads.background.submit_owed(move || {
         // An earlier job, or the housekeeper, may have taken this log start along.
-        if !shared.log_starts.0.lock().is_empty() {
-            write(&shared);
+        if !directory.log_starts.0.lock().is_empty() {
+            write(&shared, &directory);
         }
     });
 }
 
 /// Writes the checkpoints, and tells the cores whose log starts are on the disk now. If the disk refuses, the
 /// housekeeper's next checkpoint is the next attempt.
-pub(crate) fn write(shared: &Shared) {
-    let taken = std::mem::take(&mut *shared.log_starts.0.lock());
-    match shared.data.checkpoints.write() {
+pub(crate) fn write(shared: &Shared, directory: &Directory) {
+    let taken = std::mem::take(&mut *directory.log_starts.0.lock());
+    match directory.data.checkpoints.write() {
         Ok(()) => {
             let stored = taken
                 .into_iter()
@@ -60,8 +61,9 @@ pub(crate) fn write(shared: &Shared) {
             shared.workers.send_events(stored, None, None);
         }
         Err(error) => {
-            shared.log_starts.0.lock().extend(taken);
+            directory.log_starts.0.lock().extend(taken);
             tracing::error!(error = chain(&error), "writing the checkpoints failed");
+            directory.health.fail_for("writing the checkpoints", &error.source);
         }
     }
 }
