@@ -3,7 +3,7 @@
 //! Every method may wait for the disk. The caller MUST NOT work on one directory name from two threads at once; the
 //! roster of `klamm-hosting` issues its orders accordingly.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -45,6 +45,8 @@ pub struct DataDir {
     has_failed_to_retire: AtomicBool,
     /// The directories of hosted replicas, and of released replicas that could not be retired.
     locations: Mutex<BTreeMap<TopicPartition, Arc<Location>>>,
+    /// The released replicas among `locations`.
+    unretired: Mutex<BTreeSet<TopicPartition>>,
 }
 
 impl DataDir {
@@ -56,6 +58,7 @@ impl DataDir {
             path: path.to_owned(),
             has_failed_to_retire: AtomicBool::new(false),
             locations: Mutex::default(),
+            unretired: Mutex::default(),
         })
     }
 
@@ -143,6 +146,7 @@ impl DataDir {
     pub(crate) fn locate(&self, partition: &NamedPartition) -> Arc<dyn Disk> {
         let location = Arc::new(Location::new(Arc::clone(&self.disk), self.path.join(&*partition.name)));
         self.locations.lock().insert(partition.id, Arc::clone(&location));
+        self.unretired.lock().remove(&partition.id);
         location
     }
 
@@ -212,12 +216,22 @@ impl DataDir {
                 "renaming the directory of a released partition failed"
             );
             self.has_failed_to_retire.store(true, Ordering::Relaxed);
+            self.unretired.lock().insert(partition.id);
             None
         })?;
         if disposal == Disposal::Stray {
             tracing::warn!(path = %path.display(), "renamed and kept a partition that is not in the metadata");
         }
         (disposal == Disposal::Delete).then_some(path)
+    }
+
+    /// Keeps the directory of the partition's released replica as a stray, if retiring it has failed.
+    pub(crate) fn retire_again(&self, partition: &NamedPartition) -> Result<(), DirectoryError> {
+        if self.unretired.lock().contains(&partition.id) {
+            self.retire_directory(partition, Disposal::Stray)?;
+            directory::sync(self.disk.as_ref(), &self.path)?;
+        }
+        Ok(())
     }
 
     /// The directory may have been renamed since the roster released the replica.
@@ -232,6 +246,7 @@ impl DataDir {
             .map_or_else(|| Arc::clone(&partition.name), |location| location.name());
         let path = directory::retire(self.disk.as_ref(), &self.path, &NamedPartition { id, name }, disposal)?;
         self.locations.lock().remove(&id);
+        self.unretired.lock().remove(&id);
         Ok(path)
     }
 

@@ -120,6 +120,7 @@ impl FutureReplica {
 
     fn take_name(&mut self, path: PathBuf, marks: Marks) -> Result<Arc<dyn Disk>, HostError> {
         let (data, partition) = (&self.data, &self.partition);
+        data.retire_again(partition)?;
         // The original's disk may have hung for so long that the replica was rebuilt here meanwhile.
         if let Some(other) = data.location(partition.id) {
             let path = data.path.join(&*other.name());

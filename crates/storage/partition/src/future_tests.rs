@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use klamm_hosting::{Disposal, NamedPartition};
-use klamm_log::disk::sim::Fault;
+use klamm_log::disk::sim::{Effect, Fault, Operation};
 use klamm_log::{CompactionRules, Disk, Exchanged, Journal, Log, LogConfig, Round, SimDisk, UnflushedMark};
 use klamm_record::{Batch, BatchBuilder, BatchOptions};
 use klamm_replication::{Limits, OpenedLog, ProducerTable, Replica};
@@ -245,4 +245,18 @@ fn a_late_copy_leaves_a_rebuilt_replica_alone() {
     data.remove(&future.discard().unwrap(), &mut || ());
     let expected = batches(&rebuilt);
     assert_eq!(batches(&after_power_cut(&target).unwrap().0), expected);
+}
+
+#[test]
+fn a_replica_returns_to_a_disk_that_failed_to_retire_it() {
+    let (home, away) = (SimDisk::new(), SimDisk::new());
+    let data = data_dir(&home);
+    let (mut log, _) = data.create(&named("t-0"), config(), NOW).unwrap();
+    write(&mut log, 0..3, 1);
+    let mut moved = complete(&mut future(&data_dir(&away)), &mut log, OpenedLog::default()).unwrap();
+    home.inject(Fault::next(Operation::Rename, "t-0", Effect::Io));
+    assert_eq!(data.retire(&named("t-0"), Some(log), Disposal::Delete), None);
+    write(&mut moved, 3..5, 2);
+    drop(complete(&mut future(&data), &mut moved, OpenedLog::default()).unwrap());
+    assert_eq!(batches(&after_power_cut(&home).unwrap().0), batches(&moved));
 }

@@ -144,6 +144,8 @@ async fn replicas_can_only_be_assigned_to_the_one_data_directory() {
         }
         let front = Front::start(Fake::new(world)).await;
         front.fake.with(|state| state.data_directory.path = "/data".to_owned());
+        let id = klamm_types::DirectoryId::from_u128(1);
+        front.fake.with(|state| state.data_directory.id = Some(id));
         let topics = vec![AlterReplicaLogDirTopic {
             name: "t",
             partitions: vec![0, 1, 2],

@@ -8,7 +8,7 @@ use std::time::Duration;
 use klamm_hosting::NamedPartition;
 use klamm_log::{Log, LogConfig};
 use klamm_partition::set_aside::Protection;
-use klamm_partition::{CutError, chain};
+use klamm_partition::{Cut, CutError, chain};
 use klamm_replication::{Event, OpenedLog, Replica};
 use klamm_types::TopicPartition;
 
@@ -92,7 +92,8 @@ impl Worker {
         let Some(order) = hosted.cut.take() else {
             return;
         };
-        tracing::info!(partition = &*hosted.name, ?order, "truncating the log");
+        let (offset, restarts) = (order.offset().0, !matches!(order, Cut::To(_)));
+        tracing::info!(partition = &*hosted.name, offset, restarts, "truncating the log");
         self.ctx.shared.metrics.truncations.add(1);
         hosted.started_cut = Some(order);
         self.try_cut(partition);
