@@ -10,7 +10,7 @@ use klamm_types::{NodeId, PartitionId, Timestamp, TopicPartition};
 
 klamm_broker::definitions! {
     "klamm_";
-    /// 1 while a data directory works. Only brokers with several directories have the `klamm_directory_*` metrics.
+    /// 1 while a data directory works. Only brokers with several directories report metrics for each one.
     ONLINE = "directory_online": Gauge, "", ["path"];
     /// Size of the disk that holds the directory.
     CAPACITY = "directory_disk_bytes": Gauge, "bytes", ["path"];
