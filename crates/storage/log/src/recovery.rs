@@ -351,8 +351,7 @@ impl Opening {
             // A process that crashed may have left directory entries that are only in the page cache.
             self.shared.directory_changed();
         }
-        let known = if hint.clean_stop { end } else { self.point };
-        let flushed = known.max(start).min(end);
+        let flushed = if hint.clean_stop { end } else { self.point }.max(start).min(end);
         let replayed_from = producer_snapshot.as_ref().map_or(start, |snapshot| snapshot.offset);
         let mut log = Log {
             compacted_to: compacted_to.max(start),

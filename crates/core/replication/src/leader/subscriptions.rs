@@ -24,19 +24,15 @@ pub(crate) enum Subscribed {
 impl Leader {
     pub fn subscribe(&mut self, ctx: &mut Context<'_>, subscribe: Subscribe) -> Subscribed {
         let tiered_end = self.tiered_end(ctx.log);
-        let refuse = |error| SubscribeAnswer::Refused {
-            error,
-            leader_epoch: self.epoch,
-        };
+        let leader_epoch = self.epoch;
+        let refuse = |error| SubscribeAnswer::Refused { error, leader_epoch };
         let Some(peer) = self.peers.get_mut(&subscribe.follower) else {
-            let answer = refuse(ErrorCode::ReplicaNotAvailable);
-            answer_subscribe(ctx, &subscribe, answer);
+            answer_subscribe(ctx, &subscribe, refuse(ErrorCode::ReplicaNotAvailable));
             return Subscribed::Answered;
         };
         match self.view.brokers.get(&subscribe.follower) {
             Some(broker) if broker.epoch > subscribe.broker_epoch => {
-                let answer = refuse(ErrorCode::StaleBrokerEpoch);
-                answer_subscribe(ctx, &subscribe, answer);
+                answer_subscribe(ctx, &subscribe, refuse(ErrorCode::StaleBrokerEpoch));
                 return Subscribed::Answered;
             }
             Some(broker) if broker.epoch == subscribe.broker_epoch => {}

@@ -316,6 +316,9 @@ impl World {
             directory.flusher.forget(named.id);
         }
         process.host.throttles.forget(named.id);
+        // A replica that was removed and added again in one image may belong on another disk.
+        let stays = process.host.roster.directory_of(named.id).is_some();
+        self.counts.spare_logs += u64::from(stays && disposal == Disposal::Stray);
         let files = self.files(replica_id);
         files.end_before_release = files.end_before_release.max(files.written);
         let log = process.hosted.remove(&partition).map(|own| own.log);

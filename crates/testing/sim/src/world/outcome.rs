@@ -145,7 +145,7 @@ counts! {
     /// Copies that were given up, and those of them that failed.
     discarded_copies
     failed_copies
-    /// Second logs of a replica that a start has found.
+    /// Logs that were given up because their replica belongs on another disk.
     spare_logs
     /// Failures of one of a broker's several disks.
     failed_disks

@@ -356,6 +356,7 @@ fn a_presumed_tier_keeps_the_log_start_but_holds_up_no_deletion() {
     });
     stage.lead(5);
     stage.followers_join();
+    stage.acknowledge_from(3, 120, 0);
     assert_eq!(starts(&stage), (0, 80));
     let (request, log_start) = (RequestId(7), LogStartOffset(30));
     stage.step(Event::DeleteRecords(DeleteRecords {
