@@ -244,6 +244,7 @@ def test_lost_objects_need_the_operators_consent(start, bucket):
     # A flipped bit shows only in the download.
     damaged = next(path for path in bucket.glob("*/cluster/partitions/*/0/*.data") if value(0) in path.read_bytes())
     damaged.write_bytes(damaged.read_bytes().replace(value(0), value(1)))
+    assert "no topic of the" in refusal(new, f"{restore} --topics typo")
     assert "restored empty" in new.run(f"{restore} --dry-run")
     expired = tiered_objects(bucket)[0]
     expired.unlink()
