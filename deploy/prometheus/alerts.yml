@@ -165,7 +165,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A restore would lose {{ $value | humanizeDuration }} of writes"
-          description: The newest recovery point is older than klamm.backup.max.loss.ms allows. klamm backup status gives the cause.
+          description: The newest restore point is older than klamm.backup.max.loss.ms allows. klamm backup status gives the cause.
       - alert: KlammRequestsFailing
         expr: sum by (instance, api, error) (rate(klamm_kafka_errors_total{error=~"UNKNOWN_SERVER_ERROR|KAFKA_STORAGE_ERROR|CORRUPT_MESSAGE"}[5m])) > 0
         for: 1m

@@ -549,7 +549,7 @@ tests:
             exp_annotations:
               summary: a has found a missing or damaged object in the bucket
               description: Consumers cannot get past its records. The node's log names the object.
-  - name: recovery points stop
+  - name: restore points stop
     interval: 1m
     input_series:
       - {series: 'klamm_backup_possible_loss_seconds{instance="a"}', values: '20 50 10 60+60x7'}
@@ -564,4 +564,4 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: A restore would lose 4m 0s of writes
-              description: The newest recovery point is older than klamm.backup.max.loss.ms allows. klamm backup status gives the cause.
+              description: The newest restore point is older than klamm.backup.max.loss.ms allows. klamm backup status gives the cause.

@@ -42,7 +42,7 @@ run_gate() { "$(tests/clients/environment lint)/bin/pytest" -q -p no:cacheprovid
 step figures 2 needs=python reads=.
 run_figures() { python3 tests/figures/test_figures.py; }
 
-step alerts 22 needs=promtool reads=deploy/prometheus
+step alerts 30 needs=promtool reads=deploy/prometheus by=prove
 run_alerts() { promtool test rules deploy/prometheus/alerts_test.yml; }
 
 step manifests 6 needs=venv reads=deploy,tests/kubernetes,"$rust"
@@ -127,7 +127,7 @@ run_faults() {
   [ -n "$quick" ] || "$tested/klamm-faults" run kill-leader --tls
 }
 
-step tiering 45 needs=venv,weed,binaries reads="$python",tests/tiering
+step tiering 39 needs=venv,weed,binaries reads="$python",tests/tiering
 run_tiering() { tests/tiering/run "$tested/klamm" ${quick:+--quick}; }
 
 step containers 15 needs=venv,containers,binaries reads="$python",tests/containers,tests/kubernetes,deploy,scripts

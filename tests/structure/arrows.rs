@@ -31,7 +31,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ),
     ("klamm-mirroring", "types record metadata-records metadata"),
     (
-        "klamm-recovery-points",
+        "klamm-restore-points",
         "types record wire metadata-records metadata coordinator mirroring tiering",
     ),
     ("klamm-kafka-settings", "text metadata"),
@@ -61,11 +61,11 @@ const ALLOWED: &[(&str, &str)] = &[
     ("klamm-client", "types record wire http-client text security serdes"),
     (
         "klamm-mirror",
-        "types record wire text metadata-records metadata coordinator mirroring tiering recovery-points bucket broker node client",
+        "types record wire text metadata-records metadata coordinator mirroring tiering restore-points bucket broker node client",
     ),
     (
         "klamm-backup",
-        "types metadata-records proto metadata tiering recovery-points bucket broker",
+        "types metadata-records proto metadata tiering restore-points bucket broker",
     ),
     ("klamm-registry", "types client serdes"),
     ("klamm-console", "types client serdes registry"),
@@ -82,7 +82,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ),
     (
         "klamm-sim",
-        "types record wire metadata-records metadata planner replication hosting sharing coordinator mirroring tiering recovery-points log partition invariants",
+        "types record wire metadata-records metadata planner replication hosting sharing coordinator mirroring tiering restore-points log partition invariants",
     ),
     (
         "klamm-faults",
@@ -91,7 +91,7 @@ const ALLOWED: &[(&str, &str)] = &[
     (
         "klamm",
         "types record wire metadata-records text security proto trace transport metadata planner replication hosting sharing coordinator log \
-         mirroring tiering recovery-points kafka-settings bucket partition controller broker kafka node http serdes client mirror backup \
+         mirroring tiering restore-points kafka-settings bucket partition controller broker kafka node http serdes client mirror backup \
          registry console http-client allocator verify faults testkit",
     ),
     ("klamm-tests", ""),

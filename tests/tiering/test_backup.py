@@ -1,4 +1,4 @@
-"""Recovery points: their cuts, their cost, their expiry, and what operators see when none can be taken."""
+"""Restore points: their cuts, their cost, their expiry, and what operators see when none can be taken."""
 
 import json
 import threading

@@ -94,7 +94,7 @@ def test_tiers_and_backups_are_described(start, tmp_path):
 
     assert console(node, "backups")["maxLossMs"] is None
     cluster.run("config alter --cluster klamm.backup.max.loss.ms=2000")
-    until("there is a recovery point", lambda: console(node, "backups")["newest"])
+    until("there is a restore point", lambda: console(node, "backups")["newest"])
     assert node.metric("klamm_backup_max_loss_seconds") == 2
     assert node.metric("klamm_backup_bytes") > 3_000_000
 

@@ -23,7 +23,7 @@ def url(folder):
 
 
 def back_up(cluster):
-    """Takes a recovery point. Returns a time that chooses this point."""
+    """Takes a restore point. Returns a time that chooses this point."""
     cluster.run("config alter --cluster klamm.backup.max.loss.ms=1h")
     cluster.run("backup now")
     return time.time_ns() // 1_000_000
@@ -144,9 +144,9 @@ def test_a_restore_beside_the_running_original_aborts_what_was_open_at_the_point
         [(1, 1), (1201, 1)],
     )
     assert "needs an empty cluster" in refusal(old, f"{restore} --generation={preview['bucket']['generation']}")
-    assert "no recovery point that early" in refusal(new, f"cluster restore --from {store.url} --as-of 2001-01-01")
+    assert "no restore point that early" in refusal(new, f"cluster restore --from {store.url} --as-of 2001-01-01")
     new.run(restore)
-    assert "another recovery point" in refusal(new, f"cluster restore --from {store.url} --as-of 2999-01-01")
+    assert "another restore point" in refusal(new, f"cluster restore --from {store.url} --as-of 2999-01-01")
 
     write(new, "left", range(5000, 6500))
     wait_until_tiered(new, "left", 2500)
@@ -339,6 +339,22 @@ def test_an_attached_bucket_follows_the_points_and_is_promoted_and_taken_over(st
     new.run(take_over)
     until("the inherited object is deleted", lambda: not inherited.exists())
     assert read(new, "orders", 2000) == list(range(2000, 3000))
+
+
+def test_objects_that_two_topics_share_are_not_taken_over(start, bucket, tmp_path):
+    old, new = start(nodes=1, bucket_url=url(bucket)), start(nodes=1, bucket_url=url(tmp_path / "own"))
+    create(old, "orders")
+    write(old, "orders", range(1500))
+    wait_until_tiered(old, "orders")
+    destroy(old)
+    for mirror in "first", "second":
+        new.run(f"bucket attach {mirror} --from {url(bucket)}")
+        new.run(f"mirror status {mirror} --until-caught-up")
+        new.run(f"mirror promote {mirror} --accept-omissions")
+        if mirror == "first":
+            new.run("topic delete orders")
+            new.run("topic restore orders --as earlier")
+    assert "may share inherited objects" in refusal(new, f"bucket take-over --from {url(bucket)}")
 
 
 @pytest.mark.parametrize("has_bucket", [True, False])

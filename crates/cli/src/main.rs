@@ -148,7 +148,7 @@ enum Command {
     /// Mirror another cluster with its offsets preserved, for a migration or a standby.
     #[command(subcommand)]
     Mirror(commands::mirror::Command),
-    /// Show the state of the backups in the bucket, list the recovery points, or take one now.
+    /// Show the state of the backups in the bucket, list the restore points, or take one now.
     #[command(subcommand)]
     Backup(commands::backup::Command),
     /// Check a bucket, or attach the bucket of another cluster.

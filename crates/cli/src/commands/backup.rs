@@ -1,9 +1,9 @@
-//! `klamm backup`: shows the state of the backups, lists the recovery points, or takes one now.
+//! `klamm backup`: shows the state of the backups, lists the restore points, or takes one now.
 
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
-use klamm_client::admin::{Admin, BackupStatus, NewestRecoveryPoint};
+use klamm_client::admin::{Admin, BackupStatus, NewestRestorePoint};
 use klamm_types::counted;
 use serde_json::{Value, json};
 
@@ -21,16 +21,16 @@ const OFF: &str = "Backups are off. The cluster setting klamm.backup.max.loss.ms
 pub enum Command {
     /// Show how much a restore would lose now. Exits with 5 if that exceeds klamm.backup.max.loss.ms.
     Status,
-    /// List the recovery points in the bucket, newest first.
+    /// List the restore points in the bucket, newest first.
     List {
         /// List at most this many.
         #[arg(long, value_name = "COUNT", default_value_t = 20, conflicts_with = "all")]
         last: usize,
-        /// List all recovery points, up to 100,000.
+        /// List all restore points, up to 100,000.
         #[arg(long)]
         all: bool,
     },
-    /// Take a recovery point, and wait until it is in the bucket.
+    /// Take a restore point, and wait until it is in the bucket.
     Now,
 }
 
@@ -72,7 +72,7 @@ fn status_text(status: &BackupStatus) -> String {
     let Some(max_loss) = status.max_loss else {
         let last = status
             .newest
-            .map(|_| format!("\nThe last recovery point is from {newest}."));
+            .map(|_| format!("\nThe last restore point is from {newest}."));
         return format!("{OFF}{}", last.unwrap_or_default());
     };
     let loss = status.newest.and(status.possible_loss);
@@ -103,12 +103,12 @@ fn progress(status: &BackupStatus) -> Option<String> {
     (uploaded > 0 || left > 0).then(|| format!("{} uploaded, about {} left", size(uploaded), size(left)))
 }
 
-fn point_text(point: &NewestRecoveryPoint) -> String {
+fn point_text(point: &NewestRestorePoint) -> String {
     let partitions = counted(point.partitions, "partition");
     format!("{}: {partitions}, {}", point.time.utc(), size(point.bytes))
 }
 
-fn point_json(point: &NewestRecoveryPoint) -> Value {
+fn point_json(point: &NewestRestorePoint) -> Value {
     json!({
         "time_ms": point.time.0,
         "duration_ms": point.duration.as_millis() as u64,
@@ -118,7 +118,7 @@ fn point_json(point: &NewestRecoveryPoint) -> Value {
 }
 
 async fn list(common: &Common, admin: &Admin, count: usize) -> Result<(), Failure> {
-    let points = admin.list_recovery_points().await?;
+    let points = admin.list_restore_points().await?;
     let (mut values, mut table) = (Vec::new(), Table::new(&["ROUND", "TIME"]));
     for point in points.iter().take(count) {
         values.push(json!({"round": point.round, "time_ms": point.time.0, "until_ms": point.until.0}));
@@ -135,18 +135,18 @@ async fn list(common: &Common, admin: &Admin, count: usize) -> Result<(), Failur
 
 async fn now(common: &Common, admin: &Admin) -> Result<(), Failure> {
     let mut stop = stop_signals()?;
-    let request = admin.request_recovery_point().await?;
+    let request = admin.request_restore_point().await?;
     let point = tokio::select! {
         point = fulfilled(common, admin, request) => point?,
         () = stop.recv() => return Err(anyhow!("interrupted; the backup goes on (see `klamm backup status`)").into()),
     };
     output::print(common.output, &point_json(&point), |_| {
-        format!("stored the recovery point of {}", point_text(&point))
+        format!("stored the restore point of {}", point_text(&point))
     })
 }
 
 /// Waits as long as the upload takes, but gives up on a problem that lasts for the timeout.
-async fn fulfilled(common: &Common, admin: &Admin, request: u64) -> Result<NewestRecoveryPoint, Failure> {
+async fn fulfilled(common: &Common, admin: &Admin, request: u64) -> Result<NewestRestorePoint, Failure> {
     let (mut shown, mut advanced) = (None, Instant::now());
     loop {
         let status = admin.backup_status().await?;
@@ -166,7 +166,7 @@ async fn fulfilled(common: &Common, admin: &Admin, request: u64) -> Result<Newes
             .then_some("no broker with a bucket is available");
         match status.problem.as_deref().or(unattended) {
             Some(problem) if advanced.elapsed() >= common.timeout => {
-                return Err(anyhow!("there is no recovery point yet, and the cluster keeps trying: {problem}").into());
+                return Err(anyhow!("there is no restore point yet, and the cluster keeps trying: {problem}").into());
             }
             Some(_) => {}
             None => advanced = Instant::now(),

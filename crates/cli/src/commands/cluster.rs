@@ -67,7 +67,7 @@ pub enum Command {
     Uncordon(moves::Cordon),
     /// Explain when and why brokers were fenced or registered, controllers were elected and replicas were moved.
     Why(why::Args),
-    /// Fill this new, empty cluster from a recovery point in a bucket.
+    /// Fill this new, empty cluster from a restore point in a bucket.
     Restore(Box<super::mirror::Restore>),
     /// Finish an upgrade by raising the metadata level to the highest that all nodes support.
     Upgrade(upgrade::Args),

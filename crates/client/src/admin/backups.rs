@@ -1,4 +1,4 @@
-//! Describes a cluster's backups, and asks for recovery points. Only Klamm has backups.
+//! Describes a cluster's backups, and asks for restore points. Only Klamm has backups.
 
 use std::time::Duration;
 
@@ -19,25 +19,25 @@ pub struct BackupStatus {
     pub max_loss: Option<Duration>,
     /// `klamm.backup.retention.ms`; `None` while backups are off.
     pub retention: Option<Duration>,
-    /// The age of the newest recovery point. Before the first one, the time since backups were turned on.
+    /// The age of the newest restore point. Before the first one, the time since backups were turned on.
     pub possible_loss: Option<Duration>,
-    /// The broker that takes the recovery points.
+    /// The broker that takes the restore points.
     pub broker: Option<NodeId>,
-    /// Why the last attempt at a recovery point has failed.
+    /// Why the last attempt at a restore point has failed.
     pub problem: Option<String>,
     /// The progress of an attempt that takes long.
     pub bytes_uploaded: u64,
     /// An estimate.
     pub bytes_left: u64,
-    pub newest: Option<NewestRecoveryPoint>,
+    pub newest: Option<NewestRestorePoint>,
     /// The topics with `klamm.backup.enable=false` that this client may describe.
     pub excluded_topics: Vec<String>,
 }
 
-/// The recovery point that a restore would use now.
+/// The restore point that a restore would use now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct NewestRecoveryPoint {
+pub struct NewestRestorePoint {
     /// The point has everything that was committed before this time.
     pub time: Timestamp,
     /// How long the point has taken.
@@ -45,14 +45,14 @@ pub struct NewestRecoveryPoint {
     pub partitions: u32,
     /// The size of the records, including tiered ones.
     pub bytes: u64,
-    /// The point fulfils the [requests](Admin::request_recovery_point) up to this number.
+    /// The point fulfils the [requests](Admin::request_restore_point) up to this number.
     pub requests: u64,
 }
 
-/// A recovery point in the bucket.
+/// A restore point in the bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct RecoveryPoint {
+pub struct RestorePoint {
     /// A later point has a higher round.
     pub round: u64,
     /// The point has everything that was committed before this time.
@@ -77,22 +77,22 @@ impl Admin {
         self.manage_backups("describing the backups", DESCRIBE, status).await
     }
 
-    /// Lists the recovery points in the cluster's bucket, newest first; at most 100,000.
+    /// Lists the restore points in the cluster's bucket, newest first; at most 100,000.
     ///
     /// # Errors
     /// As [`Admin::backup_status`]; or the broker cannot list its bucket.
-    pub async fn list_recovery_points(&self) -> Result<Vec<RecoveryPoint>, AdminError> {
-        self.manage_backups("listing the recovery points", LIST, points).await
+    pub async fn list_restore_points(&self) -> Result<Vec<RestorePoint>, AdminError> {
+        self.manage_backups("listing the restore points", LIST, points).await
     }
 
-    /// Asks for a recovery point, and returns the number of the request. [`NewestRecoveryPoint::requests`] reaches that
+    /// Asks for a restore point, and returns the number of the request. [`NewestRestorePoint::requests`] reaches that
     /// number once the point is stored. Needs the permission Alter on the cluster.
     ///
     /// # Errors
     /// As [`Admin::backup_status`]; or backups are off.
-    pub async fn request_recovery_point(&self) -> Result<u64, AdminError> {
+    pub async fn request_restore_point(&self) -> Result<u64, AdminError> {
         let number = |response: &ManageBackupsResponse<'_>| unsigned(response.requests);
-        self.manage_backups("asking for a recovery point", REQUEST_POINT, number)
+        self.manage_backups("asking for a restore point", REQUEST_POINT, number)
             .await
     }
 
@@ -103,7 +103,7 @@ impl Admin {
         read: fn(&ManageBackupsResponse<'_>) -> T,
     ) -> Result<T, AdminError> {
         let timeout_ms = self.timeout_ms();
-        // A second request for a recovery point does no harm, so every action is retried.
+        // A second request for a restore point does no harm, so every action is retried.
         let reply = self
             .call_any(Kind::Read, &ManageBackupsRequest { action, timeout_ms })
             .await?;
@@ -123,7 +123,7 @@ fn status(response: &ManageBackupsResponse<'_>) -> BackupStatus {
         problem: response.problem.map(str::to_owned),
         bytes_uploaded: unsigned(response.bytes_uploaded),
         bytes_left: unsigned(response.bytes_left),
-        newest: (response.newest_time_ms >= 0).then(|| NewestRecoveryPoint {
+        newest: (response.newest_time_ms >= 0).then(|| NewestRestorePoint {
             time: Timestamp(response.newest_time_ms),
             duration: duration(response.newest_duration_ms).unwrap_or_default(),
             partitions: u32::try_from(response.newest_partitions).unwrap_or(0),
@@ -134,8 +134,8 @@ fn status(response: &ManageBackupsResponse<'_>) -> BackupStatus {
     }
 }
 
-fn points(response: &ManageBackupsResponse<'_>) -> Vec<RecoveryPoint> {
-    let points = response.points.iter().map(|point| RecoveryPoint {
+fn points(response: &ManageBackupsResponse<'_>) -> Vec<RestorePoint> {
+    let points = response.points.iter().map(|point| RestorePoint {
         round: unsigned(point.round),
         time: Timestamp(point.time_ms),
         until: Timestamp(point.until_ms),

@@ -40,7 +40,7 @@ pub struct NewMirror {
 pub struct BucketOptions {
     /// Chooses among several clusters that share the bucket's prefix.
     pub generation: Option<String>,
-    /// Reads the last recovery point up to this Unix time, and no later one.
+    /// Reads the last restore point up to this Unix time, and no later one.
     pub as_of_ms: Option<i64>,
     /// Restores the whole cluster, which must be empty. The topics become writable without a promotion.
     pub restores: bool,

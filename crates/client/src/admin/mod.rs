@@ -62,7 +62,7 @@ use klamm_wire::{ApiKey, DecodeError, Request};
 use tokio::time::{Instant, sleep};
 
 pub use access::{AccessRule, AccessRuleFilter, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
-pub use backups::{BackupStatus, NewestRecoveryPoint, RecoveryPoint};
+pub use backups::{BackupStatus, NewestRestorePoint, RestorePoint};
 #[doc(hidden)]
 pub use batches::FetchedBatches;
 pub use cluster::{

@@ -1,8 +1,8 @@
-//! Why an attempt at a recovery point has failed. Operators read these texts in `klamm backup status`.
+//! Why an attempt at a restore point has failed. Operators read these texts in `klamm backup status`.
 
 use klamm_broker::tier::TierError;
-use klamm_recovery_points::cut::Obstacle;
-use klamm_recovery_points::upload::Overtaken;
+use klamm_restore_points::cut::Obstacle;
+use klamm_restore_points::upload::Overtaken;
 use klamm_tiering::FormatError;
 use klamm_types::{ErrorCode, NodeId};
 
@@ -18,7 +18,7 @@ pub(crate) enum Failure {
     Refused(NodeId, String),
     #[error("broker {0} cannot upload {1}")]
     Upload(NodeId, String),
-    #[error("the controller has not accepted the recovery point: {0}")]
+    #[error("the controller has not accepted the restore point: {0}")]
     Controller(String),
     #[error(transparent)]
     Tier(#[from] TierError),

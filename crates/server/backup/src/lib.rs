@@ -1,6 +1,6 @@
-//! The tasks that write backups to the bucket. `klamm-recovery-points` makes their decisions.
+//! The tasks that write backups to the bucket. `klamm-restore-points` makes their decisions.
 //!
-//! One broker, the *backup broker*, takes the recovery points (`rounds`) and deletes the expired ones (`sweep`). Every
+//! One broker, the *backup broker*, takes the restore points (`rounds`) and deletes the expired ones (`sweep`). Every
 //! broker answers its steps and uploads the partitions that it leads (`leader`).
 
 mod failure;
@@ -65,12 +65,12 @@ async fn act_as_backup_broker(port: &BackupPort) {
         }
         Err(error) => Some(error.to_string()),
     };
-    tracing::error!(error, "the task that takes recovery points has failed; restarting it");
+    tracing::error!(error, "the task that takes restore points has failed; restarting it");
     tokio::time::sleep(RESTART_PAUSE).await;
 }
 
 async fn take_and_sweep(port: BackupPort) {
-    tracing::info!("this broker now takes the recovery points");
+    tracing::info!("this broker now takes the restore points");
     let damage = Damage::default();
     let rounds = Rounds::new(port.clone(), damage.clone());
     tokio::join!(rounds.run(), sweep::run(&port, &damage));

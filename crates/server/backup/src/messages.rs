@@ -3,8 +3,8 @@
 use klamm_broker::backup_port::{Position, ShardCommits};
 use klamm_metadata_records::id_bytes;
 use klamm_proto::peer::v1 as proto;
-use klamm_recovery_points::Bounds;
-use klamm_recovery_points::cut::{Commits, Reading};
+use klamm_restore_points::Bounds;
+use klamm_restore_points::cut::{Commits, Reading};
 use klamm_types::{LeaderEpoch, Offset, PartitionId, TopicId, TopicPartition};
 
 pub(crate) fn partition_message(key: TopicPartition) -> proto::Partition {

@@ -1,4 +1,4 @@
-//! Deletes expired recovery points, and the objects that only they need.
+//! Deletes expired restore points, and the objects that only they need.
 //!
 //! The listing also shows whether the newest point still has all its own objects. Later points would inherit a gap, for
 //! example from a bucket's lifecycle rule, so the next round uploads a damaged partition again.
@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use klamm_broker::backup_port::BackupPort;
 use klamm_bucket::{Bucket, PAGE_OBJECTS};
-use klamm_recovery_points::sweep::Sweep;
-use klamm_recovery_points::{Index, Point, PointName, keys, schedule};
+use klamm_restore_points::sweep::Sweep;
+use klamm_restore_points::{Index, Point, PointName, keys, schedule};
 use klamm_types::{Timestamp, TopicPartition};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
@@ -62,7 +62,7 @@ pub(crate) async fn load_point(bucket: &Bucket, key: &str) -> Result<Option<Poin
         Err(error) if error.is_not_found() => error.to_string(),
         Err(error) => return Err(error.into()),
     };
-    tracing::warn!(key, problem, "a recovery point cannot be read");
+    tracing::warn!(key, problem, "a restore point cannot be read");
     Ok(None)
 }
 
@@ -85,7 +85,7 @@ pub(crate) async fn run(port: &BackupPort, damage: &Damage) {
         }
         let horizon = Timestamp(now().0.saturating_sub(config.retention_ms));
         if let Err(error) = sweep(port, &newest, horizon, damage).await {
-            tracing::warn!(%error, "deleting expired recovery points failed; the next sweep tries again");
+            tracing::warn!(%error, "deleting expired restore points failed; the next sweep tries again");
         }
         (last, longest) = (Instant::now(), Duration::MAX);
     }
@@ -112,7 +112,7 @@ async fn sweep(port: &BackupPort, newest: &str, horizon: Timestamp, damage: &Dam
         tracing::error!(
             partitions = sweeper.unseen.len(),
             lacks_metadata,
-            "objects of the newest recovery point are missing from the bucket; the next point uploads them again. Check \
+            "objects of the newest restore point are missing from the bucket; the next point uploads them again. Check \
              the bucket's lifecycle rules"
         );
         let mut missing = damage.0.lock();

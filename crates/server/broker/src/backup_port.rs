@@ -1,4 +1,4 @@
-//! The parts of a broker that backups use. The tasks that take recovery points live in their own crate.
+//! The parts of a broker that backups use. The tasks that take restore points live in their own crate.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -107,6 +107,6 @@ async fn backups(Extension(client): Extension<Client>) -> Result<Json<Value>, Re
 }
 
 async fn request_point(Extension(client): Extension<Client>) -> Result<Json<Value>, Refusal> {
-    let request = client.admin().request_recovery_point().await.map_err(needs("Alter"))?;
+    let request = client.admin().request_restore_point().await.map_err(needs("Alter"))?;
     Ok(Json(json!({"request": request.to_string()})))
 }

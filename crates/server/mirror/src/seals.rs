@@ -44,7 +44,7 @@ pub(crate) async fn run(port: MirrorPort, buckets: Buckets) {
     }
 }
 
-/// The producers whose open transactions the source has committed. Only a tiered object records that; in a recovery
+/// The producers whose open transactions the source has committed. Only a tiered object records that; in a restore
 /// point, an open transaction is committed nowhere. `None` asks for a retry.
 async fn committed(port: &MirrorPort, buckets: &Buckets, key: TopicPartition) -> Option<BTreeSet<ProducerId>> {
     let image = port.image();

@@ -28,11 +28,11 @@ klamm_broker::definitions! {
     POSSIBLE_LOSS = "backup_possible_loss_seconds": Gauge, "seconds", [];
     /// The limit `klamm.backup.max.loss.ms`.
     MAX_LOSS = "backup_max_loss_seconds": Gauge, "seconds", [];
-    /// 1 if the last attempt at a recovery point has failed; `klamm backup status` gives the cause.
+    /// 1 if the last attempt at a restore point has failed; `klamm backup status` gives the cause.
     FAILING = "backup_failing": Gauge, "", [];
-    /// The size of the records in the newest recovery point, including tiered ones.
+    /// The size of the records in the newest restore point, including tiered ones.
     BACKUP_BYTES = "backup_bytes": Gauge, "bytes", [];
-    /// The data that a long attempt at a recovery point has yet to upload.
+    /// The data that a long attempt at a restore point has yet to upload.
     BACKUP_REMAINING = "backup_remaining_bytes": Gauge, "bytes", [];
 }
 
@@ -40,7 +40,7 @@ fn gauge(definition: &'static Definition, value: f64) -> Family {
     Family::single(definition, Value::Gauge(value))
 }
 
-/// These metrics come from the metadata, so they do not depend on the broker that takes the recovery points.
+/// These metrics come from the metadata, so they do not depend on the broker that takes the restore points.
 pub(super) fn of_cluster(image: &Image) -> Vec<Family> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = Timestamp(i64::try_from(now.as_millis()).unwrap_or(i64::MAX));

@@ -37,7 +37,7 @@ pub struct Source {
     /// [default: the brokers' own settings].
     #[arg(long, value_name = "FILE")]
     from_config: Option<String>,
-    /// Use the last recovery point up to this time: an ISO 8601 date (UTC by default) or @MILLISECONDS [default: the
+    /// Use the last restore point up to this time: an ISO 8601 date (UTC by default) or @MILLISECONDS [default: the
     /// newest point].
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     as_of: Option<i64>,
@@ -128,7 +128,7 @@ impl TakeOver {
             return print_dry_run(common, &[action]);
         }
         self.confirmation.ask(format_args!(
-            "retention will delete objects of cluster {cluster}, which that cluster, its recovery points and other \
+            "retention will delete objects of cluster {cluster}, which that cluster, its restore points and other \
              clusters that were restored from it still need"
         ))?;
         let source = client.admin().take_over_bucket(from, Some(&source.generation)).await?;
@@ -158,7 +158,7 @@ pub(super) fn describe(source: &BucketSource) -> String {
         cluster_id, generation, ..
     } = source;
     let state = match source.point_time_ms {
-        Some(time) => format!("recovery point of {}", Timestamp(time).utc()),
+        Some(time) => format!("restore point of {}", Timestamp(time).utc()),
         None => "tiered records".to_owned(),
     };
     format!("{state} from cluster {cluster_id} (generation {generation})")

@@ -46,12 +46,12 @@ impl Losses {
         match self.absent {
             Some(_) => Ok(()),
             None => Err(Failure::usage(format!(
-                "the recovery point is not from the cluster at {bootstrap}"
+                "the restore point is not from the cluster at {bootstrap}"
             ))),
         }
     }
 
-    /// Counts the later offsets in this cluster, if the recovery point is its own.
+    /// Counts the later offsets in this cluster, if the restore point is its own.
     pub async fn ask_if_source(&mut self, admin: &Admin) -> Result<(), Failure> {
         let theirs = self.preview.bucket.as_ref().map(|bucket| &bucket.cluster_id);
         if Some(&admin.describe_cluster().await?.cluster_id) != theirs {

@@ -32,7 +32,7 @@ pub struct Restore {
     /// Finish although records, topics, group offsets, settings, users or ACLs are missing.
     #[arg(long)]
     accept_omissions: bool,
-    /// The old cluster's brokers, if it still runs. The records that it has got since the recovery point are counted.
+    /// The old cluster's brokers, if it still runs. The records that it has got since the restore point are counted.
     #[arg(long, value_name = "HOST:PORT,…")]
     old_cluster: Option<String>,
     /// A Kafka client properties file on this machine, with TLS and SASL settings for --old-cluster.

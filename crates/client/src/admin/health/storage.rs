@@ -41,9 +41,9 @@ fn of_disk(broker: NodeId, disk: &Disk) -> Option<Problem> {
 fn of_backups(status: &BackupStatus) -> Option<Problem> {
     let (limit, loss) = (status.max_loss?.as_secs_f64(), status.possible_loss?.as_secs_f64());
     let state = match (&status.newest, status.is_late()) {
-        (None, true) => format!("there is no recovery point yet, {loss:.0} s after backups were turned on"),
+        (None, true) => format!("there is no restore point yet, {loss:.0} s after backups were turned on"),
         (Some(_), true) => format!("a restore would lose {loss:.1} s of writes, but the limit is {limit} s"),
-        (_, false) if status.problem.is_some() => "the last attempt at a recovery point has failed".to_owned(),
+        (_, false) if status.problem.is_some() => "the last attempt at a restore point has failed".to_owned(),
         (_, false) => return None,
     };
     let is_copying = status.newest.is_none() && status.problem.is_none() && status.bytes_left > 0;

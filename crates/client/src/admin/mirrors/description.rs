@@ -52,7 +52,7 @@ pub struct BucketSource {
     /// The cluster's folder below the bucket's prefix.
     pub generation: String,
     pub cluster_id: String,
-    /// The Unix time of the recovery point. `None` if the cluster has no backups.
+    /// The Unix time of the restore point. `None` if the cluster has no backups.
     pub point_time_ms: Option<i64>,
 }
 

@@ -200,7 +200,7 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         Kind::Long,
         "-1",
         Bounds::ValueOrRange(-1, 1000, i64::MAX),
-        "The most time whose writes a restore from the bucket may lose. The cluster takes recovery points often enough \
+        "The most time whose writes a restore from the bucket may lose. The cluster takes restore points often enough \
          to keep this limit. -1 turns backups off.",
     ),
     cluster(
@@ -208,7 +208,7 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         Kind::Long,
         "86400000",
         Bounds::Range(0, i64::MAX),
-        "How long recovery points are kept, and so how far back a restore can go. The newest one is always kept.",
+        "How long restore points are kept, and so how far back a restore can go. The newest one is always kept.",
     ),
     cluster(
         DELETED_PARTITIONS_MAX,

@@ -1,4 +1,4 @@
-//! The state of backups. One broker takes recovery points in numbered rounds, and only the latest round may commit one.
+//! The state of backups. One broker takes restore points in numbered rounds, and only the latest round may commit one.
 
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{BackupState, NoOp};
@@ -36,7 +36,7 @@ fn update(overlay: &mut Overlay, request: &UpdateBackupRequest) -> Result<(), Re
             (state.round, state.broker) = (*round, request.broker);
         }
         Some(Update::Commit(point)) if !(1..=KEY_BYTES_MAX).contains(&point.key.len()) => {
-            let text = "the recovery point's key is empty or too long";
+            let text = "the restore point's key is empty or too long";
             return Err(Refusal::new(ErrorCode::InvalidRequest, text));
         }
         Some(Update::Commit(point)) if state.newest.as_ref() == Some(point) => {}
@@ -75,7 +75,7 @@ pub fn note_backups(overlay: &mut Overlay) {
     }
 }
 
-/// The new generation has no recovery point yet. Skipping a round fences the round that was in progress.
+/// The new generation has no restore point yet. Skipping a round fences the round that was in progress.
 pub(super) fn forget_after_recovery(overlay: &mut Overlay) {
     let old = overlay.image().backup();
     if *old != BackupState::default() {

@@ -1,5 +1,5 @@
 //! What the metadata know about the bucket: the cluster's generation, one pointer per tiered partition, the prefixes
-//! that wait to be purged, and the newest recovery point. The lists of objects are in the bucket itself.
+//! that wait to be purged, and the newest restore point. The lists of objects are in the bucket itself.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -251,7 +251,7 @@ impl Image {
         self.bucket_worker(u128::from_be_bytes(*topic.as_bytes()) as u64)
     }
 
-    /// The broker that takes recovery points. `None` while backups are off.
+    /// The broker that takes restore points. `None` while backups are off.
     pub fn backup_broker(&self) -> Option<NodeId> {
         self.backup_config()?;
         self.bucket_worker(0)
@@ -271,7 +271,7 @@ impl Image {
         &self.tiers.backup
     }
 
-    /// How many milliseconds of writes a restore would lose now. Before the first recovery point, this is the time since
+    /// How many milliseconds of writes a restore would lose now. Before the first restore point, this is the time since
     /// backups were turned on. `None` while backups are off.
     pub fn backup_loss_ms(&self, now: Timestamp) -> Option<i64> {
         self.backup_config()?;

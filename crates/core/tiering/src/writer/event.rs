@@ -83,7 +83,7 @@ pub struct Retention {
     pub bytes: Option<u64>,
 }
 
-/// Recovery points refer to tiered objects instead of copying them, so expired objects stay as long as those points.
+/// Restore points refer to tiered objects instead of copying them, so expired objects stay as long as those points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BackupHold {
     /// The age of the oldest point that a restore may use.
@@ -281,7 +281,7 @@ impl Limits {
         self.delete_delay.saturating_mul(6)
     }
 
-    /// Whether no reader and no recovery point needs objects that expired at this time.
+    /// Whether no reader and no restore point needs objects that expired at this time.
     pub fn may_delete(&self, expired_at: Timestamp, now: Timestamp, backups: Option<BackupHold>) -> bool {
         let (margin, oldest_user) = match backups {
             Some(hold) => (

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use klamm_broker::backup_port::BackupPort;
 use klamm_proto::peer::v1::{BackupIndex, BackupProgress, BackupUploads};
-use klamm_recovery_points::cut::Reading;
+use klamm_restore_points::cut::Reading;
 use klamm_types::{EpochStarts, TopicPartition, Uuid};
 use tokio::runtime::Handle;
 use tokio::sync::watch;

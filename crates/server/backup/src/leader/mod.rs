@@ -1,4 +1,4 @@
-//! Every broker's part in a recovery point: answers the backup broker's steps for the partitions and shards that it leads.
+//! Every broker's part in a restore point: answers the backup broker's steps for the partitions and shards that it leads.
 
 mod job;
 mod partition;
@@ -11,7 +11,7 @@ use klamm_broker::backend::{Backups, ListedPoint, RequestError};
 use klamm_broker::backup_port::{BackupPort, ShardCommits};
 use klamm_proto::peer::v1::backup_request::Step;
 use klamm_proto::peer::v1::{BackupPartitions, BackupReply, BackupRequest, BackupUploads};
-use klamm_recovery_points::{PointName, keys, schedule};
+use klamm_restore_points::{PointName, keys, schedule};
 use klamm_types::{EpochStarts, ErrorCode, NodeId, TopicPartition};
 use parking_lot::Mutex;
 

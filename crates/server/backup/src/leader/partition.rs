@@ -7,9 +7,9 @@ use std::sync::Arc;
 use klamm_broker::backup_port::BackupPort;
 use klamm_bucket::Bucket;
 use klamm_proto::peer::v1::{BackupIndex, BackupProgress};
-use klamm_recovery_points::Index;
-use klamm_recovery_points::keys::Folder;
-use klamm_recovery_points::upload::{LocalLog, Upload};
+use klamm_restore_points::Index;
+use klamm_restore_points::keys::Folder;
+use klamm_restore_points::upload::{LocalLog, Upload};
 use klamm_tiering::{Listing, Manifest};
 use klamm_types::{TopicPartition, Uuid};
 use parking_lot::Mutex;
@@ -156,7 +156,7 @@ impl Uploader<'_> {
         Ok(Some((name, manifest)))
     }
 
-    /// The most advanced index that builds on the newest recovery point.
+    /// The most advanced index that builds on the newest restore point.
     async fn base(&self, order: &Order) -> Result<Index, Failure> {
         if let Some(index) = self.indexes.get(order.partition, &self.origin(order)) {
             return Ok(index);

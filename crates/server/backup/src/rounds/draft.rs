@@ -1,13 +1,13 @@
-//! A recovery point between its cut and its last upload: which partitions have changed, and what their leaders answer.
+//! A restore point between its cut and its last upload: which partitions have changed, and what their leaders answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use klamm_metadata::Image;
 use klamm_proto::peer::v1::{BackupIndex, BackupUpload};
-use klamm_recovery_points::cut::{Cut, is_listed};
-use klamm_recovery_points::upload::{share_of, unchanged};
-use klamm_recovery_points::{Entry, Point, PointTopic};
+use klamm_restore_points::cut::{Cut, is_listed};
+use klamm_restore_points::upload::{share_of, unchanged};
+use klamm_restore_points::{Entry, Point, PointTopic};
 use klamm_types::{NodeId, TopicId, TopicPartition};
 
 use crate::messages::{partition_of, reading_message};

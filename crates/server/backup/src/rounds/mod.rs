@@ -1,4 +1,4 @@
-//! The backup broker's loop: takes a recovery point whenever one is due, and reports why it cannot.
+//! The backup broker's loop: takes a restore point whenever one is due, and reports why it cannot.
 //!
 //! The metadata and the bucket hold everything that matters, so another broker can take over at any moment.
 
@@ -11,14 +11,14 @@ use std::time::Duration;
 use klamm_broker::backup_port::BackupPort;
 use klamm_metadata::Image;
 use klamm_metadata_records::id_bytes;
-use klamm_metadata_records::metadata::RecoveryPoint;
+use klamm_metadata_records::metadata::RestorePoint;
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
 use klamm_metadata_records::requests::update_backup_request::Update;
 use klamm_metadata_records::requests::{BackupProgress, UpdateBackupRequest};
 use klamm_proto::peer::v1::BackupUploads;
-use klamm_recovery_points::cut::{Cut, Cutter, Layout, Obstacle};
-use klamm_recovery_points::{Point, PointName, keys, metadata, schedule};
+use klamm_restore_points::cut::{Cut, Cutter, Layout, Obstacle};
+use klamm_restore_points::{Point, PointName, keys, metadata, schedule};
 use klamm_types::Uuid;
 use tokio::time::{Instant, sleep};
 
@@ -82,7 +82,7 @@ impl Rounds {
                 continue;
             }
             if std::mem::take(&mut self.has_warned) {
-                tracing::info!("recovery points are taken again");
+                tracing::info!("restore points are taken again");
             }
             self.failures = 0;
         }
@@ -109,11 +109,11 @@ impl Rounds {
     async fn failed(&mut self, failure: &Failure, took: Duration) {
         self.failures = self.failures.saturating_add(1);
         let (problem, image) = (failure.to_string(), self.port.image());
-        tracing::debug!(problem, "an attempt at a recovery point has failed");
+        tracing::debug!(problem, "an attempt at a restore point has failed");
         let is_late = millis(image.backup_loss_ms(now()).unwrap_or(0)) > max_loss(&image);
         let is_lasting = is_late || self.failures > FAILURES_UNREPORTED || took >= PROGRESS_INTERVAL;
         if is_lasting && !matches!(failure, Failure::Restoring) && !std::mem::replace(&mut self.has_warned, true) {
-            tracing::warn!(problem, "no recovery point can be taken; retrying");
+            tracing::warn!(problem, "no restore point can be taken; retrying");
         }
         let state = image.backup();
         if is_lasting && (state.problem != problem || state.bytes_uploaded > 0 || state.bytes_left > 0) {
@@ -167,7 +167,7 @@ impl Rounds {
         };
         let damage = self.damage.current();
         let point = self.store(&steps, granted, parent.as_ref(), &damage).await?;
-        self.update(Update::Commit(RecoveryPoint {
+        self.update(Update::Commit(RestorePoint {
             round,
             key: name.key(generation),
             time_ms: time.0,

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use klamm_broker::backup_port::BackupPort;
 use klamm_proto::peer::v1::backup_request::Step as Message;
 use klamm_proto::peer::v1::{BackupPartitions, BackupProgress, BackupReply, BackupRequest, BackupUploads};
-use klamm_recovery_points::cut::{Commits, Cutter, Layout, Reading, Reads, Step};
+use klamm_restore_points::cut::{Commits, Cutter, Layout, Reading, Reads, Step};
 use klamm_types::{NodeId, PartitionId, TopicPartition};
 use tokio::time::Instant;
 

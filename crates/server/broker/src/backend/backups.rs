@@ -7,10 +7,10 @@ use klamm_types::Timestamp;
 use super::RequestError;
 
 pub trait Backups: Send + Sync {
-    /// Carries out one step of the backup broker's attempt at a recovery point.
+    /// Carries out one step of the backup broker's attempt at a restore point.
     fn answer(&self, request: BackupRequest) -> BoxFuture<'_, BackupReply>;
 
-    /// Lists the recovery points in the bucket, newest first. The caller checks access.
+    /// Lists the restore points in the bucket, newest first. The caller checks access.
     fn points(&self) -> BoxFuture<'_, Result<Vec<ListedPoint>, RequestError>>;
 
     /// Tries each kind of request on this broker's bucket. The caller checks access.

@@ -18,7 +18,7 @@ pub trait Mirrors: Send + Sync {
     /// Connects to the source, and returns its cluster id.
     fn check_source<'a>(&'a self, link: &'a Link) -> BoxFuture<'a, Result<String, RequestError>>;
 
-    /// Completes a new link to a bucket with the source's generation, cluster id and recovery point.
+    /// Completes a new link to a bucket with the source's generation, cluster id and restore point.
     fn find_in_bucket(&self, link: Link, choice: BucketChoice) -> BoxFuture<'_, Result<Link, RequestError>>;
 
     /// Checks that the cluster in a bucket has stopped writing.
@@ -42,7 +42,7 @@ pub enum MirrorScope {
     AllBrokers,
 }
 
-/// An operator's choice among the clusters and recovery points in a bucket.
+/// An operator's choice among the clusters and restore points in a bucket.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BucketChoice {
     pub generation: Option<Uuid>,

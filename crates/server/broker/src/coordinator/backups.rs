@@ -1,4 +1,4 @@
-//! Carries the steps of a recovery point between brokers, over the connections that the coordinators keep open.
+//! Carries the steps of a restore point between brokers, over the connections that the coordinators keep open.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -15,7 +15,7 @@
 //! * `markers`, `verification`: what leaders of partitions and coordinators of transactions ask each other, within this
 //!   broker or by `peers` and `service`;
 //! * `share_store`, `share_activity`, `share_messages`: the same for the coordinators of share groups;
-//! * `commit_gate`, `backups`: hold commits for a moment, and carry the steps of a recovery point.
+//! * `commit_gate`, `backups`: hold commits for a moment, and carry the steps of a restore point.
 
 mod backups;
 mod commit_gate;

@@ -173,7 +173,7 @@ impl Peers {
         Ok(described.await?.partitions.into_iter().map(activity_of).collect())
     }
 
-    /// Sends a step of a recovery point to the broker that the request names.
+    /// Sends a step of a restore point to the broker that the request names.
     pub async fn backup(
         &self,
         request: proto::BackupRequest,

@@ -1,6 +1,6 @@
 //! Deletes the objects of a topic that is gone, or whose tiering has been disabled.
 //!
-//! The objects stay as long as a reader or a recovery point may need them. The folder is emptied twice, because a deposed
+//! The objects stay as long as a reader or a restore point may need them. The folder is emptied twice, because a deposed
 //! leader's PUT may arrive late. Every step can be repeated, so another broker simply begins again.
 
 use std::collections::BTreeMap;

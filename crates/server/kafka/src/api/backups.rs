@@ -1,5 +1,5 @@
 //! ManageBackups (20010), which only Klamm has. The state comes from the image, so any broker answers, also while the
-//! backup broker is down. Only the list of recovery points and the test of access use the bucket.
+//! backup broker is down. Only the list of restore points and the test of access use the bucket.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -11,7 +11,7 @@ use klamm_metadata::config::{BACKUP_MAX_LOSS, is_internal_topic};
 use klamm_metadata_records::requests::UpdateBackupRequest;
 use klamm_metadata_records::requests::update_backup_request::Update;
 use klamm_types::{ErrorCode, Timestamp};
-use klamm_wire::manage_backups_response::RecoveryPointData;
+use klamm_wire::manage_backups_response::RestorePointData;
 use klamm_wire::{ManageBackupsRequest, ManageBackupsResponse};
 
 use super::controller::{submit_within, timeout};
@@ -29,7 +29,7 @@ const PROBE: i8 = 3;
 #[derive(Default)]
 struct Outcome {
     points: Vec<ListedPoint>,
-    /// The number of the client's request for a recovery point.
+    /// The number of the client's request for a restore point.
     request: Option<u64>,
 }
 
@@ -51,7 +51,7 @@ pub(crate) async fn manage(client: &Client, request: &Request) -> Answer {
     let is_visible = |topic: &&str| access.is_visible(Resource::Topic(topic));
     response.excluded_topics.retain(is_visible);
     response.requests = outcome.request.map_or(response.requests, signed);
-    let points = outcome.points.iter().map(|point| RecoveryPointData {
+    let points = outcome.points.iter().map(|point| RestorePointData {
         round: signed(point.round),
         time_ms: point.time.0,
         until_ms: point.until.0,

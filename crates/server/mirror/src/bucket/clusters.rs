@@ -1,9 +1,9 @@
-//! Finds the clusters in a bucket, and their recovery points.
+//! Finds the clusters in a bucket, and their restore points.
 
 use futures_util::{StreamExt, stream};
 use klamm_bucket::PAGE_OBJECTS;
-use klamm_recovery_points::restore::lineage::{self, Lineage, NoChoice};
-use klamm_recovery_points::{PointName, keys as point_keys};
+use klamm_restore_points::restore::lineage::{self, Lineage, NoChoice};
+use klamm_restore_points::{PointName, keys as point_keys};
 use klamm_tiering::{Root, keys};
 use klamm_types::{Timestamp, Uuid};
 

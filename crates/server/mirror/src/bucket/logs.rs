@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use klamm_record::{Batch, TxnResult};
-use klamm_recovery_points::restore::lineage::Lineage;
-use klamm_recovery_points::restore::log::{SourceLog, batches_of};
-use klamm_recovery_points::{Entry, Index};
+use klamm_restore_points::restore::lineage::Lineage;
+use klamm_restore_points::restore::log::{SourceLog, batches_of};
+use klamm_restore_points::{Entry, Index};
 use klamm_tiering::{
     Address, Footer, FormatError, KeyName, Listing, Manifest, ObjectEntry, Page, PartitionPrefix, ProducerState, keys,
 };

@@ -11,9 +11,9 @@ use std::time::Duration;
 use klamm_bucket::{BadUrl, Bucket, Buckets, Cause, OpenError, Url};
 use klamm_metadata::Image;
 use klamm_metadata::mirror::Link;
-use klamm_recovery_points::restore::lineage::Lineage;
-use klamm_recovery_points::restore::topics::{self, SourceTopic};
-use klamm_recovery_points::{Point, metadata};
+use klamm_restore_points::restore::lineage::Lineage;
+use klamm_restore_points::restore::topics::{self, SourceTopic};
+use klamm_restore_points::{Point, metadata};
 use klamm_tiering::{FormatError, Manifest, keys};
 use klamm_types::{PartitionId, TopicId, TopicPartition, Uuid};
 use tokio::sync::Mutex;
@@ -24,7 +24,7 @@ pub(crate) use logs::{Inventory, Located};
 
 /// How many requests about single partitions or generations are in flight.
 pub(crate) const CONCURRENCY: usize = 32;
-/// How long it may take until a link without recovery points notices a quorum recovery at the source.
+/// How long it may take until a link without restore points notices a quorum recovery at the source.
 const LINEAGE_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// The bucket of a link.
@@ -32,7 +32,7 @@ pub(crate) struct Source {
     buckets: Buckets,
     url: Url,
     config_path: Option<PathBuf>,
-    /// The latest view, with the key of its recovery point and the time at which it was loaded.
+    /// The latest view, with the key of its restore point and the time at which it was loaded.
     view: Mutex<Option<(String, Instant, View)>>,
 }
 
@@ -47,7 +47,7 @@ pub(crate) enum View {
 /// A view with its topics.
 pub(crate) struct Catalog {
     pub view: View,
-    /// The metadata of the recovery point.
+    /// The metadata of the restore point.
     pub image: Option<Arc<Image>>,
     pub topics: Vec<SourceTopic>,
 }

@@ -1,5 +1,7 @@
-//! Decisions about links whose source is a bucket: their recovery point, the origins of inherited objects, and the
+//! Decisions about links whose source is a bucket: their restore point, the origins of inherited objects, and the
 //! settings, users, ACLs and quotas that a restore adds.
+
+use std::collections::BTreeMap;
 
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{
@@ -10,7 +12,7 @@ use klamm_metadata_records::requests::{
     QuotaAlteration, QuotaChange, TakeOverOrigins,
 };
 use klamm_metadata_records::uuid;
-use klamm_types::{ErrorCode, counted};
+use klamm_types::{ErrorCode, TopicId, counted};
 
 use super::{edit_link, invalid, outdated, require_level, result, topics_of};
 use crate::access::ScramMechanism;
@@ -33,7 +35,7 @@ pub(super) fn check_new_link(image: &Image, link: &MirrorLink) -> Result<(), Ref
     require_level(image, "links to buckets")?;
     uuid("generation", &bucket.generation)?;
     if bucket.point.len().max(bucket.operator.len()) > LINK_TEXT_BYTES_MAX {
-        return Err(invalid("The recovery point's key or the user's name is too long."));
+        return Err(invalid("The restore point's key or the user's name is too long."));
     }
     if link.copy_acls {
         return Err(invalid("An attached bucket brings no ACLs; only a restore does."));
@@ -101,10 +103,10 @@ pub(super) fn take_over(overlay: &mut Overlay, asked: &TakeOverOrigins) -> Resul
         );
         return Err(Refusal::new(ErrorCode::PolicyViolation, text));
     }
-    if let Some(name) = earlier_copy(image) {
+    if let Some(name) = shared_name(image) {
         let text = format!(
-            "An earlier topic '{name}' may share objects with the present one. Purge it, and repeat the takeover once \
-             its own objects are deleted."
+            "Two tiered topics have had the name '{name}', and may share inherited objects. Purge one of them, and \
+             repeat the takeover once its own objects are deleted."
         );
         return Err(Refusal::new(ErrorCode::PolicyViolation, text));
     }
@@ -117,16 +119,21 @@ pub(super) fn take_over(overlay: &mut Overlay, asked: &TakeOverOrigins) -> Resul
     Ok(())
 }
 
-/// A tiered topic with a deleted namesake, whose purge would delete the objects that both have inherited.
-fn earlier_copy(image: &Image) -> Option<&str> {
-    let deleted = image
-        .deleted_topics()
-        .filter(|deleted| image.is_tiered(&deleted.topic.name));
+/// A name that two tiered topics have had. They may have inherited the same objects, so the retention or the purge of one
+/// would delete records of the other.
+fn shared_name(image: &Image) -> Option<&str> {
+    let is_tiered = |id: &TopicId| image.topic(*id).is_some_and(|topic| image.is_tiered(&topic.name));
+    let current = image.live_topics().map(|topic| (topic.id, &*topic.name));
+    let former = image.former_names().map(|(id, former)| (id, former.name.as_str()));
+    let mut owners = BTreeMap::new();
+    for (id, name) in current.chain(former).filter(|(id, _)| is_tiered(id)) {
+        if *owners.entry(name).or_insert(id) != id {
+            return Some(name);
+        }
+    }
     let purged = image.tier_purges().filter(|purge| purge.is_topic_gone());
-    let mut names = deleted
-        .map(|deleted| deleted.name)
-        .chain(purged.map(|purge| purge.name.as_str()));
-    names.find(|name| image.is_tiered(name))
+    let mut names = purged.map(|purge| purge.name.as_str());
+    names.find(|name| owners.contains_key(name))
 }
 
 /// Returns a result for each restored record.
@@ -139,7 +146,7 @@ pub(super) fn take_step(overlay: &mut Overlay, link: &Link, step: &BucketStep) -
     step.origins.iter().try_for_each(|origin| add_origin(overlay, origin))?;
     if !step.point.is_empty() && step.point != bucket.point {
         if bucket.pinned || step.point_time_ms < bucket.point_time_ms || step.point.len() > LINK_TEXT_BYTES_MAX {
-            return Err(outdated("The mirror cannot move to that recovery point."));
+            return Err(outdated("The mirror cannot move to that restore point."));
         }
         move_on(overlay, link, step);
     }

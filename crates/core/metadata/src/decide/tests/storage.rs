@@ -1,6 +1,6 @@
 //! Data directories, tiers and backups. The scripts tell the stories; these tests check what scripts cannot show.
 
-use klamm_metadata_records::metadata::RecoveryPoint;
+use klamm_metadata_records::metadata::RestorePoint;
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
 use klamm_metadata_records::requests::update_backup_request::Update;
@@ -272,18 +272,18 @@ fn a_purge_outlives_its_topic_until_the_latest_one_is_finished() {
 }
 
 #[test]
-fn only_the_latest_round_commits_a_recovery_point() {
+fn only_the_latest_round_commits_a_restore_point() {
     let mut world = after(&["boot 1 disks=a bucket"]);
     let update = |world: &mut World, broker, update| {
         let update = Some(update);
         send(world, Request::UpdateBackup(r::UpdateBackupRequest { broker, update }))
     };
     let point = |round, time_ms| {
-        Update::Commit(RecoveryPoint {
+        Update::Commit(RestorePoint {
             round,
             time_ms,
             key: format!("point-{round}"),
-            ..RecoveryPoint::default()
+            ..RestorePoint::default()
         })
     };
     let loss = |world: &World| world.image.backup_loss_ms(Timestamp(10_000));

@@ -240,7 +240,7 @@ fn expired_objects_stay_for_readers_and_backups_across_elections() {
     world.run(&mut leader, DELAY_SECONDS);
     assert_eq!(world.oldest_stored(), Some(20));
 
-    // The newest recovery point refers to the objects, however old that point is.
+    // The newest restore point refers to the objects, however old that point is.
     let mut hold = BackupHold {
         keep_ms: 300_000,
         newest_point: world.now().wall,

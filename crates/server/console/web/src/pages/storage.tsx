@@ -92,7 +92,7 @@ function Backups(): JSX.Element {
   const loaded = useLoaded("backups", (signal) => get<BackupStatus>("api/backups", signal), REFRESH_MS);
   const request = (): void =>
     void send("POST", "api/backups", {}).then(
-      () => tell("A recovery point has been requested."),
+      () => tell("A restore point has been requested."),
       (error) => tell(reason(error), true),
     );
   return (
@@ -105,7 +105,7 @@ function Backups(): JSX.Element {
         ) : (
           <>
             <div class="bar">
-              <Change onClick={request}>Take a recovery point</Change>
+              <Change onClick={request}>Take a restore point</Change>
             </div>
             <BackupDetails of={status} limit={status.maxLossMs} />
           </>
@@ -124,7 +124,7 @@ function BackupDetails({ of, limit }: { of: BackupStatus; limit: number }): JSX.
         of={[
           ["A restore would lose", <Badge tone={of.isLate ? "bad" : newest === null ? "warning" : "good"}>{loss}</Badge>],
           ["Limit", duration(limit)],
-          ["Newest recovery point", newest === null ? "none yet" : showTime(newest.at)],
+          ["Newest restore point", newest === null ? "none yet" : showTime(newest.at)],
           ["Its records", newest === null ? "–" : `${bytes(newest.bytes)} in ${plural(newest.partitions, "partition")}`],
           ["Points are kept for", duration(of.retentionMs ?? 0)],
         ]}

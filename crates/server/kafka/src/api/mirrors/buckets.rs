@@ -109,7 +109,7 @@ impl Call<'_> {
         };
         let generation = choice.generation.or(Uuid::from_slice(&bucket.generation));
         let asked = self.checked_bucket_link(BucketChoice { generation, ..choice }).await?;
-        // The source may have taken later recovery points since the restore began.
+        // The source may have taken later restore points since the restore began.
         let has_same_point = asked.bucket.as_ref().is_some_and(|asked| match choice.as_of {
             Some(_) => asked.point == bucket.point,
             None => asked.generation == bucket.generation,
@@ -123,7 +123,7 @@ impl Call<'_> {
         };
         if !has_same_point || source(&asked) != source(link) {
             let message = format!(
-                "This cluster already has a restore from {} with another recovery point or other topics. To begin again, \
+                "This cluster already has a restore from {} with another restore point or other topics. To begin again, \
                  use a new cluster, or delete the topics and run `klamm mirror delete {}`.",
                 link.bootstrap_servers, link.name
             );

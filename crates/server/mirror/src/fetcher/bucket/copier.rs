@@ -9,7 +9,7 @@ use klamm_metadata::mirror::{MirroredPartition, Phase};
 use klamm_metadata_records::requests::MirrorPartitionReport;
 use klamm_mirroring::copier::Report;
 use klamm_record::Batch;
-use klamm_recovery_points::restore::log::{Break, SourceLog, with_skip};
+use klamm_restore_points::restore::log::{Break, SourceLog, with_skip};
 use klamm_tiering::ObjectEntry;
 use klamm_types::{ErrorCode, LogStartOffset, Offset, Timestamp, TopicPartition};
 use tokio::sync::{oneshot, watch};
@@ -24,7 +24,7 @@ use crate::source::describe;
 
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(50);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
-/// Without recovery points, each look at a partition costs a listing, so an idle partition is looked at rarely.
+/// Without restore points, each look at a partition costs a listing, so an idle partition is looked at rarely.
 const POLL_PAUSE_MIN: Duration = Duration::from_secs(1);
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(60);
 const COMMIT_WAIT: Duration = Duration::from_secs(5);

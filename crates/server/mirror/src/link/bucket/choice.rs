@@ -1,10 +1,10 @@
-//! Turns an operator's URL into one cluster and one recovery point, or explains why that is not possible.
+//! Turns an operator's URL into one cluster and one restore point, or explains why that is not possible.
 
 use klamm_broker::backend::{BucketChoice, BucketSource, RequestError, Takeover};
 use klamm_metadata::Image;
 use klamm_metadata::mirror::Link;
 use klamm_metadata_records::id_bytes;
-use klamm_recovery_points::restore::lineage::Lineage;
+use klamm_restore_points::restore::lineage::Lineage;
 use klamm_types::{ErrorCode, Timestamp, Uuid};
 
 use crate::bucket::{BucketError, FoundPoint, Source, generation_of};
@@ -12,7 +12,7 @@ use crate::fetcher::wall_clock;
 use crate::link::{Links, invalid};
 use crate::source::describe;
 
-/// A cluster counts as running until it has missed two recovery points, and for at least this long.
+/// A cluster counts as running until it has missed two restore points, and for at least this long.
 const SILENCE_MS_MIN: i64 = 5000;
 
 impl From<BucketError> for RequestError {
@@ -64,11 +64,11 @@ async fn no_point(source: &Source, lineage: &Lineage) -> Result<RequestError, Bu
     }
     let message = match oldest {
         Some(oldest) => format!(
-            "The bucket has no recovery point that early. The oldest is as of {}.",
+            "The bucket has no restore point that early. The oldest is as of {}.",
             oldest.until.utc()
         ),
         None => format!(
-            "The cluster in {} has no recovery point, because its backups were off or never finished. `klamm bucket \
+            "The cluster in {} has no restore point, because its backups were off or never finished. `klamm bucket \
              attach` can still read its tiered topics.",
             source.url()
         ),
@@ -153,7 +153,7 @@ async fn check_silent(source: &Source, newest: FoundPoint) -> Result<String, Req
         return Ok(point.cluster_id);
     }
     let message = format!(
-        "The other cluster took a recovery point at {}, so it may still be running. Stop it for good, and try again \
+        "The other cluster took a restore point at {}, so it may still be running. Stop it for good, and try again \
          after {}.",
         newest.name.until.utc(),
         silent_at.utc()

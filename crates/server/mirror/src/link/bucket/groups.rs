@@ -1,4 +1,4 @@
-//! Reads the groups of a recovery point, and sets their offsets in this cluster.
+//! Reads the groups of a restore point, and sets their offsets in this cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,8 +8,8 @@ use klamm_client::{CommittedOffset, TopicPartition};
 use klamm_metadata::config::OFFSETS_TOPIC;
 use klamm_metadata::mirror::MirroredTopic;
 use klamm_mirroring::omission::{Kind, Omission, Weight};
-use klamm_recovery_points::restore::groups::{Groups, Position, Replay, ReplayError};
-use klamm_recovery_points::{Entry, Point};
+use klamm_restore_points::restore::groups::{Groups, Position, Replay, ReplayError};
+use klamm_restore_points::{Entry, Point};
 use klamm_types::{LeaderEpoch, Offset};
 
 use super::Task;

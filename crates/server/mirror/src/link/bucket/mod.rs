@@ -1,4 +1,4 @@
-//! The loop of a link to a bucket. It moves the link on to later recovery points, creates the topics, and seals them
+//! The loop of a link to a bucket. It moves the link on to later restore points, creates the topics, and seals them
 //! for a promotion or a restore.
 
 mod choice;
@@ -18,8 +18,8 @@ use klamm_metadata_records::requests::{BucketStep, SealMirrorTopic, UpdateMirror
 use klamm_mirroring::omission::{Kind, Omission};
 use klamm_mirroring::presence::Absences;
 use klamm_mirroring::promotion::{self, Candidates};
-use klamm_recovery_points::Bounds;
-use klamm_recovery_points::restore::groups::Groups;
+use klamm_restore_points::Bounds;
+use klamm_restore_points::restore::groups::Groups;
 use klamm_types::{Offset, TopicId};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
@@ -35,7 +35,7 @@ use crate::source::describe;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const SYNC_PAUSE_MAX: Duration = Duration::from_secs(30);
-/// A promotion keeps its recovery point for so long. A source that is still running could otherwise outrun it.
+/// A promotion keeps its restore point for so long. A source that is still running could otherwise outrun it.
 const PROMOTION_SYNC_PAUSE: Duration = Duration::from_secs(600);
 const OBSERVE_PAUSE: Duration = Duration::from_millis(100);
 /// A pause is this multiple of the last step's duration, which limits the load on a large cluster or bucket.
@@ -61,7 +61,7 @@ struct Task {
     new_ids: BTreeMap<TopicId, TopicId>,
     /// The records that new topics could not inherit, by topic.
     lost: BTreeMap<String, Vec<Omission>>,
-    /// The groups in the recovery point with this key.
+    /// The groups in the restore point with this key.
     groups: Option<(String, Arc<Groups>)>,
     restore: restore::State,
     /// The promoted topics whose group offsets are past the seal.
@@ -168,7 +168,7 @@ impl Task {
         let pause = match age.is_zero() {
             _ if !self.promoting.is_empty() => PROMOTION_SYNC_PAUSE,
             _ if self.link.restores() => RETRY_PAUSE * 2,
-            // Without recovery points, the link looks often only while it is new.
+            // Without restore points, the link looks often only while it is new.
             true => (self.started.elapsed() / PAUSE_FACTOR).clamp(RETRY_PAUSE, SYNC_PAUSE_MAX),
             false => (age / PAUSE_FACTOR).clamp(RETRY_PAUSE, SYNC_PAUSE_MAX),
         };
@@ -203,7 +203,7 @@ impl Task {
 
     async fn promote(&mut self) -> Result<(), Error> {
         let image = self.links.port.image();
-        // The revisions in this image fence a seal against every later change of the recovery point.
+        // The revisions in this image fence a seal against every later change of the restore point.
         if image.mirror_link(&self.link.name) != Some(&self.link) {
             return Ok(());
         }
@@ -306,7 +306,7 @@ fn limit_of(catalog: &Catalog) -> Omission {
     match catalog.point() {
         Some(point) => {
             let reason = format!(
-                "the recovery point lacks the source's writes after {}",
+                "the restore point lacks the source's writes after {}",
                 point.name.time.utc()
             );
             Kind::Cluster.omit("later records", reason)

@@ -9,10 +9,10 @@ use klamm_metadata::Image;
 use klamm_metadata::config::is_internal_topic;
 use klamm_metadata::mirror::Link;
 use klamm_mirroring::omission::{Kind, Omission};
-use klamm_recovery_points::Point;
-use klamm_recovery_points::restore::groups::Groups;
-use klamm_recovery_points::restore::items::Items;
-use klamm_recovery_points::restore::topics::SourceTopic;
+use klamm_restore_points::Point;
+use klamm_restore_points::restore::groups::Groups;
+use klamm_restore_points::restore::items::Items;
+use klamm_restore_points::restore::topics::SourceTopic;
 use klamm_tiering::{ObjectEntry, PartitionPrefix};
 use klamm_types::{Offset, TopicPartition, counted};
 
@@ -27,7 +27,7 @@ struct Survey<'a> {
     catalog: &'a Catalog,
     image: &'a Image,
     restores: bool,
-    /// The newest recovery point, if the link reads an earlier one.
+    /// The newest restore point, if the link reads an earlier one.
     later: Option<&'a Point>,
 }
 
@@ -83,8 +83,7 @@ pub(in crate::link) async fn preview(links: &Links, link: &Link) -> Result<Mirro
         omitted.extend(of_groups);
         let newer = later.iter().flat_map(|later| &later.topics);
         let newer = newer.filter(|(id, topic)| !point.topics.contains_key(id) && !is_internal_topic(&topic.name));
-        omitted
-            .extend(newer.map(|(_, topic)| Kind::Topic.warn(&topic.name, "it was created after the recovery point")));
+        omitted.extend(newer.map(|(_, topic)| Kind::Topic.warn(&topic.name, "it was created after the restore point")));
     }
     match catalog.image.as_ref().filter(|_| link.restores()) {
         Some(theirs) => add_items(&mut preview, &mut omitted, theirs, &image),
@@ -178,7 +177,7 @@ impl Survey<'_> {
             }
             log => log?,
         };
-        // The tier's folder may show records that were uploaded after the recovery point.
+        // The tier's folder may show records that were uploaded after the restore point.
         let point = self.later.or(self.catalog.point()).filter(|_| topic.is_tiered());
         let folder = point.map(|point| PartitionPrefix {
             generation: point.generation,

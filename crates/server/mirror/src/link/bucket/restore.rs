@@ -8,7 +8,7 @@ use klamm_metadata::mirror::Phase;
 use klamm_metadata_records::requests::mirror_topic_step::Step;
 use klamm_metadata_records::requests::{BucketStep, SealMirrorTopic, UpdateMirrorRequest};
 use klamm_mirroring::omission::{Kind, Omission, Weight};
-use klamm_recovery_points::restore::items::{Item, Items};
+use klamm_restore_points::restore::items::{Item, Items};
 use tokio::time::Instant;
 
 use super::{RETRY_PAUSE, Task};

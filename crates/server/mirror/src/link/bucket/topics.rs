@@ -14,8 +14,8 @@ use klamm_metadata_records::requests::{BucketStep, InheritedTier, NewMirrorTopic
 use klamm_mirroring::omission::{Kind, Omission, Weight};
 use klamm_mirroring::presence::Presence;
 use klamm_mirroring::topics::{self, Discovery};
-use klamm_recovery_points::restore::log::SourceLog;
-use klamm_recovery_points::restore::topics::{Shape, SourceTopic};
+use klamm_restore_points::restore::log::SourceLog;
+use klamm_restore_points::restore::topics::{Shape, SourceTopic};
 use klamm_tiering::{Manifest, ObjectEntry, PartitionPrefix, TopicDescription};
 use klamm_types::{ErrorCode, LeaderEpoch, LogStartOffset, Moment, Offset, TopicId, TopicPartition, Uuid};
 
@@ -53,7 +53,7 @@ pub(super) fn select<'a>(image: &Image, link: &Link, catalog: &'a Catalog) -> (V
         // An empty cluster is a valid backup, but a mistyped pattern must not look like a success.
         if let Some(index) = omitted.iter().position(|item| item.kind == Kind::Pattern) {
             let pattern = omitted.remove(index).name;
-            let unmatched = Kind::Pattern.missing(pattern, "no topic of the recovery point is selected");
+            let unmatched = Kind::Pattern.missing(pattern, "no topic of the restore point is selected");
             omitted.extend((!wanted.is_empty()).then_some(unmatched));
         }
         let deleted = omitted

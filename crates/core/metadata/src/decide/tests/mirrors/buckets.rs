@@ -1,4 +1,4 @@
-//! Links to buckets: recovery points, restores and takeovers.
+//! Links to buckets: restore points, restores and takeovers.
 
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{self as schema, BucketOrigin, MirrorBucket, ResourceType};
@@ -68,7 +68,7 @@ impl World {
 }
 
 #[test]
-fn a_later_recovery_point_fences_the_seal_of_the_former() {
+fn a_later_restore_point_fences_the_seal_of_the_former() {
     let mut world = World::with_brokers(3);
     world.operate(bucket_link(false)).unwrap();
     world.discover("a").unwrap();

@@ -36,7 +36,7 @@ pub enum Break {
 }
 
 impl SourceLog {
-    /// The log in a recovery point. `tier` has the objects of the index's tier that end above `from`.
+    /// The log in a restore point. `tier` has the objects of the index's tier that end above `from`.
     ///
     /// # Errors
     /// An offset is in no object.

@@ -1,4 +1,4 @@
-//! A recovery point: the cut through every partition, and the keys of the indexes and of the metadata.
+//! A restore point: the cut through every partition, and the keys of the indexes and of the metadata.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use klamm_types::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicPar
 use super::{PointName, keys, messages};
 
 const POINT: Kind = Kind {
-    name: "recovery point",
+    name: "restore point",
     magic: *b"KLRP",
     bytes_max: Point::BYTES_MAX as usize,
     fields_max: 2_000_000,

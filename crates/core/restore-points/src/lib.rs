@@ -1,6 +1,6 @@
 //! The format of backups, and the decisions on how to take, keep and restore them.
 //!
-//! A *recovery point* is the state of a whole cluster at a consistent *cut*: each transaction has all its commit markers
+//! A *restore point* is the state of a whole cluster at a consistent *cut*: each transaction has all its commit markers
 //! below the cut or none, and no group is ahead of its records. A restore therefore only aborts the open transactions.
 //!
 //! ```text

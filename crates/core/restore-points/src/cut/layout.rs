@@ -41,7 +41,7 @@ pub enum Stage {
     Schemas,
 }
 
-/// Whether a recovery point names the topic, with or without its records.
+/// Whether a restore point names the topic, with or without its records.
 pub fn is_listed(topic: &str) -> bool {
     topic == OFFSETS_TOPIC || !is_internal_topic(topic)
 }

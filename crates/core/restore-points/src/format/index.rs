@@ -1,4 +1,4 @@
-//! The objects that hold one partition's records in a recovery point.
+//! The objects that hold one partition's records in a restore point.
 //!
 //! ```text
 //!   log start            tiered end                 end

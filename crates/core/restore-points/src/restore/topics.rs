@@ -35,7 +35,7 @@ pub struct Shape {
     pub omitted: Vec<Omission>,
 }
 
-/// The topics of a recovery point, whose metadata are `image`.
+/// The topics of a restore point, whose metadata are `image`.
 pub fn of_point(point: &Point, image: &Image) -> Vec<SourceTopic> {
     let topics = point.topics.iter().filter(|(_, topic)| !is_internal_topic(&topic.name));
     let topics = topics.map(|(&id, topic)| {

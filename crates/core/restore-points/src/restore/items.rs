@@ -14,7 +14,7 @@ use klamm_mirroring::omission::{Kind, Omission};
 use klamm_types::counted;
 use prost::Message;
 
-/// The old cluster has handed out further ids since the recovery point, and those producers may still be running.
+/// The old cluster has handed out further ids since the restore point, and those producers may still be running.
 const PRODUCER_ID_GAP: i64 = 1 << 32;
 
 #[derive(Clone, Debug, PartialEq)]

@@ -1,4 +1,4 @@
-//! Decides when the next attempt at a recovery point begins, and how long it may hold commits.
+//! Decides when the next attempt at a restore point begins, and how long it may hold commits.
 //!
 //! The possible loss peaks just before a point is committed, at the interval plus the time that this point has taken.
 

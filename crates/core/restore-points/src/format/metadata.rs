@@ -1,4 +1,4 @@
-//! The metadata of a recovery point: a snapshot of the image. It includes the users' password verifiers.
+//! The metadata of a restore point: a snapshot of the image. It includes the users' password verifiers.
 //!
 //! Points share one object while [`is_unchanged`] holds. Brokers, leaders and tier pointers in it are therefore stale.
 

@@ -3,7 +3,7 @@
 use klamm_tiering::keys::cluster_prefix;
 use klamm_types::{PartitionId, Timestamp, TopicPartition, Uuid};
 
-/// What the key of a recovery point says, so that a listing is enough to choose one.
+/// What the key of a restore point says, so that a listing is enough to choose one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PointName {
     /// A later point has a higher round.
