@@ -127,7 +127,7 @@ run_faults() {
   [ -n "$quick" ] || "$tested/klamm-faults" run kill-leader --tls
 }
 
-step tiering 39 needs=venv,weed,binaries reads="$python",tests/tiering
+step tiering 30 needs=venv,weed,binaries reads="$python",tests/tiering
 run_tiering() { tests/tiering/run "$tested/klamm" ${quick:+--quick}; }
 
 step containers 15 needs=venv,containers,binaries reads="$python",tests/containers,tests/kubernetes,deploy,scripts
