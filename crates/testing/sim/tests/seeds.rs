@@ -106,6 +106,18 @@ fn a_careless_operator_destroys_no_records() {
     assert!(any(|it| it.batches_set_aside > 0));
 }
 
+/// In this seed, a new leader adopts a log start that lies inside a batch.
+#[test]
+fn a_mirror_can_be_tiered() {
+    let options = Options {
+        tiering: Some(Switch::On),
+        mirroring: Some(Switch::On),
+        sharing: Some(Switch::Off),
+        ..Options::default()
+    };
+    assert_eq!(outcomes(49..50, options)[0].violation, None);
+}
+
 #[test]
 fn tiers_and_disks_survive_unclean_elections_and_quorum_recoveries() {
     let options = Options {

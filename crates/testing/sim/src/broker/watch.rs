@@ -95,7 +95,9 @@ impl World {
         let bound = Offset::from(high_watermark);
         let role = replica.role();
         let leader_epoch = replica.leader_epoch();
-        here.own.checked = here.own.checked.min(bound).max(here.own.log.log_start_offset());
+        // A leader adopts the pointer's log start, which may lie inside a batch, before its log does.
+        let start = here.own.log.log_start_offset().max(replica.local_start().into());
+        here.own.checked = here.own.checked.min(bound).max(start);
         let (before, now) = (self.ledgers[here.partition].committed_end(), self.true_wall());
         while here.own.checked < bound && self.violation.is_none() {
             match read_batches(&here.own.log, here.own.checked, 4_000, bound) {
