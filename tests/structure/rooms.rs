@@ -21,7 +21,7 @@ const ROOMS: &[&str] = &[
     "grpc",
     "backend",
     "controllers",
-    // Uploads to the bucket and reads from it. It reaches the partitions through a trait.
+    // Uploads and downloads. This folder reaches the partitions through a trait.
     "tier",
     "producer_ids",
     // Streams to and from other brokers.

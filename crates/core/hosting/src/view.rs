@@ -44,7 +44,7 @@ pub fn access_of(image: &Image, id: TopicPartition) -> Access {
 
 /// The committed pointer of a partition; `None` if its topic is not tiered.
 ///
-/// During a recovery hold, any topic may have records in the bucket. The log start then stays where it is, so that
+/// During a recovery hold, any topic may have records in the bucket. The log start then does not move, so that
 /// an operator can enable tiering again without losing those records.
 pub fn tier_of(image: &Image, id: TopicPartition) -> Option<Tier> {
     let Some(pointer) = image.tier_pointer(id) else {

@@ -21,7 +21,7 @@ use crate::{millis, now};
 /// A broker that is often restarted must get to sweep too.
 const FIRST_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// What sweeps have found missing, until a round has repaired it. Clones share it.
+/// The losses that sweeps have found and no round has repaired yet. Clones share this state.
 #[derive(Clone, Default)]
 pub(crate) struct Damage(Arc<Mutex<Missing>>);
 

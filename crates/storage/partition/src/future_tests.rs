@@ -1,4 +1,4 @@
-//! Copies between two simulated disks: what they carry over, and what a power cut leaves of them.
+//! Moves a replica between two simulated disks, and checks its state after the move and after power cuts.
 
 use std::ops::Range;
 use std::path::Path;

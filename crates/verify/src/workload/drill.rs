@@ -24,7 +24,7 @@ const COMMITS_QUEUED_MAX: usize = 10_000;
 /// Why a task has to begin anew. It is only logged.
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// A running load, which outlasts its cluster. Dropping it stops it.
+/// A load that keeps running when its cluster is destroyed. Dropping this handle stops the load.
 ///
 /// Of the [`Load`], `records_per_second` counts transactions.
 pub struct DrillRun {

@@ -381,7 +381,7 @@ fn disqualify(overlay: &mut Overlay, key: TopicPartition, broker: NodeId, why: W
     });
 }
 
-/// Below metadata level 9, failed directories are only removed from the broker until it registers again, so that they get
+/// Below metadata level 9, a failed directory leaves the broker's list until the next registration, and so gets
 /// no new replicas. The last directory is never removed.
 fn drop_directories(overlay: &mut Overlay, broker: NodeId, failed: &[DirectoryId]) {
     let Some(state) = overlay.image().broker(broker) else {

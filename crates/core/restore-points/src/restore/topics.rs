@@ -117,7 +117,7 @@ impl SourceTopic {
         }
     }
 
-    /// The copy in a restore. It has the topic's own settings, and keeps the defaults that protect its records.
+    /// The shape of a restored topic: the source topic's settings, plus the old defaults that protect the records.
     pub fn restored(&self, target: &Image) -> Shape {
         let (topic, mut shape) = (&self.listed.name, Shape::default());
         let (defaults, untiered) = (target.describe_topic(topic), self.untiered(target));

@@ -1,5 +1,5 @@
-//! The producer state for a follower that begins at the tiered end. It may take megabytes, so it travels in parts, on the
-//! stream for partitions that catch up. No other answer comes between the parts of one answer.
+//! The producer state for a follower that begins at the tiered end. The state may take megabytes, and travels in parts
+//! on the catch-up stream. No other answer comes between the parts of one answer.
 
 use bytes::BytesMut;
 use klamm_proto::replica::v1::subscription_answer::Answer;

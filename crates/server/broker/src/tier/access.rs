@@ -22,7 +22,7 @@ use super::{Tier, TierError};
 /// How long a failed check answers for all callers.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// An idle broker notices within this time that it has lost access, or that somebody has emptied the bucket.
+/// The interval between checks, in which an idle broker notices lost access or an emptied bucket.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
