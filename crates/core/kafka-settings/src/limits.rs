@@ -19,6 +19,7 @@ pub const LIMITS: &[(&str, i64, i64, i64)] = &[
     ("group_consumer_assignment_interval_ms", 0, 0, 15_000),
     ("group_max_session_timeout_ms", ANY, 1, i64::MAX),
     ("group_min_session_timeout_ms", ANY, 1, i64::MAX),
+    ("group_streams_assignment_interval_ms", 0, 0, 15_000),
     ("offset_metadata_max_bytes", ANY, 0, i64::MAX),
     ("offsets_topic_num_partitions", 1, 1, 10_000),
     ("request_memory_bytes_max", 1, 1 << 20, i64::MAX),

@@ -75,7 +75,9 @@ pub const TABLE: &[(Class, &str)] = &[
          transaction.state.log.num.partitions transaction.state.log.replication.factor transactional.id.expiration.ms \
          group.min.session.timeout.ms group.max.session.timeout.ms group.max.size group.consumer.assignment.interval.ms \
          group.consumer.heartbeat.interval.ms group.consumer.max.size group.consumer.session.timeout.ms \
-         group.share.heartbeat.interval.ms group.share.max.share.sessions group.share.max.size group.share.session.timeout.ms"),
+         group.share.heartbeat.interval.ms group.share.max.share.sessions group.share.max.size group.share.session.timeout.ms \
+         group.streams.assignment.interval.ms group.streams.heartbeat.interval.ms group.streams.initial.rebalance.delay.ms \
+         group.streams.max.size group.streams.session.timeout.ms"),
     (Renamed("rack"), "broker.rack"),
     (Renamed("connections_idle_ms_max"), "connections.max.idle.ms"),
     (Renamed("connections_max"), "max.connections"),
@@ -105,6 +107,7 @@ pub const TABLE: &[(Class, &str)] = &[
          group.share.partition.max.record.locks group.share.min.partition.max.record.locks \
          group.share.max.partition.max.record.locks group.share.record.lock.duration.ms \
          group.share.min.record.lock.duration.ms group.share.max.record.lock.duration.ms \
+         group.streams.num.standby.replicas group.streams.max.standby.replicas \
          errors.deadletterqueue.auto.create.topics.enable errors.deadletterqueue.topic.name.prefix"),
     (ClusterAlias(&["log.retention.ms"], MINUTE), "log.retention.minutes"),
     (ClusterAlias(&["log.retention.ms"], HOUR), "log.retention.hours"),
@@ -132,12 +135,12 @@ pub const TABLE: &[(Class, &str)] = &[
          log.message.format.version log.preallocate"),
     (NoEffect("Klamm's coordinators have no such option"),
         "group.consumer.* group.coordinator.* offsets.* transaction.* producer.id.expiration.* add.partitions.to.txn.* \
-         group.share.* share.coordinator.*"),
+         group.share.* group.streams.* share.coordinator.*"),
     (NoEffect("quotas and throttles use token buckets with a fixed burst"),
         "*quota.window.num *quota.window.size.seconds"),
     (NoEffect("Klamm has its own tiered storage, without plugins"),
         "remote.* rsm.config.* rlmm.config.* follower.fetch.last.tiered.offset.enable"),
-    (NoEffect("Klamm lacks these features"), "group.streams.* delegation.token.* sasl.kerberos.* telemetry.max.bytes"),
+    (NoEffect("Klamm lacks these features"), "delegation.token.* sasl.kerberos.* telemetry.max.bytes"),
     (NoEffect("nodes do not connect to each other's Kafka listeners"),
         "sasl.mechanism.* sasl.login.* sasl.client.callback.handler.class sasl.oauthbearer.assertion.* \
          sasl.oauthbearer.client.credentials.* sasl.oauthbearer.jwt.retriever.class sasl.oauthbearer.scope \

@@ -39,6 +39,9 @@ pub const SAFEGUARDS_LEVEL: u32 = 9;
 /// From this level on, the cluster can manage several data directories per broker, tier topics and take backups.
 pub const STORAGE_LEVEL: u32 = SAFEGUARDS_LEVEL;
 
+/// From this level on, the cluster can have streams groups and their settings.
+pub const STREAMS_LEVEL: u32 = SAFEGUARDS_LEVEL;
+
 /// A metadata level, and what it adds to the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Level {
@@ -92,7 +95,7 @@ pub const LEVELS: &[Level] = &[
     Level {
         number: SAFEGUARDS_LEVEL,
         adds: "restoring deleted topics, undoing offset resets, mirrors' exclusions and revocable ACLs, several data \
-               directories, tiered storage, and backups",
+               directories, tiered storage, backups, streams groups, and backoff and key order in share groups",
     },
 ];
 
@@ -225,6 +228,11 @@ impl Image {
     /// Why the cluster cannot have share groups yet, and what to do.
     pub fn lacks_share_groups(&self) -> Option<String> {
         self.lacks_level(SHARE_LEVEL, "share groups")
+    }
+
+    /// Why the cluster cannot have streams groups yet, and what to do.
+    pub fn lacks_streams_groups(&self) -> Option<String> {
+        self.lacks_level(STREAMS_LEVEL, "streams groups")
     }
 
     /// Whether every node of the cluster supports the records of [`STORAGE_LEVEL`].

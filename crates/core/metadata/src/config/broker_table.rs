@@ -84,6 +84,11 @@ pub const BROKER_SETTINGS: &[BrokerSetting] = &[
     overriding("group.max.session.timeout.ms", Kind::Int, POSITIVE_INT),
     overriding("group.max.size", Kind::Int, POSITIVE_INT),
     overriding("group.min.session.timeout.ms", Kind::Int, POSITIVE_INT),
+    overriding(
+        "group.streams.assignment.interval.ms",
+        Kind::Int,
+        Bounds::Range(0, 15_000),
+    ),
     dynamic_only(
         LEADER_THROTTLED_RATE,
         Kind::Long,

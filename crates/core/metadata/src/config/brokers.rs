@@ -27,6 +27,7 @@ pub struct BrokerOverrides {
     pub group_consumer_members_max: Option<usize>,
     pub group_session_timeout_min: Option<Duration>,
     pub group_session_timeout_max: Option<Duration>,
+    pub group_streams_assignment_interval: Option<Duration>,
     pub offset_metadata_bytes_max: Option<usize>,
     pub offsets_retention: Option<Duration>,
     /// For both rates, 0 means no limit.
@@ -109,6 +110,7 @@ impl Image {
             group_consumer_members_max: self.broker_value(broker, "group.consumer.max.size"),
             group_session_timeout_min: duration("group.min.session.timeout.ms", millisecond),
             group_session_timeout_max: duration("group.max.session.timeout.ms", millisecond),
+            group_streams_assignment_interval: duration("group.streams.assignment.interval.ms", millisecond),
             offset_metadata_bytes_max: self.broker_value(broker, "offset.metadata.max.bytes"),
             offsets_retention: duration("offsets.retention.minutes", minute),
             tier_copy_bytes_per_second: rate(TIER_COPY_RATE),

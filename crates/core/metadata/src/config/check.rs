@@ -85,24 +85,15 @@ pub fn check_topic_settings(settings: &BTreeMap<String, String>) -> Result<(), S
 
 /// Checks a setting of a group and returns the value to store.
 pub fn check_group_setting(name: &str, value: &str) -> Result<String, SettingError> {
-    let Some(setting) = group_setting(name) else {
-        let refused = |reason| SettingError::Refused {
-            name: name.into(),
-            value: value.into(),
-            reason,
-        };
-        return Err(match name.split('.').next() {
-            Some("streams") => refused("streams groups are not supported yet"),
-            _ => suggest::no_group_setting(name),
-        });
-    };
+    let setting = group_setting(name).ok_or_else(|| suggest::no_group_setting(name))?;
     check_value(name, setting.kind, setting.bounds, value)
 }
 
 /// Checks all settings of a group together.
 pub fn check_group_settings(settings: &BTreeMap<String, String>) -> Result<(), SettingError> {
     check_heartbeats(settings, "consumer")?;
-    check_heartbeats(settings, "share")
+    check_heartbeats(settings, "share")?;
+    check_heartbeats(settings, "streams")
 }
 
 fn check_heartbeats(settings: &BTreeMap<String, String>, protocol: &str) -> Result<(), SettingError> {

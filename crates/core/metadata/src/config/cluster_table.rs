@@ -1,7 +1,8 @@
 //! The table of cluster settings that are not defaults for topics.
 
-use super::group_table::{DELIVERY_COUNTS, LOCK_DURATIONS, RECORD_LOCKS};
+use super::group_table::{DELIVERY_COUNTS, LOCK_DURATIONS, RECORD_LOCKS, STANDBY_COUNTS};
 use super::replication::{PRODUCER_EXPIRATION, SHARE_FACTOR, SHARE_MIN_ISR, TRANSACTIONS_MIN_ISR};
+use super::streams::{STANDBYS, STANDBYS_MAX};
 use super::table::{Bounds, ClusterSetting, INT, Kind, POSITIVE};
 use super::tiers::{BACKUP_MAX_LOSS, BACKUP_RETENTION};
 
@@ -194,6 +195,20 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         "30000",
         LOCK_DURATIONS,
         "The default for a group's share.record.lock.duration.ms.",
+    ),
+    cluster(
+        STANDBYS_MAX,
+        Kind::Int,
+        "2",
+        STANDBY_COUNTS,
+        "The maximum for a group's streams.num.standby.replicas, and for its default.",
+    ),
+    cluster(
+        STANDBYS,
+        Kind::Int,
+        "0",
+        STANDBY_COUNTS,
+        "The default for a group's streams.num.standby.replicas.",
     ),
     cluster(
         BACKUP_MAX_LOSS,

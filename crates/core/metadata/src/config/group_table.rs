@@ -1,5 +1,6 @@
 //! The table of settings that can be set for a single group.
 
+use super::streams::{GROUP_STANDBYS, STANDBYS};
 use super::table::{Bounds, INT, Kind};
 
 /// A setting that can be set for a single group.
@@ -16,6 +17,7 @@ pub struct GroupSetting {
 
 pub(super) const DELIVERY_COUNTS: Bounds = Bounds::Range(2, 25);
 pub(super) const RECORD_LOCKS: Bounds = Bounds::Range(100, 10_000);
+pub(super) const STANDBY_COUNTS: Bounds = Bounds::Range(0, INT);
 pub(super) const LOCK_DURATIONS: Bounds = Bounds::Range(100, 3_600_000);
 
 /// All settings that can be set for a single group, sorted by name.
@@ -131,6 +133,54 @@ pub const GROUP_SETTINGS: &[GroupSetting] = &[
         fallback: Some("group.share.session.timeout.ms"),
         default: "45000",
         doc: "How long a share group keeps a member that sends no heartbeats.",
+    },
+    GroupSetting {
+        name: "streams.assignment.interval.ms",
+        kind: Kind::Int,
+        bounds: Bounds::Range(0, 15_000),
+        fallback: Some("group.streams.assignment.interval.ms"),
+        default: "0",
+        doc: "The minimum time between two assignments of a streams group. With 0, every change is assigned immediately.",
+    },
+    GroupSetting {
+        name: "streams.assignor.offload.enable",
+        kind: Kind::Boolean,
+        bounds: Bounds::Any,
+        fallback: None,
+        default: "true",
+        doc: "Accepted without effect, because the coordinator computes every assignment itself.",
+    },
+    GroupSetting {
+        name: "streams.heartbeat.interval.ms",
+        kind: Kind::Int,
+        bounds: Bounds::Range(1, INT),
+        fallback: Some("group.streams.heartbeat.interval.ms"),
+        default: "5000",
+        doc: "The longest heartbeat interval in a streams group.",
+    },
+    GroupSetting {
+        name: "streams.initial.rebalance.delay.ms",
+        kind: Kind::Int,
+        bounds: Bounds::Range(0, INT),
+        fallback: Some("group.streams.initial.rebalance.delay.ms"),
+        default: "3000",
+        doc: "How long an empty streams group waits for more members before its first assignment.",
+    },
+    GroupSetting {
+        name: GROUP_STANDBYS,
+        kind: Kind::Int,
+        bounds: STANDBY_COUNTS,
+        fallback: Some(STANDBYS),
+        default: "0",
+        doc: "The number of standby tasks for each stateful task of a streams group.",
+    },
+    GroupSetting {
+        name: "streams.session.timeout.ms",
+        kind: Kind::Int,
+        bounds: Bounds::Range(1, INT),
+        fallback: Some("group.streams.session.timeout.ms"),
+        default: "45000",
+        doc: "How long a streams group keeps a member that sends no heartbeats.",
     },
 ];
 

@@ -12,6 +12,7 @@ mod group_table;
 mod replication;
 mod resolve;
 mod share;
+mod streams;
 pub mod suggest;
 mod table;
 #[cfg(test)]

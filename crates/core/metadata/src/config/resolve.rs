@@ -108,6 +108,11 @@ pub struct GroupConfig {
     pub consumer_session_timeout_ms: Option<u32>,
     pub share_heartbeat_interval_ms: Option<u32>,
     pub share_session_timeout_ms: Option<u32>,
+    pub streams_assignment_interval_ms: Option<u32>,
+    pub streams_heartbeat_interval_ms: Option<u32>,
+    pub streams_initial_rebalance_delay_ms: Option<u32>,
+    pub streams_num_standby_replicas: Option<u32>,
+    pub streams_session_timeout_ms: Option<u32>,
 }
 
 impl Image {
@@ -123,6 +128,11 @@ impl Image {
                 consumer_session_timeout_ms: value("consumer.session.timeout.ms"),
                 share_heartbeat_interval_ms: value("share.heartbeat.interval.ms"),
                 share_session_timeout_ms: value("share.session.timeout.ms"),
+                streams_assignment_interval_ms: value("streams.assignment.interval.ms"),
+                streams_heartbeat_interval_ms: value("streams.heartbeat.interval.ms"),
+                streams_initial_rebalance_delay_ms: value("streams.initial.rebalance.delay.ms"),
+                streams_num_standby_replicas: value("streams.num.standby.replicas"),
+                streams_session_timeout_ms: value("streams.session.timeout.ms"),
             };
             Some((&**name, config))
         })

@@ -103,6 +103,7 @@ impl Image {
         let prefixes = ["share.", "group.share.", "errors.deadletterqueue."];
         self.lacks_share_groups()
             .filter(|_| prefixes.iter().any(|prefix| name.starts_with(prefix)))
+            .or_else(|| self.lacks_streams_setting(name))
             .or_else(|| self.lacks_replication_setting(name))
     }
 

@@ -42,8 +42,6 @@ pub const TUNING_SETTINGS: &[BrokerSetting] = &[
     tuning("group.coordinator.cached.buffer.max.bytes", Kind::Int, "1048588", BUFFER_BYTES, BUFFERS),
     tuning("group.share.assignment.interval.ms", Kind::Int, "1000", NON_NEGATIVE_INT,
         "Accepted without effect, because every change in a share group is assigned immediately."),
-    tuning("group.streams.assignment.interval.ms", Kind::Int, "1000", NON_NEGATIVE_INT,
-        "Accepted without effect, because Klamm has no streams groups."),
     tuning("log.cleaner.backoff.ms", Kind::Long, "15000", Bounds::Range(0, i64::MAX), CLEANER),
     tuning("log.cleaner.dedupe.buffer.size", Kind::Long, "134217728", Bounds::Any, CLEANER),
     tuning("log.cleaner.io.buffer.load.factor", Kind::Double, "0.9", Bounds::Any, CLEANER),

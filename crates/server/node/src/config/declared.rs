@@ -405,6 +405,16 @@ settings! {
     group_share_max_size: usize = 200, "members", "1 to 1000", |&count| (1..=1000).contains(&count);
     /// The maximum number of share sessions. A share consumer has one session on each broker that it fetches from.
     group_share_max_share_sessions: usize = 2_000, "sessions", "1 or more", |&count| count > 0;
+    /// How long a streams group keeps a member that sends no heartbeats.
+    group_streams_session_timeout_ms: u64 = 45_000, "ms", "1 to 2147483647", |&ms| (1..=2_147_483_647).contains(&ms);
+    /// The longest heartbeat interval in a streams group.
+    group_streams_heartbeat_interval_ms: u64 = 5_000, "ms", "1 to 2147483647", |&ms| (1..=2_147_483_647).contains(&ms);
+    /// How long an empty streams group waits for more members before its first assignment.
+    group_streams_initial_rebalance_delay_ms: u64 = 3_000, "ms", "0 to 2147483647", |&ms| ms <= 2_147_483_647;
+    /// The minimum time between two assignments of a streams group. With 0, every change is assigned immediately.
+    group_streams_assignment_interval_ms: u64 = 0, "ms", "0 to 15000", |&ms| ms <= 15_000;
+    /// The maximum size of a streams group. Each stream thread is a member.
+    group_streams_max_size: usize = i32::MAX as usize, "members", "1 or more", |&count| count > 0;
     /// The number of recent joins, leaves, removals and rebalances kept in each group's history.
     group_history_entries: u32 = 200, "entries", "1 to 100000", |&count| (1..=100_000).contains(&count);
     /// How long group history entries are kept.
