@@ -110,15 +110,20 @@ impl Bucket {
 
     /// Reads a whole object, unless it is larger than `bytes_max`.
     pub fn get(&self, key: &str, bytes_max: u64) -> Pending<Bytes> {
-        self.read(key, Extent::Whole { bytes_max })
+        only_piece(self.read(key, Extent::Whole { bytes_max }))
     }
 
     /// Reads exactly this range of an object. An empty range needs no request.
     pub fn get_range(&self, key: &str, range: Range<u64>) -> Pending<Bytes> {
         match range.is_empty() {
             true => Box::pin(async { Ok(Bytes::new()) }),
-            false => self.read(key, Extent::Range(range)),
+            false => only_piece(self.get_pieces(key, vec![range])),
         }
+    }
+
+    /// Reads consecutive ranges with one request, each into a buffer of its own. No range may be empty.
+    pub fn get_pieces(&self, key: &str, pieces: Vec<Range<u64>>) -> Pending<Vec<Bytes>> {
+        self.read(key, Extent::Pieces(pieces))
     }
 
     /// All objects anywhere below a folder, sorted by key. The folder `""` is the whole bucket.
@@ -183,13 +188,13 @@ impl Bucket {
         self.0.lanes.iter().find_map(|lane| lane.tally.lock().failure.clone())
     }
 
-    fn read(&self, key: &str, extent: Extent) -> Pending<Bytes> {
+    fn read(&self, key: &str, extent: Extent) -> Pending<Vec<Bytes>> {
         self.start(Operation::Get, key, move |inner, key| {
             Box::pin(async move {
                 let attempt = || inner.store.get(key, &extent);
-                let bytes = inner.request(Operation::Get, key, &attempt).await?;
-                inner.lane(Operation::Get).tally.lock().counts.bytes += bytes.len() as u64;
-                Ok(bytes)
+                let pieces = inner.request(Operation::Get, key, &attempt).await?;
+                inner.lane(Operation::Get).tally.lock().counts.bytes += total_bytes(&pieces);
+                Ok(pieces)
             })
         })
     }
@@ -274,6 +279,10 @@ impl Inner {
             cause,
         }
     }
+}
+
+fn only_piece(reading: Pending<Vec<Bytes>>) -> Pending<Bytes> {
+    Box::pin(async move { Ok(reading.await?.pop().unwrap_or_default()) })
 }
 
 fn with_slash(folder: &str) -> String {

@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +14,7 @@ use bytes::Bytes;
 use tokio::sync::Semaphore;
 
 use crate::Cause;
-use crate::store::{Extent, Object, Store, Timeout, total_bytes};
+use crate::store::{Extent, Object, Store, Timeout, total_bytes, total_length};
 use crate::url::is_key;
 
 /// Holds the objects that are being written. No key begins with a dot.
@@ -90,7 +91,7 @@ impl Store for Folder {
         .await
     }
 
-    async fn get(&self, key: &str, extent: &Extent) -> Result<Bytes, Cause> {
+    async fn get(&self, key: &str, extent: &Extent) -> Result<Vec<Bytes>, Cause> {
         let (key, extent) = (key.to_owned(), extent.clone());
         let open = move |files: &Files| {
             let file = File::open(files.root.join(key)).map_err(cause_for_object)?;
@@ -100,13 +101,16 @@ impl Store for Folder {
                 false => Err(Cause::NotFound),
             }
         };
-        let (mut file, range) = self.run(&self.readers, 0, open).await?;
-        let length = range.end - range.start;
+        let (mut file, pieces) = self.run(&self.readers, 0, open).await?;
+        let length = total_length(&pieces);
         let read = move |_: &Files| {
-            let mut bytes = vec![0; length as usize];
-            file.seek(SeekFrom::Start(range.start)).map_err(cause)?;
-            file.read_exact(&mut bytes).map_err(cause)?;
-            Ok(Bytes::from(bytes))
+            let read_piece = |piece: Range<u64>| {
+                let mut bytes = vec![0; (piece.end - piece.start) as usize];
+                file.seek(SeekFrom::Start(piece.start)).map_err(cause)?;
+                file.read_exact(&mut bytes).map_err(cause)?;
+                Ok(Bytes::from(bytes))
+            };
+            pieces.into_iter().map(read_piece).collect()
         };
         self.run(&self.readers, length, read).await
     }

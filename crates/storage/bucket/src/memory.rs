@@ -19,10 +19,12 @@ impl Store for Memory {
         Ok(())
     }
 
-    async fn get(&self, key: &str, extent: &Extent) -> Result<Bytes, Cause> {
+    async fn get(&self, key: &str, extent: &Extent) -> Result<Vec<Bytes>, Cause> {
         let object = self.0.lock().get(key).cloned().ok_or(Cause::NotFound)?;
-        let range = extent.within(object.len() as u64)?;
-        Ok(object.slice(range.start as usize..range.end as usize))
+        let pieces = extent.within(object.len() as u64)?.into_iter();
+        Ok(pieces
+            .map(|piece| object.slice(piece.start as usize..piece.end as usize))
+            .collect())
     }
 
     async fn list(&self, folder: &str, after: Option<&str>, count: usize) -> Result<Vec<Object>, Cause> {

@@ -21,18 +21,29 @@ pub struct Object {
 /// The part of an object to read.
 #[derive(Clone, Debug)]
 pub(crate) enum Extent {
-    Whole { bytes_max: u64 },
-    Range(Range<u64>),
+    Whole {
+        bytes_max: u64,
+    },
+    /// Consecutive ranges, none of them empty. Each gets a buffer of its own.
+    Pieces(Vec<Range<u64>>),
 }
 
 impl Extent {
-    /// The bytes to read from an object of this size.
-    pub(crate) fn within(&self, size: u64) -> Result<Range<u64>, Cause> {
+    /// The range to request; `None` for the whole object.
+    pub(crate) fn span(&self) -> Option<Range<u64>> {
+        match self {
+            Extent::Whole { .. } => None,
+            Extent::Pieces(pieces) => Some(pieces.first()?.start..pieces.last()?.end),
+        }
+    }
+
+    /// The pieces to read from an object of this size.
+    pub(crate) fn within(&self, size: u64) -> Result<Vec<Range<u64>>, Cause> {
         match self {
             Extent::Whole { bytes_max } if size > *bytes_max => Err(Cause::TooLarge { limit: *bytes_max }),
-            Extent::Whole { .. } => Ok(0..size),
-            Extent::Range(range) if range.end > size => Err(Cause::Short),
-            Extent::Range(range) => Ok(range.clone()),
+            Extent::Whole { .. } => Ok(std::iter::once(0..size).collect()),
+            Extent::Pieces(pieces) if pieces.iter().any(|piece| piece.end > size) => Err(Cause::Short),
+            Extent::Pieces(pieces) => Ok(pieces.clone()),
         }
     }
 }
@@ -43,8 +54,8 @@ pub(crate) trait Store: Send + Sync {
     /// Must return only when the object is durable. Readers must never see a part of it.
     async fn put(&self, key: &str, parts: &[Bytes]) -> Result<(), Cause>;
 
-    /// Must return the whole extent, which is not an empty range.
-    async fn get(&self, key: &str, extent: &Extent) -> Result<Bytes, Cause>;
+    /// Must return every piece of the extent in full.
+    async fn get(&self, key: &str, extent: &Extent) -> Result<Vec<Bytes>, Cause>;
 
     /// The first `count` objects anywhere below the folder that come after the key `after`.
     async fn list(&self, folder: &str, after: Option<&str>, count: usize) -> Result<Vec<Object>, Cause>;
@@ -67,6 +78,10 @@ impl Timeout {
         let outcome = tokio::time::timeout(allowed, work).await;
         outcome.unwrap_or(Err(Cause::TimedOut(allowed)))
     }
+}
+
+pub(crate) fn total_length(pieces: &[Range<u64>]) -> u64 {
+    pieces.iter().map(|piece| piece.end - piece.start).sum()
 }
 
 pub(crate) fn total_bytes(parts: &[Bytes]) -> u64 {

@@ -28,6 +28,7 @@ async fn every_store_reads_lists_and_deletes_alike() {
         }
         assert_eq!(bucket.get("a/1", 5).await.unwrap(), "hello");
         assert_eq!(bucket.get_range("a/1", 1..5).await.unwrap(), "ello");
+        assert_eq!(bucket.get_pieces("a/1", vec![0..1, 1..4]).await.unwrap(), ["h", "ell"]);
         for (request, cause) in [
             (bucket.get("a/1", 4), Cause::TooLarge { limit: 4 }),
             (bucket.get_range("a/1", 1..6), Cause::Short),

@@ -17,7 +17,7 @@ use super::{Cache, Download, Query, Receipt, Source};
 
 /// The distance is this multiple of the bytes that the stream has read, and of the size of its requests.
 const GROWTH: u64 = 4;
-const DISTANCE_BYTES_MAX: u64 = 48 << 20;
+const DISTANCE_BYTES_MAX: u64 = 64 << 20;
 const REQUEST_BYTES_MAX: u64 = 8 << 20;
 /// Limits the distance in blocks and objects, which may be tiny.
 const STEPS_MAX: usize = 96;
@@ -89,8 +89,11 @@ impl Cache {
     fn read_ahead_of(&mut self, now: Moment, read: &StreamRead, distance: u64, downloads: &mut Vec<Download>) {
         let (mut offset, mut covered) = (read.offsets.start, 0u64);
         for _ in 0..STEPS_MAX {
-            if covered >= distance || offset >= read.offsets.end || self.running >= SPARE_DOWNLOADS {
+            if offset >= read.offsets.end || self.running >= SPARE_DOWNLOADS {
                 return;
+            }
+            if covered >= distance {
+                return self.read_next_footer(now, read, offset, distance, downloads);
             }
             let (end, bytes) = match self.look_up(now, &read.source, offset, ANY_TIME) {
                 Known::Block(key, block) => (key.end, block.bytes.len() as u64),
@@ -112,6 +115,29 @@ impl Cache {
                 }
             };
             (offset, covered) = (end, covered.saturating_add(bytes));
+        }
+    }
+
+    /// Loads the footer of the object after the one with `offset`. Otherwise a fast stream would wait for two requests
+    /// in a row at the start of each object.
+    fn read_next_footer(
+        &mut self,
+        now: Moment,
+        read: &StreamRead,
+        offset: Offset,
+        distance: u64,
+        downloads: &mut Vec<Download>,
+    ) {
+        if let Known::Absent(block) = self.look_up(now, &read.source, offset, ANY_TIME)
+            && let Place::Block(object, _) = &block.place
+            && object.entry.bytes <= distance
+            && object.entry.end < read.offsets.end
+            && let Known::Absent(next) = self.look_up(now, &read.source, object.entry.end, ANY_TIME)
+            && next.key.level != Level::Block
+            && self.pool(next.key.level).admit_spare(now, std::slice::from_ref(&next))
+        {
+            self.running += 1;
+            downloads.push(Download::of(vec![next]));
         }
     }
 

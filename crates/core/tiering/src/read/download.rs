@@ -15,8 +15,6 @@ use crate::{Address, Footer, FormatError, Listing, Manifest, Page};
 #[must_use = "the cache waits for the outcome"]
 pub struct Download {
     pub address: Address,
-    /// `None` for a manifest: the whole object, of at most [`Manifest::BYTES_MAX`].
-    pub range: Option<Range<u64>>,
     /// One item, or consecutive blocks.
     items: Vec<Item>,
 }
@@ -30,61 +28,65 @@ pub struct Downloaded {
 
 impl Download {
     pub(super) fn of(items: Vec<Item>) -> Download {
-        let (address, range) = match &items[0].place {
-            Place::Manifest => (Address::own(Arc::clone(&items[0].manifest)), None),
-            Place::Page(page) => (Address::own(Arc::clone(&page.key)), Some(0..page.size)),
-            Place::Footer(object) => (object.address.clone(), Some(object.footer_range())),
-            Place::Block(object, first) => {
-                let blocks = &object.footer.blocks;
-                let range = blocks[*first].position..blocks[first + items.len() - 1].range().end;
-                (object.entry.address.clone(), Some(range))
-            }
+        let address = match &items[0].place {
+            Place::Manifest => Address::own(Arc::clone(&items[0].manifest)),
+            Place::Page(page) => Address::own(Arc::clone(&page.key)),
+            Place::Footer(object) => object.address.clone(),
+            Place::Block(object, _) => object.entry.address.clone(),
         };
-        Download { address, range, items }
+        Download { address, items }
     }
 
-    /// Checks and decodes the response. This takes time, so the shell does it without holding the cache.
-    pub fn decode(self, response: Result<Bytes, Failure>) -> Downloaded {
-        let is_whole = |bytes: &Bytes| {
-            let expected = self.range.as_ref().map(|range| range.end - range.start);
-            expected.is_none_or(|expected| expected == bytes.len() as u64)
+    /// The consecutive ranges to read. Each needs its own buffer, so that evicting a block frees its memory. `None` for
+    /// a manifest: the whole object, of at most [`Manifest::BYTES_MAX`].
+    pub fn pieces(&self) -> Option<Vec<Range<u64>>> {
+        self.items.iter().map(Item::range).collect()
+    }
+
+    /// Checks and decodes the response's pieces. This takes time, so the shell does it without holding the cache.
+    pub fn decode(self, response: Result<Vec<Bytes>, Failure>) -> Downloaded {
+        let decode = |number: usize, item: &Item| {
+            let piece = response.as_ref().map_err(Failure::clone)?.get(number);
+            let is_whole = |piece: &&Bytes| item.range().is_none_or(|at| at.end - at.start == piece.len() as u64);
+            let piece = piece.filter(is_whole);
+            content(item, piece.ok_or_else(|| Failure::Short(self.address.clone()))?)
+                .map_err(|error| Failure::Damaged(self.address.clone(), error))
         };
-        let decode = |item: &Item| match &response {
-            Ok(bytes) if is_whole(bytes) => self
-                .content(item, bytes)
-                .map_err(|error| Failure::Damaged(self.address.clone(), error)),
-            Ok(_) => Err(Failure::Short(self.address.clone())),
-            Err(failure) => Err(failure.clone()),
-        };
+        let items = self.items.iter().enumerate();
         Downloaded {
             partition: self.items[0].key.scope.partition,
-            results: self.items.iter().map(|item| (item.key, decode(item))).collect(),
+            results: items.map(|(number, item)| (item.key, decode(number, item))).collect(),
         }
     }
 
-    fn content(&self, item: &Item, bytes: &Bytes) -> Result<Content, FormatError> {
-        Ok(match &item.place {
-            Place::Manifest => Content::Listing(Manifest::decode(bytes)?.listing),
-            Place::Page(entry) => Content::Listing(Listing {
-                pages: Vec::new(),
-                objects: Page::decode(bytes, entry)?.objects,
-            }),
-            Place::Footer(entry) => Content::Footer(Arc::new(Object {
-                footer: Footer::decode(bytes, entry)?,
-                entry: entry.clone(),
-            })),
-            Place::Block(object, number) => {
-                let block = &object.footer.blocks[*number];
-                let start = block.position - self.range.as_ref().map_or(0, |range| range.start);
-                let own = match self.items.len() {
-                    1 => bytes.clone(),
-                    // A slice would keep the whole response in memory until its last block is evicted.
-                    _ => Bytes::copy_from_slice(&bytes[start as usize..][..block.size as usize]),
-                };
-                Content::Block(Arc::new(CachedBlock::new(own, block, &object.footer.aborted)?))
-            }
-        })
+    /// Decodes the pieces of an object that is already in memory.
+    pub fn decode_from(self, object: Result<Bytes, Failure>) -> Downloaded {
+        let response = object.map(|object| {
+            let at = |position: u64| object.len().min(position as usize);
+            let cut = |piece: Range<u64>| object.slice(at(piece.start)..at(piece.end));
+            let pieces = self.pieces().map(|pieces| pieces.into_iter().map(cut).collect());
+            pieces.unwrap_or_else(|| vec![object.clone()])
+        });
+        self.decode(response)
     }
+}
+
+fn content(item: &Item, bytes: &Bytes) -> Result<Content, FormatError> {
+    Ok(match &item.place {
+        Place::Manifest => Content::Listing(Manifest::decode(bytes)?.listing),
+        Place::Page(entry) => Content::Listing(Listing {
+            pages: Vec::new(),
+            objects: Page::decode(bytes, entry)?.objects,
+        }),
+        Place::Footer(entry) => Content::Footer(Arc::new(Object {
+            footer: Footer::decode(bytes, entry)?,
+            entry: entry.clone(),
+        })),
+        Place::Block(object, number) => {
+            let Footer { blocks, aborted } = &object.footer;
+            Content::Block(Arc::new(CachedBlock::new(bytes.clone(), &blocks[*number], aborted)?))
+        }
+    })
 }
 
 impl Downloaded {

@@ -1,5 +1,6 @@
 //! The things that the cache holds: how each is named, and which item leads to which.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use klamm_record::AbortedTransaction;
@@ -114,6 +115,16 @@ impl Item {
             },
             manifest: Arc::clone(manifest),
             place,
+        }
+    }
+
+    /// The item's bytes within its object; `None` for the whole object.
+    pub fn range(&self) -> Option<Range<u64>> {
+        match &self.place {
+            Place::Manifest => None,
+            Place::Page(page) => Some(0..page.size),
+            Place::Footer(object) => Some(object.footer_range()),
+            Place::Block(object, number) => Some(object.footer.blocks[*number].range()),
         }
     }
 

@@ -4,6 +4,7 @@
 //! so a slow store occupies no worker and no disk thread.
 
 use std::hash::{BuildHasher, RandomState};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,8 +12,8 @@ use bytes::Bytes;
 use klamm_bucket::Cause;
 use klamm_log::TimestampOffset;
 use klamm_partition::{ReadFailure, TieredRead, TieredSearch};
-use klamm_tiering::Manifest;
 use klamm_tiering::read::{Blocks, Cache, Candidate, Download, Failure, Receipt, Statistics};
+use klamm_tiering::{Address, Manifest};
 use klamm_types::{ErrorCode, Moment, TopicPartition};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
@@ -144,13 +145,13 @@ impl Tier {
                 .and_then(|image| image.broker_overrides(config.node).tier_fetch_bytes_per_second);
             set.unwrap_or(config.fetch_bytes_per_second)
         };
-        let size = download.range.as_ref().map_or(0, |range| range.end - range.start);
+        let pieces = download.pieces();
+        let size = pieces.iter().flatten().map(|piece| piece.end - piece.start).sum();
         reads.rate.pay(size, current_rate).await;
         metrics.fetch_requests.add(1);
-        let response = self.get(&download).await;
-        metrics
-            .fetch_bytes
-            .add(response.as_ref().map_or(0, |bytes| bytes.len() as u64));
+        let response = self.get(&download.address, pieces).await;
+        let received = response.iter().flatten().map(|piece| piece.len() as u64);
+        metrics.fetch_bytes.add(received.sum());
         let downloaded = download.decode(response);
         metrics.fetch_errors.add(downloaded.failure().is_some().into());
         let partition = reads.with_cache(|cache, now| cache.finish(now, downloaded));
@@ -161,16 +162,15 @@ impl Tier {
         }
     }
 
-    async fn get(&self, download: &Download) -> Result<Bytes, Failure> {
+    async fn get(&self, address: &Address, pieces: Option<Vec<Range<u64>>>) -> Result<Vec<Bytes>, Failure> {
         let unavailable = |error: TierError| Failure::Unavailable(error.to_string().into());
-        let (address, bucket) = (&download.address, self.bucket_of(&download.address));
-        let bucket = bucket.map_err(unavailable)?;
-        let response = match download.range.clone() {
-            Some(range) => bucket.get_range(&address.key, range).await,
-            None => bucket.get(&address.key, Manifest::BYTES_MAX).await,
+        let bucket = self.bucket_of(address).map_err(unavailable)?;
+        let response = match pieces {
+            Some(pieces) => bucket.get_pieces(&address.key, pieces).await,
+            None => bucket.get(&address.key, Manifest::BYTES_MAX).await.map(|all| vec![all]),
         };
         let error = match response {
-            Ok(bytes) => return Ok(bytes),
+            Ok(pieces) => return Ok(pieces),
             Err(error) => error,
         };
         Err(match error.cause {

@@ -8,6 +8,7 @@ mod credentials;
 mod tests;
 mod transport;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -18,12 +19,12 @@ use klamm_http_client::Scheme;
 use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::client::HttpService;
 use object_store::path::Path;
-use object_store::{GetOptions, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig};
+use object_store::{GetOptions, GetResult, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig};
 
 pub(crate) use transport::Network;
 use transport::{Transport, cause};
 
-use crate::store::{Extent, Object, Store, Timeout, total_bytes};
+use crate::store::{Extent, Object, Store, Timeout, total_bytes, total_length};
 use crate::url::is_key;
 use crate::{Cause, OpenError, Settings};
 
@@ -136,6 +137,30 @@ fn unusable(error: object_store::Error) -> OpenError {
     OpenError::bad("bucket_url", format!("cannot be opened with these settings: {error}"))
 }
 
+async fn receive(response: GetResult, pieces: &[Range<u64>]) -> Result<Vec<Bytes>, Cause> {
+    let (mut chunks, mut chunk) = (response.into_stream(), Bytes::new());
+    let mut received = Vec::with_capacity(pieces.len());
+    for piece in pieces {
+        let length = (piece.end - piece.start) as usize;
+        let mut bytes = Vec::with_capacity(length);
+        while bytes.len() < length {
+            if chunk.is_empty() {
+                let next = chunks.try_next().await.map_err(cause)?;
+                chunk = next.ok_or_else(|| Cause::Unavailable("the response is shorter than announced".to_owned()))?;
+            }
+            bytes.extend_from_slice(&chunk.split_to(chunk.len().min(length - bytes.len())));
+        }
+        received.push(Bytes::from(bytes));
+    }
+    while chunk.is_empty() {
+        match chunks.try_next().await.map_err(cause)? {
+            Some(next) => chunk = next,
+            None => return Ok(received),
+        }
+    }
+    Err(Cause::Unavailable("the response is longer than requested".to_owned()))
+}
+
 #[async_trait]
 impl Store for S3 {
     async fn put(&self, key: &str, parts: &[Bytes]) -> Result<(), Cause> {
@@ -150,31 +175,18 @@ impl Store for S3 {
         Ok(())
     }
 
-    async fn get(&self, key: &str, extent: &Extent) -> Result<Bytes, Cause> {
+    async fn get(&self, key: &str, extent: &Extent) -> Result<Vec<Bytes>, Cause> {
         let path = self.path(key)?;
-        let mut options = GetOptions::default();
-        if let Extent::Range(range) = extent {
-            options.range = Some(range.clone().into());
-        }
+        let options = GetOptions {
+            range: extent.span().map(Into::into),
+            ..GetOptions::default()
+        };
         let request = self.client.get_opts(&path, options).map_err(cause);
         let response = self.timeout.limit(0, request).await?;
-        let range = extent.within(response.meta.size)?;
-        let length = (range.end - range.start) as usize;
-        let download = async {
-            let mut bytes = Vec::with_capacity(length);
-            let mut chunks = response.into_stream();
-            while let Some(chunk) = chunks.try_next().await.map_err(cause)? {
-                if chunk.len() > length - bytes.len() {
-                    return Err(Cause::Unavailable("the response is longer than requested".to_owned()));
-                }
-                bytes.extend_from_slice(&chunk);
-            }
-            match bytes.len() == length {
-                true => Ok(Bytes::from(bytes)),
-                false => Err(Cause::Unavailable("the response is shorter than announced".to_owned())),
-            }
-        };
-        self.timeout.limit(length as u64, download).await
+        let pieces = extent.within(response.meta.size)?;
+        self.timeout
+            .limit(total_length(&pieces), receive(response, &pieces))
+            .await
     }
 
     async fn list(&self, folder: &str, after: Option<&str>, count: usize) -> Result<Vec<Object>, Cause> {

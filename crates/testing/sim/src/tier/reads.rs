@@ -72,10 +72,10 @@ impl World {
         let response = if self.store_fails() {
             Err(Failure::Unavailable("the store does not respond".into()))
         } else {
-            let bytes = self.tiers.store.get(&download.address.key, download.range.clone());
+            let bytes = self.tiers.store.get(&download.address.key, None);
             bytes.ok_or_else(|| Failure::Missing(download.address.clone()))
         };
-        download.decode(response)
+        download.decode_from(response)
     }
 
     pub fn finish_download(&mut self, broker: usize, host: &mut Host, download: Download) {

@@ -95,24 +95,22 @@ impl World {
                 break;
             };
             self.now = at;
-            let response = self.get(&download.address, download.range.clone());
-            self.cache.finish(self.now, download.decode(response));
+            let response = self.get(&download.address, download.pieces());
+            self.cache.finish(self.now, download.decode_from(response));
         }
         self.now = end;
     }
 
-    fn get(&mut self, address: &Address, range: Option<Range<u64>>) -> Result<Bytes, Failure> {
+    fn get(&mut self, address: &Address, pieces: Option<Vec<Range<u64>>>) -> Result<Bytes, Failure> {
         if self.is_down {
             return Err(Failure::Unavailable("the store is down".into()));
         }
         let object = self.objects.get(&address.key);
         let object = object.ok_or_else(|| Failure::Missing(address.clone()))?;
-        let clamp = |position: u64| object.len().min(position as usize);
-        let bytes = range.map_or(object.clone(), |range| {
-            object.slice(clamp(range.start)..clamp(range.end))
-        });
-        self.requests.push((Arc::clone(&address.key), bytes.len()));
-        Ok(bytes)
+        let length = |piece: &Range<u64>| (piece.end - piece.start) as usize;
+        let bytes = pieces.map_or(object.len(), |pieces| pieces.iter().map(length).sum());
+        self.requests.push((Arc::clone(&address.key), bytes));
+        Ok(object.clone())
     }
 
     /// One attempt to read, whose records count as delivered.

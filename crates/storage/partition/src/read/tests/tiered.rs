@@ -74,12 +74,8 @@ impl Tiered {
         assert!(!downloads.is_empty(), "the reader would wait forever");
         for download in downloads {
             let object = self.objects.get(&download.address.key);
-            let part = |object: &Bytes| match &download.range {
-                Some(range) => object.slice(range.start as usize..range.end as usize),
-                None => object.clone(),
-            };
-            let response = object.map(part).ok_or(Failure::Missing(download.address.clone()));
-            self.cache.finish(AT, download.decode(response));
+            let response = object.cloned().ok_or(Failure::Missing(download.address.clone()));
+            self.cache.finish(AT, download.decode_from(response));
         }
     }
 
