@@ -1,0 +1,271 @@
+/// <reference types="node" />
+
+export type Settings = Readonly<Record<string, string | number | boolean>>;
+
+export interface ClusterOptions {
+  /** The default is 3. */
+  nodes?: number;
+  /** Settings for every node. */
+  settings?: Settings;
+  tls?: boolean;
+  sasl?: boolean;
+  /** The default limit of each operation: 30,000 unless it is given. */
+  timeoutMs?: number;
+  /** Another `klamm` than the package's own. */
+  binary?: string;
+}
+
+export interface Timeout {
+  timeoutMs?: number;
+}
+
+/** How clients connect. Fields that do not apply are null. */
+export interface Security {
+  protocol: "PLAINTEXT" | "SSL" | "SASL_PLAINTEXT" | "SASL_SSL";
+  caFile: string | null;
+  mechanism: string | null;
+  username: string | null;
+  password: string | null;
+  propertiesFile: string | null;
+}
+
+/** A node at one moment: its id, state, addresses and log file. */
+export interface Node {
+  node: number;
+  state: string;
+  kafka: string;
+  http: string;
+  log: string;
+}
+
+/** A node's id, a node, or whichever node has a role when the operation runs. */
+export type Target =
+  | number
+  | { node: number }
+  | { topic: string; partition: number }
+  | { group: string }
+  | { transactionalId: string }
+  | { controller: true };
+
+/** The leader of a partition, by default of partition 0. */
+export function leader(topic: string, partition?: number): Target;
+/** The coordinator of a group. */
+export function coordinator(group: string): Target;
+/** The coordinator of a producer's transactions. */
+export function transactionCoordinator(transactionalId: string): Target;
+/** The active controller. */
+export function controller(): Target;
+
+export interface TopicOptions {
+  partitions?: number;
+  replicationFactor?: number;
+  settings?: Settings;
+}
+
+export interface Topic {
+  topic: string;
+  partitions: number;
+  replicationFactor: number;
+}
+
+/** Strings are encoded as UTF-8. */
+export type Bytes = string | Uint8Array;
+
+export interface NewRecord {
+  key?: Bytes | null;
+  value?: Bytes | null;
+  headers?: readonly { name: string; value: Bytes | null }[];
+  partition?: number;
+}
+
+export interface Position {
+  partition: number;
+  offset: number;
+}
+
+export interface StoredRecord extends Position {
+  timestampMs: number;
+  key: Buffer | null;
+  value: Buffer | null;
+  headers: { name: string; value: Buffer | null }[];
+}
+
+export type FaultKind = "lose-ack" | "fail-commit" | "fence-transaction" | "time-out-transaction" | "fail-request";
+
+export interface FaultOptions {
+  /** How many requests the fault hits. The default is 1. */
+  times?: number;
+  /** Kafka's name of the request, such as `Produce`. */
+  api?: string;
+  /** Kafka's name of the error, such as `NOT_ENOUGH_REPLICAS`. */
+  error?: string;
+  topic?: string;
+  group?: string;
+  transactionalId?: string;
+  clientId?: string;
+}
+
+/** A request fault at one moment. It has hit `fired` requests, and ends after `times`. */
+export interface Fault {
+  id: number;
+  kind: FaultKind;
+  times: number;
+  fired: number;
+}
+
+export interface ClusterEvent {
+  id: number;
+  atMs: number;
+  kind: string;
+  text: string;
+}
+
+/** A cluster on free ports. It ends with `shutdown`, `await using` or this process, and leaves no files. */
+export class Cluster {
+  private constructor();
+  /** Resolves when the cluster is ready. */
+  static start(options?: ClusterOptions): Promise<Cluster>;
+
+  /** The value for `bootstrap.servers`. */
+  readonly bootstrap: string;
+  /** The URL of the schema registry. */
+  readonly registry: string;
+  /** The URL of the web console. */
+  readonly console: string;
+  readonly security: Security;
+  readonly folder: string;
+
+  /** Ends the nodes and removes their files. */
+  shutdown(): Promise<void>;
+  [Symbol.asyncDispose](): Promise<void>;
+  /** The current nodes, including added ones. */
+  status(): Promise<{ bootstrap: string; nodes: Node[] }>;
+  addNode(options?: { controller?: boolean }): Promise<Node>;
+  /** Undoes all faults, and waits until every node is in sync. */
+  heal(options?: Timeout): Promise<void>;
+  /** The operations, faults, elections and warnings whose ids are above `after`. */
+  events(options?: { after?: number }): Promise<ClusterEvent[]>;
+  /** The latest events as text. Never fails, because it explains other failures. */
+  formatEvents(options?: { sinceMs?: number }): Promise<string>;
+
+  find(target: Target): Promise<Node>;
+  /** Sends SIGKILL. `start` undoes it. */
+  kill(target: Target): Promise<Node>;
+  /** Stops a node cleanly. `start` undoes it. */
+  stop(target: Target): Promise<Node>;
+  /** Freezes a node. `resume` undoes it. */
+  pause(target: Target): Promise<Node>;
+  /** Stalls all connections of a node. `reconnect` undoes it. */
+  cut(target: Target): Promise<Node>;
+  /** Makes a node find its disk full. `free` undoes it. */
+  fill(target: Target): Promise<Node>;
+  start(target: Target): Promise<Node>;
+  resume(target: Target): Promise<Node>;
+  reconnect(target: Target): Promise<Node>;
+  free(target: Target): Promise<Node>;
+
+  createTopic(topic: string, options?: TopicOptions): Promise<Topic>;
+  /** Writes records or plain values. */
+  write(topic: string, records: readonly (Bytes | NewRecord)[], options?: Timeout): Promise<Position[]>;
+  /** The whole topic, by partition and offset. With `count`, first waits for at least that many records. */
+  read(topic: string, options?: Timeout & { count?: number; uncommitted?: boolean }): Promise<StoredRecord[]>;
+  /** Waits until the group has committed every record that is readable now. */
+  waitForGroup(group: string, options?: Timeout & { topics?: readonly string[] }): Promise<void>;
+  /** Makes every member rejoin, and resolves to their number once each has been told. */
+  rebalance(group: string, options?: Timeout): Promise<number>;
+  /** Removes all members at once, as if their sessions had expired, and resolves to their number. */
+  evict(group: string): Promise<number>;
+  /** Aborts all open transactions, and resolves to their transactional ids. */
+  abortTransactions(): Promise<string[]>;
+
+  /** Makes the next matching requests fail. */
+  inject(kind: FaultKind, options?: FaultOptions): Promise<Fault>;
+  /** Waits until the fault has hit `fired` requests, by default all of its `times`. */
+  waitForFault(fault: Fault, options?: Timeout & { fired?: number }): Promise<Fault>;
+  faults(): Promise<Fault[]>;
+  /** Removes one request fault or all of them, and resolves to the removed faults. */
+  clearFaults(fault?: Fault): Promise<Fault[]>;
+
+  /** Runs `check` on this cluster. Both topics must be missing or empty. */
+  check(command: readonly string[], options: CheckOptions): Promise<Report>;
+}
+
+/** Runs `body` with a new cluster. If `body` throws, the cluster's events are added to the error. */
+export function withCluster<T>(options: ClusterOptions, body: (cluster: Cluster) => T | Promise<T>): Promise<T>;
+
+/** The context that `node:test` or Vitest passes to a test. */
+export type TestContext =
+  | { after(hook: () => Promise<void>): void; diagnostic(message: string): void }
+  | { onTestFinished(hook: () => Promise<void>): void };
+
+/** Starts a cluster that ends with the test. If the test fails or times out, the cluster's events are printed. */
+export function clusterForTest(context: TestContext, options?: ClusterOptions): Promise<Cluster>;
+
+export type Guarantee = "at-least-once" | "at-most-once" | "exactly-once";
+
+/** The program's directory and environment, and the flags that `klamm check --help` describes. */
+export interface CheckOptions {
+  input: string;
+  output: string;
+  cwd?: string;
+  env?: NodeJS.ProcessEnv;
+  id?: "key" | `header:${string}` | `json:${string}`;
+  guarantee?: Guarantee;
+  anyOrder?: boolean;
+  seed?: number;
+  faults?: number;
+  only?: readonly string[];
+  records?: number;
+  partitions?: number;
+  keys?: number;
+  value?: string;
+  baseline?: boolean;
+  idleTimeoutMs?: number;
+  log?: string;
+}
+
+/** The inputs to which the same thing happened after the same fault. */
+export interface Finding {
+  kind: "lost" | "repeated" | "reordered";
+  inputs: number[];
+  allowed: boolean;
+  atMs: number;
+  fault: string | null;
+}
+
+export interface Report {
+  passed: boolean;
+  verdict: "passed" | "failed" | "inconclusive";
+  summary: string;
+  guarantee: Guarantee;
+  seed: number;
+  inputs: number;
+  outputs: number;
+  lost: number;
+  repeated: number;
+  reordered: number;
+  unmatched: number;
+  findings: Finding[];
+  timeline: { atMs: number; fault: string | null; text: string }[];
+  programLog: string[];
+  /** The whole report, for people. */
+  text: string;
+}
+
+/** Checks a program that reads the topic `input` and writes the topic `output`, on a cluster of its own. */
+export function check(
+  command: readonly string[],
+  options: CheckOptions & Pick<ClusterOptions, "settings" | "binary">,
+): Promise<Report>;
+
+export class KlammError extends Error {
+  constructor(code: string, message: string, options?: { cause?: unknown });
+  /**
+   * An error of the control interface (`invalid`, `not-found`, `refused` or `timeout`), `not-started` if a cluster or a
+   * check could not start, or `unreachable` if the cluster has ended.
+   */
+  readonly code: string;
+}
+
+/** The binary that was installed with this package. */
+export function binaryPath(): string;
