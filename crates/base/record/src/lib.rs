@@ -37,6 +37,7 @@ mod control;
 mod error;
 mod fetched;
 mod header;
+mod open;
 mod record;
 mod rewrite;
 mod varint;
@@ -51,6 +52,7 @@ pub use control::{AbortedTransaction, EndTxnMarker, MarkerBatch, TxnResult};
 pub use error::{BatchError, BuildError, CodecFailure, DecompressError, RecordError};
 pub use fetched::{UnreadableBatch, split_fetched};
 pub use header::{Attributes, BatchHeader, HEADER_SIZE, LOG_OVERHEAD, TimestampType};
+pub use open::OpenBatch;
 pub use record::{Header, Record, Records};
 pub use rewrite::{ProducerStamp, check_and_recompress, recompress};
 

@@ -153,6 +153,18 @@ bugs! {
     DropLocksOnReload "drop-locks-on-reload";
     /// Sharing: a record is stored as finished before its dead letter is written.
     ArchiveBeforeDeadLetter "archive-before-dead-letter";
+    /// Sharing: a key's next record is delivered before the coordinator has stored that the previous one is finished.
+    UnblockBeforeStored "unblock-before-stored";
+    /// Sharing: a new leader does not look up the keys of the records that its predecessor has left unfinished.
+    ForgetKeysOnLoad "forget-keys-on-load";
+    /// Sharing: a record that waits for the dead-letter topic no longer holds back its key.
+    UnblockBeforeDeadLetter "unblock-before-dead-letter";
+    /// Sharing: a new leader delivers failed records without their backoff.
+    SkipBackoffOnLoad "skip-backoff-on-load";
+    /// Streams groups: a task becomes active on a member before its former owner has released it.
+    GrantHeldTask "grant-held-task";
+    /// Streams groups: a member gets a task of which another thread of its process still holds a copy.
+    IgnoreSiblingThreads "ignore-sibling-threads";
     /// Tiering: an upload counts as committed as soon as the store has its manifest, whatever becomes of the pointer.
     TakePutForCommit "take-put-for-commit";
     /// Tiering: a leader keeps a log that is shorter than the tier, or that contradicts the tier.

@@ -4,10 +4,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_record::{AbortedTransaction, BatchHeader};
+use klamm_record::{AbortedTransaction, Batch, BatchHeader};
 use klamm_types::{ErrorCode, Offset};
 
-use crate::{Cause, StoreError, StoreReply, StoreRequest};
+use crate::{Cause, Opened, StoreError, StoreReply, StoreRequest};
 
 /// The id of a group member.
 pub type Member = Arc<str>;
@@ -101,7 +101,8 @@ pub struct Settings {
     pub lock_duration: Duration,
     /// `share.delivery.count.limit`
     pub delivery_limit: i16,
-    /// `share.partition.max.record.locks`: the size of the window, in offsets.
+    /// `share.partition.max.record.locks`: the size of the window in offsets. With backoff or key order, it limits the
+    /// unfinished records that are not held back.
     pub record_locks_max: u32,
     /// `share.isolation.level`
     pub read_committed: bool,
@@ -109,6 +110,33 @@ pub struct Settings {
     pub renew_enabled: bool,
     /// Whether the group has a dead-letter topic.
     pub dead_letters: bool,
+    /// `None` if `share.release.backoff.mode` is `off`.
+    pub backoff: Option<Backoff>,
+    /// `klamm.share.key.order.enable`
+    pub key_order: bool,
+    /// `klamm.share.partition.max.waiting.records`
+    pub waiting_max: u32,
+}
+
+impl Settings {
+    pub(crate) fn holds_records_back(&self) -> bool {
+        self.key_order || self.backoff.is_some()
+    }
+}
+
+/// The waits between the deliveries of a record. Each is twice the previous one, up to `max`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Backoff {
+    pub first: Duration,
+    pub max: Duration,
+}
+
+impl Backoff {
+    /// The wait after the delivery with this count.
+    pub(crate) fn after(self, delivery_count: i16) -> Duration {
+        let doublings = u32::from(delivery_count.unsigned_abs()).saturating_sub(1);
+        self.first.saturating_mul(2u32.saturating_pow(doublings)).min(self.max)
+    }
 }
 
 /// The current offsets of the leader's log.
@@ -152,6 +180,29 @@ pub struct Read<'a> {
     pub records_max: u32,
     /// In batch-optimized mode, new records are reported in ranges of about this size.
     pub batch_size: u32,
+}
+
+/// The result of [`Effect::Read`] for a group with key order, with the limits of the fetch.
+#[derive(Debug)]
+pub struct OrderedRead<'a> {
+    pub id: RequestId,
+    /// The batches from the requested offset on. May be empty if the share-partition has cached that offset.
+    pub opened: Opened,
+    pub aborted: &'a [AbortedTransaction],
+    pub records_max: u32,
+    pub bytes_max: usize,
+    /// An empty response takes a batch of any size.
+    pub is_response_empty: bool,
+}
+
+/// The records that a fetch has locked in a group with key order. No two of them have the same key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OrderedAcquisition {
+    pub acquired: Vec<Acquired>,
+    /// The batches to send. They may lack the records that were not acquired.
+    pub batches: Vec<Batch>,
+    /// The number of acquired offsets.
+    pub records: u32,
 }
 
 /// `share.acquire.mode`
@@ -216,4 +267,18 @@ pub struct Gauges {
     pub retrying: u64,
     /// Records that wait for the dead-letter topic.
     pub archiving: u64,
+    /// Records that wait for their backoff.
+    pub waiting: u64,
+    /// Records that wait behind an earlier record with their key.
+    pub blocked: u64,
+    pub hot_key: Option<HotKey>,
+}
+
+/// The key with the longest backlog. An offset stands for it, because not everybody who may describe a group may read keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HotKey {
+    /// The key's oldest unfinished record.
+    pub offset: Offset,
+    /// The key's unfinished records, as far as the leader has read the log. At least 2.
+    pub records: u64,
 }

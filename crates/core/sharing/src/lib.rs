@@ -3,16 +3,19 @@
 //! The partition's leader keeps the locks in a [`SharePartition`]. The group's coordinator keeps the durable state as a
 //! [`Stored`] value. This crate makes the decisions of both sides, and does no I/O.
 
+mod cache;
 mod event;
+mod keys;
 mod letters;
 mod partition;
 mod stall;
 mod stored;
 mod window;
 
+pub use cache::{OPENED_BYTES_MAX, Opened};
 pub use event::{
-    AcknowledgementBatch, AcquireMode, Acquired, Acquisition, Counters, DeadLetter, Effect, Event, Gauges, LogOffsets,
-    Member, Read, Refusal, RequestId, Settings,
+    AcknowledgementBatch, AcquireMode, Acquired, Acquisition, Backoff, Counters, DeadLetter, Effect, Event, Gauges,
+    HotKey, LogOffsets, Member, OrderedAcquisition, OrderedRead, Read, Refusal, RequestId, Settings,
 };
 pub use letters::{LetterBatch, PendingLetters};
 pub use partition::{LEASE, SharePartition, WAITERS_MAX};

@@ -16,6 +16,11 @@ pub enum Stall {
         "a consumer keeps its lock on offset {0}, and share.partition.max.record.locks allows no further deliveries"
     )]
     InFlightLimit(Offset),
+    #[error(
+        "offset {0} is unfinished, and the records that wait for a backoff or behind their key have reached \
+         klamm.share.partition.max.waiting.records"
+    )]
+    WaitingLimit(Offset),
     #[error("a transaction that began at offset {0} is still open")]
     OpenTransaction(Offset),
 }
@@ -28,6 +33,7 @@ impl Stall {
             Stall::DeadLetters(_) => "dead_letters",
             Stall::Coordinator => "coordinator",
             Stall::InFlightLimit(_) => "in_flight_limit",
+            Stall::WaitingLimit(_) => "waiting_limit",
             Stall::OpenTransaction(_) => "open_transaction",
         }
     }

@@ -8,7 +8,7 @@ use std::ops::Range;
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{ErrorCode, LeaderEpoch, Offset};
 
-/// The maximum distance between the start offset and an acquired record, whatever the settings and batch sizes are.
+/// The maximum number of unfinished offsets that a leader tracks, whatever the settings and batch sizes are.
 pub const WINDOW_MAX: u32 = 20_000;
 
 /// The coordinator's record of a share-partition.

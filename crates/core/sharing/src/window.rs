@@ -5,7 +5,7 @@ use std::ops::Range;
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{LeaderEpoch, Moment, Offset};
 
-use crate::{Cause, DeliveryState, Member, RecordState, StateRange, WINDOW_MAX};
+use crate::{Cause, DeliveryState, Member, RecordState, Settings, StateRange, WINDOW_MAX};
 
 /// Numbers the changes that must be stored. A write includes all changes so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,12 +26,15 @@ pub(crate) struct Span {
     pub delivery_count: i16,
     /// The number of records in the latest delivery that included these records.
     pub delivery_size: u32,
+    /// With key order: an earlier record with the same key is not durably finished.
+    pub is_blocked: bool,
 }
 
 /// A record is neither delivered nor dead-lettered until the change `after` is committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum State {
     Available { after: Change },
+    Waiting { since: Moment, after: Change },
     Locked { member: Member, until: Moment },
     Archiving { cause: Cause, after: Change },
     Finished,
@@ -45,17 +48,28 @@ pub(crate) fn plus(offset: Offset, count: impl Into<u64>) -> Offset {
     Offset(offset.0.saturating_add_unsigned(count.into()))
 }
 
+impl State {
+    /// The state of a record that has deliveries left.
+    pub fn after_failure(now: Moment, after: Change, settings: &Settings) -> State {
+        match settings.backoff {
+            Some(_) => State::Waiting { since: now, after },
+            None => State::Available { after },
+        }
+    }
+}
+
 impl Span {
     pub fn is_held_by(&self, holder: &Member) -> bool {
         matches!(&self.state, State::Locked { member, .. } if member == holder)
     }
 
     pub fn is_available(&self, committed: Change) -> bool {
-        matches!(self.state, State::Available { after } if after <= committed)
+        matches!(self.state, State::Available { after } if after <= committed) && !self.is_blocked
     }
 
     pub fn finish(&mut self) {
         (self.state, self.delivery_count, self.delivery_size) = (State::Finished, 0, 0);
+        self.is_blocked = false;
     }
 }
 
@@ -84,6 +98,7 @@ impl Window {
                     RecordState::Available => u32::try_from(length(&offsets)).unwrap_or(u32::MAX),
                     _ => 0,
                 },
+                is_blocked: false,
                 offsets,
             });
         }
@@ -95,7 +110,7 @@ impl Window {
         let mut ranges: Vec<StateRange> = Vec::new();
         for span in &self.spans {
             let (state, delivery_count) = match span.state {
-                State::Available { .. } => (RecordState::Available, span.delivery_count),
+                State::Available { .. } | State::Waiting { .. } => (RecordState::Available, span.delivery_count),
                 State::Locked { .. } => (RecordState::Available, span.delivery_count - 1),
                 State::Archiving { .. } if is_planted(Bug::ArchiveBeforeDeadLetter) => (RecordState::Finished, 0),
                 State::Archiving { cause, .. } => (RecordState::Archiving(cause), span.delivery_count),
@@ -138,8 +153,16 @@ impl Window {
                 },
                 delivery_count: 0,
                 delivery_size: 0,
+                is_blocked: false,
             });
         }
+    }
+
+    /// The first offset at or after `from` that is not finished. It may lie beyond the window.
+    pub fn first_unfinished(&self, from: Offset) -> Offset {
+        let rest = from..Offset(i64::MAX);
+        let span = self.overlapping(&rest).find(|span| span.state != State::Finished);
+        from.max(span.map_or(self.end(), |span| span.offsets.start))
     }
 
     /// The spans that contain any of these offsets.
@@ -181,8 +204,17 @@ impl Window {
     /// Joins equal neighbours, and moves the start offset past finished records.
     pub fn normalize(&mut self) {
         self.spans.dedup_by(|upper, lower| {
-            let is_equal = (upper.delivery_count, upper.delivery_size, &upper.state)
-                == (lower.delivery_count, lower.delivery_size, &lower.state);
+            let is_equal = (
+                upper.delivery_count,
+                upper.delivery_size,
+                upper.is_blocked,
+                &upper.state,
+            ) == (
+                lower.delivery_count,
+                lower.delivery_size,
+                lower.is_blocked,
+                &lower.state,
+            );
             if is_equal {
                 lower.offsets.end = upper.offsets.end;
             }
@@ -194,7 +226,7 @@ impl Window {
     }
 
     pub fn validate(&self) -> Result<(), &'static str> {
-        let mut end = self.start;
+        let (mut end, mut unfinished) = (self.start, 0);
         for span in &self.spans {
             if span.offsets.start != end || span.offsets.is_empty() {
                 return Err("the spans are not contiguous");
@@ -203,9 +235,12 @@ impl Window {
             match span.state {
                 State::Finished if span.offsets.start == self.start => return Err("the first record is finished"),
                 State::Locked { .. } if span.delivery_count < 1 => return Err("a locked record has no delivery"),
-                State::Locked { .. } if end > plus(self.start, WINDOW_MAX) => return Err("the window is too large"),
-                _ => {}
+                State::Finished => {}
+                _ => unfinished += length(&span.offsets),
             }
+        }
+        if unfinished > WINDOW_MAX.into() {
+            return Err("the window is too large");
         }
         Ok(())
     }

@@ -63,3 +63,25 @@ fn a_dead_letter_topic_needs_the_prefix_and_its_own_consent() {
         assert_eq!(world.image.check_dead_letter_topic("t"), expected);
     }
 }
+
+#[test]
+fn a_backoff_stays_within_the_maximums_of_its_group_and_its_cluster() {
+    let mut world = World::with_brokers(1);
+    for (command, expected) in [
+        ("set group:g share.release.backoff.ms=3000", None),
+        ("set group:g share.release.backoff.mode=fixed", Some((3, 3))),
+        ("set group:g share.release.backoff.mode=exponential", Some((3, 60))),
+        ("set group:g share.release.backoff.max.ms=9000", Some((3, 9))),
+        ("set cluster group.share.max.release.backoff.ms=2000", Some((2, 2))),
+    ] {
+        world.run(command);
+        let backoff = world.image.share_config("g").backoff;
+        assert_eq!(backoff.map(|it| (it.first.as_secs(), it.max.as_secs())), expected);
+    }
+    assert!(
+        world
+            .image
+            .check_share_limits("share.release.backoff.ms", "2001")
+            .is_err()
+    );
+}

@@ -56,7 +56,7 @@ impl SharePartition {
         let mut records = 0;
         for span in self.window.spans.iter_mut().filter(|span| matches(span)) {
             records += length(&span.offsets);
-            release(span, self.store.change(), &self.settings, &mut self.counters);
+            release(span, self.now, self.store.change(), &self.settings, &mut self.counters);
         }
         records
     }
@@ -141,33 +141,32 @@ impl SharePartition {
                 self.counters.renewed += records;
                 continue;
             }
-            let after = self.store.change();
             match kind {
                 Batch::RELEASE => {
-                    release(span, after, &self.settings, &mut self.counters);
+                    release(span, self.now, self.store.change(), &self.settings, &mut self.counters);
                     self.counters.released += records;
                 }
                 Batch::REJECT => {
                     span.state = State::Archiving {
                         cause: Cause::Rejected,
-                        after,
+                        after: self.store.change(),
                     };
                     self.counters.rejected += records;
                 }
                 Batch::ACCEPT => {
-                    span.finish();
+                    self.store.finish(span);
                     self.counters.accepted += records;
                 }
                 // Only a gap remains.
-                _ => span.finish(),
+                _ => self.store.finish(span),
             }
         }
     }
 }
 
-fn release(span: &mut Span, after: Change, settings: &Settings, counters: &mut Counters) {
+fn release(span: &mut Span, now: Moment, after: Change, settings: &Settings, counters: &mut Counters) {
     if span.delivery_count < settings.delivery_limit {
-        span.state = State::Available { after };
+        span.state = State::after_failure(now, after, settings);
     } else {
         span.state = State::Archiving {
             cause: Cause::DeliveryLimit,

@@ -2,19 +2,19 @@
 
 use std::ops::{ControlFlow, Range};
 
-use klamm_record::BatchHeader;
+use klamm_record::{AbortedTransaction, BatchHeader};
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{ErrorCode, Moment, Offset};
 
 use super::{SharePartition, WAITERS_MAX};
 use crate::window::{Change, State, length, plus};
-use crate::{AcquireMode, Acquired, Acquisition, Effect, LogOffsets, Member, Read, Refusal, RequestId, WINDOW_MAX};
+use crate::{AcquireMode, Acquired, Acquisition, Effect, LogOffsets, Member, Read, Refusal, RequestId};
 
 #[derive(Debug)]
 pub(super) struct Waiter {
     pub id: RequestId,
     pub revalidation: Change,
-    member: Member,
+    pub member: Member,
     arrived: Moment,
     /// The log end on arrival. Nobody can have confirmed a later record before the fetch was sent.
     log_end: Offset,
@@ -25,13 +25,13 @@ pub(super) struct Waiter {
 pub(super) enum Turn {
     /// From the requested offset to the end of the records that were visible at that time.
     Reading(Range<Offset>),
-    /// A reset or a new isolation level has made the read useless.
+    /// A reset or a new setting has made the read useless.
     Outdated,
 }
 
 /// Consecutive available records.
-struct Candidate {
-    offsets: Range<Offset>,
+pub(super) struct Candidate {
+    pub offsets: Range<Offset>,
     delivery_count: i16,
     /// The size limit of a delivery with these records, if they have failed repeatedly.
     throttle: Option<u32>,
@@ -39,8 +39,8 @@ struct Candidate {
 
 /// The records that a fetch will lock.
 #[derive(Default)]
-struct Selection {
-    acquisition: Acquisition,
+pub(super) struct Selection {
+    pub acquisition: Acquisition,
     /// The throttle of the first record.
     throttle: Option<u32>,
 }
@@ -55,18 +55,33 @@ impl SharePartition {
         read: Read<'_>,
         effects: &mut Vec<Effect>,
     ) -> Option<Acquisition> {
-        let Some(waiter) = self.waiters.front().filter(|waiter| waiter.id == read.id) else {
-            self.dequeue(read.id);
+        let read_end = read.batches.last().map_or(Offset::NONE, BatchHeader::next_offset);
+        self.take_turn((now, log), read.id, effects, |core, offsets| {
+            if read.records_max == 0 || read_end <= offsets.start {
+                return Some(Acquisition::default());
+            }
+            let records_max = read.records_max.min(core.free_locks());
+            Some(core.select(&Read { records_max, ..read }, offsets)).filter(|found| found.records > 0)
+        })
+    }
+
+    /// Ends a turn, and locks the records that `choose` finds in the offsets that were read.
+    pub(super) fn take_turn(
+        &mut self,
+        (now, log): (Moment, LogOffsets),
+        id: RequestId,
+        effects: &mut Vec<Effect>,
+        choose: impl FnOnce(&mut Self, Range<Offset>) -> Option<Acquisition>,
+    ) -> Option<Acquisition> {
+        let Some(waiter) = self.waiters.front().filter(|waiter| waiter.id == id) else {
+            self.dequeue(id);
             return Some(Acquisition::default());
         };
         let member = waiter.member.clone();
         self.begin_step(now, log, effects);
-        let read_end = read.batches.last().map_or(Offset::NONE, BatchHeader::next_offset);
+        self.count_records();
         let acquisition = match self.turn.take() {
-            Some(Turn::Reading(offsets)) if read.records_max == 0 || read_end <= offsets.start => {
-                Some(Acquisition::default())
-            }
-            Some(Turn::Reading(offsets)) => Some(self.select(&read, offsets)).filter(|found| found.records > 0),
+            Some(Turn::Reading(offsets)) => choose(self, offsets),
             Some(Turn::Outdated) | None => None,
         };
         if let Some(acquisition) = &acquisition {
@@ -152,20 +167,27 @@ impl SharePartition {
 
     /// The offsets from the first available record to the end of the window, unless there are none.
     pub(super) fn deliverable(&self) -> Option<Range<Offset>> {
+        if !self.is_started() || self.free_locks() == 0 {
+            return None;
+        }
+        if let Some(order) = &self.order {
+            return self.next_in_order(order);
+        }
         let first = self.candidate_from(self.window.start).offsets.start;
-        Some(first..self.window_limit().min(self.visible_end()))
-            .filter(|offsets| self.is_started() && !offsets.is_empty())
+        Some(first..self.window_limit().min(self.visible_end())).filter(|offsets| !offsets.is_empty())
     }
 
-    fn next_turn(&self) -> Option<(&Waiter, Range<Offset>)> {
-        Some((
-            self.waiters.front().filter(|_| self.turn.is_none())?,
-            self.deliverable()?,
-        ))
+    pub(super) fn next_turn(&self) -> Option<(&Waiter, Range<Offset>)> {
+        let is_free = self.turn.is_none() && self.predecessor_deadline().is_none();
+        Some((self.waiters.front().filter(|_| is_free)?, self.deliverable()?))
     }
 
     fn lease_covers(&self, waiter: &Waiter, from: Offset) -> bool {
-        waiter.arrived <= self.store.lease_end || waiter.log_end <= from || is_planted(Bug::DeliverWithoutLease)
+        let is_covered = match &self.order {
+            Some(order) => waiter.arrived.max(order.due_since.unwrap_or(self.now)) <= self.store.lease_end,
+            None => waiter.arrived <= self.store.lease_end || waiter.log_end <= from,
+        };
+        is_covered || is_planted(Bug::DeliverWithoutLease)
     }
 
     pub(super) fn visible_end(&self) -> Offset {
@@ -176,16 +198,8 @@ impl SharePartition {
         }
     }
 
-    /// Records from this offset on are acquired only to complete a batch.
-    pub(super) fn window_limit(&self) -> Offset {
-        let configured = plus(self.window.start, self.settings.record_locks_max);
-        configured
-            .max(self.window.end())
-            .min(plus(self.window.start, WINDOW_MAX))
-    }
-
     /// The first available offsets at or after `from`. All offsets beyond the window are available.
-    fn candidate_from(&self, from: Offset) -> Candidate {
+    pub(super) fn candidate_from(&self, from: Offset) -> Candidate {
         let rest = from..Offset(i64::MAX);
         let Some(span) = self
             .window
@@ -219,7 +233,7 @@ impl SharePartition {
         let mut next = offsets.start;
         for (index, batch) in read.batches.iter().enumerate() {
             let within = batch.base_offset.clamp(next, offsets.end)..batch.next_offset().clamp(next, offsets.end);
-            let is_hidden = self.is_hidden(batch, read);
+            let is_hidden = self.is_hidden(batch, read.aborted);
             self.skip(next..if is_hidden { within.end } else { within.start });
             next = within.end;
             if !is_hidden && self.select_in_batch(read, index, within, &mut selection).is_break() {
@@ -229,10 +243,9 @@ impl SharePartition {
         selection.acquisition
     }
 
-    fn is_hidden(&self, batch: &BatchHeader, read: &Read<'_>) -> bool {
+    pub(super) fn is_hidden(&self, batch: &BatchHeader, aborted: &[AbortedTransaction]) -> bool {
         let is_aborted = || {
-            let mut own = read
-                .aborted
+            let mut own = aborted
                 .iter()
                 .filter(|aborted| aborted.producer_id == batch.producer_id);
             own.any(|aborted| (aborted.first_offset..aborted.last_offset).contains(&batch.base_offset))
@@ -242,21 +255,20 @@ impl SharePartition {
             || (self.settings.read_committed && batch.attributes.is_transactional() && is_aborted())
     }
 
-    fn skip(&mut self, offsets: Range<Offset>) {
-        if offsets.is_empty() {
+    pub(super) fn skip(&mut self, offsets: Range<Offset>) {
+        if offsets.is_empty() || self.window.first_unfinished(offsets.start) >= offsets.end {
             return;
         }
         self.window.extend_to(offsets.end);
         for span in self.window.select(&offsets) {
-            if matches!(span.state, State::Available { .. }) {
-                span.finish();
-                self.store.change();
+            if matches!(span.state, State::Available { .. } | State::Waiting { .. }) {
+                self.store.finish(span);
             }
         }
     }
 
     /// Breaks if an available record of the batch has to stay behind.
-    fn select_in_batch(
+    pub(super) fn select_in_batch(
         &self,
         read: &Read<'_>,
         index: usize,
@@ -281,7 +293,7 @@ impl SharePartition {
             let is_new_batch = found.batches.last() != Some(&index);
             let mut limit = room(read.records_max).min(self.window_limit());
             if read.mode == AcquireMode::BatchOptimized && (first < limit || !is_new_batch) {
-                limit = plus(self.window.start, WINDOW_MAX);
+                limit = self.batch_limit();
             }
             let end = limit
                 .min(selection.throttle.map_or(limit, room))

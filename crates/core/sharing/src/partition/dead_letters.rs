@@ -48,8 +48,7 @@ impl SharePartition {
             for span in &mut self.window.spans {
                 if matches!(span.state, State::Archiving { .. }) {
                     report_discarded(span, &mut self.counters, effects);
-                    span.finish();
-                    self.store.change();
+                    self.store.finish(span);
                 }
             }
         } else if self.dead_letter_writer == Writer::Idle {
@@ -72,8 +71,7 @@ impl SharePartition {
             for span in self.window.select(offsets) {
                 if matches!(span.state, State::Archiving { .. }) {
                     self.counters.dead_lettered += length(&span.offsets);
-                    span.finish();
-                    self.store.change();
+                    self.store.finish(span);
                 }
             }
         }

@@ -6,6 +6,8 @@
 //! | available | finished | it turns out to be a marker, aborted or compacted |
 //! | locked | finished | its holder accepts it, or reports a gap |
 //! | locked | available | its holder releases it or leaves, or the lock expires |
+//! | locked | waiting | the same, in a group with backoff |
+//! | waiting | available | its backoff ends |
 //! | locked | archiving | its holder rejects it, or its last delivery ends |
 //! | archiving | finished | its dead letter is written, or the group has no dead-letter topic |
 //!
@@ -14,7 +16,10 @@
 
 mod acknowledge;
 mod acquire;
+mod backoff;
 mod dead_letters;
+mod limits;
+mod order;
 mod stall;
 mod store;
 #[cfg(test)]
@@ -28,6 +33,8 @@ use klamm_types::{EpochStarts, ErrorCode, LeaderEpoch, Moment};
 use self::acknowledge::Unconfirmed;
 use self::acquire::{Turn, Waiter};
 use self::dead_letters::Writer;
+use self::limits::Tally;
+use self::order::Order;
 use self::stall::Backlog;
 use self::store::{Phase, Store};
 use crate::window::{State, Window, length};
@@ -51,6 +58,9 @@ pub struct SharePartition {
     phase: Phase,
     store: Store,
     window: Window,
+    /// Only kept up to date with backoff or key order.
+    tally: Tally,
+    order: Option<Order>,
     /// In the order of arrival. Only the first waiter can have the turn.
     waiters: VecDeque<Waiter>,
     turn: Option<Turn>,
@@ -72,6 +82,8 @@ impl SharePartition {
             phase: Phase::Loading,
             store: Store::default(),
             window: Window::default(),
+            tally: Tally::default(),
+            order: None,
             waiters: VecDeque::new(),
             turn: None,
             unconfirmed: VecDeque::new(),
@@ -109,10 +121,11 @@ impl SharePartition {
             Event::StartFound(start) => self.on_start_found(start),
             Event::DeadLettersWritten(written) => self.on_dead_letters_written(&written),
             Event::Configured(settings) => {
-                if settings.read_committed != self.settings.read_committed {
+                let before = std::mem::replace(&mut self.settings, settings);
+                if (settings.read_committed, settings.key_order) != (before.read_committed, before.key_order) {
                     self.outdate_turn();
+                    self.restart_order();
                 }
-                self.settings = settings;
             }
             Event::Tick => {}
             Event::Close(code) => self.close(code, effects),
@@ -124,9 +137,10 @@ impl SharePartition {
     pub fn deadline(&self) -> Option<Moment> {
         let locks = self.window.spans.iter().filter_map(|span| match span.state {
             State::Locked { until, .. } => Some(until),
-            _ => None,
+            _ => backoff::wait_end(span, &self.settings),
         });
         locks
+            .chain(self.predecessor_deadline())
             .chain(self.confirmation_deadline())
             .chain(self.dead_letter_writer.deadline())
             .min()
@@ -178,13 +192,20 @@ impl SharePartition {
         let mut gauges = Gauges {
             start,
             lag: length(&(start..log.high_watermark)),
+            hot_key: self.order.as_ref().and_then(|order| order.keys.hottest()),
             ..Gauges::default()
         };
         for span in &self.window.spans {
             let records = length(&(span.offsets.start.max(start)..span.offsets.end.min(log.high_watermark)));
             match span.state {
-                State::Available { .. } if span.delivery_count == 0 => {}
-                State::Available { .. } => gauges.retrying += records,
+                State::Available { .. } => {
+                    gauges.retrying += if span.delivery_count > 0 { records } else { 0 };
+                    gauges.blocked += if span.is_blocked { records } else { 0 };
+                }
+                State::Waiting { .. } => {
+                    gauges.retrying += records;
+                    gauges.waiting += records;
+                }
                 State::Locked { .. } => {
                     gauges.locked += records;
                     gauges.retrying += if span.delivery_count > 1 { records } else { 0 };
@@ -210,7 +231,7 @@ impl SharePartition {
         if self.deadline().is_some_and(|deadline| deadline < self.now) {
             return Err("a deadline was missed");
         }
-        if self.has_waiters() && self.deliverable().is_some() && self.turn.is_none() && !self.store.is_busy() {
+        if self.next_turn().is_some() && !self.store.is_busy() {
             return Err("a fetch waits although records are available");
         }
         self.window.validate()
@@ -228,7 +249,11 @@ impl SharePartition {
     fn finish_step(&mut self, effects: &mut Vec<Effect>) {
         self.follow_log_start(effects);
         self.archive(effects);
+        self.end_waits();
+        self.settle_keys();
         self.window.normalize();
+        self.count_records();
+        self.track_due();
         self.track_backlog();
         self.confirm(effects);
         // The write goes first, so that it is under way while the shell reads.
@@ -239,7 +264,7 @@ impl SharePartition {
     /// Forgets deleted records, including locked ones. Their acknowledgements still succeed.
     fn follow_log_start(&mut self, effects: &mut Vec<Effect>) {
         if matches!(self.phase, Phase::Active { .. }) && self.window.start < self.log.start {
-            self.store.change();
+            self.store.finish_offsets(self.window.start..self.log.start);
             for span in self.window.advance_to(self.log.start) {
                 dead_letters::report_discarded(&span, &mut self.counters, effects);
             }
@@ -270,6 +295,7 @@ impl SharePartition {
         self.phase = Phase::Closed(refusal);
         self.turn = None;
         self.window = Window::default();
+        self.order = None;
         self.dead_letter_writer = Writer::Idle;
         effects.push(Effect::Closed(code));
     }

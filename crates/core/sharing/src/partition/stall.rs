@@ -35,13 +35,20 @@ impl SharePartition {
         if waited < self.settings.lock_duration * LOCK_DURATIONS_MAX {
             return None;
         }
-        match self.window.spans.first().map(|span| &span.state) {
-            Some(State::Locked { .. }) if self.window_limit() < self.visible_end() => {
-                Some(Stall::InFlightLimit(self.window.start))
-            }
-            None if self.visible_end() < self.log.high_watermark => Some(Stall::OpenTransaction(self.log.last_stable)),
-            _ => None,
+        let Some(first) = self.window.spans.first() else {
+            let is_open = self.visible_end() < self.log.high_watermark;
+            return is_open.then_some(Stall::OpenTransaction(self.log.last_stable));
+        };
+        if self.window_limit() >= self.visible_end() || matches!(first.state, State::Archiving { .. }) {
+            return None;
         }
+        if self.settings.holds_records_back() && self.tally.is_at_waiting_limit(&self.settings) {
+            return Some(Stall::WaitingLimit(self.window.start));
+        }
+        let mut spans = self.window.spans.iter();
+        let oldest =
+            spans.find(|span| !matches!(span.state, State::Waiting { .. } | State::Finished) && !span.is_blocked)?;
+        matches!(oldest.state, State::Locked { .. }).then_some(Stall::InFlightLimit(oldest.offsets.start))
     }
 
     pub(super) fn track_backlog(&mut self) {

@@ -3,14 +3,19 @@
 //! A deposed leader's last committed request started before its successor's load returned. The deposed leader serves
 //! only fetches that arrive within [`LEASE`] of that start, and the successor confirms nothing within [`LEASE`] of that
 //! return. A fetch that is sent after a confirmation therefore never gets the confirmed record.
+//!
+//! With key order, a deposed leader must not repeat a record after its successor has moved on to the key's next record.
+//! A successor therefore delivers nothing within [`LEASE`] of its load, and a fetch that has waited for records needs a
+//! new lease when they come.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{ErrorCode, LeaderEpoch, Moment, Offset};
 
 use super::{LEASE, SharePartition};
-use crate::window::{Change, Window};
+use crate::window::{Change, Span, Window};
 use crate::{DeliveryState, Effect, Refusal, StoreError, StoreReply, StoreRequest, Stored};
 
 /// Allows for clocks whose rates differ by a tenth.
@@ -38,6 +43,8 @@ pub(super) struct Store {
     pub confirms_from: Moment,
     /// Since when the coordinator has answered no request.
     pub failing_since: Option<Moment>,
+    /// The offsets that the current step has finished.
+    pub finished: Vec<(Range<Offset>, Change)>,
     state_epoch: Option<i32>,
     /// The version for the next write; `None` if a load must come first.
     version: Option<i64>,
@@ -55,6 +62,16 @@ impl Store {
     pub fn change(&mut self) -> Change {
         self.latest.0 += 1;
         self.latest
+    }
+
+    pub fn finish(&mut self, span: &mut Span) {
+        span.finish();
+        self.finish_offsets(span.offsets.clone());
+    }
+
+    pub fn finish_offsets(&mut self, offsets: Range<Offset>) {
+        let change = self.change();
+        self.finished.push((offsets, change));
     }
 
     pub fn is_busy(&self) -> bool {
@@ -115,6 +132,18 @@ impl SharePartition {
         }
     }
 
+    /// With key order: when the leases of all earlier leaders expire, unless that moment has passed.
+    pub(super) fn predecessor_deadline(&self) -> Option<Moment> {
+        Some(self.store.confirms_from).filter(|end| self.order.is_some() && self.now < *end)
+    }
+
+    pub(super) fn track_due(&mut self) {
+        let is_due = self.order.is_some() && self.predecessor_deadline().is_none() && self.deliverable().is_some();
+        if let Some(order) = &mut self.order {
+            order.due_since = is_due.then(|| order.due_since.unwrap_or(self.now));
+        }
+    }
+
     pub(super) fn on_start_found(&mut self, start: Offset) {
         if self.phase == Phase::FindingStart {
             self.window.start = start.min(self.log.end).max(self.log.start);
@@ -137,6 +166,7 @@ impl SharePartition {
         self.dead_letter_writer.outdate();
         self.store.state_epoch = Some(stored.state_epoch);
         self.store.confirms_from = self.now + LEASE + LEASE_MARGIN;
+        self.restart_order();
         let Some(state) = &stored.state else {
             (self.phase, self.window) = (Phase::FindingStart, Window::default());
             effects.push(Effect::FindStart);
@@ -144,6 +174,10 @@ impl SharePartition {
         };
         let valid_end = self.valid_end(state);
         self.window = Window::restore(state, valid_end);
+        self.restart_waits();
+        if let Some(order) = self.order.as_mut().filter(|_| is_planted(Bug::ForgetKeysOnLoad)) {
+            order.keys.scanned = self.window.end();
+        }
         let stored_end = state.ranges.last().map_or(state.start, |range| range.offsets.end);
         let started = if stored_end > valid_end {
             self.store.change()

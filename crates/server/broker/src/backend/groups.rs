@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use klamm_coordinator::call::ListGroups;
 use klamm_coordinator::reply::ListedGroup;
 use klamm_coordinator::{Call, Reply};
-use klamm_sharing::Stall;
+use klamm_sharing::{HotKey, Stall};
 use klamm_types::{ErrorCode, NodeId, Offset, TopicPartition};
 
 /// Finds and calls group coordinators.
@@ -37,6 +37,11 @@ pub struct ShareActivity {
     pub in_flight: u64,
     /// Repeated deliveries since the leader loaded the share-partition.
     pub redeliveries: u64,
+    /// Records that wait for their backoff.
+    pub waiting: u64,
+    /// Records that wait behind an earlier record with their key.
+    pub blocked: u64,
+    pub hot_key: Option<HotKey>,
     pub stall: Option<Stall>,
 }
 

@@ -3,7 +3,9 @@
 use klamm_proto::peer::v1 as proto;
 use klamm_proto::peer::v1::share_activity::Stall as StallMessage;
 use klamm_proto::peer::v1::share_store_call::Request;
-use klamm_sharing::{DeliveryState, RecordState, Stall, StateRange, StoreError, StoreReply, StoreRequest, Stored};
+use klamm_sharing::{
+    DeliveryState, HotKey, RecordState, Stall, StateRange, StoreError, StoreReply, StoreRequest, Stored,
+};
 use klamm_types::{ErrorCode, LeaderEpoch, Offset};
 
 use super::peers::code_of;
@@ -86,10 +88,15 @@ pub(super) fn activity_message(result: Result<ShareActivity, ErrorCode>) -> prot
                 Stall::DeadLetters(failure) => Some(StallMessage::DeadLetterFailure(failure)),
                 Stall::Coordinator => Some(StallMessage::CoordinatorUnavailable(true)),
                 Stall::InFlightLimit(offset) => Some(StallMessage::BlockingLockOffset(offset.0)),
+                Stall::WaitingLimit(offset) => Some(StallMessage::WaitingLimitOffset(offset.0)),
                 Stall::OpenTransaction(offset) => Some(StallMessage::OpenTransactionOffset(offset.0)),
             }),
             in_flight: activity.in_flight,
             redeliveries: activity.redeliveries,
+            waiting: activity.waiting,
+            blocked: activity.blocked,
+            hot_key_offset: activity.hot_key.map_or(0, |key| key.offset.0),
+            hot_key_records: activity.hot_key.map_or(0, |key| key.records),
         },
         Err(code) => proto::ShareActivity {
             error_code: code.code().into(),
@@ -107,10 +114,17 @@ pub(super) fn activity_of(activity: proto::ShareActivity) -> Result<ShareActivit
                 StallMessage::DeadLetterFailure(failure) => Stall::DeadLetters(failure),
                 StallMessage::CoordinatorUnavailable(_) => Stall::Coordinator,
                 StallMessage::BlockingLockOffset(offset) => Stall::InFlightLimit(Offset(offset)),
+                StallMessage::WaitingLimitOffset(offset) => Stall::WaitingLimit(Offset(offset)),
                 StallMessage::OpenTransactionOffset(offset) => Stall::OpenTransaction(Offset(offset)),
             }),
             in_flight: activity.in_flight,
             redeliveries: activity.redeliveries,
+            waiting: activity.waiting,
+            blocked: activity.blocked,
+            hot_key: (activity.hot_key_records > 0).then_some(HotKey {
+                offset: Offset(activity.hot_key_offset),
+                records: activity.hot_key_records,
+            }),
         }),
         code => Err(code),
     }

@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use klamm_log::BatchBytes;
-use klamm_record::{AbortedTransaction, BatchHeader};
+use klamm_record::{AbortedTransaction, Batch, BatchHeader, Batches};
 use klamm_replication::Isolation;
-use klamm_sharing::LogOffsets;
+use klamm_sharing::{LogOffsets, OPENED_BYTES_MAX, Opened, OrderedRead, RequestId, WINDOW_MAX};
 use klamm_types::{Offset, TopicPartition};
 
 use super::{Budget, Read, ReadFailure, Reader, Records, TieredRead};
@@ -23,6 +23,8 @@ pub struct ShareQuery {
     /// The offsets that the share-partition can deliver.
     pub offsets: Range<Offset>,
     pub read_committed: bool,
+    /// With key order, the share-partition caches the batches, so the limits of the fetch do not apply to the read.
+    pub key_order: bool,
     pub records_max: u32,
     /// The sizes in the previous read, if they are known.
     pub sizes: Option<Sizes>,
@@ -76,14 +78,18 @@ impl Reader<'_> {
     /// The log cannot be read.
     pub fn share_fetch(self, query: &ShareQuery, budget: Budget) -> Result<ShareRead, ReadFailure> {
         let Range { start, end } = query.offsets;
-        let records = end.0.abs_diff(start.0).min(query.records_max.into()) as usize;
+        let (records_max, bytes_max) = match query.key_order {
+            true => (WINDOW_MAX, OPENED_BYTES_MAX),
+            false => (query.records_max, budget.bytes),
+        };
+        let records = end.0.abs_diff(start.0).min(records_max.into()) as usize;
         let bytes = query.sizes.map_or(READ_BYTES_DEFAULT, |sizes| sizes.of_read(records));
         let isolation = match query.read_committed {
             true => Isolation::ReadCommitted,
             false => Isolation::ReadUncommitted,
         };
         let from = start.max(self.replica.log_start().into());
-        let bytes = bytes.min(budget.bytes);
+        let bytes = bytes.min(bytes_max);
         Ok(match self.tiered(query.partition, from, bytes, isolation)? {
             Some(read) => ShareRead::Tiered(read),
             None => ShareRead::Local(self.visible(from, bytes, isolation)?),
@@ -101,6 +107,42 @@ impl Records {
             aborted: self.aborted.below(self.batches.next_offset)?,
             batches: self.batches,
         })
+    }
+}
+
+impl ShareBatches {
+    pub fn batches(&self) -> impl Iterator<Item = Batch> {
+        self.batches
+            .chunks
+            .iter()
+            .cloned()
+            .flat_map(Batches::new)
+            .map_while(Result::ok)
+    }
+
+    /// `None` if the batches have no records.
+    pub fn sizes(&self) -> Option<Sizes> {
+        Fitting::of(self, Budget::new(usize::MAX)).sizes()
+    }
+}
+
+impl Budget {
+    /// Offers opened batches to a share-partition with key order, for a response with this budget.
+    pub fn offer(
+        self,
+        id: RequestId,
+        opened: Opened,
+        aborted: &[AbortedTransaction],
+        records_max: u32,
+    ) -> OrderedRead<'_> {
+        OrderedRead {
+            id,
+            opened,
+            aborted,
+            records_max,
+            bytes_max: self.bytes,
+            is_response_empty: self.is_untouched,
+        }
     }
 }
 

@@ -199,6 +199,7 @@ fn share_query(read_committed: bool) -> ShareQuery {
         partition: PARTITION,
         offsets: Offset(0)..Offset(100),
         read_committed,
+        key_order: false,
         records_max: 100,
         sizes: None,
     }

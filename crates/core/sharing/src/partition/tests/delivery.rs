@@ -227,7 +227,8 @@ fn one_bad_acknowledgement_fails_all_of_them() {
             lag: 17,
             locked: 16,
             retrying: 1,
-            archiving: 0
+            archiving: 0,
+            ..Gauges::default()
         })
     );
 }

@@ -1,14 +1,17 @@
 //! Runs a share-partition against a list of batch headers and a stored value. Each test decides when a write commits.
 
+mod backoff;
 mod delivery;
 mod failover;
 mod model;
+mod order;
+mod order_model;
 mod stalls;
 
 use std::ops::Range;
 use std::time::Duration;
 
-use klamm_record::{AbortedTransaction, Attributes, BatchHeader};
+use klamm_record::{AbortedTransaction, Attributes, Batch, BatchBuilder, BatchHeader, BatchOptions};
 use klamm_types::{
     EpochStarts, ErrorCode, LeaderEpoch, Moment, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp,
 };
@@ -27,6 +30,13 @@ const SETTINGS: Settings = Settings {
     read_committed: false,
     renew_enabled: true,
     dead_letters: false,
+    backoff: None,
+    key_order: false,
+    waiting_max: 5000,
+};
+const ORDERED: Settings = Settings {
+    key_order: true,
+    ..SETTINGS
 };
 const ID: RequestId = RequestId(0);
 
@@ -38,6 +48,10 @@ struct Leader {
     now: Moment,
     log: LogOffsets,
     batches: Vec<BatchHeader>,
+    /// Key order needs more than the headers.
+    records: Vec<Batch>,
+    /// How often the log was read for key order.
+    reads: usize,
     aborted: Vec<AbortedTransaction>,
     mode: AcquireMode,
     stored: Stored,
@@ -66,6 +80,8 @@ impl Leader {
             now: Moment(0),
             log: LogOffsets::default(),
             batches: Vec::new(),
+            records: Vec::new(),
+            reads: 0,
             aborted: Vec::new(),
             mode: AcquireMode::BatchOptimized,
             stored,
@@ -78,6 +94,7 @@ impl Leader {
             now: self.now,
             log: self.log,
             batches: self.batches.clone(),
+            records: self.records.clone(),
             ..Leader::unloaded(*self.core.settings(), self.stored.clone())
         }
     }
@@ -109,6 +126,20 @@ impl Leader {
         self.batches.last_mut().unwrap()
     }
 
+    fn append_keys(&mut self, keys: impl IntoIterator<Item = Option<u16>>) {
+        let mut builder = BatchBuilder::new(BatchOptions {
+            base_offset: self.log.end,
+            ..BatchOptions::default()
+        });
+        for key in keys.into_iter().map(|key| key.map(u16::to_be_bytes)) {
+            let key = key.as_ref().map(|key| &key[..]);
+            builder.append(Timestamp(0), key, Some(b"value"), &[]).unwrap();
+        }
+        let batch = builder.build().unwrap();
+        self.append(batch.records_count());
+        self.records.push(batch);
+    }
+
     fn step(&mut self, event: Event) {
         self.core.step(self.now, self.log, event, &mut self.effects);
         assert_eq!(self.core.validate(), Ok(()));
@@ -135,16 +166,17 @@ impl Leader {
 
     /// Answers all loads and writes, and returns their number.
     fn commit(&mut self) -> usize {
-        let mut count = 0;
-        while let Some(request) = self.take_request() {
-            let result = self.stored.decide(&request).map(|(next, reply)| {
-                self.stored = next;
-                reply
-            });
-            self.step(Event::Stored(result));
-            count += 1;
-        }
-        count
+        std::iter::from_fn(|| self.commit_one()).count()
+    }
+
+    fn commit_one(&mut self) -> Option<()> {
+        let request = self.take_request()?;
+        let result = self.stored.decide(&request).map(|(next, reply)| {
+            self.stored = next;
+            reply
+        });
+        self.step(Event::Stored(result));
+        Some(())
     }
 
     fn wait(&mut self, id: RequestId, member: &str) {
@@ -157,44 +189,81 @@ impl Leader {
     /// Answers reads until a fetch gets records.
     fn read(&mut self, records_max: u32) -> Option<(RequestId, Got)> {
         while let Some(Effect::Read { id, offsets }) = self.take(|effect| matches!(effect, Effect::Read { .. })) {
-            let batches = &self.batches[self
-                .batches
-                .partition_point(|batch| batch.next_offset() <= offsets.start)..];
-            let read = Read {
-                id,
-                batches,
-                aborted: &self.aborted,
-                mode: self.mode,
-                records_max,
-                batch_size: 500,
+            let found = match self.core.settings().key_order {
+                true => self.acquire_in_order(id, offsets.start, records_max),
+                false => self.acquire(id, offsets.start, records_max),
             };
-            let found = self.core.acquire(self.now, self.log, read, &mut self.effects);
             assert_eq!(self.core.validate(), Ok(()));
-            let Some(found) = found else { continue };
-            let is_needed = |batch: &BatchHeader| {
-                found
-                    .acquired
+            if let Some(acquired) = found {
+                let got = acquired
                     .iter()
-                    .any(|it| it.offsets.start < batch.next_offset() && batch.base_offset < it.offsets.end)
-            };
-            assert_eq!(
-                found.batches,
-                Vec::from_iter((0..batches.len()).filter(|&index| is_needed(&batches[index])))
-            );
-            let got = found
-                .acquired
-                .iter()
-                .map(|it| (it.offsets.start.0..it.offsets.end.0, it.delivery_count));
-            return Some((id, got.collect()));
+                    .map(|it| (it.offsets.start.0..it.offsets.end.0, it.delivery_count));
+                return Some((id, got.collect()));
+            }
         }
         None
+    }
+
+    fn acquire(&mut self, id: RequestId, from: Offset, records_max: u32) -> Option<Vec<Acquired>> {
+        let batches = &self.batches[self.batches.partition_point(|batch| batch.next_offset() <= from)..];
+        let read = Read {
+            id,
+            batches,
+            aborted: &self.aborted,
+            mode: self.mode,
+            records_max,
+            batch_size: 500,
+        };
+        let found = self.core.acquire(self.now, self.log, read, &mut self.effects)?;
+        let is_needed = |batch: &BatchHeader| {
+            found
+                .acquired
+                .iter()
+                .any(|it| it.offsets.start < batch.next_offset() && batch.base_offset < it.offsets.end)
+        };
+        assert_eq!(
+            found.batches,
+            Vec::from_iter((0..batches.len()).filter(|&index| is_needed(&batches[index])))
+        );
+        Some(found.acquired)
+    }
+
+    /// Checks that the batches contain exactly the acquired records.
+    fn acquire_in_order(&mut self, id: RequestId, from: Offset, records_max: u32) -> Option<Vec<Acquired>> {
+        let is_needed = !self.core.has_cached(from);
+        self.reads += usize::from(is_needed);
+        let batches = self
+            .records
+            .iter()
+            .filter(|batch| is_needed && from < batch.next_offset());
+        let read = OrderedRead {
+            id,
+            opened: Opened::of(batches.take(3).cloned()),
+            aborted: &self.aborted,
+            records_max,
+            bytes_max: 1 << 20,
+            is_response_empty: true,
+        };
+        let found = self
+            .core
+            .acquire_in_order(self.now, self.log, read, &mut self.effects)?;
+        let sent = found.batches.iter().flat_map(|batch| batch.records(0).unwrap());
+        let acquired = found
+            .acquired
+            .iter()
+            .flat_map(|it| it.offsets.start.0..it.offsets.end.0);
+        assert!(sent.map(|record| record.unwrap().offset.0).eq(acquired));
+        Some(found.acquired)
     }
 
     fn fetch(&mut self, member: &str, records_max: u32) -> Got {
         self.commit();
         self.wait(ID, member);
         self.commit();
-        let got = self.read(records_max);
+        let mut got = self.read(records_max);
+        while got.is_none() && self.commit() > 0 {
+            got = self.read(records_max);
+        }
         self.step(Event::Cancel(ID));
         self.commit();
         got.map(|(_, got)| got).unwrap_or_default()

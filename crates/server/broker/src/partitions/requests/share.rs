@@ -126,6 +126,10 @@ impl Partitions {
                 status.in_flight += gauges.locked;
                 status.retrying += gauges.retrying;
                 status.archiving += gauges.archiving;
+                status.waiting += gauges.waiting;
+                status.blocked += gauges.blocked;
+                let hot_key_records = gauges.hot_key.map_or(0, |key| key.records);
+                status.hot_key_records = status.hot_key_records.max(hot_key_records);
             }
         }
         statuses

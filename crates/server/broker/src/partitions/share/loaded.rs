@@ -11,8 +11,8 @@ use klamm_metadata::Image;
 use klamm_partition::Sizes;
 use klamm_replication::Replica;
 use klamm_sharing::{
-    AcknowledgementBatch, Counters, DeadLetter, Effect, Event, Gauges, LogOffsets, Refusal, RequestId, Settings,
-    SharePartition, Stall,
+    AcknowledgementBatch, Backoff, Counters, DeadLetter, Effect, Event, Gauges, LogOffsets, Refusal, RequestId,
+    Settings, SharePartition, Stall,
 };
 use klamm_types::{EpochStarts, ErrorCode, LeaderEpoch, Moment, Offset};
 use parking_lot::Mutex;
@@ -37,6 +37,8 @@ pub(super) struct Loaded {
     /// The deadline as the worker has recorded it.
     pub deadline: Option<Moment>,
     pub used_at: Moment,
+    /// The size of the core's cache as the worker has recorded it.
+    pub cached_bytes: usize,
     redeliveries: u64,
     /// Why the latest write of dead letters failed.
     dead_letter_failure: Option<String>,
@@ -97,6 +99,7 @@ impl Loaded {
             is_closed: false,
             deadline: None,
             used_at: ctx.now.moment,
+            cached_bytes: 0,
             redeliveries: 0,
             dead_letter_failure: None,
             offsets: LogOffsets::default(),
@@ -137,6 +140,9 @@ impl Loaded {
             end: self.offsets.high_watermark,
             in_flight: gauges.locked,
             redeliveries: self.redeliveries,
+            waiting: gauges.waiting,
+            blocked: gauges.blocked,
+            hot_key: gauges.hot_key,
             stall: self.core.stall().or(failure.map(Stall::DeadLetters)),
         }
     }
@@ -239,6 +245,7 @@ impl Step<'_> {
             Finished::StartLookup(Ok(start)) => self.feed(Event::StartFound(start)),
             Finished::StartLookup(Err(error)) => self.feed(Event::Close(self.read_failed(&error))),
             Finished::ColdRead(id, result) => self.finish_read(id, result),
+            Finished::Opened(id, opened, aborted) => self.acquire_in_order(id, opened, &aborted),
             Finished::Pause(id, offsets) => self.read(id, offsets),
         }
     }
@@ -369,5 +376,11 @@ fn settings(image: &Image, group: &str) -> Settings {
         read_committed: config.read_committed,
         renew_enabled: config.renew_enabled,
         dead_letters: config.dead_letter_topic.is_some(),
+        backoff: config.backoff.map(|backoff| Backoff {
+            first: backoff.first,
+            max: backoff.max,
+        }),
+        key_order: config.key_order,
+        waiting_max: config.waiting_max,
     }
 }

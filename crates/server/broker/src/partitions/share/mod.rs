@@ -33,11 +33,14 @@ use crate::partitions::state::shares::{ShareCommand, ShareKey};
 const LOADED_MAX: usize = 50_000;
 /// A share-partition is unloaded after this time without a request.
 const UNUSED_MAX: Duration = Duration::from_secs(300);
+/// The memory per worker for the batches of share-partitions with key order.
+const CACHED_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Default)]
 pub(crate) struct SharePartitions {
     loaded: BTreeMap<ShareKey, Box<Loaded>>,
     deadlines: BTreeSet<(Moment, ShareKey)>,
+    cached_bytes: usize,
 }
 
 impl SharePartitions {
@@ -205,6 +208,7 @@ impl SharePartitions {
 
     fn unload(&mut self, ctx: &Context, key: &ShareKey) {
         let Some(loaded) = self.loaded.remove(key) else { return };
+        self.cached_bytes -= loaded.cached_bytes;
         if let Some(at) = loaded.deadline {
             self.deadlines.remove(&(at, key.clone()));
         }
@@ -231,6 +235,12 @@ impl SharePartitions {
         if loaded.is_closed {
             return self.unload(ctx, key);
         }
+        self.cached_bytes -= loaded.cached_bytes;
+        if self.cached_bytes + loaded.core.cached_bytes() > CACHED_BYTES_MAX {
+            loaded.core.drop_cache();
+        }
+        loaded.cached_bytes = loaded.core.cached_bytes();
+        self.cached_bytes += loaded.cached_bytes;
         // A deadline that has become too early stays, and causes one needless tick.
         if let Some(next) = loaded.next_deadline()
             && loaded.deadline.is_none_or(|known| next < known)

@@ -2,20 +2,24 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use klamm_log::TimestampOffset;
 use klamm_metadata::config::OffsetReset;
 use klamm_partition::{
     Fitting, ReadFailure, Reader, Records, Search, SearchTarget, Searched, ShareBatches, ShareQuery, ShareRead,
     TieredRead,
 };
-use klamm_sharing::{Event, Read, RequestId};
+use klamm_record::{AbortedTransaction, Batch};
+use klamm_sharing::{Acquired, Event, Opened, Read, RequestId};
 use klamm_tiering::read::Cache;
 use klamm_types::{ErrorCode, Offset, Timestamp};
 
-use super::loaded::{AwaitedDownload, Step};
+use super::loaded::{AwaitedDownload, Step, Waiter};
 use crate::backend::SharedRecords;
 use crate::partitions::read::records::{no_bucket, poll};
 use crate::partitions::state::command::Command;
+use crate::partitions::state::share_call::Progress;
+use crate::partitions::state::shared::Shared;
 use crate::partitions::state::shares::{Finished, ShareCommand};
 
 impl Step<'_> {
@@ -78,7 +82,7 @@ impl Step<'_> {
             return;
         };
         let Some(room) = waiter.call.room().filter(|room| !room.is_used_up()) else {
-            self.acquire(id, &ShareBatches::default());
+            self.acquire_any(id, &ShareBatches::default());
             return;
         };
         if std::mem::take(&mut self.loaded.is_skipping) {
@@ -87,10 +91,15 @@ impl Step<'_> {
             return;
         }
         self.ctx.touch(self.hosted);
+        if self.loaded.core.has_cached(wanted.start) {
+            return self.acquire_in_order(id, Opened::default(), &[]);
+        }
+        let settings = self.loaded.core.settings();
         let query = ShareQuery {
             partition: self.key.partition,
             offsets: wanted,
-            read_committed: self.loaded.core.settings().read_committed,
+            read_committed: settings.read_committed,
+            key_order: settings.key_order,
             records_max: room.records,
             sizes: self.loaded.sizes,
         };
@@ -123,7 +132,7 @@ impl Step<'_> {
             return Ok(());
         };
         let (records, mut receipt) = read.records(&blocks);
-        let end = self.acquire(id, &records.for_share()?);
+        let end = self.acquire(id, records.for_share()?);
         receipt.offsets.end = end.unwrap_or(receipt.offsets.end);
         if let Some(tier) = &self.ctx.shared.tier {
             tier.delivered(&receipt);
@@ -134,7 +143,7 @@ impl Step<'_> {
     pub fn finish_read(&mut self, id: RequestId, result: Result<ShareBatches, ReadFailure>) {
         match result {
             Ok(read) => {
-                self.acquire(id, &read);
+                self.acquire(id, read);
             }
             Err(error) => self.fail_fetch(id, self.read_failed(&error)),
         }
@@ -148,8 +157,49 @@ impl Step<'_> {
         failure.code()
     }
 
+    /// Returns the offset below which the read has been used, if that is known.
+    fn acquire(&mut self, id: RequestId, read: ShareBatches) -> Option<Offset> {
+        if !self.loaded.core.settings().key_order {
+            return self.acquire_any(id, &read);
+        }
+        if let Some(opened) = Opened::if_small(read.batches()) {
+            let end = opened.end();
+            self.loaded.sizes = read.sizes().or(self.loaded.sizes);
+            self.acquire_in_order(id, opened, &read.aborted);
+            return end;
+        }
+        let finish = self.finisher();
+        let job = move || {
+            let opened = Opened::of(read.batches());
+            finish(Finished::Opened(id, opened, read.aborted));
+        };
+        if self.ctx.directory.threads.background.submit(job).is_err() {
+            self.fail_fetch(id, ErrorCode::OffsetNotAvailable);
+        }
+        None
+    }
+
+    pub fn acquire_in_order(&mut self, id: RequestId, opened: Opened, aborted: &[AbortedTransaction]) {
+        let loaded = &mut *self.loaded;
+        let Some(waiter) = loaded.fetches.get(&id) else { return };
+        let has_left_queue = waiter.call.update(|progress| {
+            let (room, now) = (progress.room, self.ctx.now.moment);
+            let offer = room.budget.offer(id, opened, aborted, room.records);
+            let Some(found) = loaded
+                .core
+                .acquire_in_order(now, loaded.offsets, offer, &mut loaded.effects)
+            else {
+                return false;
+            };
+            let records = found.batches.into_iter().map(Batch::into_bytes).collect();
+            waiter.deliver(&self.ctx.shared, progress, records, (found.acquired, found.records));
+            true
+        });
+        self.end_turn(id, has_left_queue);
+    }
+
     /// Returns the offset after the acquired records, if there are any.
-    fn acquire(&mut self, id: RequestId, read: &ShareBatches) -> Option<Offset> {
+    fn acquire_any(&mut self, id: RequestId, read: &ShareBatches) -> Option<Offset> {
         let loaded = &mut *self.loaded;
         let (waiter, mut end) = (loaded.fetches.get(&id)?, None);
         let has_left_queue = waiter.call.update(|progress| {
@@ -171,31 +221,27 @@ impl Step<'_> {
             loaded.sizes = fitting.sizes().or(loaded.sizes);
             end = found.acquired.last().map(|last| last.offsets.end);
             let records = fitting.select(read, &found.batches);
-            self.ctx
-                .shared
-                .metrics
-                .fetched_bytes
-                .add(records.iter().map(|piece| piece.len() as u64).sum());
-            progress.deliver(
-                waiter.index,
-                SharedRecords {
-                    records,
-                    acquired: found.acquired,
-                },
-                found.records,
-            );
+            waiter.deliver(&self.ctx.shared, progress, records, (found.acquired, found.records));
             true
         });
+        if has_left_queue == Some(false) {
+            loaded.sizes = None;
+        }
+        self.end_turn(id, has_left_queue);
+        end
+    }
+
+    /// `has_left_queue` is `None` if the call has ended.
+    fn end_turn(&mut self, id: RequestId, has_left_queue: Option<bool>) {
         match has_left_queue {
             None => self.cancel(id),
-            Some(false) => (loaded.is_skipping, loaded.sizes) = (true, None),
+            Some(false) => self.loaded.is_skipping = true,
             Some(true) => {
                 if let Some(mut waiter) = self.take_waiter(id) {
                     waiter.resume_route(&self.ctx.shared);
                 }
             }
         }
-        end
     }
 
     fn fail_fetch(&mut self, id: RequestId, code: ErrorCode) {
@@ -211,5 +257,14 @@ impl Step<'_> {
         move |finished| {
             let _ = inbox.push(Command::share(ShareCommand::Finished(address, finished)));
         }
+    }
+}
+
+impl Waiter {
+    fn deliver(&self, shared: &Shared, progress: &mut Progress, records: Vec<Bytes>, found: (Vec<Acquired>, u32)) {
+        let (acquired, count) = found;
+        let bytes = records.iter().map(|piece| piece.len() as u64).sum();
+        shared.metrics.fetched_bytes.add(bytes);
+        progress.deliver(self.index, SharedRecords { records, acquired }, count);
     }
 }

@@ -5,7 +5,8 @@ use std::sync::{Arc, Weak};
 
 use foldhash::HashMap;
 use klamm_partition::{ReadFailure, ShareBatches};
-use klamm_sharing::{AcknowledgementBatch, Counters, DeadLetter, Event, Gauges, RequestId, StoreRequest};
+use klamm_record::AbortedTransaction;
+use klamm_sharing::{AcknowledgementBatch, Counters, DeadLetter, Event, Gauges, Opened, RequestId, StoreRequest};
 use klamm_types::{Moment, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -49,6 +50,10 @@ pub struct ShareStatus {
     pub in_flight: u64,
     pub retrying: u64,
     pub archiving: u64,
+    pub waiting: u64,
+    pub blocked: u64,
+    /// The longest backlog of one key in any of the partitions.
+    pub hot_key_records: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,6 +96,8 @@ pub(crate) enum Finished {
     DeadLetters(Result<Vec<Range<Offset>>, String>),
     StartLookup(Result<Offset, ReadFailure>),
     ColdRead(RequestId, Result<ShareBatches, ReadFailure>),
+    /// Another thread has decompressed a large batch for a group with key order.
+    Opened(RequestId, Opened, Vec<AbortedTransaction>),
     /// Other commands have had their turn, so this read can begin.
     Pause(RequestId, Range<Offset>),
 }

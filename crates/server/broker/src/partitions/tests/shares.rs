@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use klamm_log::SimDisk;
 use klamm_log::disk::sim::PageCache;
-use klamm_record::Batches;
+use klamm_metadata_records::metadata as schema;
+use klamm_record::{BatchBuilder, BatchOptions, Batches, Compression};
 use klamm_sharing::{AcknowledgementBatch, AcquireMode, StoreError, Stored};
-use klamm_types::{ErrorCode, Offset, TopicPartition};
+use klamm_types::{ErrorCode, Offset, Timestamp, TopicPartition};
 
 use super::harness::*;
 use super::mirroring::{copy, first_batch};
@@ -255,5 +256,41 @@ async fn a_gap_of_a_million_offsets_is_passed_without_being_acquired() {
         delivered(&coordinator.call(leader, accept(request, 1)).await[0]),
         [1_000_000, 1_000_001]
     );
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn key_order_sends_only_the_free_records_of_a_large_compressed_batch() {
+    let cluster = one_broker().await;
+    let all = filled(&cluster, 1, 0).await;
+    let setting = schema::metadata_record::Record::Config(schema::Config {
+        resource_type: schema::ResourceType::Broker.into(),
+        resource_name: String::new(),
+        name: "group/klamm.share.key.order.enable/workers".into(),
+        value: Some("true".into()),
+    });
+    cluster.change(|meta| meta.apply(vec![setting])).await;
+    let mut builder = BatchBuilder::new(BatchOptions {
+        compression: Compression::Lz4,
+        ..BatchOptions::default()
+    });
+    for (key, size) in [(b"a", 1), (b"a", 1), (b"b", 1), (b"a", 2 << 20)] {
+        builder
+            .append(Timestamp(1), Some(key), Some(&vec![0; size]), &[])
+            .unwrap();
+    }
+    let (leader, mut coordinator) = (&cluster.node(0).partitions, Coordinator::default());
+    let produced = leader.produce(request(ORDERS, builder.build().unwrap().into_bytes()));
+    produced.await.wait().await.unwrap();
+
+    let result = coordinator.call(leader, fetch("a", &all, 9)).await.remove(0);
+    assert_eq!(delivered(&result), [0, 2]);
+    assert!(result.fetched.unwrap().records[0].len() < 100);
+    let activity = leader.share_activity("workers", ORDERS).await;
+    assert_eq!((activity.blocked, activity.hot_key.unwrap().records), (2, 3));
+    for (accepted, next) in [(0, 1), (1, 3)] {
+        let results = coordinator.call(leader, accept(fetch("a", &all, 9), accepted)).await;
+        assert_eq!(delivered(&results[0]), [next]);
+    }
     cluster.stop().await;
 }
