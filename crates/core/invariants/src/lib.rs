@@ -9,9 +9,11 @@
 mod groups;
 mod logs;
 mod mirrors;
+mod queues;
 mod records;
 mod retention;
 mod shares;
+mod tasks;
 #[cfg(test)]
 mod tests;
 mod tiers;
@@ -23,9 +25,11 @@ pub use logs::{
     SingleLeaderPerEpoch, copies_kept, isr_superset,
 };
 pub use mirrors::{Author, SameOffsets, SealSeparates};
+pub use queues::{BackoffKept, KeyOrder};
 pub use records::{NoDuplicate, Order, Stamp, no_acknowledged_loss, read_consistency};
 pub use retention::{Deleted, RetentionPolicy};
 pub use shares::{ArchiveRules, Delivery, Holder, ShareDeliveries, Verdict};
+pub use tasks::{TaskClaim, TaskOwnership};
 pub use tiers::{ListedObject, manifest_whole, tiers_complete};
 pub use transactions::{Ending, OffsetsWithTransaction, OpenTransactions, TransactionWhole};
 
@@ -98,6 +102,9 @@ invariants! {
     30 NothingVanishes "nothing-vanishes" "If a share group has a dead-letter topic, every finished record was accepted or is in that topic."
     31 TiersComplete "tiers-complete" "Every offset from the log start on is in the bucket or on enough replicas."
     32 ManifestWhole "manifest-whole" "A committed manifest names only existing objects, without gaps or overlaps."
+    33 KeyOrder "key-order" "With key order, a share group delivers a record only after all earlier records with its key are durably finished."
+    34 BackoffKept "backoff-kept" "A share group delivers a failed record again only after its backoff, also under a new leader."
+    35 TaskOwnership "task-ownership" "A task is active on at most one member of a streams group, and no process holds two copies of a task."
 }
 
 impl fmt::Display for Invariant {

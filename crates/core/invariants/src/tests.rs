@@ -1,6 +1,6 @@
 //! Shows each promise kept and broken once.
 
-use klamm_types::{HighWatermark, LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId};
+use klamm_types::{HighWatermark, LeaderEpoch, Moment, NodeId, Offset, ProducerEpoch, ProducerId};
 
 use super::*;
 
@@ -295,4 +295,47 @@ fn the_seal_separates_source_batches_from_local_batches() {
     for wrong in [&[Source, Local][..], &[Seal, Source], &[Seal, Local, Seal]] {
         assert_eq!(which(check(wrong)), Invariant::SealSeparates);
     }
+}
+
+fn delivery(offset: i64, count: i16, at: u64) -> Delivery {
+    Delivery {
+        offset: Offset(offset),
+        count,
+        holder: Holder {
+            member: 1,
+            leader_epoch: LeaderEpoch(0),
+        },
+        fetch_sent_at: Moment(at),
+        locked_at: Moment(at),
+        locked_until: Moment(at + 1000),
+    }
+}
+
+#[test]
+fn a_key_neither_runs_ahead_nor_goes_back() {
+    let mut order = KeyOrder::default();
+    for (offset, key) in (0..).zip([b"a", b"b", b"a"]) {
+        order.committed(Offset(offset), key);
+    }
+    assert_eq!(order.delivered(delivery(1, 1, 0)), Ok(()));
+    assert!(order.delivered(delivery(2, 1, 0)).is_err());
+    order.finished(&(Offset(0)..Offset(1)));
+    assert_eq!(order.delivered(delivery(2, 1, 1)), Ok(()));
+    assert!(order.delivered(delivery(0, 1, 2)).is_err());
+}
+
+#[test]
+fn a_wait_follows_an_expiry_and_a_confirmed_release() {
+    let mut backoff = BackoffKept::new(Duration::from_micros(100), Duration::from_micros(150));
+    let keeps = |backoff: &BackoffKept, count, at| backoff.clone().delivered(delivery(0, count, at)).is_ok();
+    backoff.delivered(delivery(0, 1, 0)).unwrap();
+    assert!(!keeps(&backoff, 2, 1099));
+    backoff.delivered(delivery(0, 2, 1100)).unwrap();
+    let end = backoff
+        .released(delivery(0, 2, 0).holder, Offset(0), Moment(1200))
+        .unwrap();
+    assert!(!keeps(&backoff, 3, 1349) && keeps(&backoff, 3, 1350));
+    assert!(keeps(&backoff, 2, 1300), "the release may be lost");
+    backoff.confirmed(Offset(0), end, Moment(1210));
+    assert!(!keeps(&backoff, 2, 1300));
 }

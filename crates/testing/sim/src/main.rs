@@ -49,6 +49,18 @@ struct Arguments {
     /// Turn the share group on or off for all seeds. By default, one seed in five has a share group.
     #[arg(long, value_enum)]
     sharing: Option<Switch>,
+    /// Turn backoff on or off for all share groups. By default, two in five have a backoff.
+    #[arg(long, value_enum)]
+    backoff: Option<Switch>,
+    /// Turn key order on or off for all share groups. By default, two in five have key order.
+    #[arg(long, value_enum)]
+    key_order: Option<Switch>,
+    /// With --seeds: skip the seeds without a streams group.
+    #[arg(long)]
+    only_streams_groups: bool,
+    /// Turn the streams group on or off for all seeds. By default, one seed in eight has a streams group.
+    #[arg(long, value_enum)]
+    streams: Option<Switch>,
     /// With --seeds: skip the seeds without retention.
     #[arg(long)]
     only_retention: bool,
@@ -110,6 +122,9 @@ impl Arguments {
             durability_changes: self.durability_changes,
             mirroring: self.mirroring,
             sharing: self.sharing,
+            backoff: self.backoff,
+            key_order: self.key_order,
+            streams: self.streams,
             retention: self.retention,
             eager_compaction: self.eager_compaction,
             careless: self.careless,
@@ -140,6 +155,9 @@ impl Arguments {
         for (name, switch) in [
             ("mirroring", self.mirroring),
             ("sharing", self.sharing),
+            ("backoff", self.backoff),
+            ("key-order", self.key_order),
+            ("streams", self.streams),
             ("retention", self.retention),
             ("eager-compaction", self.eager_compaction),
             ("careless", self.careless),
@@ -261,6 +279,7 @@ fn run_all(seeds: std::ops::Range<u64>, options: Options, arguments: &Arguments)
                     if (arguments.only_moves && !setup.moves)
                         || (arguments.only_mirrors && !setup.mirroring)
                         || (arguments.only_share_groups && !setup.sharing)
+                        || (arguments.only_streams_groups && !setup.streams)
                         || (arguments.only_retention && !setup.has_retention())
                         || (arguments.only_careless && !setup.careless)
                         || (arguments.only_tiering && !setup.tiering)

@@ -71,6 +71,14 @@ const NEED_SHARING: [Bug; 7] = [
     Bug::DropLocksOnReload,
     Bug::ArchiveBeforeDeadLetter,
 ];
+/// The same for share groups with key order.
+const NEED_KEY_ORDER: [Bug; 3] = [
+    Bug::UnblockBeforeStored,
+    Bug::ForgetKeysOnLoad,
+    Bug::UnblockBeforeDeadLetter,
+];
+/// The same for share groups with backoff.
+const NEED_BACKOFF: [Bug; 1] = [Bug::SkipBackoffOnLoad];
 /// The same for retention.
 const NEED_RETENTION: [Bug; 4] = [
     Bug::ExpireUncommitted,
@@ -123,7 +131,10 @@ fn hunt(bug: Bug) -> Caught {
     let options = Options {
         bug: Some(bug),
         mirroring: only_for(&NEED_MIRRORING),
-        sharing: only_for(&NEED_SHARING),
+        sharing: only_for(&[&NEED_SHARING[..], &NEED_KEY_ORDER, &NEED_BACKOFF].concat()),
+        backoff: only_for(&NEED_BACKOFF),
+        key_order: only_for(&NEED_KEY_ORDER),
+        streams: only_for(&[Bug::GrantHeldTask, Bug::IgnoreSiblingThreads]),
         retention: only_for(&NEED_RETENTION),
         eager_compaction: only_for(&[Bug::MissExpiredTombstones, Bug::MissExpiredMarkers]),
         careless: only_for(&[Bug::TrustRecoveredIsr]),

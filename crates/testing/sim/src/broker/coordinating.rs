@@ -71,6 +71,10 @@ fn settings() -> Settings {
         consumer_resting_interval: Duration::from_millis(40),
         share_session_timeout: Duration::from_millis(400),
         share_heartbeat_interval: Duration::from_millis(80),
+        streams_session_timeout: Duration::from_millis(400),
+        streams_heartbeat_interval: Duration::from_millis(40),
+        streams_initial_rebalance_delay: Duration::from_millis(20),
+        streams_standby_replicas: 1,
         ..Settings::default()
     }
 }
@@ -103,7 +107,8 @@ impl World {
     fn topics_for(&self, here: &Here<'_>, leader_epoch: LeaderEpoch) -> (Arc<Topics>, TopicsAge) {
         let (image, id) = (&self.brokers[here.broker].image, here.own.named.id);
         let epoch = image.partition(id.topic, id.partition).map(|state| state.leader_epoch);
-        (Arc::new(Topics::from_image(image)), TopicsAge::of(epoch, leader_epoch))
+        let topics = crate::clients::with_modelled_topic(Topics::from_image(image));
+        (Arc::new(topics), TopicsAge::of(epoch, leader_epoch))
     }
 
     /// Gives a serving coordinator the current topics. Only the careless operator changes a topic that groups use.

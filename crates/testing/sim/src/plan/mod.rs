@@ -26,6 +26,12 @@ pub struct Options {
     pub mirroring: Option<Switch>,
     /// The same for the share group.
     pub sharing: Option<Switch>,
+    /// The same for the share group's backoff.
+    pub backoff: Option<Switch>,
+    /// The same for the share group's key order.
+    pub key_order: Option<Switch>,
+    /// The same for the streams group.
+    pub streams: Option<Switch>,
     /// The same for retention.
     pub retention: Option<Switch>,
     /// The same for the careless operator, in seeds without a mirror.
@@ -48,6 +54,9 @@ impl Default for Options {
             durability_changes: Switch::On,
             mirroring: None,
             sharing: None,
+            backoff: None,
+            key_order: None,
+            streams: None,
             retention: None,
             eager_compaction: None,
             careless: None,

@@ -59,6 +59,12 @@ pub struct Setup {
     pub mirroring: bool,
     /// A share group consumes the producers' topic. It needs `groups` to be at least 1.
     pub sharing: bool,
+    /// The share group's failed records wait before their next delivery.
+    pub backoff: bool,
+    /// The share group delivers each key in order, and most records have keys.
+    pub key_order: bool,
+    /// The first group is a streams group.
+    pub streams: bool,
     /// The limits of all topics except `__consumer_offsets`.
     pub retention: RetentionPolicy,
     /// Segments are never in the page cache, so reads behind the log's tail wait for the disk.
@@ -78,6 +84,10 @@ pub struct Setup {
 impl Setup {
     pub fn draw(seed: u64, options: &Options) -> Setup {
         let mut setup = Setup::draw_cluster(seed, options);
+        setup.backoff = setup.sharing && is_on(options.backoff, seed ^ 0xbac0_0000, 400);
+        setup.key_order = setup.sharing && is_on(options.key_order, seed ^ 0x04de_0000, 400);
+        setup.streams = is_on(options.streams, seed ^ 0x573d_0000, 125);
+        setup.groups = setup.groups.max(usize::from(setup.streams));
         if is_on(options.tiering, seed ^ 0x71e9_0000, 167) {
             setup.add_bucket(&mut Rng::new(seed ^ 0xb0c4_0000));
         }
@@ -137,6 +147,9 @@ impl Setup {
             nearest_reads: rng.per_mille(600),
             mirroring,
             sharing: is_on(options.sharing, seed ^ 0x5a18_0000, 200),
+            backoff: false,
+            key_order: false,
+            streams: false,
             careless: !mirroring && is_on(options.careless, seed ^ 0xca7e_0000, 167),
             retention: draw_retention(seed, options.retention),
             cold_reads: Rng::new(seed ^ 0xc01d_0000).per_mille(200),
@@ -259,6 +272,9 @@ impl Setup {
             ("nearest-reads", u8::from(self.nearest_reads).to_string()),
             ("mirroring", u8::from(self.mirroring).to_string()),
             ("sharing", u8::from(self.sharing).to_string()),
+            ("backoff", u8::from(self.backoff).to_string()),
+            ("key-order", u8::from(self.key_order).to_string()),
+            ("streams", u8::from(self.streams).to_string()),
             ("retention-ms", limit(self.retention.ms)),
             ("retention-bytes", limit(self.retention.bytes)),
             ("careless", u8::from(self.careless).to_string()),
@@ -298,6 +314,9 @@ impl Setup {
             "nearest-reads" => self.nearest_reads = number()? > 0,
             "mirroring" => self.mirroring = number()? > 0,
             "sharing" => self.sharing = number()? > 0,
+            "backoff" => self.backoff = number()? > 0,
+            "key-order" => self.key_order = number()? > 0,
+            "streams" => self.streams = number()? > 0,
             "retention-ms" => self.retention.ms = limit()?,
             "retention-bytes" => self.retention.bytes = limit()?,
             "careless" => self.careless = number()? > 0,

@@ -9,12 +9,12 @@ use klamm_invariants::{Holder, core_orderings};
 use klamm_partition::{Budget, ColdRead, Fitting, Records, ShareBatches, ShareQuery, ShareRead, Sizes};
 use klamm_replication::ReadFrom;
 use klamm_sharing::{
-    AcknowledgementBatch, AcquireMode, DeadLetter, Effect, Event, LogOffsets, Member, Read, RequestId, SharePartition,
-    StoreError, StoreReply, StoreRequest,
+    AcknowledgementBatch, AcquireMode, Acquired, DeadLetter, Effect, Event, LogOffsets, Member, Opened, Read,
+    RequestId, SharePartition, StoreError, StoreReply, StoreRequest,
 };
 use klamm_types::{ErrorCode, LeaderEpoch, Moment, Offset};
 
-use super::watch::each;
+use super::watch::{Promise, each};
 use super::{AtConsumer, GROUP, ShareCaller};
 use crate::broker::{FETCH_BYTES, Here, batches_of};
 use crate::plan::{MS, Time};
@@ -35,8 +35,7 @@ pub struct Leading {
     sizes: Option<Sizes>,
     members: BTreeSet<u64>,
     fetches: BTreeMap<RequestId, Fetch>,
-    /// The accepted and rejected offsets of each unanswered request.
-    unconfirmed: BTreeMap<RequestId, Vec<Offset>>,
+    unconfirmed: BTreeMap<RequestId, Vec<Promise>>,
     /// The attempts in flight.
     store: Option<(u64, StoreRequest)>,
     dead_letters: Option<u64>,
@@ -78,6 +77,33 @@ impl Leading {
             member,
             leader_epoch: self.leader_epoch,
         }
+    }
+
+    /// `None` if the fetch keeps its place.
+    fn acquire(
+        &mut self,
+        now: Moment,
+        fetch: Fetch,
+        found: &ShareBatches,
+        effects: &mut Vec<Effect>,
+    ) -> Option<Vec<Acquired>> {
+        let (id, budget) = (RequestId(fetch.attempt), Budget::new(FETCH_BYTES));
+        if self.core.settings().key_order {
+            self.sizes = found.sizes().or(self.sizes);
+            let read = budget.offer(id, Opened::of(found.batches()), &found.aborted, fetch.records_max);
+            return Some(self.core.acquire_in_order(now, self.log, read, effects)?.acquired);
+        }
+        let fitting = Fitting::of(found, budget);
+        self.sizes = fitting.sizes();
+        let read = Read {
+            id,
+            batches: fitting.headers(),
+            aborted: &found.aborted,
+            mode: fetch.mode,
+            records_max: fetch.records_max,
+            batch_size: 4,
+        };
+        Some(self.core.acquire(now, self.log, read, effects)?.acquired)
     }
 }
 
@@ -164,7 +190,7 @@ impl World {
             }
             AtLeader::Disconnected(member) => {
                 own.members.remove(&member);
-                self.shares.watches[here.partition].deliveries.left(own.holder(member));
+                self.shares.watches[here.partition].left(own.holder(member), Moment(self.now));
                 self.step_share(here, own, Event::SessionClosed(member_id(member)));
             }
             AtLeader::Read(id, offsets) => self.read_share(here, own, id, offsets),
@@ -217,8 +243,8 @@ impl World {
         let is_refusal =
             |effect: &Effect| matches!(effect, Effect::Acknowledged { id: of, result: Err(_) } if *of == id);
         if !effects.iter().any(is_refusal) {
-            let ended = self.watch_acknowledgements(here, own.holder(fetch.member), sent);
-            own.unconfirmed.insert(id, ended);
+            let promises = self.watch_acknowledgements(here, own.holder(fetch.member), sent);
+            own.unconfirmed.insert(id, promises);
         }
         self.perform_share(here, own, effects);
     }
@@ -240,10 +266,14 @@ impl World {
     fn read_share(&mut self, here: &mut Here<'_>, own: &mut Leading, id: RequestId, offsets: Range<Offset>) {
         let Some(&fetch) = own.fetches.get(&id) else { return };
         let from = offsets.start.max(here.own.log_start());
+        if own.core.has_cached(offsets.start) {
+            return self.acquire_share(here, own, (id, from), Some(ShareBatches::default()));
+        }
         let query = ShareQuery {
             partition: here.own.named.id,
             offsets,
             read_committed: self.shares.settings.read_committed,
+            key_order: self.shares.settings.key_order,
             records_max: fetch.records_max,
             sizes: own.sizes,
         };
@@ -278,29 +308,18 @@ impl World {
             return self.step_share(here, own, Event::Cancel(id));
         };
         self.check_read(here.partition, from, &batches_of(&found.batches.chunks));
-        let fitting = Fitting::of(&found, Budget::new(FETCH_BYTES));
-        own.sizes = fitting.sizes();
-        let read = Read {
-            id,
-            batches: fitting.headers(),
-            aborted: &found.aborted,
-            mode: fetch.mode,
-            records_max: fetch.records_max,
-            batch_size: 4,
-        };
         let mut effects = Vec::new();
-        let acquisition = own.core.acquire(
-            here.host.moment(self.now),
-            here.own.reader().offsets(),
-            read,
-            &mut effects,
-        );
+        own.log = here.own.reader().offsets();
+        let acquisition = own.acquire(here.host.moment(self.now), fetch, &found, &mut effects);
+        if self.shares.settings.key_order && self.share_fault(200) {
+            own.core.drop_cache();
+        }
         self.say(
             format_args!("{}", here.replica_id()),
             format_args!("share: {id:?} acquires {acquisition:?}"),
         );
         self.perform_share(here, own, effects);
-        let Some(mut acquired) = acquisition.map(|found| found.acquired) else {
+        let Some(mut acquired) = acquisition else {
             return;
         };
         own.fetches.remove(&id);
@@ -373,16 +392,14 @@ impl World {
                     }
                 }
                 Effect::Acknowledged { id, result } => {
-                    for offset in own
+                    for promise in own
                         .unconfirmed
                         .remove(&id)
                         .filter(|_| result.is_ok())
                         .unwrap_or_default()
                     {
-                        self.counts.share_confirmations += 1;
-                        self.shares.watches[here.partition]
-                            .deliveries
-                            .confirmed(offset, Moment(self.now));
+                        self.counts.share_confirmations += u64::from(matches!(promise, Promise::NeverReturns(_)));
+                        self.shares.watches[here.partition].confirmed(promise, Moment(self.now));
                     }
                 }
                 Effect::WriteDeadLetters(letters) => own.dead_letters = Some(self.write_dead_letters(here, letters)),

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use klamm_coordinator::{Call, Reply};
 use klamm_replication::Isolation;
-use klamm_sharing::{Settings, StoreError};
+use klamm_sharing::{Backoff, Settings, StoreError};
 use klamm_types::{ErrorCode, Offset};
 
 pub use consumer::AtConsumer;
@@ -67,7 +67,8 @@ impl Shares {
             0
         };
         let starts_at_latest = rng.per_mille(500);
-        let mut watches: Vec<Watch> = (0..partitions).map(|_| Watch::default()).collect();
+        let (backoff, waiting_max) = draw_waits(plan);
+        let mut watches: Vec<Watch> = (0..partitions).map(|_| Watch::new(backoff)).collect();
         if !starts_at_latest {
             watches
                 .iter_mut()
@@ -81,6 +82,9 @@ impl Shares {
                 read_committed: rng.per_mille(500),
                 renew_enabled: true,
                 dead_letters: rng.per_mille(600),
+                backoff,
+                key_order: plan.setup.key_order,
+                waiting_max,
             },
             starts_at_latest,
             consumers: (0..3 * partitions).map(|_| Consumer::default()).collect(),
@@ -98,6 +102,26 @@ impl Shares {
             Isolation::ReadUncommitted
         }
     }
+}
+
+/// The key of a record in a topic with key order. One key is hot, and some records have no key.
+pub fn draw_queue_key(rng: &mut Rng) -> Option<[u8; 1]> {
+    match rng.below(24) as u8 {
+        0..4 => None,
+        4..7 => Some([0]),
+        key => Some([key]),
+    }
+}
+
+/// The backoff, and the limit on waiting records.
+fn draw_waits(plan: &Plan) -> (Option<Backoff>, u32) {
+    let mut rng = Rng::new(plan.seed ^ 0x3a17_0000);
+    let first = Duration::from_millis(rng.between(20, 100));
+    let max = first * rng.between(1, 3) as u32;
+    (
+        plan.setup.backoff.then_some(Backoff { first, max }),
+        rng.between(5, 60) as u32,
+    )
 }
 
 impl World {

@@ -4,10 +4,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::time::Duration;
 
-use klamm_invariants::{ArchiveRules, Broken, Delivery, Holder, Invariant, ShareDeliveries, Verdict};
+use klamm_invariants::{
+    ArchiveRules, BackoffKept, Broken, Delivery, Holder, Invariant, KeyOrder, ShareDeliveries, Verdict,
+};
 use klamm_record::{Batch, DECOMPRESSED_SIZE_MAX, EndTxnMarker, TxnResult};
-use klamm_sharing::{AcknowledgementBatch, Acquired, RecordState, StoreError, StoreReply, StoreRequest, Stored};
+use klamm_sharing::{
+    AcknowledgementBatch, Acquired, Backoff, RecordState, StoreError, StoreReply, StoreRequest, Stored,
+};
 use klamm_types::{ErrorCode, Moment, Offset, ProducerId};
 
 use crate::broker::Here;
@@ -18,6 +23,9 @@ use crate::world::World;
 #[derive(Debug, Default)]
 pub struct Watch {
     pub deliveries: ShareDeliveries,
+    /// Knows no keys unless the group has key order.
+    order: KeyOrder,
+    backoff: Option<BackoffKept>,
     /// The committed records that the group must get, now or when their transaction commits.
     records: BTreeSet<Offset>,
     /// Markers and placeholders; with `read_committed`, also aborted and undecided batches. By first offset.
@@ -27,6 +35,45 @@ pub struct Watch {
     /// The start offset in the latest successful load or write.
     stored_start: Offset,
     delivered_at: Option<Time>,
+}
+
+/// What the confirmation of an acknowledgement promises.
+#[derive(Clone, Copy, Debug)]
+pub enum Promise {
+    NeverReturns(Offset),
+    WaitsUntil(Offset, Moment),
+}
+
+impl Watch {
+    pub fn new(backoff: Option<Backoff>) -> Watch {
+        // A leader's clock may be 2 % fast.
+        let shortest = |wait: Duration| wait * 97 / 100;
+        Watch {
+            backoff: backoff.map(|it| BackoffKept::new(shortest(it.first), shortest(it.max))),
+            ..Watch::default()
+        }
+    }
+
+    pub fn confirmed(&mut self, promise: Promise, now: Moment) {
+        match (promise, &mut self.backoff) {
+            (Promise::NeverReturns(offset), _) => self.deliveries.confirmed(offset, now),
+            (Promise::WaitsUntil(offset, end), Some(backoff)) => backoff.confirmed(offset, end, now),
+            (Promise::WaitsUntil(..), None) => {}
+        }
+    }
+
+    pub fn left(&mut self, holder: Holder, now: Moment) {
+        self.deliveries.left(holder);
+        if let Some(backoff) = &mut self.backoff {
+            backoff.left(holder, now);
+        }
+    }
+
+    fn delivered(&mut self, delivery: Delivery) -> Result<(), Broken> {
+        self.deliveries.delivered(delivery)?;
+        self.order.delivered(delivery)?;
+        self.backoff.as_mut().map_or(Ok(()), |it| it.delivered(delivery))
+    }
 }
 
 pub fn each(offsets: &Range<Offset>) -> impl Iterator<Item = Offset> + use<> {
@@ -46,6 +93,7 @@ impl World {
                     watch.hidden.remove(&ended.start);
                 } else {
                     watch.records.retain(|offset| !ended.contains(offset));
+                    watch.order.finished(&ended);
                 }
             }
         }
@@ -53,8 +101,12 @@ impl World {
             watch.hidden.insert(offsets.start, offsets.end);
             return;
         }
-        let records = batch.records(DECOMPRESSED_SIZE_MAX).into_iter().flatten().flatten();
-        watch.records.extend(records.map(|record| record.offset));
+        for record in batch.records(DECOMPRESSED_SIZE_MAX).into_iter().flatten().flatten() {
+            watch.records.insert(record.offset);
+            if let Some(key) = record.key.filter(|_| self.shares.settings.key_order) {
+                watch.order.committed(record.offset, &key);
+            }
+        }
         if self.shares.settings.read_committed && header.attributes.is_transactional() {
             watch.hidden.insert(offsets.start, offsets.end);
             watch.open.entry(header.producer_id).or_default().push(offsets);
@@ -94,6 +146,8 @@ impl World {
         {
             self.counts.share_deliveries += 1;
             self.counts.share_redeliveries += u64::from(count > 1);
+            self.counts.ordered_deliveries += u64::from(self.shares.settings.key_order);
+            self.counts.delayed_deliveries += u64::from(count > 1 && self.shares.settings.backoff.is_some());
             let delivery = Delivery {
                 offset,
                 count,
@@ -109,21 +163,22 @@ impl World {
                     invariant: Invariant::ReadConsistency,
                     what: format!("offset {offset} is acquired, but has no record that the group may read"),
                 }),
-                _ => watch.deliveries.delivered(delivery),
+                _ => watch.delivered(delivery),
             };
             self.hold_share(here.partition, result);
         }
     }
 
-    /// Returns the accepted and rejected offsets.
     pub(super) fn watch_acknowledgements(
         &mut self,
         here: &Here<'_>,
         holder: Holder,
         taken: &[(Offset, i8)],
-    ) -> Vec<Offset> {
-        let (until, mut ended) = (self.lock_end(here), Vec::new());
-        let deliveries = &mut self.shares.watches[here.partition].deliveries;
+    ) -> Vec<Promise> {
+        let (now, until, mut promises) = (Moment(self.now), self.lock_end(here), Vec::new());
+        let Watch {
+            deliveries, backoff, ..
+        } = &mut self.shares.watches[here.partition];
         for &(offset, kind) in taken {
             let verdict = match kind {
                 AcknowledgementBatch::RENEW => {
@@ -135,9 +190,13 @@ impl World {
                 _ => Verdict::Accept,
             };
             deliveries.acknowledged(holder, offset, verdict);
-            ended.extend((verdict != Verdict::Release).then_some(offset));
+            if verdict != Verdict::Release {
+                promises.push(Promise::NeverReturns(offset));
+            } else if let Some(end) = backoff.as_mut().and_then(|it| it.released(holder, offset, now)) {
+                promises.push(Promise::WaitsUntil(offset, end));
+            }
         }
-        ended
+        promises
     }
 
     /// Checks every record that a committed state lists as finished.
@@ -164,6 +223,7 @@ impl World {
         let finished = state.ranges.iter().filter(|range| range.state == RecordState::Finished);
         let result = std::iter::once(passed)
             .chain(finished.map(|range| range.offsets.clone()))
+            .inspect(|offsets| watch.order.finished(offsets))
             .flat_map(|offsets| watch.records.range(offsets))
             .filter(|&&offset| !ledger.may_lack(offset, now))
             .try_for_each(|&offset| watch.deliveries.finished(offset, rules));

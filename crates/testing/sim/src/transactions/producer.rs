@@ -16,6 +16,7 @@ use super::{Answer, AtTransactions, Caller, PATIENCE, Written, hears, offsets};
 use crate::clients::draw_key;
 use crate::metadata::{OFFSETS_TOPIC, TOPIC};
 use crate::plan::MS;
+use crate::shares::draw_queue_key;
 use crate::world::{AtProcess, AtReplica, CallAsked, GroupCaller, SimEvent, World};
 
 /// How many processes may run in a seed.
@@ -199,6 +200,7 @@ impl World {
             let mut value = transaction.to_be_bytes().to_vec();
             value.resize(8 + self.rng.below(100) as usize, b'.');
             let key = self.plan.setup.compacts(partition).then(|| draw_key(&mut self.rng));
+            let key = key.or_else(|| self.plan.setup.key_order.then(|| draw_queue_key(&mut self.rng))?);
             let record = (key.as_ref().map(|key| &key[..]), Some(&value[..]));
             let batch = self.transactions.producers[producer].batch(partition, now, record)?;
             self.transactions.observer.sends(partition, &batch, transaction);

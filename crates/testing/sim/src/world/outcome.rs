@@ -116,8 +116,14 @@ counts! {
     /// The source's transactions that a failover aborted.
     failover_aborts
     batches_after_seal
+    /// Checked heartbeats of stream threads that run standby tasks.
+    standby_claims
     share_deliveries
     share_redeliveries
+    /// Deliveries in a group with key order.
+    ordered_deliveries
+    /// Repeated deliveries in a group with backoff.
+    delayed_deliveries
     /// Records whose acceptance or rejection was confirmed.
     share_confirmations
     share_consumer_crashes
