@@ -1,5 +1,6 @@
 //! The context of a request: the broker, the settings, and the listener and connection of the client.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -10,6 +11,7 @@ use klamm_broker::backend::{
 };
 use klamm_broker::connection_limit::ConnectionLimit;
 use klamm_coordinator::resets::Activity;
+use klamm_coordinator::{Call, share};
 use klamm_metadata::Image;
 use klamm_metadata::config::BrokerOverrides;
 use klamm_security::Principal;
@@ -20,6 +22,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::api::metadata::AutoCreate;
+use crate::api::streams_groups::Attempts;
 use crate::audit::Audit;
 use crate::failed_logins::FailedLogins;
 use crate::fetch_sessions::{Limits, Sessions};
@@ -41,6 +44,8 @@ const LOGIN_MEMORY_BYTES: usize = 16 << 20;
 const TOKEN_PERMITS: usize = LOGIN_MEMORY_BYTES / TOKEN_BYTES_MAX;
 /// Clients that were refused keep their permit until they have the answer, and others may be behind the same address.
 const TOKEN_PERMITS_PER_ADDRESS: usize = TOKEN_PERMITS / 4;
+/// Coordinators notice the death of a connection's further share group members only by their missed heartbeats.
+const SHARE_MEMBERS_MAX: usize = 32;
 
 /// Shared by all connections.
 pub(crate) struct Shared {
@@ -57,6 +62,7 @@ pub(crate) struct Shared {
     /// For those of them that show a long token. Each address has only a few permits.
     pub token_limit: Arc<ConnectionLimit>,
     pub auto_create: AutoCreate,
+    pub streams_topics: Mutex<Attempts>,
     pub metrics: Arc<Metrics>,
     pub tracer: Tracer,
     pub passwords: Passwords,
@@ -97,6 +103,7 @@ impl Shared {
             token_limit: ConnectionLimit::new(TOKEN_PERMITS, TOKEN_PERMITS_PER_ADDRESS),
             settings,
             auto_create: AutoCreate::default(),
+            streams_topics: Mutex::default(),
             buckets: Arc::new(Buckets::new(metrics.clone())),
             metrics,
             passwords: Passwords::default(),
@@ -178,8 +185,16 @@ pub(crate) struct Client {
     pub group_activity: Mutex<Activity>,
     /// Set by the first request that arrives while the cluster has quotas.
     pub account: OnceLock<Arc<Account>>,
+    pub share_connection: ShareConnection,
+}
+
+/// The parts of share groups that end with a connection.
+#[derive(Default)]
+pub(crate) struct ShareConnection {
     /// Set by the first ShareFetch request.
-    pub share_connection: OnceLock<ConnectionId>,
+    with_sessions: OnceLock<ConnectionId>,
+    /// The group and id of each member that sends its heartbeats here.
+    members: Mutex<BTreeSet<(String, String)>>,
 }
 
 impl Client {
@@ -208,12 +223,25 @@ impl Client {
     }
 
     pub fn share_connection(&self) -> ConnectionId {
-        *self.share_connection.get_or_init(|| self.connection)
+        *self.share_connection.with_sessions.get_or_init(|| self.connection)
+    }
+
+    /// Notes a successful heartbeat. A negative epoch means that the member has left.
+    pub fn note_share_heartbeat(&self, group: &str, member: &str, member_epoch: i32) {
+        let (key, mut members) = (
+            (group.to_owned(), member.to_owned()),
+            self.share_connection.members.lock(),
+        );
+        if member_epoch < 0 {
+            members.remove(&key);
+        } else if members.len() < SHARE_MEMBERS_MAX {
+            members.insert(key);
+        }
     }
 
     /// Makes up for a pause of this connection, during which its share sessions cannot acknowledge records.
     pub fn extend_locks(&self, pause: Duration) {
-        if let Some(&connection) = self.share_connection.get() {
+        if let Some(&connection) = self.share_connection.with_sessions.get() {
             for (key, partitions) in self
                 .shared
                 .with_share_sessions(|sessions| sessions.of_connection(connection))
@@ -223,9 +251,18 @@ impl Client {
         }
     }
 
-    /// Ends the share sessions that this connection has opened.
+    /// Ends the share sessions that this connection has opened, and tells the coordinators of its members.
     pub fn end_share_sessions(&self) {
-        if let Some(&connection) = self.share_connection.get() {
+        let (members, connection) = (
+            std::mem::take(&mut *self.share_connection.members.lock()),
+            self.connection.0,
+        );
+        for (group, member) in members {
+            let call = Call::share(group, share::Request::Disconnected { member, connection });
+            // If the call fails, the coordinator still notices the missed heartbeat.
+            tokio::spawn(self.groups().coordinate(call));
+        }
+        if let Some(&connection) = self.share_connection.with_sessions.get() {
             self.shared
                 .with_share_sessions(|sessions| sessions.disconnect(connection));
         }

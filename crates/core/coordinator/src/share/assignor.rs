@@ -3,6 +3,9 @@
 //! Topics with the same subscribers form a *pool*. Each partition of a pool has the same number of *seats*: the fewest
 //! that give every subscriber one. The subscribers' seat counts differ by at most one, and subscribers keep their seats
 //! as far as that balance allows.
+//!
+//! A partition whose seats all belong to absent members is also *lent* to a present one. Loans change no seats, so a
+//! member that returns finds its assignment unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,29 +16,55 @@ use crate::topics::{Topic, Topics};
 
 type Partition = (TopicId, i32);
 
-pub(super) fn assign(group: &Group, topics: &Topics) -> Targets {
-    let mut targets: Targets = group.members.keys().map(|id| (id.clone(), BTreeMap::new())).collect();
+pub(super) struct Assigned {
+    pub seats: Targets,
+    /// The seats and the loans.
+    pub targets: Targets,
+}
+
+pub(super) fn assign(group: &Group, topics: &Topics) -> Assigned {
+    let mut seats: Targets = group.members.keys().map(|id| (id.clone(), BTreeMap::new())).collect();
+    let mut targets = seats.clone();
+    let absent: BTreeSet<&str> = group.absent().collect();
     for (members, topics) in pools(group, topics) {
         let former = members.iter().map(|&id| {
-            let held = group
-                .targets
-                .get(id)
-                .unwrap_or(&group.members[id].assignment.partitions);
+            let held = group.seats.get(id).unwrap_or(&group.members[id].assignment.partitions);
             let of_topic = |id: TopicId| held.get(&id).into_iter().flatten().map(move |&number| (id, number));
             topics.iter().flat_map(|topic| of_topic(topic.id)).collect()
         });
-        let partitions = topics
+        let partitions: Vec<Partition> = topics
             .iter()
-            .flat_map(|topic| (0..).take(topic.partitions.len()).map(|number| (topic.id, number)));
-        let seated = seat(&Vec::from_iter(partitions), &Vec::from_iter(former));
-        for (id, partitions) in members.into_iter().zip(seated) {
-            let target = targets.entry(id.to_owned()).or_default();
-            for (topic, number) in partitions {
-                target.entry(topic).or_default().insert(number);
-            }
+            .flat_map(|topic| (0..).take(topic.partitions.len()).map(|number| (topic.id, number)))
+            .collect();
+        let mut seated = seat(&partitions, &Vec::from_iter(former));
+        add(&mut seats, &members, &seated);
+        let present = members.iter().zip(&mut seated).filter(|(id, _)| !absent.contains(**id));
+        lend(&partitions, present.map(|(_, held)| held).collect());
+        add(&mut targets, &members, &seated);
+    }
+    Assigned { seats, targets }
+}
+
+fn add(targets: &mut Targets, members: &[&str], held: &[BTreeSet<Partition>]) {
+    for (&id, partitions) in members.iter().zip(held) {
+        let target = targets.entry(id.to_owned()).or_default();
+        for &(topic, number) in partitions {
+            target.entry(topic).or_default().insert(number);
         }
     }
-    targets
+}
+
+/// Gives each partition that no present member reads to the present member with the fewest partitions.
+fn lend(partitions: &[Partition], mut present: Vec<&mut BTreeSet<Partition>>) {
+    let read: BTreeSet<Partition> = present.iter().flat_map(|held| held.iter().copied()).collect();
+    let mut loads: BTreeSet<(usize, usize)> = present.iter().map(|held| held.len()).zip(0..).collect();
+    for partition in partitions.iter().filter(|partition| !read.contains(partition)) {
+        let Some((load, member)) = loads.pop_first() else {
+            return;
+        };
+        present[member].insert(*partition);
+        loads.insert((load + 1, member));
+    }
 }
 
 /// The existing topics, grouped by their subscribers.
@@ -130,6 +159,20 @@ mod tests {
                 prop_assert!(readers <= former.len().div_ceil(all.len()));
             }
             prop_assert_eq!(seat(&all, &seated), seated);
+        }
+
+        #[test]
+        fn loans_are_complete_and_balanced(count in 1..30, members in 1..12_usize, present in 1..12_usize) {
+            let all = partitions(count);
+            let mut seated = seat(&all, &vec![BTreeSet::new(); members]);
+            seated.truncate(present);
+            let mut lent = seated.clone();
+            lend(&all, lent.iter_mut().collect());
+            prop_assert_eq!(BTreeSet::from_iter(lent.iter().flatten()), BTreeSet::from_iter(&all));
+            let fewest = lent.iter().map(BTreeSet::len).min().unwrap();
+            for (own, with_loans) in seated.iter().zip(&lent) {
+                prop_assert!(own.is_subset(with_loans) && with_loans.len() <= fewest + 1);
+            }
         }
     }
 

@@ -17,6 +17,12 @@ const SUBSCRIPTION_BYTES_MAX: usize = 128 << 10;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     Heartbeat(Heartbeat),
+    /// A connection that carried the member's heartbeats has closed.
+    Disconnected {
+        member: String,
+        connection: u64,
+    },
+    ListAbsent,
     Describe,
     DescribeOffsets,
     /// Sets start offsets. With [`Offset::NONE`], `share.auto.offset.reset` applies again.
@@ -33,6 +39,9 @@ pub enum Response {
         /// `None` if the member already knows its assignment.
         assignment: Option<PartitionsByTopic>,
     },
+    Disconnected,
+    /// The members that have lost their connection or missed a heartbeat.
+    Absent(Vec<String>),
     Described(Described),
     /// The value is `None` until the partition's leader has chosen a start offset.
     Offsets(BTreeMap<TopicPartition, Option<Progress>>),
@@ -57,6 +66,8 @@ pub struct Heartbeat {
     pub member_epoch: i32,
     pub rack: Option<String>,
     pub client: Client,
+    /// The broker's number for the client's connection.
+    pub connection: Option<u64>,
     pub subscribed_names: Option<BTreeSet<String>>,
 }
 

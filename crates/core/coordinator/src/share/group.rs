@@ -9,7 +9,7 @@ use std::sync::Arc;
 use klamm_sharing::Stored;
 use klamm_types::{Moment, PartitionId, TopicId, TopicPartition};
 
-use super::{Assignment, Record, Subscription};
+use super::{Assignment, Record, Session, Subscription, presence};
 use crate::call::PartitionsByTopic;
 use crate::group::Group as AnyGroup;
 use crate::settings::Settings;
@@ -25,10 +25,11 @@ pub struct Group {
     pub(super) members: BTreeMap<String, Arc<Member>>,
     /// No topic is without partitions.
     pub(super) topics: Arc<BTreeMap<TopicId, BTreeMap<PartitionId, Stored>>>,
-    pub(super) session_ends: BTreeMap<String, Moment>,
-    /// Not logged: a new coordinator derives the targets from the members' assignments.
+    pub(super) sessions: BTreeMap<String, Session>,
+    /// The targets without loans. Not logged: a new coordinator derives them from the members' assignments.
+    pub(super) seats: Arc<Targets>,
     pub(super) targets: Arc<Targets>,
-    /// Whether the targets reflect the present members and topics.
+    /// Whether the targets reflect the members, their presence and the topics.
     pub(super) has_current_targets: bool,
 }
 
@@ -41,8 +42,9 @@ pub(super) struct Member {
 /// Changes that are not logged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Transient {
-    Session { member: String, until: Moment },
-    Targets(Arc<Targets>),
+    Session { member: String, session: Session },
+    Presence { member: String, is_absent: bool },
+    Targets { seats: Arc<Targets>, targets: Arc<Targets> },
     TopicsChanged,
 }
 
@@ -62,10 +64,19 @@ pub(crate) fn apply_record(group: &mut Option<AnyGroup>, record: &Record) {
 pub(crate) fn apply_transient(group: &mut Option<AnyGroup>, change: &Transient) {
     let Some(AnyGroup::Share(group)) = group else { return };
     match change {
-        Transient::Session { member, until } => {
-            group.session_ends.insert(member.clone(), *until);
+        Transient::Session { member, session } => {
+            group.sessions.insert(member.clone(), *session);
         }
-        Transient::Targets(targets) => (group.targets, group.has_current_targets) = (targets.clone(), true),
+        Transient::Presence { member, is_absent } => {
+            if let Some(session) = group.sessions.get_mut(member) {
+                session.is_absent = *is_absent;
+                group.has_current_targets = false;
+            }
+        }
+        Transient::Targets { seats, targets } => {
+            (group.seats, group.targets) = (seats.clone(), targets.clone());
+            group.has_current_targets = true;
+        }
         Transient::TopicsChanged => group.has_current_targets = false,
     }
 }
@@ -89,6 +100,11 @@ impl Group {
         self.topics.values().map(BTreeMap::len).sum()
     }
 
+    pub(super) fn absent(&self) -> impl Iterator<Item = &str> {
+        let absent = self.sessions.iter().filter(|(_, session)| session.is_absent);
+        absent.map(|(member, _)| member.as_str())
+    }
+
     pub(super) fn partitions_of(&self, topic: TopicId) -> impl Iterator<Item = (TopicPartition, &Stored)> {
         let partitions = self.topics.get(&topic).into_iter().flatten();
         partitions.map(move |(&partition, stored)| (TopicPartition { topic, partition }, stored))
@@ -109,16 +125,17 @@ impl Group {
     }
 
     pub(crate) fn restart_sessions(&mut self, at: At, settings: &Settings) {
-        let until = at.moment + settings.share_session_timeout;
-        self.session_ends = self.members.keys().map(|id| (id.clone(), until)).collect();
+        let session = Session::restarted(at.moment, presence::interval(self, settings), settings);
+        self.sessions = self.members.keys().map(|id| (id.clone(), session)).collect();
+        self.has_current_targets = false;
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Moment> {
-        self.session_ends.values().min().copied()
+        self.sessions.values().map(|session| session.ends).min()
     }
 
     pub(crate) fn validate(&self) -> Result<(), String> {
-        if !self.members.keys().eq(self.session_ends.keys()) {
+        if !self.members.keys().eq(self.sessions.keys()) {
             return Err("the sessions do not match the members".to_owned());
         }
         if self.has_current_targets && !self.members.keys().eq(self.targets.keys()) {
@@ -143,7 +160,7 @@ impl Group {
             }
             Record::Subscription(id, None) => {
                 self.members.remove(id);
-                self.session_ends.remove(id);
+                self.sessions.remove(id);
                 self.has_current_targets = false;
             }
             Record::Assignment(id, Some(assignment)) => self.member_mut(id).assignment.clone_from(assignment),

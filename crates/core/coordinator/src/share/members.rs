@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use klamm_types::ErrorCode;
 
+use super::assignor::Assigned;
 use super::group::Member;
 use super::{
     Assignment, Described, DescribedMember, Group, Heartbeat, Record, Refusal, Response, Subscription, Transient,
-    assignor, create_if_missing, current, existing, find, partitions, write,
+    assignor, create_if_missing, current, existing, find, partitions, presence, put, write,
 };
-use crate::consumer::{named, resting_interval, unknown_member};
+use crate::consumer::{named, unknown_member};
 use crate::draft::Draft;
 use crate::history::{Happened, Removal};
 use crate::shard::Shard;
@@ -31,6 +32,7 @@ pub(super) fn heartbeat(draft: &mut Draft<'_>, shard: &Shard, call: &Heartbeat) 
         return Ok(leave(draft, &call.member));
     }
     subscribe(draft, known, call);
+    presence::update(draft, &call.member);
     if !current(draft).has_current_targets {
         assign(draft, shard)?;
     }
@@ -40,9 +42,8 @@ pub(super) fn heartbeat(draft: &mut Draft<'_>, shard: &Shard, call: &Heartbeat) 
         previous_epoch: call.member_epoch,
         partitions: group.targets.get(&call.member).cloned().unwrap_or_default(),
     };
-    let interval = resting_interval(settings, group.members.len()).min(settings.share_heartbeat_interval);
-    let (member, until) = (call.member.clone(), draft.at.moment + settings.share_session_timeout);
-    put(draft, Transient::Session { member, until });
+    let interval = presence::interval(group, settings);
+    presence::renew(draft, &call.member, call.connection, interval);
     // A member that is an epoch behind has missed a response.
     let is_informed = call.subscribed_names.is_none()
         && known.is_some_and(|known| {
@@ -114,16 +115,26 @@ fn subscribe(draft: &mut Draft<'_>, known: Option<&Member>, call: &Heartbeat) {
 fn assign(draft: &mut Draft<'_>, shard: &Shard) -> Result<(), Refusal> {
     let topics = draft.topics;
     let group = current(draft);
-    let targets = assignor::assign(group, topics);
+    let Assigned { seats, targets } = assignor::assign(group, topics);
     let differing = group.members.values().zip(targets.values());
     let differing = differing.filter(|(member, target)| member.assignment.partitions != **target);
     let newest_affected = differing.map(|(member, _)| member.assignment.epoch).max();
     let has_changed = newest_affected.is_some() && targets != *group.targets;
+    let absent: Vec<&str> = group.absent().collect();
+    let cause = match absent[..] {
+        _ if seats == targets => None,
+        [] => None,
+        [only] => Some(format!("absent: {only}")),
+        [first, ref rest @ ..] => Some(format!("absent: {first} and {} more", rest.len())),
+    };
     // A member's assignment never changes within an epoch.
     if newest_affected == Some(group.epoch) {
         raise_epoch(draft);
     }
     if has_changed {
+        if let Some(cause) = cause {
+            draft.history(Happened::RebalanceStarted { cause });
+        }
         let generation = current(draft).epoch;
         draft.history(Happened::RebalanceEnded {
             generation,
@@ -132,7 +143,8 @@ fn assign(draft: &mut Draft<'_>, shard: &Shard) -> Result<(), Refusal> {
         });
     }
     let assigned: BTreeSet<_> = targets.values().flat_map(|target| target.keys().copied()).collect();
-    put(draft, Transient::Targets(Arc::new(targets)));
+    let (seats, targets) = (Arc::new(seats), Arc::new(targets));
+    put(draft, Transient::Targets { seats, targets });
     partitions::initialise(draft, shard, &assigned, &BTreeMap::new())
 }
 
@@ -157,7 +169,8 @@ pub(crate) fn tick(draft: &mut Draft<'_>, group: &Group) {
         raise_epoch(draft);
     }
     let limit = EXPIRY_BYTES_MAX / (2 * (draft.name().len() + MEMBER_KEY_BYTES_MAX));
-    for (member, _) in group.session_ends.iter().filter(|(_, end)| **end <= now).take(limit) {
+    let expired = group.sessions.iter().filter(|(_, session)| session.ends <= now);
+    for (member, _) in expired.take(limit) {
         remove(draft, member);
         draft.history(Happened::MemberRemoved {
             member: member.clone(),
@@ -195,8 +208,4 @@ fn remove(draft: &mut Draft<'_>, member: &str) {
 fn raise_epoch(draft: &mut Draft<'_>) {
     let epoch = current(draft).epoch.saturating_add(1);
     write(draft, Record::Epoch(Some(epoch)));
-}
-
-fn put(draft: &mut Draft<'_>, change: Transient) {
-    draft.transient(crate::group::Transient::Share(change));
 }

@@ -5,6 +5,7 @@
 //!
 //! * `call`: requests and responses; `group`: the state and its changes; `record`: the encoding;
 //! * `members`: heartbeats and session timeouts; `assignor`: which members read a partition;
+//! * `presence`: which members are probably dead;
 //! * `partitions`: creating, loading, writing, resetting and deleting delivery state.
 
 mod assignor;
@@ -12,6 +13,7 @@ mod call;
 mod group;
 mod members;
 mod partitions;
+mod presence;
 mod record;
 #[cfg(test)]
 mod share_test;
@@ -30,6 +32,7 @@ pub use group::{Group, Transient};
 pub(crate) use group::{apply_record, apply_transient};
 pub(crate) use members::{tick, topics_changed};
 pub(crate) use partitions::{of_deleted_topics, restore, store};
+pub use presence::Session;
 pub(crate) use record::decode;
 pub use record::{Assignment, Record, Subscription};
 
@@ -40,6 +43,8 @@ pub const KIND: &str = "share";
 pub(crate) fn call(draft: &mut Draft<'_>, shard: &Shard, id: CallId, request: &Request) {
     let result = match request {
         Request::Heartbeat(heartbeat) => members::heartbeat(draft, shard, heartbeat),
+        Request::Disconnected { member, connection } => Ok(presence::disconnected(draft, member, *connection)),
+        Request::ListAbsent => Ok(presence::list_absent(draft)),
         Request::Describe => members::describe(draft, shard),
         Request::DescribeOffsets => Ok(partitions::describe(draft)),
         Request::AlterOffsets(starts) => partitions::alter(draft, shard, starts),
@@ -88,4 +93,8 @@ fn current<'d>(draft: &'d mut Draft<'_>) -> &'d Group {
 
 fn write(draft: &mut Draft<'_>, record: Record) {
     draft.record(record.of(draft.name()));
+}
+
+fn put(draft: &mut Draft<'_>, change: Transient) {
+    draft.transient(crate::group::Transient::Share(change));
 }

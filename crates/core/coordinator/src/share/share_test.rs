@@ -18,6 +18,8 @@ use crate::resets::{Sender, Undo};
 use crate::testing::{Bench, client, topics};
 use crate::{Call, Producer, Reply, Settings, TopicsAge};
 
+const CONNECTION: u64 = 7;
+
 fn jobs(partitions: usize) -> Bench {
     Bench::new(Settings::default(), topics(&[("orders", 1, partitions)]))
 }
@@ -35,6 +37,7 @@ fn heartbeat(member: &str, member_epoch: i32) -> Request {
         member_epoch,
         rack: Some("rack".to_owned()),
         client: client("worker"),
+        connection: Some(CONNECTION),
         subscribed_names: (member_epoch == 0).then(|| ["orders".to_owned()].into()),
     })
 }
@@ -199,10 +202,11 @@ fn lost_responses_are_repeated_and_silent_members_are_removed() {
     assert_eq!(beat(&mut bench, "a", 0), Ok((2, Some(vec![0, 1]))));
     assert_eq!(beat(&mut bench, "b", 0), Ok((3, Some(vec![1]))));
     fail_over(&mut bench);
-    bench.pass(Duration::from_secs(44));
     for _ in 0..2 {
         assert_eq!(beat(&mut bench, "a", 2), Ok((3, Some(vec![0]))));
     }
+    bench.pass(Duration::from_secs(44));
+    assert_eq!(beat(&mut bench, "a", 3), Ok((3, None)));
     assert_eq!(beat(&mut bench, "a", 4), Err(ErrorCode::FencedMemberEpoch));
     bench.pass(Duration::from_secs(1));
     let removed = Happened::MemberRemoved {
@@ -212,6 +216,126 @@ fn lost_responses_are_repeated_and_silent_members_are_removed() {
     assert_eq!(bench.history.last(), Some(&removed));
     assert_eq!(beat(&mut bench, "b", 3), Err(ErrorCode::UnknownMemberId));
     assert_eq!(beat(&mut bench, "a", 3), Ok((4, Some(vec![0, 1]))));
+}
+
+/// Members that follow the protocol, by name, with their epochs and partitions.
+struct Members {
+    bench: Bench,
+    known: BTreeMap<&'static str, (i32, Vec<i32>)>,
+}
+
+impl Members {
+    const INTERVAL: Duration = Duration::from_millis(250);
+
+    /// The members a, b and c, with one partition each.
+    fn three() -> Members {
+        let mut members = Members {
+            bench: jobs(3),
+            known: BTreeMap::new(),
+        };
+        for _ in 0..2 {
+            members.beat_after(Members::INTERVAL, &["a", "b", "c"]);
+        }
+        assert_eq!(members.partitions(), [vec![0], vec![2], vec![1]]);
+        members
+    }
+
+    fn beat_after(&mut self, pause: Duration, names: &[&'static str]) {
+        self.bench.pass(pause);
+        for name in names {
+            let (epoch, partitions) = self.known.entry(name).or_default();
+            let (next, assigned) = beat(&mut self.bench, name, *epoch).unwrap();
+            *epoch = next;
+            if let Some(assigned) = assigned {
+                *partitions = assigned;
+            }
+        }
+    }
+
+    fn disconnect(&mut self, member: &str, connection: u64) {
+        let member = member.to_owned();
+        ask(&mut self.bench, Request::Disconnected { member, connection }).unwrap();
+    }
+
+    fn partitions(&self) -> Vec<Vec<i32>> {
+        self.known.values().map(|(_, held)| held.clone()).collect()
+    }
+
+    fn absent(&mut self) -> Vec<String> {
+        let Ok(Response::Absent(members)) = ask(&mut self.bench, Request::ListAbsent) else {
+            panic!("no list")
+        };
+        members
+    }
+}
+
+#[test]
+fn the_partitions_of_a_disconnected_member_are_lent_until_it_returns() {
+    let mut members = Members::three();
+    members.disconnect("c", CONNECTION + 1);
+    members.disconnect("unknown", CONNECTION);
+    assert!(members.absent().is_empty());
+    members.disconnect("c", CONNECTION);
+    members.beat_after(Duration::ZERO, &["a", "b"]);
+    assert_eq!(members.partitions(), [vec![0, 1], vec![2], vec![1]]);
+    assert_eq!(members.absent(), ["c"]);
+    let cause = "absent: c".to_owned();
+    assert!(members.bench.history.contains(&Happened::RebalanceStarted { cause }));
+    members.beat_after(Duration::ZERO, &["c", "a", "b"]);
+    assert_eq!(members.partitions(), [vec![0], vec![2], vec![1]]);
+    assert!(members.absent().is_empty());
+}
+
+#[test]
+fn a_silent_member_is_absent_after_two_intervals_also_at_a_new_coordinator() {
+    for coordinator_dies in [false, true] {
+        let mut members = Members::three();
+        if coordinator_dies {
+            fail_over(&mut members.bench);
+        }
+        members.beat_after(Members::INTERVAL, &["a", "b"]);
+        assert!(members.absent().is_empty());
+        members.beat_after(Members::INTERVAL, &["a", "b"]);
+        assert_eq!(members.partitions(), [vec![0, 1], vec![2], vec![1]]);
+    }
+}
+
+#[test]
+fn a_stalled_coordinator_or_a_steadily_late_member_causes_no_loans() {
+    let mut members = Members::three();
+    let written = members.bench.log.len();
+    members.beat_after(Duration::from_secs(10), &["a", "b", "c"]);
+    for _ in 0..3 {
+        for _ in 0..4 {
+            members.beat_after(Members::INTERVAL, &["a", "b"]);
+        }
+        members.beat_after(Duration::ZERO, &["c"]);
+    }
+    assert_eq!(members.bench.log.len(), written);
+}
+
+#[test]
+fn heartbeats_are_frequent_only_where_a_partition_could_be_lent() {
+    let chosen = Settings {
+        consumer_resting_interval: Duration::from_secs(5),
+        ..Settings::default()
+    };
+    for (partitions, members, settings, expected_ms) in [
+        (2, 2, Settings::default(), 250),
+        (2, 200, Settings::default(), 500),
+        (1, 2, Settings::default(), 1000),
+        (2, 1, Settings::default(), 1000),
+        (2, 2, chosen, 5000),
+    ] {
+        let mut bench = jobs(partitions);
+        bench.reload_with(settings);
+        let responses = (0..members).map(|member| ask(&mut bench, heartbeat(&member.to_string(), 0)));
+        let last = Vec::from_iter(responses).pop();
+        assert!(
+            matches!(last, Some(Ok(Response::Heartbeat { interval_ms, .. })) if interval_ms == expected_ms),
+            "{last:?}"
+        );
+    }
 }
 
 #[test]

@@ -66,6 +66,7 @@ pub(crate) async fn heartbeat(client: &Client, request: &Request) -> Answer {
         member_epoch: asked.member_epoch,
         rack: owned(asked.rack_id),
         client: caller(client, request),
+        connection: Some(client.connection.0),
         subscribed_names: names.map(|names| names.iter().map(|&name| name.to_owned()).collect()),
     };
     let result = send_heartbeat(client, asked.group_id, heartbeat).await;
@@ -82,6 +83,7 @@ pub(crate) async fn heartbeat(client: &Client, request: &Request) -> Answer {
             ..Default::default()
         });
     };
+    client.note_share_heartbeat(asked.group_id, asked.member_id, member_epoch);
     let assignment = assignment.map(|topics| {
         let topics = topics.into_iter().map(|(topic, partitions)| TopicPartitions {
             topic_id: topic.0,
