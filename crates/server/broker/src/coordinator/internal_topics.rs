@@ -1,16 +1,17 @@
 //! Creates the cluster's internal topics when they are first needed.
 //!
-//! Meanwhile, clients get COORDINATOR_NOT_AVAILABLE and retry.
+//! Meanwhile, the Kafka listener holds the clients' requests for a limited time.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use klamm_metadata::Image;
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
 use klamm_metadata_records::requests::{CreatableTopic, CreateTopicsRequest, ReplicaAssignment, TopicSetting};
-use klamm_types::{ErrorCode, NodeId};
+use klamm_types::{BrokerEpoch, ErrorCode, NodeId};
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use super::{CoordinatorConfig, HISTORY_TOPIC, OFFSETS_TOPIC, Parts, TRANSACTIONS_TOPIC};
@@ -32,7 +33,8 @@ pub(super) struct InternalTopics {
     config: CoordinatorConfig,
     brokers_expected: usize,
     started: Instant,
-    under_way: Arc<AtomicBool>,
+    /// The topics that are being created.
+    under_way: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl InternalTopics {
@@ -63,9 +65,13 @@ impl InternalTopics {
 
     fn create_when_ready(&self, image: &Image, name: &str, partitions: i32, replicas: i32) {
         let wanted = usize::try_from(replicas).unwrap_or(1);
-        let registered = image.brokers().len();
+        // A broker that has only registered would be left out of the first ISR.
+        let brokers = image.brokers().values();
+        let joined = brokers
+            .filter(|one| one.last_unfenced_epoch != BrokerEpoch::NONE)
+            .count();
         let awaited = wanted.min(self.brokers_expected);
-        if registered < awaited && self.started.elapsed() < OTHERS_AWAITED {
+        if joined < awaited && self.started.elapsed() < OTHERS_AWAITED {
             return;
         }
         let available = image.brokers().keys().filter(|&&id| !image.is_cordoned(id)).count();
@@ -110,10 +116,10 @@ impl InternalTopics {
     }
 
     fn create(&self, topic: CreatableTopic) {
-        if self.under_way.swap(true, Ordering::AcqRel) {
+        let name = topic.name.clone();
+        if !self.under_way.lock().insert(name.clone()) {
             return;
         }
-        let name = topic.name.clone();
         let request = Request::CreateTopics(CreateTopicsRequest {
             topics: vec![topic],
             validate_only: false,
@@ -137,7 +143,7 @@ impl InternalTopics {
                 Ok(_) => tracing::warn!("unexpected response to the creation of {name}"),
                 Err(error) => tracing::info!(%error, "creating {name} failed; the next request will retry"),
             }
-            under_way.store(false, Ordering::Release);
+            under_way.lock().remove(&name);
         });
     }
 }

@@ -18,15 +18,15 @@ pub(super) async fn commit(inner: &Inner, asked: TransactionalOffsets) -> Result
         generation,
         offsets,
     } = asked;
-    let image = inner.published.image();
-    let topic = image.topic_by_name(OFFSETS_TOPIC).ok_or(ErrorCode::NotCoordinator)?;
-    let number = shard_number(&offsets.group, topic).ok_or(ErrorCode::NotCoordinator)?;
     // Asked first: the transaction may end while its coordinator is asked.
     let call = Call::LastMarker(producer.id);
-    let last_marker = match inner.groups.call_partition(inner, number, call).await? {
+    let last_marker = match inner.groups.call(inner, &offsets.group, call).await? {
         Reply::LastMarker(marker) => marker,
         _ => return Err(ErrorCode::UnknownServerError),
     };
+    let image = inner.published.image();
+    let topic = image.topic_by_name(OFFSETS_TOPIC).ok_or(ErrorCode::NotCoordinator)?;
+    let number = shard_number(&offsets.group, topic).ok_or(ErrorCode::NotCoordinator)?;
     let question = Question {
         id: transactional_id,
         producer,

@@ -1,24 +1,52 @@
 //! The shards of one internal topic that run on this broker: finds the one that a name belongs to, and passes it calls.
+//!
+//! The first calls in a cluster arrive while the internal topic is being created. They are held until their shard
+//! serves, which takes milliseconds, because a client that is refused backs off for up to a second.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use klamm_coordinator::Coordinator;
 use klamm_coordinator::record::partition_for;
+use klamm_coordinator::transactions as txn;
 use klamm_metadata::Image;
 use klamm_metadata::image::Topic;
 use klamm_types::{ErrorCode, LeaderEpoch, NodeId, PartitionId};
 use parking_lot::RwLock;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, sleep};
 
 use super::kind::{Kind, ReplyOf};
 use super::load::Source;
 use super::shard::Task;
+use super::transactions::Transactions;
 use super::{Inner, led_partitions};
 
 /// Calls that may be queued for one shard; more of them wait in their connections.
 const ASKS_MAX: usize = 1024;
+/// How long a call is held for a new shard, or for the shard's first producer ids.
+const HOLD_MAX: Duration = Duration::from_secs(3);
+/// A held call is tried again after this pause, plus a tenth of the time for which it has been held.
+const HOLD_PAUSE_MIN: Duration = Duration::from_millis(1);
+/// The leader epoch of a new partition.
+const FIRST_EPOCH: LeaderEpoch = LeaderEpoch(0);
+
+/// The time for which one call has been held.
+#[derive(Default)]
+struct Hold(Option<Instant>);
+
+impl Hold {
+    /// Pauses before the next attempt, and returns whether there is time for one.
+    async fn pause(&mut self) -> bool {
+        let held = self.0.get_or_insert_with(Instant::now).elapsed();
+        if held < HOLD_MAX {
+            sleep(HOLD_PAUSE_MIN + held / 10).await;
+        }
+        held < HOLD_MAX
+    }
+}
 
 /// A call sent to a shard.
 pub(super) struct Ask<S: Coordinator> {
@@ -65,10 +93,7 @@ impl<K: Kind> Shards<K> {
         name: &str,
         call: <K::Shard as Coordinator>::Call,
     ) -> Result<ReplyOf<K>, ErrorCode> {
-        let image = inner.published.image();
-        let topic = image.topic_by_name(K::TOPIC).ok_or(ErrorCode::NotCoordinator)?;
-        let number = shard_number(name, topic).ok_or(ErrorCode::NotCoordinator)?;
-        let asks = self.find(inner.node, topic, number)?;
+        let asks = self.find_or_hold(inner, |topic| shard_number(name, topic)).await?;
         ask(&asks, call).await
     }
 
@@ -79,9 +104,7 @@ impl<K: Kind> Shards<K> {
         number: PartitionId,
         call: <K::Shard as Coordinator>::Call,
     ) -> Result<ReplyOf<K>, ErrorCode> {
-        let image = inner.published.image();
-        let topic = image.topic_by_name(K::TOPIC).ok_or(ErrorCode::NotCoordinator)?;
-        let asks = self.find(inner.node, topic, number)?;
+        let asks = self.find_or_hold(inner, |_| Some(number)).await?;
         ask(&asks, call).await
     }
 
@@ -90,6 +113,11 @@ impl<K: Kind> Shards<K> {
         &self,
         call: impl Fn() -> <K::Shard as Coordinator>::Call,
     ) -> Result<Vec<ReplyOf<K>>, ErrorCode> {
+        let is_new =
+            |handle: &Handle<K::Shard>| handle.leader_epoch == FIRST_EPOCH && *handle.stage.borrow() == Stage::Loading;
+        let has_new_shard = || self.running.read().values().any(is_new);
+        let mut hold = Hold::default();
+        while has_new_shard() && hold.pause().await {}
         let mut shards = Vec::new();
         for handle in self.running.read().values() {
             match *handle.stage.borrow() {
@@ -108,6 +136,38 @@ impl<K: Kind> Shards<K> {
             }
         }
         Ok(replies)
+    }
+
+    /// Finds the shard that `choose` names. The topic may be missing only because another broker has told the client
+    /// of it sooner than this broker has learnt of it.
+    async fn find_or_hold(
+        &self,
+        inner: &Inner,
+        choose: impl Fn(&Topic) -> Option<PartitionId>,
+    ) -> Result<mpsc::Sender<Ask<K::Shard>>, ErrorCode> {
+        let mut hold = Hold::default();
+        loop {
+            let image = inner.published.image();
+            let refusal = match image.topic_by_name(K::TOPIC) {
+                None => ErrorCode::NotCoordinator,
+                Some(topic) => {
+                    let number = choose(topic).ok_or(ErrorCode::NotCoordinator)?;
+                    let is_new = |number| {
+                        topic
+                            .partition(number)
+                            .is_some_and(|one| one.leader_epoch == FIRST_EPOCH)
+                    };
+                    match self.find(inner.node, topic, number) {
+                        Err(code @ ErrorCode::CoordinatorLoadInProgress) if is_new(number) => code,
+                        found => return found,
+                    }
+                }
+            };
+            let is_stopping = *inner.stopping.borrow();
+            if is_stopping || !hold.pause().await {
+                return Err(refusal);
+            }
+        }
     }
 
     fn find(&self, node: NodeId, topic: &Topic, number: PartitionId) -> Result<mpsc::Sender<Ask<K::Shard>>, ErrorCode> {
@@ -169,6 +229,23 @@ impl<K: Kind> Shards<K> {
     /// Ends every shard.
     pub fn clear(&self) {
         self.running.write().clear();
+    }
+}
+
+impl Shards<Transactions> {
+    /// Like [`Shards::call`], but holds InitProducerId while the shard has no producer id to give out.
+    pub async fn call_awaiting_ids(&self, inner: &Inner, id: &str, call: txn::Call) -> Result<txn::Reply, ErrorCode> {
+        if !matches!(call, txn::Call::Init(_)) {
+            return self.call(inner, id, call).await;
+        }
+        let mut hold = Hold::default();
+        loop {
+            let reply = self.call(inner, id, call.clone()).await?;
+            let lacks_ids = matches!(reply, txn::Reply::Init(ErrorCode::CoordinatorLoadInProgress, _));
+            if !lacks_ids || !hold.pause().await {
+                return Ok(reply);
+            }
+        }
     }
 }
 

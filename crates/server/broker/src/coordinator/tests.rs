@@ -234,13 +234,29 @@ async fn what_waits_for_its_commit_is_loaded_by_the_next_shard_of_the_epoch() {
     while loaded.get() == 0 {
         a_moment().await;
     }
-    for _ in 0..20 {
-        a_moment().await;
-        let refused = bench.coordinators.call(fetch()).await.unwrap_err();
-        assert_eq!(refused, ErrorCode::CoordinatorLoadInProgress);
-    }
+    // The partition is in its first leader epoch, so the call is held before it is refused.
+    let refused = bench.coordinators.call(fetch()).await.unwrap_err();
+    assert_eq!(refused, ErrorCode::CoordinatorLoadInProgress);
     bench.change(|meta| meta.change(at(), None, &[0])).await;
     assert_eq!(bench.committed().await, Ok(2));
+    bench.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_call_is_held_until_the_new_topic_is_known_and_its_shard_serves() {
+    let cluster = Cluster::start(1).await;
+    let (coordinators, image, index) = start(&cluster);
+    let bench = Bench {
+        cluster,
+        coordinators,
+        image,
+        index,
+    };
+    let create = bench.change(|meta| {
+        meta.create_topic(OFFSETS, OFFSETS_TOPIC, &[0], &[("min.insync.replicas", "1")]);
+    });
+    let (first, ()) = tokio::join!(bench.coordinators.call(fetch()), create);
+    assert!(matches!(first, Ok(Reply::FetchOffsets(_))), "{first:?}");
     bench.stop().await;
 }
 

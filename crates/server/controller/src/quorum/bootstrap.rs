@@ -28,7 +28,9 @@ use crate::raft::{Member, Raft, RaftId, StateMachine};
 
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(12);
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// The pause doubles from the first to the second value, because the nodes of a new cluster often start together.
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(3);
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(50);
 const MEMBERS_MAX: usize = 1_000;
 
 /// Why a node refuses to found a quorum.
@@ -96,14 +98,14 @@ struct Told {
 
 /// For a store that belongs to no quorum yet. Returns at once if Raft is running.
 async fn become_member(node: Arc<Node>) {
-    let mut told = Told::default();
+    let (mut told, mut pause) = (Told::default(), RETRY_PAUSE_MIN);
     // Another node may found the quorum with this one in the meantime.
     while node.running().is_none() && !*node.stopping.borrow() {
         attempt(&node, &mut told).await;
         tokio::select! {
             () = node.stopped() => return,
             _ = node.wait_running() => return,
-            () = sleep(RETRY_PAUSE) => {}
+            () = sleep(pause) => pause = RETRY_PAUSE_MAX.min(pause * 2),
         }
     }
 }

@@ -24,7 +24,7 @@ const CALLS_AT_A_TIME: usize = 64;
 const KEYS_FROM: i16 = 4;
 const SHARE_FROM: i16 = 6;
 /// How long a request waits for the creation of its internal topic.
-const CREATION_WAIT: Duration = Duration::from_millis(500);
+const CREATION_WAIT: Duration = Duration::from_secs(3);
 
 /// What a coordinator is asked for.
 #[derive(Clone, Copy)]
@@ -85,13 +85,22 @@ async fn await_internal_topic(client: &Client, version: i16, asked: &FindCoordin
     let (topic, resource) = match KeyType::from_code(asked.key_type) {
         Some(KeyType::Group) => (OFFSETS_TOPIC, Resource::Group(key)),
         Some(KeyType::Transaction) => (TRANSACTIONS_TOPIC, Resource::TransactionalId(key)),
+        Some(KeyType::Share) if version >= SHARE_FROM && group_of_share_key(key).is_some() => {
+            (OFFSETS_TOPIC, Resource::Cluster)
+        }
         Some(KeyType::Share) | None => return,
     };
     let is_pending = || {
         let access = client.access();
         // Checking visibility first keeps a refusal from being logged twice.
-        access.is_visible(resource) && locate(client, &access, version, (asked.key_type, key)).is_err()
+        let locate = || locate(client, &access, version, (asked.key_type, key));
+        access.is_visible(resource) && matches!(locate(), Err((ErrorCode::CoordinatorNotAvailable, _)))
     };
+    await_creation(client, topic, is_pending).await;
+}
+
+/// Waits until an internal topic exists. `is_pending` starts the creation, and says whether waiting makes sense.
+pub(super) async fn await_creation(client: &Client, topic: &str, is_pending: impl Fn() -> bool) {
     let created = async {
         loop {
             let image = client.image();

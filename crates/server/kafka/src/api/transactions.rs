@@ -26,7 +26,7 @@ use crate::context::Client;
 use crate::net::request::{Answer, Request, RequestError};
 use crate::topics::{self, TopicKey};
 
-use super::coordinator::for_each;
+use super::coordinator::{await_creation, for_each};
 use super::limits::check_partitions;
 
 /// From this version on, AddPartitionsToTxn is for brokers, and names several transactions.
@@ -236,6 +236,8 @@ async fn add_group(client: &Client, version: i16, asked: &AddOffsetsToTxnRequest
         version,
         connection: Some(client.connection.0),
     };
+    let is_pending = || client.groups().locate_group(asked.group_id).is_err();
+    await_creation(client, OFFSETS_TOPIC, is_pending).await;
     let add = add.of_group(asked.group_id, offsets_partitions(client, asked.group_id)?);
     match client
         .transactions()
