@@ -8,6 +8,7 @@
 //! with the tasks that it spawns, and the binary's crate is not optimised.
 
 mod anomaly;
+pub mod application;
 pub mod bench;
 mod changes;
 mod check;

@@ -1,0 +1,104 @@
+//! The faults of a check and their order, which a seed determines.
+
+use std::fmt;
+use std::str::FromStr;
+
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+use rand::{RngExt, SeedableRng};
+use serde::{Deserialize, Serialize};
+
+use super::{UnknownName, named};
+
+/// Something that a check does to the program or the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Fault {
+    /// The program is killed while its writes fail, which exposes a commit that comes too early.
+    KillBeforeWrite,
+    /// The program is killed while its offset commits fail, which exposes a write outside a transaction.
+    KillBeforeCommit,
+    /// A write succeeds, but its acknowledgement is lost.
+    LoseAck,
+    KillOutputLeader,
+    KillProgram,
+    KillCoordinator,
+    Rebalance,
+    FailCommit,
+    FenceTransaction,
+    KillInputLeader,
+    PauseOutputLeader,
+}
+
+impl Fault {
+    /// Every fault, starting with those that find the most bugs.
+    pub const ALL: [Fault; 11] = [
+        Fault::KillBeforeWrite,
+        Fault::KillBeforeCommit,
+        Fault::LoseAck,
+        Fault::KillOutputLeader,
+        Fault::KillProgram,
+        Fault::KillCoordinator,
+        Fault::Rebalance,
+        Fault::FailCommit,
+        Fault::FenceTransaction,
+        Fault::KillInputLeader,
+        Fault::PauseOutputLeader,
+    ];
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Fault::KillBeforeWrite => "kill-before-write",
+            Fault::KillBeforeCommit => "kill-before-commit",
+            Fault::LoseAck => "lose-ack",
+            Fault::KillOutputLeader => "kill-output-leader",
+            Fault::KillProgram => "kill-program",
+            Fault::KillCoordinator => "kill-coordinator",
+            Fault::Rebalance => "rebalance",
+            Fault::FailCommit => "fail-commit",
+            Fault::FenceTransaction => "fence-transaction",
+            Fault::KillInputLeader => "kill-input-leader",
+            Fault::PauseOutputLeader => "pause-output-leader",
+        })
+    }
+}
+
+impl FromStr for Fault {
+    type Err = UnknownName;
+
+    fn from_str(text: &str) -> Result<Fault, UnknownName> {
+        named(&Fault::ALL, text)
+    }
+}
+
+/// One fault of a schedule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Step {
+    pub fault: Fault,
+    /// The share of the step's inputs that is sent before a sudden fault strikes.
+    pub after_percent: usize,
+    /// Chooses among the partitions or groups that the fault could strike.
+    pub choice: usize,
+}
+
+impl Step {
+    /// The candidate that this step strikes.
+    pub fn choose<'a, T>(&self, candidates: &'a [T]) -> Option<&'a T> {
+        candidates.get(self.choice.checked_rem(candidates.len())?)
+    }
+}
+
+/// A schedule of `count` steps. The faults take turns, so that a short schedule has the first ones of `faults`.
+pub fn schedule(seed: u64, faults: &[Fault], count: usize) -> Vec<Step> {
+    let mut random = StdRng::seed_from_u64(seed);
+    let step = |&fault: &Fault| Step {
+        fault,
+        after_percent: random.random_range(20..=80),
+        choice: usize::from(random.random::<u16>()),
+    };
+    let mut steps: Vec<Step> = faults.iter().cycle().take(count).map(step).collect();
+    steps.shuffle(&mut random);
+    steps
+}
