@@ -19,7 +19,7 @@ Exit codes:
   2  the command line or a setting is invalid
   3  the cluster is unreachable or did not respond in time
   4  the cluster refused the request, for example because a topic does not exist
-  5  a check found a problem (doctor, demo, verify, bench, mirror status, mirror verify)";
+  5  a check found a problem (doctor, demo, check, verify, bench, mirror status, mirror verify)";
 
 /// Why a command failed, with the exit code.
 #[derive(Debug)]

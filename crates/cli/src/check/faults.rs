@@ -1,0 +1,227 @@
+//! Carries out one step of the schedule, and waits until the program has recovered from it.
+//!
+//! A kill at a random moment rarely falls between a write and a commit. So two faults hold that gap open: one of the two
+//! requests fails until the program has tried it, and the program is killed then.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use klamm_control::{Action, Fault as RequestFault, FaultKind, Target};
+use klamm_verify::application::{Fault, Step};
+use tokio::time::sleep;
+
+use super::session::{Session, Stop};
+
+/// A fault that is to last until it is cleared fires at most this often.
+const UNTIL_CLEARED: u32 = 1_000_000;
+/// How long a killed node stays down.
+const DOWN_TIME: Duration = Duration::from_millis(300);
+/// A pause outlasts `broker.session.timeout.ms`, so that the node loses its leaderships.
+const PAUSE_TIME: Duration = Duration::from_millis(2500);
+/// The interval between the inputs that keep a program busy while the check waits for something else.
+const PACE: Duration = Duration::from_millis(250);
+/// The time for the writes that are under way when a commit fails.
+const WRITE_TIME: Duration = Duration::from_millis(100);
+const POLL: Duration = Duration::from_millis(10);
+/// Each API that commits offsets, with an error that clients retry.
+const COMMITS: [(&str, &str); 3] = [
+    ("OffsetCommit", "COORDINATOR_LOAD_IN_PROGRESS"),
+    ("TxnOffsetCommit", "COORDINATOR_LOAD_IN_PROGRESS"),
+    ("ShareAcknowledge", "REQUEST_TIMED_OUT"),
+];
+
+impl Session<'_> {
+    pub async fn strike(&mut self, step: &Step) -> Result<(), Stop> {
+        // Outputs that have been read already must not get the same time as this fault.
+        sleep(Duration::from_millis(1)).await;
+        let output = self.args.output_topic.as_str();
+        let groups = self.find_groups().await?;
+        match (step.fault, step.choose(&groups)) {
+            (Fault::KillBeforeWrite, _) => self.kill_before_write(step).await,
+            (Fault::KillBeforeCommit, _) => self.kill_before_commit(step).await,
+            (Fault::KillProgram, _) => {
+                let rest = self.send_first_part(step).await?;
+                self.began(step, "killed the program");
+                self.kill().await?;
+                self.topics.send(rest).await?;
+                self.restart().await?;
+                self.catch_up().await
+            }
+            (Fault::KillInputLeader, _) => self.break_leader(step, Action::Kill, &self.args.input).await,
+            (Fault::KillOutputLeader, _) => self.break_leader(step, Action::Kill, output).await,
+            (Fault::PauseOutputLeader, _) => self.break_leader(step, Action::Pause, output).await,
+            (Fault::KillCoordinator, Some(group)) => {
+                self.break_node(step, Action::Kill, Target::coordinator(group)).await
+            }
+            (Fault::Rebalance, Some(group)) => self.rebalance(step, group).await,
+            (Fault::KillCoordinator | Fault::Rebalance, None) => {
+                self.missed(step, "the program is in no group");
+                Ok(())
+            }
+            (Fault::LoseAck, _) => {
+                let fault = RequestFault::new(FaultKind::LoseAck).topic(output);
+                let words = [
+                    "lost the acknowledgement of a write",
+                    "the program awaited no acknowledgement",
+                ];
+                self.fail_once(step, fault, Duration::ZERO, words).await
+            }
+            (Fault::FailCommit, _) => {
+                let fault = RequestFault::new(FaultKind::FailCommit).topic(&self.args.input);
+                let words = ["made an offset commit fail", "the program committed no offset"];
+                self.fail_once(step, fault, self.commit_delay, words).await
+            }
+            (Fault::FenceTransaction, _) => {
+                let fault = RequestFault::new(FaultKind::FenceTransaction);
+                let words = ["fenced a transaction", "the program committed no transaction"];
+                self.fail_once(step, fault, Duration::ZERO, words).await
+            }
+        }
+    }
+
+    async fn kill_before_write(&mut self, step: &Step) -> Result<(), Stop> {
+        let fault = lasting("Produce", "NOT_ENOUGH_REPLICAS").topic(&self.args.output_topic);
+        self.began(step, "made the program's writes fail, and then killed it");
+        self.control.inject(fault).await?;
+        let first = self.topics.sent();
+        self.topics.send(self.args.records).await?;
+        self.await_hit(self.args.idle_timeout).await?;
+        // A program that commits too early does so now, or at its next automatic commit.
+        self.await_commit(first + 1, self.commit_delay).await?;
+        self.replace_program().await
+    }
+
+    async fn kill_before_commit(&mut self, step: &Step) -> Result<(), Stop> {
+        self.began(step, "made the program's commits fail, and then killed it");
+        for (api, error) in COMMITS {
+            self.control.inject(lasting(api, error).topic(&self.args.input)).await?;
+        }
+        self.topics.send(self.args.records).await?;
+        self.await_hit(self.commit_delay).await?;
+        self.watch(WRITE_TIME).await?;
+        self.replace_program().await
+    }
+
+    async fn replace_program(&mut self) -> Result<(), Stop> {
+        self.kill().await?;
+        self.control.clear_faults(None).await?;
+        self.restart().await?;
+        self.catch_up().await
+    }
+
+    /// Injects a fault that fires once. `words` say that it has fired, and why it may not have.
+    async fn fail_once(
+        &mut self,
+        step: &Step,
+        fault: RequestFault,
+        patience: Duration,
+        [hit, missed]: [&str; 2],
+    ) -> Result<(), Stop> {
+        let entry = self.began(step, hit);
+        self.control.inject(fault).await?;
+        self.topics.send(self.args.records).await?;
+        self.catch_up().await?;
+        self.await_hit(patience).await?;
+        if self
+            .control
+            .clear_faults(None)
+            .await?
+            .iter()
+            .any(|fault| fault.fired > 0)
+        {
+            return self.catch_up().await;
+        }
+        self.topics.history.timeline.remove(entry);
+        self.missed(step, missed);
+        Ok(())
+    }
+
+    async fn break_leader(&mut self, step: &Step, action: Action, topic: &str) -> Result<(), Stop> {
+        let described = self.topics.client.admin().describe_topic(topic).await;
+        let count = described.context("describing a topic")?.partitions.len();
+        let partitions: Vec<i32> = (0..).take(count).collect();
+        let partition = step.choose(&partitions).copied().unwrap_or(0);
+        self.break_node(step, action, Target::leader(topic, partition)).await
+    }
+
+    async fn break_node(&mut self, step: &Step, action: Action, target: Target) -> Result<(), Stop> {
+        let (verb, down_time) = match action {
+            Action::Pause => ("paused", PAUSE_TIME),
+            _ => ("killed", DOWN_TIME),
+        };
+        let control = self.control;
+        let node = control.find(target.clone()).await?.node;
+        let rest = self.send_first_part(step).await?;
+        self.began(step, &format!("{verb} node {node}, {target}"));
+        control.act(action, node).await?;
+        // In a small cluster, the inputs wait for the node's return.
+        let mend = async {
+            sleep(down_time).await;
+            control.heal().await
+        };
+        let (sent, mended) = tokio::join!(self.topics.send(rest), mend);
+        mended?;
+        sent?;
+        self.catch_up().await
+    }
+
+    /// The members learn of a rebalance at their next heartbeat, so the inputs keep coming until then.
+    async fn rebalance(&mut self, step: &Step, group: &str) -> Result<(), Stop> {
+        self.began(step, &format!("rebalanced group {group}"));
+        let (control, name) = (self.control.with_timeout(self.args.idle_timeout), group.to_owned());
+        let telling = tokio::spawn(async move { control.rebalance(&name).await });
+        self.topics.send(self.args.records).await?;
+        while !telling.is_finished() {
+            self.nudge().await?;
+            self.watch(PACE).await?;
+        }
+        // The only member may have left or died meanwhile. The program's outputs show whether it recovers.
+        if let Err(error) = telling.await.context("rebalancing")? {
+            let text = format!("the rebalance did not reach every member: {error}");
+            self.note(self.topics.now_ms(), None, text);
+        }
+        self.catch_up().await
+    }
+
+    /// Waits until a request fault has fired, and returns whether one has.
+    async fn await_hit(&mut self, patience: Duration) -> Result<bool, Stop> {
+        let (began, mut nudged) = (Instant::now(), Instant::now());
+        while self.control.faults().await?.iter().all(|fault| fault.fired == 0) {
+            if began.elapsed() >= patience {
+                return Ok(false);
+            }
+            if nudged.elapsed() >= PACE {
+                self.nudge().await?;
+                nudged = Instant::now();
+            }
+            self.watch(POLL).await?;
+        }
+        Ok(true)
+    }
+
+    /// Returns how many of the step's inputs are left.
+    async fn send_first_part(&mut self, step: &Step) -> Result<usize, Stop> {
+        let count = (self.args.records * step.after_percent).div_ceil(100);
+        self.topics.send(count).await?;
+        Ok(self.args.records - count)
+    }
+
+    /// Returns the fault's place in the timeline.
+    fn began(&mut self, step: &Step, text: &str) -> usize {
+        self.note(self.topics.now_ms(), Some(step.fault), text.to_owned());
+        self.topics.history.timeline.len() - 1
+    }
+
+    fn missed(&mut self, step: &Step, reason: &str) {
+        self.note(
+            self.topics.now_ms(),
+            None,
+            format!("{} had no effect: {reason}", step.fault),
+        );
+    }
+}
+
+fn lasting(api: &str, error: &str) -> RequestFault {
+    let fault = RequestFault::new(FaultKind::FailRequest);
+    fault.api(api).error(error).times(UNTIL_CLEARED)
+}

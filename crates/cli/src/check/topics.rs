@@ -1,0 +1,192 @@
+//! The check's own Kafka clients: they create the topics, write the inputs and read the committed outputs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use klamm_client::admin::{GroupState, NewTopic};
+use klamm_client::{
+    Client, ClientConfig, Consumer, ConsumerConfig, ErrorCode, IsolationLevel, Producer, ProducerConfig, Security,
+    Start,
+};
+use klamm_control::{Info, OWN_CLIENT_ID};
+use klamm_verify::application::{History, Input, Output};
+
+use super::{Args, records};
+use crate::command_config::CommandConfig;
+use crate::failure::Failure;
+
+const POLL: Duration = Duration::from_millis(10);
+const READ_MAX: Duration = Duration::from_secs(60);
+
+/// The two topics, and the history of what was written to them.
+pub struct Topics<'a> {
+    args: &'a Args,
+    pub client: Client,
+    producer: Producer,
+    consumer: Consumer,
+    started: Instant,
+    pub history: History,
+    /// The inputs that have an output.
+    pub answered: BTreeSet<usize>,
+    /// For each partition with inputs, the latest input that has an output.
+    pub reached: BTreeMap<i32, Option<usize>>,
+}
+
+impl<'a> Topics<'a> {
+    pub async fn open(args: &'a Args, cluster: &Info) -> Result<Topics<'a>, Failure> {
+        let config = ClientConfig {
+            client_id: OWN_CLIENT_ID.to_owned(),
+            ..ClientConfig::new(&cluster.bootstrap)
+        };
+        let security = match &cluster.security.properties_file {
+            Some(path) => CommandConfig::from(path.clone().into_os_string()).security()?,
+            None => Security::default(),
+        };
+        let client = Client::connect_with(config, security).await.context("connecting")?;
+        prepare(&client, &args.input, args.partitions).await?;
+        prepare(&client, &args.output_topic, args.partitions).await?;
+        let mut consumer = client.consumer(ConsumerConfig {
+            isolation: IsolationLevel::ReadCommitted,
+            ..ConsumerConfig::default()
+        });
+        let assigned = consumer.assign_topic(&args.output_topic, Start::Earliest).await;
+        assigned.context("reading the output topic")?;
+        Ok(Topics {
+            args,
+            producer: client
+                .producer(ProducerConfig::default())
+                .context("creating a producer")?,
+            client,
+            consumer,
+            started: Instant::now(),
+            history: History::default(),
+            answered: BTreeSet::new(),
+            reached: BTreeMap::new(),
+        })
+    }
+
+    pub fn now_ms(&self) -> u64 {
+        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// The id of the next input.
+    pub fn sent(&self) -> usize {
+        self.history.inputs.len()
+    }
+
+    /// Writes more inputs, and waits for their acknowledgement.
+    pub async fn send(&mut self, count: usize) -> anyhow::Result<()> {
+        let (at_ms, mut deliveries) = (self.now_ms(), Vec::new());
+        for id in self.sent()..self.sent() + count {
+            let (record, key) = records::input(self.args, id);
+            deliveries.push((key, self.producer.send(record).await.context("writing an input")?));
+        }
+        for (key, delivery) in deliveries {
+            let partition = delivery.await.context("writing an input")?.partition.0;
+            self.reached.entry(partition).or_default();
+            self.history.inputs.push(Input { partition, key, at_ms });
+        }
+        Ok(())
+    }
+
+    /// Waits briefly for outputs. Returns the partitions of the inputs that got their first output.
+    pub async fn read(&mut self) -> anyhow::Result<BTreeSet<i32>> {
+        let mut advanced = BTreeSet::new();
+        for record in self.consumer.poll(POLL).await.context("reading the output topic")? {
+            let id = self.args.id.read(&record).filter(|&id| id < self.sent());
+            match id {
+                Some(id) if self.answered.insert(id) => {
+                    let partition = self.history.inputs[id].partition;
+                    let reached = self.reached.entry(partition).or_default();
+                    *reached = Some(id).max(*reached);
+                    advanced.insert(partition);
+                }
+                Some(_) => {}
+                None => {
+                    let example = &mut self.history.unmatched_example;
+                    example.get_or_insert_with(|| records::describe(&record));
+                }
+            }
+            let at_ms = self.now_ms();
+            self.history.outputs.push(Output {
+                input: id,
+                partition: record.partition.0,
+                at_ms,
+            });
+        }
+        Ok(advanced)
+    }
+
+    /// Reads everything that is committed now.
+    pub async fn read_to_end(&mut self) -> anyhow::Result<()> {
+        let ends = self.consumer.end_offsets().await.context("reading the output topic")?;
+        let began = Instant::now();
+        while !self.consumer.has_reached(&ends) {
+            ensure!(
+                began.elapsed() < READ_MAX,
+                "reading the output topic took over {READ_MAX:?}"
+            );
+            self.read().await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the history so far. The ids of further inputs start at 0 again.
+    pub fn start_over(&mut self) -> History {
+        self.answered.clear();
+        self.reached.clear();
+        std::mem::take(&mut self.history)
+    }
+
+    /// The groups that have members.
+    pub async fn active_groups(&self) -> anyhow::Result<BTreeSet<String>> {
+        let groups = self.client.admin().list_groups().await?.into_iter();
+        let active = groups.filter(|group| !matches!(group.state, GroupState::Empty | GroupState::Dead));
+        Ok(active.map(|group| group.group_id).collect())
+    }
+
+    /// How many inputs the most advanced of these groups has committed; `None` if no group answers with offsets.
+    pub async fn committed(&self, groups: &BTreeSet<String>) -> Option<usize> {
+        let (admin, mut most) = (self.client.admin(), None);
+        for group in groups {
+            if let Ok((offsets, _)) = admin.try_group_offsets(group).await {
+                let of_input = offsets
+                    .iter()
+                    .filter(|(partition, _)| *partition.topic == self.args.input);
+                let sum: i64 = of_input.map(|(_, committed)| committed.offset.0).sum();
+                most = most.max(usize::try_from(sum).ok());
+            }
+        }
+        most
+    }
+}
+
+/// Creates a topic, or accepts one that has never had a record.
+async fn prepare(client: &Client, topic: &str, partitions: i32) -> Result<(), Failure> {
+    match client
+        .admin()
+        .create_topic(NewTopic::new(topic).partitions(partitions))
+        .await
+    {
+        Ok(_) => return Ok(()),
+        Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
+        Err(error) => return Err(error.into()),
+    }
+    let mut consumer = client.consumer(ConsumerConfig {
+        isolation: IsolationLevel::ReadUncommitted,
+        ..ConsumerConfig::default()
+    });
+    let doing = || format!("reading topic {topic}");
+    consumer
+        .assign_topic(topic, Start::Earliest)
+        .await
+        .with_context(doing)?;
+    let ends = consumer.end_offsets().await.with_context(doing)?;
+    match ends.values().all(|end| end.0 == 0) {
+        true => Ok(()),
+        false => Err(Failure::refused(format!(
+            "topic {topic} has records already, which would spoil the verdict: delete the topic, or choose another"
+        ))),
+    }
+}

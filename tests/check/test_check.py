@@ -1,0 +1,159 @@
+"""`klamm check` gives the right verdict on real programs, and leaves nothing behind."""
+
+import json
+import os
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from harness import Cluster, until
+
+HERE = Path(__file__).resolve().parent
+EXAMPLES = HERE.parents[1] / "docs/examples"
+EXIT_CODES = {"passed": 0, "inconclusive": 1, "failed": 5}
+AIMED_KILLS = "--only kill-before-write,kill-before-commit"
+
+
+def command_line(flags, program):
+    topics = ["--input", "orders", "--output", "invoices"]
+    return [os.environ["KLAMM"], "check", "-o", "json", *topics, *shlex.split(flags), "--", *map(str, program)]
+
+
+def attempt(flags, *program):
+    return subprocess.run(command_line(flags, program), capture_output=True, text=True, check=False)
+
+
+def check(verdict, flags, *program):
+    done = attempt(flags, *program)
+    assert done.stdout, done.stderr
+    report = json.loads(done.stdout)
+    print(report["text"], *report["program_log"], sep="\n")
+    assert (report["verdict"], done.returncode) == (verdict, EXIT_CODES[verdict])
+    return report
+
+
+def example(name):
+    return sys.executable, EXAMPLES / f"{name}.py"
+
+
+def odd(oddity):
+    return sys.executable, HERE / "odd_program.py", oddity
+
+
+def findings(report):
+    return {(finding["kind"], finding["fault"]) for finding in report["findings"]}
+
+
+def faults(report):
+    return {entry["fault"] for entry in report["timeline"]} - {None}
+
+
+def is_alive(pid_file):
+    return Path("/proc", pid_file.read_text().strip()).exists()
+
+
+def test_quick_an_early_commit_loses_records():
+    report = check("failed", "--only kill-before-write", *example("commit_first"))
+    assert findings(report) == {("lost", "kill-before-write")}
+
+
+def test_quick_a_late_commit_repeats_records():
+    report = check("failed", "--guarantee exactly-once --only kill-before-commit", *example("at_least_once"))
+    assert findings(report) == {("repeated", "kill-before-commit")}
+
+
+def test_quick_transactions_pass():
+    report = check("passed", f"--guarantee exactly-once {AIMED_KILLS}", *example("transactional"))
+    assert findings(report) == set()
+
+
+def test_quick_mistakes_are_named():
+    for flags, words in [("--keys 3", "--id"), ("--bootstrap 127.0.0.1:1", "--in"), ("--only nothing", "lose-ack")]:
+        done = attempt(flags, "true")
+        assert (done.returncode, done.stdout) == (2, "")
+        assert words in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("name", "guarantee", "kinds"),
+    [
+        ("commit_first", "at-most-once", {"lost"}),
+        ("at_least_once", "at-least-once", {"repeated"}),
+        ("transactional", "exactly-once", set()),
+    ],
+)
+def test_each_example_keeps_its_own_guarantee_through_every_fault(name, guarantee, kinds):
+    report = check("passed", f"--guarantee {guarantee}", *example(name))
+    assert {kind for kind, _ in findings(report)} == kinds
+    assert len(faults(report)) == (11 if name == "transactional" else 10)
+
+
+def test_the_id_can_be_in_a_header_or_a_field():
+    check("passed", "--guarantee exactly-once --faults 1 --id header:order --keys 5", *odd("none"))
+    check("passed", "--guarantee exactly-once --faults 1 --id json:order.id", *odd("none"))
+    report = check("inconclusive", "--id json:invoice", *odd("none"))
+    assert '`{"order": {"id": ' in report["summary"]
+
+
+def test_planted_wrong_outputs_are_found():
+    report = check("failed", "--only lose-ack --faults 3", *odd("drop-one"))
+    assert [(finding["kind"], finding["inputs"]) for finding in report["findings"]] == [("lost", [130])]
+    assert check("failed", "--only lose-ack", *odd("reverse"))["reordered"] > 0
+
+
+def test_a_filter_needs_a_baseline():
+    flags = f"--guarantee exactly-once {AIMED_KILLS}"
+    assert "--baseline" in check("failed", flags, *odd("filter"))["summary"]
+    check("passed", f"{flags} --baseline", *odd("filter"))
+
+
+def test_an_abandoned_transaction_does_not_hide_the_outputs():
+    check("passed", f"--guarantee exactly-once --idle-timeout 20s {AIMED_KILLS}", *odd("random-id"))
+
+
+def test_a_program_that_hangs_fails():
+    report = check("failed", "--only lose-ack --faults 9 --idle-timeout 8s", *odd("hang"))
+    assert "stopped making progress" in report["summary"]
+    assert report["lost"] == 0
+
+
+def test_a_program_that_no_fault_reaches_does_not_pass():
+    check("inconclusive", "--only fence-transaction", *example("at_least_once"))
+
+
+def test_a_program_that_only_crashes_does_not_pass():
+    report = check("inconclusive", "", "sh", "-c", "echo cannot reach {bootstrap}; exit 3")
+    assert "exit status: 3" in report["summary"]
+    assert "cannot reach 127.0.0.1:" in report["text"]
+    missing = attempt("", "./no-such-program")
+    assert missing.returncode == 2
+    assert "cannot run ./no-such-program" in missing.stderr
+
+
+def test_a_daemon_ends_with_the_check(tmp_path):
+    pid = tmp_path / "pid"
+    script = f"setsid sh -c 'echo $$ > {pid}; exec sleep 60' &"
+    check("inconclusive", "--idle-timeout 1s", "sh", "-c", script)
+    assert not is_alive(pid)
+
+
+def test_a_killed_check_leaves_no_process_and_no_file(tmp_path):
+    pid, folder = tmp_path / "pid", tmp_path / "tmp"
+    folder.mkdir()
+    line = command_line("", ["sh", "-c", f"echo $$ > {pid}; exec sleep 60"])
+    with subprocess.Popen(line, env={**os.environ, "TMPDIR": str(folder)}) as process:
+        until("the program runs", lambda: pid.exists() and pid.read_text())
+        process.kill()
+    until("the program and the cluster are gone", lambda: not is_alive(pid) and not any(folder.iterdir()))
+
+
+def test_a_running_cluster_of_one_node_can_be_used_once_per_topic():
+    with Cluster(os.environ["KLAMM"], nodes=1) as cluster:
+        flags = f"--in {cluster.folder}/klamm-data --only kill-output-leader,kill-program"
+        check("passed", flags, *example("at_least_once"))
+        assert cluster.nodes[1].is_in_sync()
+        again = attempt(flags, *example("at_least_once"))
+        assert again.returncode == 4
+        assert "topic orders has records already" in again.stderr
