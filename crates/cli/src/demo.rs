@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -20,11 +21,10 @@ use klamm_client::{
 use klamm_text::Encodings;
 use klamm_types::{PartitionId, counted};
 use klamm_verify::{History, Outcome, Read, Sent, Value, Verdict, check, longest_gap};
-use rustix::process::{Signal, kill_process};
 use serde_json::json;
 
 use crate::Common;
-use crate::dev::{Echo, Folder, start};
+use crate::dev::{Folder, Nodes, Setup};
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::runtime::block_on_this_thread;
@@ -104,16 +104,16 @@ struct Told {
 
 async fn tell(teller: &Teller, lines: &[Bytes], folder: &Path) -> anyhow::Result<Told> {
     teller.say(format!("starting three nodes under {}", folder.display()));
-    let folder = Folder::new(folder);
-    let mut cluster = start(&folder, 3, 0, &[], Echo::Silent)?;
-    cluster.ready().await?;
-    teller.say(format!("ready: {}", cluster.cluster.bootstrap));
-    let outcome = play(teller, lines, &folder, &cluster.cluster.bootstrap).await;
-    cluster.stop().await;
+    let nodes = Arc::new(Nodes::new(&Folder::new(folder), 3, 0, Setup::default())?);
+    nodes.start_all().await?;
+    let bootstrap = nodes.cluster().bootstrap;
+    teller.say(format!("ready: {bootstrap}"));
+    let outcome = play(teller, lines, &nodes, &bootstrap).await;
+    nodes.stop().await;
     outcome
 }
 
-async fn play(teller: &Teller, lines: &[Bytes], folder: &Folder, bootstrap: &str) -> anyhow::Result<Told> {
+async fn play(teller: &Teller, lines: &[Bytes], nodes: &Nodes, bootstrap: &str) -> anyhow::Result<Told> {
     let config = ClientConfig {
         connect_timeout: Duration::from_secs(1),
         ..ClientConfig::new(bootstrap)
@@ -144,7 +144,11 @@ async fn play(teller: &Teller, lines: &[Bytes], folder: &Folder, bootstrap: &str
     let mut run = Run::new(&producer, teller);
     run.produce(lines, 0..lines.len() / 2).await?;
     let struck = run.begin.elapsed();
-    kill_process(folder.pid(leader.0)?, Signal::KILL).context("killing the leader")?;
+    nodes
+        .get(leader.0)
+        .context("the leader is not one of the nodes")?
+        .1
+        .kill();
     teller.say(format!(
         "kill -9 node {leader}, with {} lines acknowledged",
         run.acknowledged

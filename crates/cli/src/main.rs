@@ -3,6 +3,7 @@
 //! This file only parses and dispatches; each command has its own module.
 
 mod addresses;
+mod check;
 mod command_config;
 mod commands;
 #[cfg(test)]
@@ -124,6 +125,8 @@ enum Command {
     Healthcheck(healthcheck::Args),
     /// Run a local development cluster and simulate failures.
     Dev(dev::Args),
+    /// Test whether a program loses, repeats or reorders records when it or a broker dies.
+    Check(Box<check::Args>),
     /// Kill a partition leader under load and check that no acknowledged record is lost.
     Demo(demo::Args),
     /// Create, list, describe, change and delete topics.
@@ -225,6 +228,7 @@ fn run(common: &Common, command: Command) -> Result<ExitCode, Failure> {
         Command::Format(args) => format::run(common, &args),
         Command::Healthcheck(args) => runtime::block_on(healthcheck::run(args)),
         Command::Dev(args) => dev::run(common, args),
+        Command::Check(args) => check::run(common, &args),
         Command::Demo(args) => demo::run(common, args),
         Command::InstallKafkaCommands(args) => kafka_commands::install::run(&args),
         Command::Completions { shell } => {

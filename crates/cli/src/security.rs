@@ -94,6 +94,14 @@ pub fn run(common: &Common, command: &Command) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Writes a CA, and a certificate for nodes on this machine. Returns the paths of both.
+pub fn for_this_machine(folder: &Path) -> Result<(PathBuf, PathBuf), Failure> {
+    let hosts = ["localhost", "127.0.0.1", "::1"].map(str::to_owned).to_vec();
+    let certificate = Certificate::node(&NodeNames { id: None, hosts });
+    make(folder, &[&certificate])?;
+    Ok((folder.join(CA_FILE), folder.join(certificate.file)))
+}
+
 /// Writes all certificates, or none if one of the files exists.
 fn make(folder: &Path, wanted: &[&Certificate]) -> Result<(), Failure> {
     for certificate in wanted {

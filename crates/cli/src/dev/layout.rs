@@ -41,7 +41,7 @@ pub enum Roles {
 }
 
 impl Cluster {
-    pub fn next_id(&self) -> i32 {
+    fn next_id(&self) -> i32 {
         self.nodes.last().map_or(1, |node| node.id + 1)
     }
 
@@ -108,21 +108,6 @@ impl Folder {
         let lines = text.lines().map(str::trim);
         let settings = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
         Ok(settings.map(str::to_owned).collect())
-    }
-
-    /// The socket on which `klamm dev` accepts requests to start a node again. Unix limits the length of a socket's
-    /// path, so this path is relative to the folder.
-    pub fn control(&self) -> PathBuf {
-        self.0.join("control")
-    }
-
-    /// The process id of a node; an error if none is known.
-    pub fn pid(&self, id: i32) -> anyhow::Result<rustix::process::Pid> {
-        let path = self.pid_file(id);
-        let text = std::fs::read_to_string(&path)
-            .with_context(|| format!("node {id} has never run here: {} does not exist", path.display()))?;
-        let number = text.trim().parse().ok().and_then(rustix::process::Pid::from_raw);
-        number.with_context(|| format!("{} does not contain a process id", path.display()))
     }
 
     /// The id of a node's data directory; `None` before the node's first start.

@@ -1,45 +1,30 @@
-//! Runs one node of a development cluster as a child process: its settings, log and process id.
+//! One node of a development cluster as a child process: its log, its orders and its end.
 
-use std::io::{PipeWriter, Write};
-use std::path::Path;
+use std::fs::File;
+use std::io::Write;
 use std::process::Stdio;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::Context;
+use klamm_control::{EventKind, State};
 use rustix::process::{Pid, Signal, kill_process};
-use serde::Serialize;
-use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
-use tokio::process::Command;
-use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::process::{ChildStderr, ChildStdin, ChildStdout, Command};
+use tokio::sync::{mpsc, watch};
 
-use super::fault::Fault;
-use super::layout::{self, Cluster, Folder, Node, Roles};
-use super::storage::Storage;
+use super::events::Events;
+use super::faults::Faults;
+use super::layout::Folder;
+use super::orders::{Order, Report, Simulated, Watch, line};
 
-/// How long a node may take to confirm a fault.
-const CONFIRMATION_MAX: Duration = Duration::from_secs(5);
-
-/// Whether the node's log is also shown on standard error, besides being written to its file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Echo {
-    Shown,
-    Silent,
-}
-
-/// What a node's process does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Standing {
-    Running,
-    /// It runs, but is cut off from the network.
-    Cut,
-    /// It runs, but finds its disk full.
-    Full,
-    Paused,
-    Killed,
-    Stopped,
+/// What the processes of a cluster share.
+#[derive(Default)]
+pub struct Shared {
+    pub events: Events,
+    pub faults: Faults,
+    /// Whether the nodes' logs are also shown on standard error.
+    pub echoes: bool,
 }
 
 /// A node's process. It ends when this process ends, whatever the reason.
@@ -48,69 +33,126 @@ pub struct Process {
     pub id: u32,
     /// The exit status and the final error message, once the process has ended.
     ended: watch::Receiver<Option<String>>,
-    /// Its standard input.
-    orders: Arc<PipeWriter>,
-    /// The fault that it has confirmed last.
-    fault: watch::Receiver<Fault>,
+    is_ending: Arc<AtomicBool>,
+    /// Each order belongs to a waiting request or operation, which limits their number.
+    orders: mpsc::UnboundedSender<Order>,
+    confirmed: watch::Receiver<Confirmed>,
+}
+
+/// The last orders that a node has confirmed.
+#[derive(Clone, Copy)]
+struct Confirmed {
+    simulated: Simulated,
+    watch_version: u64,
 }
 
 impl Process {
+    /// Runs `command` as a node. The node ends with the calling thread.
+    pub fn spawn(mut command: Command, node: i32, folder: &Folder, shared: &Arc<Shared>) -> anyhow::Result<Process> {
+        let log = File::options().create(true).append(true).open(folder.log(node));
+        let log = log.with_context(|| format!("opening {}", folder.log(node).display()))?;
+        command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        // A process group of its own, so that Ctrl-C reaches only `klamm dev`, which then stops the nodes in order.
+        command.process_group(0).kill_on_drop(true);
+        let mut child = command.spawn().with_context(|| format!("starting node {node}"))?;
+        let id = child.id().context("the node exited immediately")?;
+        std::fs::write(folder.pid_file(node), format!("{id}\n")).context("writing the process id")?;
+        let streams = child.stdin.take().zip(child.stdout.take()).zip(child.stderr.take());
+        let ((stdin, stdout), stderr) = streams.context("the node has no standard streams")?;
+        let (orders, queued) = mpsc::unbounded_channel();
+        let (confirm, confirmed) = watch::channel(Confirmed {
+            simulated: Simulated::Nothing,
+            watch_version: 0,
+        });
+        tokio::spawn(write_orders(stdin, queued, shared.faults.watch()));
+        tokio::spawn(read_reports(stdout, confirm, orders.clone(), shared.clone()));
+        let last_words = tokio::spawn(copy_log(stderr, log, node, shared.clone()));
+        let ((end, ended), shared) = (watch::channel(None), shared.clone());
+        tokio::spawn(async move {
+            let status = child.wait().await;
+            let status = status.map_or_else(|error| error.to_string(), |status| status.to_string());
+            let how = match last_words.await.ok().flatten() {
+                Some(words) => format!("{status}: {words}"),
+                None => status,
+            };
+            shared
+                .events
+                .note(EventKind::Node, &format!("node {node} exited with {how}"));
+            end.send_replace(Some(how));
+        });
+        Ok(Process {
+            id,
+            ended,
+            is_ending: Arc::default(),
+            orders,
+            confirmed,
+        })
+    }
+
     pub fn ended(&self) -> Option<String> {
         self.ended.borrow().clone()
     }
 
-    /// Also says what others have done to it by signals.
-    pub fn standing(&self) -> Standing {
-        match self.ended() {
-            Some(how) if how.starts_with("signal: 9") => Standing::Killed,
-            Some(_) => Standing::Stopped,
-            None => match std::fs::read_to_string(format!("/proc/{}/stat", self.id)) {
-                Ok(stat) if is_paused(&stat) => Standing::Paused,
-                _ => match *self.fault.borrow() {
-                    Fault::None => Standing::Running,
-                    Fault::Cut => Standing::Cut,
-                    Fault::Full => Standing::Full,
-                },
-            },
+    /// Whether the node was told to end.
+    pub fn is_ending(&self) -> bool {
+        self.is_ending.load(Ordering::Relaxed)
+    }
+
+    /// Includes the effects of other programs' signals.
+    pub fn state(&self) -> State {
+        match (self.ended(), self.simulated()) {
+            (Some(how), _) if how.starts_with("signal: 9") => State::Killed,
+            (Some(_), _) => State::Stopped,
+            _ if statistics(self.id).is_some_and(|fields| fields[0] == "T") => State::Paused,
+            (_, Simulated::Nothing) => State::Running,
+            (_, Simulated::Cut) => State::Cut,
+            (_, Simulated::Full) => State::Full,
         }
     }
 
-    /// Has the node simulate another fault, if it has the expected one now. Returns when it has confirmed that.
-    pub async fn simulate(&self, expected: Fault, wanted: Fault) -> anyhow::Result<()> {
-        match self.standing() {
-            Standing::Killed | Standing::Stopped => bail!("it is not running"),
-            Standing::Paused => bail!("it is paused"),
-            Standing::Running | Standing::Cut | Standing::Full => {}
-        }
-        let mut confirmed = self.fault.clone();
-        let present = *confirmed.borrow();
-        ensure!(present == expected, "it {}", present.told());
-        self.order(wanted);
-        let confirmed = timeout(CONFIRMATION_MAX, confirmed.wait_for(|fault| *fault == wanted)).await;
-        let confirmed = confirmed.with_context(|| format!("it did not respond within {CONFIRMATION_MAX:?}"))?;
-        confirmed.map(drop).context("it has exited")
+    pub fn simulated(&self) -> Simulated {
+        self.confirmed.borrow().simulated
     }
 
-    /// Ends what keeps the node from stopping in order: a pause, a cut, or a full disk.
-    pub fn mend(&self) {
+    /// Returns when the node has confirmed the fault, or has ended.
+    pub async fn simulate(&self, wanted: Simulated) {
+        self.order(Order::Simulate(wanted));
+        let _ = self.confirmed.clone().wait_for(|now| now.simulated == wanted).await;
+    }
+
+    /// Whether the node knows this version of the watched requests, or serves no request for now.
+    pub fn watches(&self, version: u64) -> bool {
+        let known = self.confirmed.borrow().watch_version;
+        known >= version || matches!(self.state(), State::Paused | State::Killed | State::Stopped)
+    }
+
+    pub fn kill(&self) {
+        self.is_ending.store(true, Ordering::Relaxed);
+        self.signal(Signal::KILL);
+    }
+
+    /// Also ends a pause, a cut or a full disk, which would keep the node from stopping in order.
+    pub fn terminate(&self) {
+        self.is_ending.store(true, Ordering::Relaxed);
         self.signal(Signal::CONT);
-        if *self.fault.borrow() != Fault::None {
-            self.order(Fault::None);
+        if self.simulated() != Simulated::Nothing {
+            self.order(Order::Simulate(Simulated::Nothing));
         }
+        self.signal(Signal::TERM);
     }
 
-    fn order(&self, fault: Fault) {
+    fn order(&self, order: Order) {
         // An error means that the node has ended.
-        let _ = (&*self.orders).write_all(format!("{}\n", fault.name()).as_bytes());
+        let _ = self.orders.send(order);
     }
 
     /// Resolves when the process is gone, so that its ports and its data directory are free.
-    pub fn end(&self) -> impl Future<Output = ()> + use<> {
-        let mut ended = self.ended.clone();
-        async move {
-            // An error means that this program is ending, and the node with it.
-            let _ = ended.wait_for(Option::is_some).await;
-        }
+    pub async fn end(&self) {
+        // An error means that this program is ending, and the node with it.
+        let _ = self.ended.clone().wait_for(Option::is_some).await;
     }
 
     /// Does nothing if the process has ended: its id may have been reused by another program.
@@ -122,114 +164,78 @@ impl Process {
     }
 }
 
-/// Whether a process is stopped by a signal, from its line in `/proc`: the state follows the name, which is in parentheses.
-fn is_paused(stat: &str) -> bool {
-    let after_name = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
-    after_name.split_whitespace().next() == Some("T")
+/// The fields of `/proc/PID/stat` from the state on. `None` if there is no such process.
+pub fn statistics(process: u32) -> Option<Vec<String>> {
+    fields(&std::fs::read(format!("/proc/{process}/stat")).ok()?)
 }
 
-/// Starts a node.
-pub fn spawn(
-    folder: &Folder,
-    cluster: &Cluster,
-    node: &Node,
-    settings: &[String],
-    echo: Echo,
-) -> anyhow::Result<Process> {
-    let data = folder.data(node.id);
-    std::fs::create_dir_all(&data).with_context(|| format!("creating {}", data.display()))?;
-    let data = std::fs::canonicalize(&data)?;
-    let program = std::env::current_exe().context("finding the path of this program")?;
-    let mut command = Command::new(program);
-    command.args(["server", "--end-with-parent", "--dev-faults"]);
-    let mut all = own_settings(&data, cluster, node)?;
-    all.extend(Storage::read(folder)?.settings(folder, node.id)?);
-    all.extend_from_slice(settings);
-    all.extend(folder.settings(node.id)?);
-    for setting in all {
-        command.arg("--set").arg(setting);
-    }
-    let (input, orders) = std::io::pipe().context("creating a pipe to the node")?;
-    command
-        .stdin(input)
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .kill_on_drop(true);
-    // A process group of its own, so that Ctrl-C reaches only `klamm dev`, which then stops the nodes in order.
-    command.process_group(0);
-    let mut child = command.spawn().with_context(|| format!("starting node {}", node.id))?;
-    let id = child.id().context("the node exited immediately")?;
-    std::fs::write(folder.pid_file(node.id), format!("{id}\n")).context("writing the process id")?;
-    let log = std::fs::OpenOptions::new()
-        .create(true)
-        .append(true)
-        .open(folder.log(node.id));
-    let log = log.with_context(|| format!("opening {}", folder.log(node.id).display()))?;
-    let stderr = child.stderr.take().context("the node has no standard error")?;
-    let last_words = tokio::spawn(copy_log(stderr, log, node.id, echo));
-    let stdout = child.stdout.take().context("the node has no standard output")?;
-    let (confirm, fault) = watch::channel(Fault::None);
-    tokio::spawn(read_confirmations(stdout, confirm));
-    let (end, ended) = watch::channel(None);
-    tokio::spawn(async move {
-        let status = child.wait().await;
-        let status = status.map_or_else(|error| error.to_string(), |status| status.to_string());
-        let words = last_words.await.ok().flatten();
-        end.send_replace(Some(match words {
-            Some(words) => format!("{status}: {words}"),
-            None => status,
-        }));
-    });
-    Ok(Process {
-        id,
-        ended,
-        orders: Arc::new(orders),
-        fault,
-    })
+/// The state follows the name, which is in parentheses and may contain any byte.
+fn fields(stat: &[u8]) -> Option<Vec<String>> {
+    let stat = String::from_utf8_lossy(stat);
+    let fields: Vec<String> = stat.rsplit_once(')')?.1.split_whitespace().map(str::to_owned).collect();
+    (!fields.is_empty()).then_some(fields)
 }
 
-async fn read_confirmations(stream: impl AsyncRead + Unpin, confirm: watch::Sender<Fault>) {
-    let mut lines = BufReader::new(stream).lines();
-    while let Ok(Some(line)) = lines.next_line().await {
-        if let Some(fault) = Fault::named(&line) {
-            confirm.send_replace(fault);
+async fn write_orders(
+    mut stdin: ChildStdin,
+    mut queued: mpsc::UnboundedReceiver<Order>,
+    mut watch: watch::Receiver<Watch>,
+) {
+    watch.mark_changed();
+    loop {
+        let order = tokio::select! {
+            Ok(()) = watch.changed() => Some(Order::Watch(watch.borrow_and_update().clone())),
+            order = queued.recv() => order,
+        };
+        let Some(order) = order else { return };
+        if stdin.write_all(line(&order).as_bytes()).await.is_err() {
+            return;
         }
     }
 }
 
-fn own_settings(data: &Path, cluster: &Cluster, node: &Node) -> anyhow::Result<Vec<String>> {
-    let voters = cluster.nodes.iter().filter(|node| node.roles == Roles::Both);
-    let voters = voters.map(|node| format!("{}@{}", node.id, node.grpc));
-    // Clients get the addresses of the listener they connected to, so IPv4 and IPv6 have a listener each.
-    let names = ["HOST", "HOST6"];
-    let listeners = node.kafka_addresses(layout::has_ipv6())?;
-    let listeners = names.iter().zip(&listeners);
-    let listeners = listeners.map(|(name, address)| format!("{name}://{address}"));
-    let mut settings = vec![
-        format!("node_id={}", node.id),
-        format!("data_dir={}", data.display()),
-        format!("controllers={}", voters.collect::<Vec<_>>().join(",")),
-        format!("listeners={}", listeners.collect::<Vec<_>>().join(",")),
-        format!("grpc_bind={}", node.grpc),
-        format!("http_bind={}", node.http),
-    ];
-    if node.roles == Roles::Broker {
-        settings.push("roles=broker".to_owned());
+async fn read_reports(
+    stdout: ChildStdout,
+    confirm: watch::Sender<Confirmed>,
+    orders: mpsc::UnboundedSender<Order>,
+    shared: Arc<Shared>,
+) {
+    let mut lines = BufReader::new(stdout).lines();
+    while let Ok(Some(line)) = lines.next_line().await {
+        match serde_json::from_str(&line) {
+            Ok(Report::Simulating(simulated)) => confirm.send_modify(|now| now.simulated = simulated),
+            Ok(Report::Watching { version }) => confirm.send_modify(|now| now.watch_version = version),
+            Ok(Report::Question {
+                question,
+                stage,
+                subject,
+            }) => {
+                // The event is noted under the lock, so that whoever sees that the fault has fired also finds the event.
+                let effect = shared.faults.with(|rules| {
+                    let hit = rules.hit(stage, &subject)?;
+                    shared.events.note(EventKind::Fault, &hit.text);
+                    Some(hit.effect)
+                });
+                let _ = orders.send(Order::Answer { question, effect });
+            }
+            // A node that has Kafka's settings also announces its start here.
+            Err(_) => {}
+        }
     }
-    Ok(settings)
 }
 
-/// Copies each line to the node's log file and, if shown, to standard error with the node's name before it. Returns the
-/// line in which the program reports why it failed, if there is one.
-async fn copy_log(stream: impl AsyncRead + Unpin, mut file: std::fs::File, id: i32, echo: Echo) -> Option<String> {
-    let mut lines = BufReader::new(stream).lines();
+/// Copies each line to the node's log file and to the events. Returns the line in which the program reports why it
+/// failed, if there is one.
+async fn copy_log(stderr: ChildStderr, mut file: File, node: i32, shared: Arc<Shared>) -> Option<String> {
+    let mut lines = BufReader::new(stderr).lines();
     let mut last_words = None;
     while let Ok(Some(line)) = lines.next_line().await {
         // A write error must not stop the copying: the node would block on a full pipe.
         let _ = writeln!(file, "{line}");
-        if echo == Echo::Shown {
-            eprintln!("node-{id} | {line}");
+        if shared.echoes {
+            crate::output::note(format_args!("node-{node} | {line}"));
         }
+        shared.events.log(node, &line);
         if let Some(words) = line.strip_prefix("klamm: ") {
             last_words = Some(words.to_owned());
         }
@@ -242,14 +248,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_paused_process_is_told_from_a_running_one() {
+    fn the_state_of_a_process_follows_its_name() {
         for (stat, expected) in [
-            ("12 (klamm) T 1 12 12 0", true),
-            ("12 (klamm) S 1 12 12 0", false),
-            ("12 (a) T (b) R 1 12", false),
-            ("", false),
+            (&b"12 (klamm) T 1 12 12 0"[..], Some("T")),
+            (b"12 (a) T (\xff) R 1 12", Some("R")),
+            (b"", None),
         ] {
-            assert_eq!(is_paused(stat), expected, "{stat}");
+            assert_eq!(fields(stat).as_ref().map(|fields| fields[0].as_str()), expected);
         }
     }
 }

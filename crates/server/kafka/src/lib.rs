@@ -36,5 +36,8 @@ pub use log_limit::LogLimit;
 pub use loggers::LoggerLevels;
 pub use logins::Logins;
 pub use metrics::Metrics;
-pub use net::{BindError, Bound, BoundListener, Server, certified};
+pub use net::{
+    BindError, Bound, BoundListener, FaultEffect, FaultSource, FaultStage, FaultSubject, Server, certified,
+    install_fault_source,
+};
 pub use settings::{ListenerLimits, ListenerSecurity, ListenerSettings, PlainUsers, Settings, TokenSettings};

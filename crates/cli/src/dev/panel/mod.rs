@@ -4,19 +4,19 @@
 //! ```text
 //!   browser ─┬─ / ─────────────► the pages, served here
 //!            ├─ /api/dev ──────► nodes are broken and mended, the load runs
+//!   tests ───┼─ /control ──────► the control interface
 //!            └─ the rest ──────► a node that lives
 //! ```
-//! Only this machine reaches it.
+//! Only this machine reaches it. The panel asks for no token, so a temporary cluster has none.
 
 mod load;
 mod passing;
 
-use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::Context;
 use axum::body::{Body, to_bytes};
@@ -26,20 +26,20 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::{any, get, post};
 use axum::{Json, Router};
 use futures_util::stream;
+use klamm_control::{Action, Control, EventKind, Target};
 use klamm_http::{is_of_other_site, protect};
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
-use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use super::layout::{Cluster, Folder, Node};
-use super::node::{Process, Standing};
-use super::{Action, act};
+use super::control::{self, Dev, Wait};
+use super::layout::Cluster;
 use crate::addresses::taken;
 use load::{Figures, Load, LoadError};
 
@@ -52,16 +52,12 @@ const ACTIONS_MAX: usize = 100;
 const SESSION_BYTES_MAX: usize = 64 << 10;
 /// A longer list of topics is not sent with the page.
 const DATA_BYTES_MAX: usize = 4 << 20;
-
-/// The nodes and their latest processes, by node id.
-pub type Processes = watch::Receiver<BTreeMap<i32, (Node, Process)>>;
+/// How long the last responses may take when the cluster ends.
+const FAREWELL_MAX: Duration = Duration::from_millis(200);
 
 struct Panel {
-    folder: Folder,
-    processes: Processes,
+    dev: Arc<Dev>,
     load: Arc<Load>,
-    /// What was done in the panel, oldest first.
-    done: Mutex<VecDeque<Done>>,
     /// The node that is asked first, as long as it runs.
     favourite: AtomicUsize,
 }
@@ -76,7 +72,7 @@ struct Done {
 #[derive(Serialize)]
 struct NodeView {
     id: i32,
-    state: Standing,
+    state: klamm_control::State,
     address: String,
 }
 
@@ -93,7 +89,7 @@ struct LoadWish {
 }
 
 /// Binds the console's port: this one, or the first free one from 7070 that no node uses.
-fn bind(port: Option<u16>, cluster: &Cluster) -> anyhow::Result<TcpListener> {
+pub fn bind(port: Option<u16>, cluster: &Cluster) -> anyhow::Result<TcpListener> {
     let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
     // A node may not have bound its port yet.
     let is_nodes = |port: u16| {
@@ -128,35 +124,49 @@ fn bind(port: Option<u16>, cluster: &Cluster) -> anyhow::Result<TcpListener> {
     Ok(listener)
 }
 
-/// Serves the console on this runtime, at this port or a free one. Returns its address.
-pub fn serve(
-    port: Option<u16>,
-    (folder, cluster, processes): (&Folder, &Cluster, Processes),
-    runtime: &Handle,
-) -> anyhow::Result<SocketAddr> {
-    let listener = bind(port, cluster)?;
-    let address = listener.local_addr()?;
+/// The task that serves the console's port.
+pub struct Server {
+    stop: oneshot::Sender<()>,
+    task: JoinHandle<std::io::Result<()>>,
+}
+
+impl Server {
+    /// Lets the response to `shutdown` reach its client.
+    pub async fn stop(self) {
+        drop(self.stop);
+        let _ = timeout(FAREWELL_MAX, self.task).await;
+    }
+}
+
+/// Serves the console and the control interface on this runtime.
+pub fn serve(listener: TcpListener, dev: Arc<Dev>, runtime: &Handle) -> anyhow::Result<Server> {
     let _entered = runtime.enter();
     let listener = tokio::net::TcpListener::from_std(listener).context("serving the console")?;
-    let panel = Panel {
-        folder: folder.clone(),
-        processes,
-        load: Load::new(&cluster.bootstrap, cluster.nodes.len(), runtime.clone()),
-        done: Mutex::default(),
-        favourite: AtomicUsize::new(0),
-    };
-    let routes = Router::new()
+    let mut routes = Router::new()
         .route("/", get(page))
         .route(klamm_console::SCRIPT_PATH, get(klamm_console::script))
         .route("/api/session", get(session))
-        .route("/api/dev/state", get(state))
-        .route("/api/dev/nodes/{id}/{action}", post(change_node))
-        .route("/api/dev/load", post(change_load))
+        .route(control::ROUTE, any(control::handle).with_state(dev.clone()));
+    if !dev.nodes.setup.is_temporary {
+        routes = routes
+            .route("/api/dev/state", get(state))
+            .route("/api/dev/nodes/{id}/{action}", post(change_node))
+            .route("/api/dev/load", post(change_load));
+    }
+    let cluster = dev.nodes.cluster();
+    let panel = Panel {
+        dev,
+        load: Load::new(&cluster.bootstrap, cluster.nodes.len(), runtime.clone()),
+        favourite: AtomicUsize::new(0),
+    };
+    let routes = routes
         .fallback(others)
         .layer(from_fn(guard))
         .with_state(Arc::new(panel));
-    runtime.spawn(async move { axum::serve(listener, routes).await });
-    Ok(address)
+    let (stop, stopped) = oneshot::channel();
+    let stopped = async move { stopped.await.unwrap_or(()) };
+    let task = runtime.spawn(async move { axum::serve(listener, routes).with_graceful_shutdown(stopped).await });
+    Ok(Server { stop, task })
 }
 
 /// Refuses pages of other sites, also those whose name leads to this machine.
@@ -217,7 +227,7 @@ async fn session(State(panel): State<Arc<Panel>>, request: Request) -> Response 
         "user": null, "cluster": "", "version": env!("CARGO_PKG_VERSION"), "changes": true, "security": false,
         "schemas": true
     });
-    let (mut head, session) = match panel.pass_on(request).await {
+    let (mut head, mut session) = match panel.pass_on(request).await {
         Some(answer) if answer.status() == StatusCode::OK => {
             let (head, body) = answer.into_parts();
             let body = to_bytes(body, SESSION_BYTES_MAX).await.unwrap_or_default();
@@ -227,12 +237,8 @@ async fn session(State(panel): State<Arc<Panel>>, request: Request) -> Response 
         _ => (HeaderMap::new(), nobody),
     };
     head.remove(CONTENT_LENGTH);
-    (head, Json(with_dev(session))).into_response()
-}
-
-fn with_dev(mut session: Value) -> Value {
-    session["dev"] = true.into();
-    session
+    session["dev"] = (!panel.dev.nodes.setup.is_temporary).into();
+    (head, Json(session)).into_response()
 }
 
 /// How things stand, several times a second, as server-sent events.
@@ -248,19 +254,14 @@ async fn state(State(panel): State<Arc<Panel>>) -> Response {
 }
 
 async fn change_node(State(panel): State<Arc<Panel>>, Path((node, action)): Path<(i32, String)>) -> Response {
-    let Some(action) = Action::named(&action, node) else {
+    let Some(action) = Action::named(&action) else {
         let known = "a node can be killed, stopped, paused, resumed, started, cut, reconnected, filled and freed";
         return problem(StatusCode::NOT_FOUND, known);
     };
-    if !panel.processes.borrow().contains_key(&node) {
-        return problem(StatusCode::NOT_FOUND, &format!("there is no node {node}"));
-    }
-    panel.note(action.told());
-    let folder = panel.folder.clone();
-    match tokio::task::spawn_blocking(move || act(&folder, &action)).await {
-        Ok(Ok(())) => StatusCode::NO_CONTENT.into_response(),
-        Ok(Err(error)) => problem(StatusCode::CONFLICT, &format!("{error:#}")),
-        Err(error) => problem(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
+    let (target, wait) = (Target::Node(node), Wait::new(Control::TIMEOUT));
+    match wait.limit(action.name(), panel.dev.act(action, &target, &wait)).await {
+        Ok(_) => StatusCode::NO_CONTENT.into_response(),
+        Err(failed) => problem(control::status_of(failed.code), &failed.message),
     }
 }
 
@@ -276,7 +277,7 @@ async fn change_load(State(panel): State<Arc<Panel>>, Json(wish): Json<LoadWish>
             } else {
                 "stop the load"
             };
-            panel.note(text.to_owned());
+            panel.dev.note(text);
             StatusCode::NO_CONTENT.into_response()
         }
         Err(error @ LoadError::Busy(_)) => problem(StatusCode::CONFLICT, &error.to_string()),
@@ -288,45 +289,38 @@ async fn change_load(State(panel): State<Arc<Panel>>, Json(wish): Json<LoadWish>
 }
 
 impl Panel {
-    fn standings(&self) -> Vec<(Node, Standing)> {
-        let processes = self.processes.borrow();
-        processes
-            .values()
-            .map(|(node, process)| (node.clone(), process.standing()))
-            .collect()
-    }
-
     fn state(&self) -> PanelState {
-        let nodes = self.standings().into_iter().map(|(node, state)| NodeView {
+        let nodes = self.dev.nodes.all().into_iter().map(|(node, process)| NodeView {
             id: node.id,
-            state,
+            state: process.state(),
             address: node.kafka,
+        });
+        let actions = self
+            .dev
+            .nodes
+            .shared
+            .events
+            .select(|event| event.kind == EventKind::Action);
+        let old = actions.len().saturating_sub(ACTIONS_MAX);
+        let actions = actions.into_iter().skip(old).map(|event| Done {
+            at: event.at_ms,
+            text: event.text,
         });
         PanelState {
             nodes: nodes.collect(),
             load: self.load.figures(),
-            actions: self.done.lock().iter().cloned().collect(),
+            actions: actions.collect(),
         }
-    }
-
-    fn note(&self, text: String) {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let at = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
-        let mut done = self.done.lock();
-        if done.len() == ACTIONS_MAX {
-            done.pop_front();
-        }
-        done.push_back(Done { at, text });
     }
 
     /// Asks the nodes that run, one after another, and the same one first as long as it runs.
     async fn pass_on(&self, request: Request) -> Option<Response> {
-        let (standings, first) = (self.standings(), self.favourite.load(Ordering::Relaxed));
-        let count = standings.len();
+        let (nodes, first) = (self.dev.nodes.all(), self.favourite.load(Ordering::Relaxed));
+        let count = nodes.len();
         let in_turn = (0..count).map(|step| (first + step) % count);
-        let running = in_turn.filter(|&index| matches!(standings[index].1, Standing::Running | Standing::Full));
+        let running = in_turn.filter(|&index| nodes[index].1.state().is_reachable());
         let running: Vec<usize> = running.collect();
-        let addresses: Vec<String> = running.iter().map(|&index| standings[index].0.http.clone()).collect();
+        let addresses: Vec<String> = running.iter().map(|&index| nodes[index].0.http.clone()).collect();
         if let Some(&index) = running.first() {
             self.favourite.store(index, Ordering::Relaxed);
         }

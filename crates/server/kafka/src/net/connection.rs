@@ -31,6 +31,7 @@ use crate::context::Client;
 use crate::dispatch;
 use crate::quotas::{self, Account};
 
+use super::faults::Watched;
 use super::frame::{Filled, FrameReader, ReadError};
 use super::memory::{Exhausted, Hold};
 use super::outgoing::{Outgoing, WriteError};
@@ -309,7 +310,11 @@ impl Connection {
     }
 
     async fn start_produce(&mut self, request: Request) -> Result<(), Closed> {
-        match dispatch::start_produce(self.client.clone(), request).await? {
+        let started = match Watched::of(&self.client, &request) {
+            None => dispatch::start_produce(self.client.clone(), request).await?,
+            Some(watched) => watched.start_produce(request).await?,
+        };
+        match started {
             Started::InFlight(answer) => self.in_flight.push_back(answer),
             Started::NeedsMemory(request, entries) => self.held = Some(Held::Memory(*request, entries)),
         }
@@ -329,8 +334,10 @@ impl Connection {
                 let bytes_max = self.client.shared.settings.request_memory_bytes_max / 4;
                 request.reserve_for_decoding(bytes_max).await?;
                 self.alone = Some(request.key);
-                self.in_flight
-                    .push_back(dispatch::answer(self.client.clone(), request, served));
+                self.in_flight.push_back(match Watched::of(&self.client, &request) {
+                    None => dispatch::answer(self.client.clone(), request, served),
+                    Some(watched) => watched.answer(request, served),
+                });
                 return Ok(());
             }
         };

@@ -2,6 +2,7 @@
 
 mod connection;
 mod entries;
+mod faults;
 mod frame;
 mod listener;
 mod memory;
@@ -11,6 +12,7 @@ mod server;
 mod token_keys;
 mod transport;
 
+pub use faults::{FaultEffect, FaultSource, FaultStage, FaultSubject, install_fault_source};
 pub(crate) use frame::Frame;
 pub(crate) use listener::Listener;
 pub(crate) use memory::{Budget, Exhausted, Hold};

@@ -76,6 +76,8 @@ pub(crate) enum RequestError {
     UnacknowledgedProduce,
     #[error("an EndTxn request arrived after its producer had moved to a newer connection")]
     StaleEndTxn,
+    #[error("a fault of `klamm dev` has dropped the response")]
+    ResponseLost,
 }
 
 /// The result of a request.

@@ -1,0 +1,34 @@
+//! Shares the rules of request faults between the control interface and the nodes' processes.
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::orders::Watch;
+use super::rules::Rules;
+
+#[derive(Default)]
+pub struct Faults {
+    rules: Mutex<Rules>,
+    watch: watch::Sender<Watch>,
+}
+
+impl Faults {
+    /// Uses the rules. If they need other requests afterwards, the nodes are told.
+    pub fn with<T>(&self, use_rules: impl FnOnce(&mut Rules) -> T) -> T {
+        let mut rules = self.rules.lock();
+        let result = use_rules(&mut rules);
+        let requests = rules.watched();
+        self.watch.send_if_modified(|watch| {
+            let differs = watch.requests != requests;
+            if differs {
+                (watch.version, watch.requests) = (watch.version + 1, requests);
+            }
+            differs
+        });
+        result
+    }
+
+    pub fn watch(&self) -> watch::Receiver<Watch> {
+        self.watch.subscribe()
+    }
+}

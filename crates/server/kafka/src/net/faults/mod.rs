@@ -1,0 +1,204 @@
+//! Request faults of development clusters: a request fails, its response is lost, or its transaction ends under it.
+//!
+//! This module only applies faults. A [`FaultSource`] chooses them, and only the nodes that `klamm dev` starts install
+//! one. Without a source, a request costs one look at a static.
+
+mod refusal;
+mod summary;
+
+use std::sync::{Arc, OnceLock};
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use klamm_coordinator::transactions::{self, Call, Described, End, Init, State};
+use klamm_coordinator::{Outcome, Producer};
+use klamm_types::ErrorCode;
+use klamm_wire::ApiKey;
+use serde::{Deserialize, Serialize};
+
+use super::request::{Answer, Reply, Request, RequestError, Served, Started};
+use crate::context::Client;
+use crate::dispatch;
+use summary::Summary;
+
+/// From this version on, EndTxn raises the producer's epoch, as a timeout does.
+const END_WITH_NEW_EPOCH: i16 = 5;
+
+static SOURCE: OnceLock<Box<dyn FaultSource>> = OnceLock::new();
+
+/// Chooses the faults of requests.
+pub trait FaultSource: Send + Sync {
+    /// Whether [`FaultSource::choose`] wants to see this client's requests of an API.
+    fn watches(&self, stage: FaultStage, api: ApiKey, client_id: &str) -> bool;
+
+    /// The request waits until this resolves.
+    fn choose(&self, stage: FaultStage, subject: &FaultSubject) -> BoxFuture<'static, Option<FaultEffect>>;
+}
+
+/// Applies the faults of `source` to all listeners of this process. Only the first call counts.
+pub fn install_fault_source(source: Box<dyn FaultSource>) {
+    let _ = SOURCE.set(source);
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum FaultStage {
+    /// The request has had no effect yet.
+    Before,
+    /// The request has succeeded, and its response has not been sent.
+    After,
+}
+
+/// The parts of a request by which a fault selects it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FaultSubject {
+    pub api_key: i16,
+    pub client_id: String,
+    pub topics: Vec<String>,
+    pub groups: Vec<String>,
+    pub transactional_ids: Vec<String>,
+    /// Set for the heartbeat of a member that has joined its group.
+    pub member: Option<String>,
+    /// Whether the request would commit an open transaction.
+    pub commits: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FaultEffect {
+    /// The response has this error code.
+    Fail(i16),
+    /// The connection closes instead of a response.
+    Disconnect,
+    /// Another producer takes the transactional id before the commit.
+    Fence,
+    /// The transaction is aborted before the commit.
+    TimeOut,
+}
+
+/// A request that a fault may hit.
+pub(super) struct Watched {
+    source: &'static dyn FaultSource,
+    client: Arc<Client>,
+    summary: Summary,
+}
+
+impl Watched {
+    pub fn of(client: &Arc<Client>, request: &Request) -> Option<Box<Watched>> {
+        let source = SOURCE.get()?.as_ref();
+        let watches = |stage| source.watches(stage, request.key, request.client_id().unwrap_or_default());
+        if client.listener.is_inside || !(watches(FaultStage::Before) || watches(FaultStage::After)) {
+            return None;
+        }
+        let (client, summary) = (client.clone(), Summary::of(request, &client.image())?);
+        Some(Box::new(Watched {
+            source,
+            client,
+            summary,
+        }))
+    }
+
+    /// Takes the place of [`dispatch::start_produce`].
+    pub fn start_produce(self: Box<Self>, request: Request) -> BoxFuture<'static, Result<Started, RequestError>> {
+        Box::pin(async move {
+            if let Some(FaultEffect::Fail(code)) = self.choose(FaultStage::Before).await {
+                self.keep_order();
+                let refusal = refusal::instead(&self.summary, code);
+                return Ok(Started::InFlight(std::future::ready(refusal).boxed()));
+            }
+            Ok(match dispatch::start_produce(self.client.clone(), request).await? {
+                Started::InFlight(answer) => Started::InFlight(Box::pin(async move { self.after(answer.await).await })),
+                waiting => waiting,
+            })
+        })
+    }
+
+    /// Takes the place of [`dispatch::answer`].
+    pub fn answer(mut self: Box<Self>, request: Request, served: Served) -> BoxFuture<'static, Answer> {
+        Box::pin(async move {
+            if self.summary.is_incremental_fetch {
+                return refusal::end_of_fetch_session(&self.summary);
+            }
+            let open = self.open_transaction().await;
+            self.summary.subject.commits = open.is_some();
+            let perform = |request| dispatch::answer(self.client.clone(), request, served);
+            match (self.choose(FaultStage::Before).await, open) {
+                // The client still needs the list of brokers.
+                (Some(FaultEffect::Fail(code)), _) if request.key == ApiKey::Metadata => {
+                    return refusal::replacing(&self.summary, perform(request).await?, code);
+                }
+                (Some(FaultEffect::Fail(code)), _) => return refusal::instead(&self.summary, code),
+                (Some(effect), Some(open)) => self.abort(effect, *open).await,
+                _ => {}
+            }
+            self.after(perform(request).await).await
+        })
+    }
+
+    async fn choose(&self, stage: FaultStage) -> Option<FaultEffect> {
+        let Summary { key, subject, .. } = &self.summary;
+        match self.source.watches(stage, *key, &subject.client_id) {
+            true => self.source.choose(stage, subject).await,
+            false => None,
+        }
+    }
+
+    async fn after(&self, answer: Answer) -> Answer {
+        if !matches!(&answer, Ok(Reply::Frame(_, errors)) if errors.names().is_none()) {
+            return answer;
+        }
+        match self.choose(FaultStage::After).await {
+            Some(FaultEffect::Fail(code)) => refusal::replacing(&self.summary, answer?, code),
+            Some(FaultEffect::Disconnect) => Err(RequestError::ResponseLost),
+            _ => answer,
+        }
+    }
+
+    /// The leader never sees the failed batches, so it could not tell that a new producer's later batches overtake them.
+    fn keep_order(&self) {
+        let (mut refused, now) = (self.client.refused_batches.lock(), self.client.shared.now());
+        for topic in &self.summary.topics {
+            for (partition, header) in &topic.batches {
+                refused.note(topic.key(), *partition, header, now);
+            }
+        }
+    }
+
+    /// The transaction that the request would commit, if this broker coordinates it.
+    async fn open_transaction(&self) -> Option<Box<Described>> {
+        let producer = self.summary.committer?;
+        let id = self.summary.subject.transactional_ids.first()?.clone();
+        let described = self.client.transactions().coordinate_transaction(Call::Describe { id });
+        match described.await {
+            Ok(transactions::Reply::Describe(found)) => {
+                Some(found).filter(|found| found.state == Some(State::Ongoing) && found.producer == producer)
+            }
+            _ => None,
+        }
+    }
+
+    async fn abort(&self, effect: FaultEffect, open: Described) {
+        let call = match effect {
+            FaultEffect::Fence => Call::Init(Init {
+                id: open.id,
+                timeout_ms: open.timeout_ms,
+                current: Producer::NONE,
+                version: ApiKey::InitProducerId.advertised().max,
+            }),
+            FaultEffect::TimeOut => Call::End(End {
+                id: open.id,
+                producer: open.producer,
+                outcome: Outcome::Abort,
+                version: END_WITH_NEW_EPOCH,
+                connection: None,
+            }),
+            FaultEffect::Fail(_) | FaultEffect::Disconnect => return,
+        };
+        let code = match self.client.transactions().coordinate_transaction(call).await {
+            Ok(transactions::Reply::Init(code, _) | transactions::Reply::End(code, _)) | Err(code) => code,
+            Ok(_) => ErrorCode::UnknownServerError,
+        };
+        // A fence has aborted the transaction even if its markers are still being written.
+        if !matches!(code, ErrorCode::None | ErrorCode::ConcurrentTransactions) {
+            tracing::warn!(error = code.name(), "a fault may have failed to abort its transaction");
+        }
+    }
+}
