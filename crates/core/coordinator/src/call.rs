@@ -12,7 +12,7 @@ use klamm_types::{ProducerId, TopicId};
 
 use crate::batch::{Marker, Producer};
 use crate::transactions::Generation;
-use crate::{resets, share};
+use crate::{resets, share, streams};
 
 /// Identifies a call until it is answered; the caller of this crate uses each id once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -61,6 +61,13 @@ pub enum Call {
         request: Box<share::Request>,
     },
     ShareStore(Box<share::Store>),
+    StreamsHeartbeat {
+        group: String,
+        heartbeat: Box<streams::Heartbeat>,
+    },
+    DescribeStreamsGroup {
+        group: String,
+    },
     /// A call that may reset offsets, and gets that call's reply. Only for clusters at the safeguards' metadata level.
     Undoable(Box<resets::Undoable>),
     UndoReset {
@@ -301,6 +308,8 @@ impl Call {
             Call::ListGroups(_) | Call::EndTransaction(..) | Call::LastMarker(_) => None,
             Call::DescribeGroup { group }
             | Call::DescribeConsumerGroup { group }
+            | Call::DescribeStreamsGroup { group }
+            | Call::StreamsHeartbeat { group, .. }
             | Call::DeleteGroup { group }
             | Call::UndoReset { group, .. }
             | Call::Share { group, .. } => Some(group),

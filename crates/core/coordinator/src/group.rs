@@ -6,7 +6,7 @@ use crate::batch::{Marker, Producer};
 use crate::record::Record;
 use crate::settings::Settings;
 use crate::shard::At;
-use crate::{classic, consumer, share};
+use crate::{classic, consumer, share, streams};
 
 /// A group that has or had members. Groups that only have offsets are not kept here.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,6 +14,7 @@ pub enum Group {
     Classic(classic::Group),
     Consumer(consumer::Group),
     Share(share::Group),
+    Streams(streams::Group),
 }
 
 /// One step of a decision, to be applied by `Shard::apply`.
@@ -35,6 +36,7 @@ pub enum Transient {
     Classic(classic::Transient),
     Consumer(consumer::Transient),
     Share(share::Transient),
+    Streams(streams::Transient),
 }
 
 impl Change {
@@ -56,10 +58,12 @@ pub fn apply(group: &mut Option<Group>, at: At, change: &Change) {
         | Change::EndTransaction(_) => {}
         Change::Record(record @ Record::ClassicGroup { .. }) => classic::apply_record(group, at, record),
         Change::Record(Record::Share { record, .. }) => share::apply_record(group, record),
+        Change::Record(Record::Streams { record, .. }) => streams::apply_record(group, at, record),
         Change::Record(record) => consumer::apply_record(group, at, record),
         Change::Transient { change, .. } => match change {
             Transient::Classic(change) => classic::apply_transient(group, at, change),
             Transient::Consumer(change) => consumer::apply_transient(group, at, change),
+            Transient::Streams(change) => streams::apply_transient(group, change),
             Transient::Share(change) => share::apply_transient(group, change),
         },
     }
@@ -69,7 +73,14 @@ impl Group {
     pub fn as_share(&self) -> Option<&share::Group> {
         match self {
             Group::Share(group) => Some(group),
-            Group::Classic(_) | Group::Consumer(_) => None,
+            Group::Classic(_) | Group::Consumer(_) | Group::Streams(_) => None,
+        }
+    }
+
+    pub fn as_streams(&self) -> Option<&streams::Group> {
+        match self {
+            Group::Streams(group) => Some(group),
+            Group::Classic(_) | Group::Consumer(_) | Group::Share(_) => None,
         }
     }
 
@@ -78,6 +89,7 @@ impl Group {
         match self {
             Group::Classic(group) => group.start(at, settings),
             Group::Consumer(group) => group.start(at, settings),
+            Group::Streams(group) => group.start(at, settings),
             Group::Share(group) => group.restart_sessions(at, settings),
         }
     }
@@ -87,6 +99,7 @@ impl Group {
         match self {
             Group::Classic(group) => group.restart_waits(at, settings),
             Group::Consumer(group) => group.restart_waits(at, settings),
+            Group::Streams(group) => group.restart_waits(at, settings),
             Group::Share(group) => group.restart_sessions(at, settings),
         }
     }
@@ -96,6 +109,7 @@ impl Group {
         match self {
             Group::Classic(group) => group.next_deadline(),
             Group::Consumer(group) => group.next_deadline(),
+            Group::Streams(group) => group.next_deadline(),
             Group::Share(group) => group.next_deadline(),
         }
     }
@@ -105,6 +119,7 @@ impl Group {
         match self {
             Group::Classic(group) => group.validate(),
             Group::Consumer(group) => group.validate(),
+            Group::Streams(group) => group.validate(),
             Group::Share(group) => group.validate(),
         }
     }

@@ -83,6 +83,20 @@ pub enum Happened {
         members: usize,
         took_ms: i64,
     },
+    /// A streams group's topics are missing or have the wrong partition counts.
+    NotReady {
+        cause: String,
+    },
+    /// A streams group has new targets. `moved` counts the active tasks with a new owner.
+    TasksAssigned {
+        active: usize,
+        standby: usize,
+        moved: usize,
+    },
+    /// A member of a streams group has asked the whole application to stop.
+    ShutdownRequested {
+        member: String,
+    },
     /// Partitions with committed offsets have had no owner for some time.
     Unowned {
         topic: String,
@@ -109,6 +123,8 @@ pub enum Removal {
     Administered,
     /// It rejoined when the group was already full.
     GroupFull,
+    /// It was away as a static member when its streams group took a new topology.
+    TopologyChanged,
 }
 
 impl Removal {
@@ -122,6 +138,7 @@ impl Removal {
             Removal::Replaced => "another process took its instance id",
             Removal::Administered => "an operator requested it",
             Removal::GroupFull => "the group was already full when it rejoined",
+            Removal::TopologyChanged => "the application restarted with another topology",
         }
     }
 }

@@ -24,7 +24,8 @@
 //! * [`shard`]: all groups and offsets of one partition;
 //! * [`loading`] and [`serving`]: how a shard works with the log: how far it must read first, and which answer waits
 //!   for which append;
-//! * [`group`]: the kinds of group, and their changes; [`classic`], [`consumer`] and [`share`]: their protocols;
+//! * [`group`]: the kinds of group, and their changes; [`classic`], [`consumer`], [`share`] and [`streams`]: their
+//!   protocols;
 //! * [`offsets`]: committed offsets; [`resets`]: undoing an offset reset;
 //! * [`history`]: why groups rebalanced and members were removed.
 
@@ -34,6 +35,7 @@ pub mod call;
 pub mod classic;
 pub mod consumer;
 pub mod draft;
+mod fnv;
 pub mod group;
 pub mod history;
 pub mod loading;
@@ -48,12 +50,14 @@ pub mod serving;
 pub mod settings;
 pub mod shard;
 pub mod share;
+pub mod streams;
 #[cfg(test)]
 mod test_histories;
 #[cfg(test)]
 mod test_transactions;
 #[cfg(test)]
 mod testing;
+mod timers;
 pub mod topics;
 pub mod transactions;
 

@@ -6,7 +6,7 @@ use klamm_sharing::{StoreError, StoreReply};
 use klamm_types::{ErrorCode, TopicId};
 
 use crate::call::{Client, PartitionsByTopic, TopicOf};
-use crate::{resets, share};
+use crate::{resets, share, streams};
 
 /// The answer to one call.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +27,8 @@ pub enum Reply {
     LastMarker(u64),
     Share(Box<Result<share::Response, share::Refusal>>),
     ShareStore(Result<StoreReply, StoreError>),
+    StreamsHeartbeat(Box<Result<streams::HeartbeatReply, streams::Refusal>>),
+    DescribeStreamsGroup(Box<Result<streams::Described, streams::Refusal>>),
     UndoReset(Box<Result<resets::Described, share::Refusal>>),
 }
 
@@ -121,7 +123,7 @@ pub struct ListedGroup {
     pub group: String,
     pub protocol_type: String,
     pub state: String,
-    /// `classic`, `consumer` or `share`.
+    /// `classic`, `consumer`, `share` or `streams`.
     pub kind: String,
 }
 

@@ -34,6 +34,18 @@ pub struct Settings {
     pub share_heartbeat_interval: Duration,
     /// `group.share.max.size`
     pub share_members_max: usize,
+    /// `group.streams.session.timeout.ms`
+    pub streams_session_timeout: Duration,
+    /// `group.streams.heartbeat.interval.ms`: the longest interval that a member is given.
+    pub streams_heartbeat_interval: Duration,
+    /// `group.streams.initial.rebalance.delay.ms`
+    pub streams_initial_rebalance_delay: Duration,
+    /// `group.streams.assignment.interval.ms`
+    pub streams_assignment_interval: Duration,
+    /// `group.streams.num.standby.replicas`
+    pub streams_standby_replicas: usize,
+    /// `group.streams.max.size`
+    pub streams_members_max: usize,
     /// `offset.metadata.max.bytes`
     pub offset_metadata_bytes_max: usize,
     /// `offsets.retention.minutes`
@@ -68,6 +80,12 @@ impl Default for Settings {
             share_session_timeout: Duration::from_secs(45),
             share_heartbeat_interval: Duration::from_secs(5),
             share_members_max: 200,
+            streams_session_timeout: Duration::from_secs(45),
+            streams_heartbeat_interval: Duration::from_secs(5),
+            streams_initial_rebalance_delay: Duration::from_secs(3),
+            streams_assignment_interval: Duration::ZERO,
+            streams_standby_replicas: 0,
+            streams_members_max: i32::MAX as usize,
             offset_metadata_bytes_max: 4096,
             offsets_retention: Duration::from_secs(10_080 * 60),
             offsets_retention_check: Duration::from_secs(600),

@@ -22,7 +22,7 @@ use crate::reply::Reply;
 use crate::resets::{self, Resets};
 use crate::settings::Settings;
 use crate::topics::Topics;
-use crate::{classic, consumer, offsets, share};
+use crate::{classic, consumer, offsets, share, streams};
 
 /// At most this many groups are handled in one tick. The next tick follows at once and handles more.
 const GROUPS_PER_TICK_MAX: usize = 64;
@@ -328,6 +328,8 @@ impl Shard {
                 let result = share::store(&mut draft, call);
                 draft.reply(id, Reply::ShareStore(result));
             }
+            Call::StreamsHeartbeat { heartbeat, .. } => streams::heartbeat(&mut draft, id, heartbeat),
+            Call::DescribeStreamsGroup { .. } => streams::describe(&mut draft, id),
             Call::Undoable(call) => return resets::remember(self, at, call, self.call(at, id, &call.call)),
             Call::UndoReset { request, .. } => resets::undo(&mut draft, self, id, *request),
             Call::ListGroups(_) | Call::EndTransaction(..) => {}
@@ -344,6 +346,7 @@ impl Shard {
                 Some(Group::Classic(_)) => classic::tick(&mut draft),
                 Some(Group::Consumer(_)) => consumer::tick(&mut draft),
                 Some(Group::Share(group)) => share::tick(&mut draft, group),
+                Some(Group::Streams(group)) => streams::tick(&mut draft, group),
                 None => {}
             }
             decision.append(draft.finish());
@@ -370,6 +373,7 @@ impl Shard {
             match group {
                 Some(Group::Consumer(_)) => consumer::topics_changed(&mut draft),
                 Some(Group::Share(group)) => share::topics_changed(&mut draft, group),
+                Some(Group::Streams(group)) => streams::surroundings_changed(&mut draft, group),
                 Some(Group::Classic(_)) | None => continue,
             }
             decision.append(draft.finish());

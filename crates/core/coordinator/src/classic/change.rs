@@ -78,12 +78,17 @@ pub fn apply_record(group: &mut Option<AnyGroup>, at: At, record: &Record) {
     };
     // A compacted log may hold the tombstone of a classic group after the records of the KIP-848 group that replaced
     // it.
-    if value.is_none() && matches!(group, Some(AnyGroup::Consumer(_) | AnyGroup::Share(_))) {
+    if value.is_none()
+        && matches!(
+            group,
+            Some(AnyGroup::Consumer(_) | AnyGroup::Share(_) | AnyGroup::Streams(_))
+        )
+    {
         return;
     }
     let former = match group.take() {
         Some(AnyGroup::Classic(former)) => Some(former),
-        Some(AnyGroup::Consumer(_) | AnyGroup::Share(_)) | None => None,
+        Some(AnyGroup::Consumer(_) | AnyGroup::Share(_) | AnyGroup::Streams(_)) | None => None,
     };
     *group = value.as_ref().map(|value| {
         let mut group = match former {

@@ -48,8 +48,18 @@ pub fn join(draft: &mut Draft<'_>, id: CallId, call: &Join) {
                 consumer::remove_empty(draft);
                 join::join(draft, id, call);
             }
+            Some(AnyGroup::Streams(group)) if group.is_empty() => {
+                if call.member.is_empty() {
+                    for tombstone in group.tombstones(&call.group) {
+                        draft.record(tombstone);
+                    }
+                }
+                join::join(draft, id, call);
+            }
             Some(AnyGroup::Classic(_) | AnyGroup::Consumer(_)) | None => join::join(draft, id, call),
-            Some(AnyGroup::Share(_)) => draft.reply(id, join_error(ErrorCode::InconsistentGroupProtocol, "")),
+            Some(AnyGroup::Share(_) | AnyGroup::Streams(_)) => {
+                draft.reply(id, join_error(ErrorCode::InconsistentGroupProtocol, ""))
+            }
         }
     }
 }
@@ -65,7 +75,7 @@ pub fn sync(draft: &mut Draft<'_>, id: CallId, call: &Sync) {
     } else {
         match draft.group() {
             Some(AnyGroup::Consumer(group)) if !group.is_empty() => consumer::classic_sync(draft, id, call),
-            Some(AnyGroup::Classic(_) | AnyGroup::Consumer(_) | AnyGroup::Share(_)) | None => {
+            Some(AnyGroup::Classic(_) | AnyGroup::Consumer(_) | AnyGroup::Share(_) | AnyGroup::Streams(_)) | None => {
                 sync::sync(draft, id, call)
             }
         }
@@ -79,7 +89,9 @@ pub fn heartbeat(draft: &mut Draft<'_>, id: CallId, call: &Heartbeat) {
     } else {
         match draft.group() {
             Some(AnyGroup::Consumer(_)) => consumer::classic_heartbeat(draft, id, call),
-            Some(AnyGroup::Classic(_) | AnyGroup::Share(_)) | None => presence::heartbeat(draft, id, call),
+            Some(AnyGroup::Classic(_) | AnyGroup::Share(_) | AnyGroup::Streams(_)) | None => {
+                presence::heartbeat(draft, id, call)
+            }
         }
     }
 }
@@ -95,7 +107,9 @@ pub fn leave(draft: &mut Draft<'_>, id: CallId, call: &Leave) {
     } else {
         match draft.group() {
             Some(AnyGroup::Consumer(_)) => consumer::classic_leave(draft, id, call),
-            Some(AnyGroup::Classic(_) | AnyGroup::Share(_)) | None => presence::leave(draft, id, call),
+            Some(AnyGroup::Classic(_) | AnyGroup::Share(_) | AnyGroup::Streams(_)) | None => {
+                presence::leave(draft, id, call)
+            }
         }
     }
 }
@@ -104,7 +118,7 @@ pub fn leave(draft: &mut Draft<'_>, id: CallId, call: &Leave) {
 fn classic<'d>(draft: &'d mut Draft<'_>) -> Option<&'d Group> {
     match draft.group()? {
         AnyGroup::Classic(group) => Some(group),
-        AnyGroup::Consumer(_) | AnyGroup::Share(_) => None,
+        AnyGroup::Consumer(_) | AnyGroup::Share(_) | AnyGroup::Streams(_) => None,
     }
 }
 

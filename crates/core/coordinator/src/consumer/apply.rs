@@ -94,6 +94,7 @@ fn is_tombstone(record: &Record) -> bool {
         Record::ConsumerRegex { value, .. } => value.is_none(),
         Record::OffsetReset { value, .. } => value.is_none(),
         Record::Share { record, .. } => record.is_tombstone(),
+        Record::Streams { record, .. } => record.is_tombstone(),
     }
 }
 

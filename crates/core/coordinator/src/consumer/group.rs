@@ -14,6 +14,7 @@ use crate::call::{PartitionsByTopic, Reader};
 use crate::record::{ConsumerRegex, Record, RecordsOf};
 use crate::settings::Settings;
 use crate::shard::At;
+use crate::timers::Timers;
 use crate::topics::Topics;
 
 use super::member::{Member, MemberState};
@@ -52,7 +53,7 @@ pub struct Group {
     /// `None` for one that may see all topics. The log does not contain it.
     pub(super) readers: Arc<BTreeMap<String, Option<Reader>>>,
     pub(super) index: Index,
-    pub(super) timers: Arc<Timers>,
+    pub(super) timers: Arc<Timers<Timer>>,
     /// Whether `metadata_hash` has been compared with this coordinator's topics.
     pub(super) topics_checked: bool,
     /// When the group last made a step: a new epoch, new targets, a changed assignment or a removed member.
@@ -79,13 +80,6 @@ pub struct Index {
     pub(super) classic_members: usize,
     /// How many members are stable in the epoch of the targets.
     pub(super) settled: usize,
-}
-
-/// Deadlines, by member and by time.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Timers {
-    by_member: BTreeMap<(String, Timer), Moment>,
-    in_order: BTreeSet<(Moment, String, Timer)>,
 }
 
 impl Default for Group {
@@ -374,52 +368,5 @@ fn discount(counts: &mut BTreeMap<String, usize>, key: &str) {
         if *count == 0 {
             counts.remove(key);
         }
-    }
-}
-
-impl Timers {
-    pub(super) fn arm(&mut self, member: &str, timer: Timer, until: Moment) {
-        if let Some(former) = self.by_member.insert((member.to_owned(), timer), until) {
-            self.in_order.remove(&(former, member.to_owned(), timer));
-        }
-        self.in_order.insert((until, member.to_owned(), timer));
-    }
-
-    pub(super) fn disarm(&mut self, member: &str, timer: Timer) {
-        let key = (member.to_owned(), timer);
-        if let Some(former) = self.by_member.remove(&key) {
-            self.in_order.remove(&(former, key.0, timer));
-        }
-    }
-
-    pub(super) fn forget(&mut self, member: &str) {
-        for timer in [Timer::Session, Timer::Revocation, Timer::Join, Timer::Sync] {
-            self.disarm(member, timer);
-        }
-    }
-
-    pub(super) fn armed(&self, member: &str, timer: Timer) -> bool {
-        self.by_member.contains_key(&(member.to_owned(), timer))
-    }
-
-    pub(super) fn first(&self) -> Option<(Moment, &str, Timer)> {
-        let (moment, member, timer) = self.in_order.first()?;
-        Some((*moment, member, *timer))
-    }
-
-    /// Sorted by deadline.
-    pub(super) fn in_order(&self) -> impl Iterator<Item = (Moment, &str, Timer)> {
-        let all = self.in_order.iter();
-        all.map(|(moment, member, timer)| (*moment, member.as_str(), *timer))
-    }
-
-    fn validate(&self) -> Result<(), String> {
-        let there = |((member, timer), until): (&(String, Timer), &Moment)| {
-            self.in_order.contains(&(*until, member.clone(), *timer))
-        };
-        if self.by_member.len() != self.in_order.len() || !self.by_member.iter().all(there) {
-            return Err(format!("the timers differ: {self:?}"));
-        }
-        Ok(())
     }
 }

@@ -230,6 +230,7 @@ fn find_group(draft: &mut Draft<'_>, call: &ConsumerHeartbeat) -> Result<(), Ref
     match draft.before() {
         Some(AnyGroup::Consumer(_)) => Ok(()),
         Some(AnyGroup::Share(_)) => Err(Refusal::new(ErrorCode::GroupIdNotFound, "the group is a share group")),
+        Some(AnyGroup::Streams(_)) => Err(Refusal::new(ErrorCode::GroupIdNotFound, "the group is a streams group")),
         Some(AnyGroup::Classic(_)) | None if call.member_epoch != 0 => Err(Refusal::new(
             ErrorCode::GroupIdNotFound,
             "there is no such consumer group",
@@ -423,15 +424,26 @@ fn owns_other(owned: Option<&PartitionsByTopic>, assigned: &AssignedPartitions) 
     })
 }
 
+fn interval_ms(draft: &Draft<'_>, members: usize, rests: bool, moved: Moment) -> i32 {
+    let (settings, since) = (draft.settings, draft.at.moment.since(moved));
+    let interval = paced_interval(settings, settings.consumer_heartbeat_interval, members, rests, since);
+    i32::try_from(interval.as_millis()).unwrap_or(i32::MAX)
+}
+
 /// The heartbeat interval for a member. It is short after a step of the group and then grows with time, faster if the
 /// group is stable. Its upper limit grows with the number of members, so that a group sends at most 200 heartbeats per
-/// second, unless `group.consumer.heartbeat.interval.ms` sets a lower limit.
-fn interval_ms(draft: &Draft<'_>, members: usize, rests: bool, moved: Moment) -> i32 {
-    let long = resting_interval(draft.settings, members).min(draft.settings.consumer_heartbeat_interval);
-    let short = draft.settings.consumer_reconcile_interval.min(long);
-    let since = draft.at.moment.since(moved);
-    let interval = if rests { since } else { since / PATIENCE }.clamp(short, long);
-    i32::try_from(interval.as_millis()).unwrap_or(i32::MAX)
+/// second, unless `longest`, the configured interval, is shorter.
+pub(crate) fn paced_interval(
+    settings: &Settings,
+    longest: Duration,
+    members: usize,
+    rests: bool,
+    since_step: Duration,
+) -> Duration {
+    let long = resting_interval(settings, members).min(longest);
+    let short = settings.consumer_reconcile_interval.min(long);
+    let interval = if rests { since_step } else { since_step / PATIENCE };
+    interval.clamp(short, long)
 }
 
 /// The interval at which a stable group of this size sends at most 200 heartbeats per second.
@@ -448,7 +460,7 @@ pub(crate) fn unknown_member(id: &str) -> Refusal {
 pub(super) fn consumer<'d>(draft: &'d mut Draft<'_>) -> Option<&'d Group> {
     match draft.group()? {
         AnyGroup::Consumer(group) => Some(group),
-        AnyGroup::Classic(_) | AnyGroup::Share(_) => None,
+        AnyGroup::Classic(_) | AnyGroup::Share(_) | AnyGroup::Streams(_) => None,
     }
 }
 

@@ -24,8 +24,9 @@ pub const LEFT_FOR_A_WHILE: i32 = -2;
 ///    │                                       │ others still hold some
 ///    └──────────── got them all ──────── Unreleased
 /// ```
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MemberState {
+    #[default]
     Stable,
     /// The member must give up partitions before it may enter the next epoch.
     Unrevoked,
@@ -159,7 +160,7 @@ impl Member {
 }
 
 impl MemberState {
-    fn number(self) -> i8 {
+    pub(crate) fn number(self) -> i8 {
         match self {
             MemberState::Stable => 0,
             MemberState::Unrevoked => 1,
@@ -168,7 +169,7 @@ impl MemberState {
         }
     }
 
-    fn from_number(number: i8) -> MemberState {
+    pub(crate) fn from_number(number: i8) -> MemberState {
         match number {
             0 => MemberState::Stable,
             1 => MemberState::Unrevoked,

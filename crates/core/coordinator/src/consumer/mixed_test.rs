@@ -223,8 +223,7 @@ impl Scene {
         let is_member = |id: &str| match group {
             Some(AnyGroup::Consumer(group)) => group.members.contains_key(id),
             Some(AnyGroup::Classic(group)) => group.member(id).is_some(),
-            Some(AnyGroup::Share(_)) => false,
-            None => false,
+            Some(AnyGroup::Share(_) | AnyGroup::Streams(_)) | None => false,
         };
         let modern = self.modern.iter().map(|client| (&client.id, &client.owned));
         let classic = self.classic.iter().map(|client| (&client.id, &client.owned));

@@ -33,7 +33,7 @@ pub use apply::{Transient, apply_record, apply_transient};
 pub use classic::{classic_heartbeat, classic_join, classic_leave, classic_sync};
 pub use group::Group;
 pub use heartbeat::{Refusal, heartbeat, refuse_heartbeat};
-pub(crate) use heartbeat::{resting_interval, unknown_member};
+pub(crate) use heartbeat::{paced_interval, resting_interval, unknown_member};
 pub use leave::tick;
 pub(crate) use queries::named;
 pub use queries::{CommitScope, describe};

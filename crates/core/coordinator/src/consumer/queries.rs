@@ -93,7 +93,7 @@ pub fn describe(draft: &mut Draft<'_>, id: CallId) {
             assignor: group.assignor().to_owned(),
             members: members(group, draft.topics),
         },
-        Some(AnyGroup::Classic(_) | AnyGroup::Share(_)) | None => DescribedConsumerGroup {
+        Some(AnyGroup::Classic(_) | AnyGroup::Share(_) | AnyGroup::Streams(_)) | None => DescribedConsumerGroup {
             error: ErrorCode::GroupIdNotFound,
             message: Some(format!("there is no consumer group {}", draft.name())),
             group: draft.name().to_owned(),

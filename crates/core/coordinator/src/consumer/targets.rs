@@ -13,6 +13,7 @@ use super::member::Member;
 use super::pattern::resolve_patterns;
 use crate::call::PartitionsByTopic;
 use crate::draft::Draft;
+use crate::fnv::Fnv;
 use crate::history::Happened;
 use crate::record::{ConsumerGroup, ConsumerTargetEpoch, Record, RecordsOf};
 use crate::topics::Topics;
@@ -170,28 +171,5 @@ pub(super) fn metadata_hash(group: &Group, topics: &Topics) -> i64 {
             hash.field(b"");
         }
     }
-    if found {
-        i64::from_be_bytes(hash.0.to_be_bytes())
-    } else {
-        0
-    }
-}
-
-/// FNV-1a with 64 bits. The length of each field is hashed after it.
-struct Fnv(u64);
-
-impl Default for Fnv {
-    fn default() -> Self {
-        Fnv(0xcbf2_9ce4_8422_2325)
-    }
-}
-
-impl Fnv {
-    fn field(&mut self, bytes: &[u8]) {
-        const PRIME: u64 = 0x0000_0100_0000_01b3;
-        let length = bytes.len().to_be_bytes();
-        for byte in bytes.iter().chain(&length) {
-            self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(PRIME);
-        }
-    }
+    if found { hash.finish() } else { 0 }
 }

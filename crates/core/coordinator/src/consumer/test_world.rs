@@ -86,7 +86,7 @@ impl Bench {
     pub fn group(&self) -> Option<&Group> {
         match self.shard.group(GROUP)? {
             AnyGroup::Consumer(group) => Some(group),
-            AnyGroup::Classic(_) | AnyGroup::Share(_) => None,
+            AnyGroup::Classic(_) | AnyGroup::Share(_) | AnyGroup::Streams(_) => None,
         }
     }
 
@@ -120,6 +120,7 @@ fn persisted(group: &AnyGroup) -> String {
         // A running rebalance is lost with its coordinator.
         AnyGroup::Classic(_) => "classic".to_owned(),
         AnyGroup::Share(_) => "share".to_owned(),
+        AnyGroup::Streams(_) => "streams".to_owned(),
     }
 }
 
@@ -135,6 +136,7 @@ fn key(record: &Record) -> (u8, String) {
         Record::ConsumerRegex { regex, .. } => (16, regex.clone()),
         Record::OffsetReset { .. } => unreachable!("these tests reset no offsets"),
         Record::Share { .. } => unreachable!("these tests have no share groups"),
+        Record::Streams { .. } => unreachable!("these tests have no streams groups"),
     }
 }
 

@@ -109,9 +109,9 @@ fn cut(happened: &Happened) -> Happened {
             cut(member);
             reason.iter_mut().for_each(cut);
         }
-        Happened::MemberRemoved { member, .. } => cut(member),
-        Happened::RebalanceStarted { cause } => cut(cause),
-        Happened::RebalanceEnded { .. } | Happened::Unowned { .. } => {}
+        Happened::MemberRemoved { member, .. } | Happened::ShutdownRequested { member } => cut(member),
+        Happened::RebalanceStarted { cause } | Happened::NotReady { cause } => cut(cause),
+        Happened::RebalanceEnded { .. } | Happened::TasksAssigned { .. } | Happened::Unowned { .. } => {}
     }
     happened
 }

@@ -45,6 +45,12 @@ pub fn sentence(happened: &Happened) -> String {
             let members = counted(members, "member");
             format!("rebalance ended after {took_ms} ms: generation {generation} with {members}")
         }
+        Happened::NotReady { cause } => format!("the group is not ready: {cause}"),
+        Happened::TasksAssigned { active, standby, moved } => {
+            let (active, standby) = (counted(active, "active task"), counted(standby, "standby task"));
+            format!("assigned {active} ({moved} to a new owner) and {standby}")
+        }
+        Happened::ShutdownRequested { member } => format!("member {member} requested a shutdown of the application"),
         Happened::Unowned {
             topic,
             partitions,

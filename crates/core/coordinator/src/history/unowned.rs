@@ -90,12 +90,13 @@ fn unowned(shard: &Shard) -> BTreeSet<(String, String, i32)> {
         };
         for (topic, partition, _) in shard.offsets().of_group(name) {
             let exists = shard.topics().by_name(topic).is_some_and(|topic| topic.has(partition));
-            let subscribed = match group {
+            let needs_owner = match group {
                 Group::Classic(group) => group.subscribed_topics().is_some_and(|topics| topics.contains(topic)),
                 Group::Consumer(group) => group.is_subscribed(topic),
+                Group::Streams(group) => group.is_subscribed(topic) && !group.has_owner(topic, partition),
                 Group::Share(_) => false,
             };
-            if exists && subscribed && !owned.contains(&(topic.to_owned(), partition)) {
+            if exists && needs_owner && !owned.contains(&(topic.to_owned(), partition)) {
                 unowned.insert((name.to_owned(), topic.to_owned(), partition));
             }
         }
@@ -108,6 +109,8 @@ fn owned(group: &Group, topics: &Topics) -> Option<BTreeSet<(String, i32)>> {
     match group {
         Group::Classic(group) => assigned(group),
         Group::Share(_) => None,
+        // Its members own tasks, which the caller checks.
+        Group::Streams(_) => Some(BTreeSet::new()),
         Group::Consumer(group) if group.is_empty() => None,
         Group::Consumer(group) => {
             let mut owned = BTreeSet::new();

@@ -216,6 +216,13 @@ fn validate(
             classic::seen_in_commit(draft, &call.member);
             Ok(())
         }
+        Some(Group::Streams(group)) => {
+            let partitions = answer.iter().flat_map(|topic| {
+                let accepted = topic.partitions.iter().filter(|(_, error)| *error == ErrorCode::None);
+                accepted.map(|(partition, _)| (topic.name.as_str(), *partition))
+            });
+            group.validate_commit(call, partitions)
+        }
         Some(Group::Consumer(group)) => {
             let scope = group.validate_commit(&call.member, call.generation, call.version)?;
             for topic in answer {

@@ -15,7 +15,7 @@ use crate::reply::{
     DescribedGroup, DescribedMember, FetchedOffsets, FetchedPartition, FetchedTopic, ListedGroup, Reply,
 };
 use crate::shard::Shard;
-use crate::share;
+use crate::{share, streams};
 
 const CLASSIC: &str = "classic";
 const CONSUMER: &str = "consumer";
@@ -29,7 +29,8 @@ pub fn fetch(draft: &mut Draft<'_>, offsets: &Offsets, id: CallId, call: &FetchO
     let allowed = match draft.group() {
         _ if awaits_rename => Err(ErrorCode::CoordinatorLoadInProgress),
         Some(Group::Consumer(group)) => group.validate_fetch(call.member.as_deref(), call.member_epoch),
-        // Member id and epoch are only checked for KIP-848 groups.
+        Some(Group::Streams(group)) => group.validate_fetch(call.member.as_deref(), call.member_epoch),
+        // The other kinds of group have no member epochs to check.
         Some(Group::Classic(_) | Group::Share(_)) | None => Ok(()),
     };
     let reply = match allowed {
@@ -137,6 +138,7 @@ fn listed(name: &str, group: Option<&Group>) -> ListedGroup {
         Some(Group::Classic(group)) => (group.protocol_type().unwrap_or_default(), group.state_name(), CLASSIC),
         Some(Group::Consumer(group)) => (CONSUMER, group.state(), CONSUMER),
         Some(Group::Share(group)) => (share::KIND, group.state(), share::KIND),
+        Some(Group::Streams(group)) => (streams::KIND, group.state(), streams::KIND),
         None => ("", EMPTY, CLASSIC),
     };
     ListedGroup {
@@ -152,7 +154,9 @@ pub fn describe_group(draft: &mut Draft<'_>, offsets: &Offsets, id: CallId) {
     let name = draft.name();
     let described = match draft.group() {
         Some(Group::Classic(group)) => described(name, group),
-        Some(Group::Consumer(_) | Group::Share(_)) => dead(name, format!("Group {name} is not a classic group.")),
+        Some(Group::Consumer(_) | Group::Share(_) | Group::Streams(_)) => {
+            dead(name, format!("Group {name} is not a classic group."))
+        }
         None if offsets.has_group(name) => DescribedGroup {
             error: ErrorCode::None,
             message: None,

@@ -181,7 +181,7 @@ fn expire_offsets(shard: &Shard, ground: Ground<'_>, name: &str, records: &mut V
 
 fn unused(group: &Group) -> Unused {
     match group {
-        Group::Consumer(_) | Group::Share(_) => Unused::SinceCommit,
+        Group::Consumer(_) | Group::Share(_) | Group::Streams(_) => Unused::SinceCommit,
         Group::Classic(group) if group.protocol_type().is_none() => Unused::SinceCommit,
         Group::Classic(group) if group.is_empty() && !group.state_since().is_none() => {
             Unused::Since(group.state_since().0)
@@ -210,7 +210,7 @@ fn is_expired(ground: Ground<'_>, unused: Unused, committed: &Committed) -> bool
 fn is_over(group: &Group) -> bool {
     let is_needed = match group {
         Group::Classic(group) => group.pending_count() > 0,
-        Group::Consumer(_) => false,
+        Group::Consumer(_) | Group::Streams(_) => false,
         Group::Share(group) => group.partition_count() > 0,
     };
     is_empty(group) && !is_needed
@@ -241,6 +241,7 @@ fn tombstones(group: &Group, name: &str) -> Vec<Record> {
             value: None,
         }],
         Group::Consumer(group) => group.tombstones(name),
+        Group::Streams(group) => group.tombstones(name),
         Group::Share(group) => group.tombstones(name),
     }
 }
@@ -250,6 +251,7 @@ pub(crate) fn is_empty(group: &Group) -> bool {
     match group {
         Group::Classic(group) => group.is_empty(),
         Group::Consumer(group) => group.is_empty(),
+        Group::Streams(group) => group.is_empty(),
         Group::Share(group) => group.is_empty(),
     }
 }
@@ -259,6 +261,7 @@ fn is_subscribed(group: &Group, topic: &str) -> bool {
     match group {
         Group::Classic(group) => !group.is_empty() && group.is_subscribed_to(topic),
         Group::Consumer(group) => group.is_subscribed(topic),
+        Group::Streams(group) => group.is_subscribed(topic),
         Group::Share(_) => false,
     }
 }

@@ -27,7 +27,7 @@ use crate::call::{Client, PartitionsByTopic};
 pub enum Unreadable {
     #[error("a record has no key")]
     NoKey,
-    /// A record of streams groups, or of a later version of Kafka.
+    /// A record of a later version of Kafka.
     #[error("record type {0} is not known")]
     UnknownType(i16),
     #[error("{0} is not a state of a transaction")]
@@ -83,6 +83,7 @@ pub fn from_batch_record(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<O
             RecordsOf(key.group_id).regex(key.regular_expression, decoded(value, regex)?)
         }
         OffsetResetKey::TYPE => crate::resets::decode(key, value)?,
+        kind if crate::streams::has_type(kind) => crate::streams::decode(key, value)?,
         _ => crate::share::decode(key, value)?,
     };
     Ok(Some(record))

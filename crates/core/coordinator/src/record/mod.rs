@@ -18,7 +18,7 @@ pub use of_group::RecordsOf;
 pub(crate) use to_bytes::encoded;
 
 use crate::call::{Client, PartitionsByTopic};
-use crate::{resets, share};
+use crate::{resets, share, streams};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
@@ -67,6 +67,8 @@ pub enum Record {
     },
     /// Types 10, 11 and 14, and the delivery state.
     Share { group: String, record: share::Record },
+    /// Types 17 and 19 to 23.
+    Streams { group: String, record: streams::Record },
     /// Type 10004, which only Klamm has.
     OffsetReset {
         group: String,
@@ -178,6 +180,7 @@ impl Record {
             | Record::ConsumerTarget { group, .. }
             | Record::ConsumerCurrent { group, .. }
             | Record::ConsumerRegex { group, .. }
+            | Record::Streams { group, .. }
             | Record::Share { group, .. } => group,
         }
     }

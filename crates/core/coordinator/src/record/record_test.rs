@@ -396,8 +396,8 @@ fn partitions_without_epochs_have_the_members() {
 #[test]
 fn what_is_not_known_is_told_apart() {
     let of_type = |kind: i16| Bytes::from([kind.to_be_bytes().as_slice(), b"\x00\x01g"].concat());
-    let unknown = [9, 12, 17, 23, 99, -1].map(|kind| from_batch_record(Some(&of_type(kind)), None));
-    let expected = [9, 12, 17, 23, 99, -1].map(|kind| Err(Unreadable::UnknownType(kind)));
+    let unknown = [9, 12, 18, 24, 99, -1].map(|kind| from_batch_record(Some(&of_type(kind)), None));
+    let expected = [9, 12, 18, 24, 99, -1].map(|kind| Err(Unreadable::UnknownType(kind)));
     assert_eq!(unknown, expected);
     assert_eq!(from_batch_record(None, None), Err(Unreadable::NoKey));
     assert_eq!(from_batch_record(Some(&of_type(4)), None), Ok(None));

@@ -90,6 +90,7 @@ impl Record {
                 encoded(&key, value.as_ref().map(regex_value))
             }
             Record::Share { group, record } => record.encode(group),
+            Record::Streams { group, record } => record.encode(group),
             Record::OffsetReset {
                 group,
                 certainty,

@@ -75,7 +75,7 @@ fn is_new(group: &Group) -> bool {
     match group {
         Group::Classic(group) => group.generation() == 0,
         Group::Consumer(group) => group.members().count() <= 1,
-        Group::Share(_) => false,
+        Group::Share(_) | Group::Streams(_) => false,
     }
 }
 

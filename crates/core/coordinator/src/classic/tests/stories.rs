@@ -179,7 +179,7 @@ impl Story {
                 let members: Vec<&str> = group.members().map(|member| member.member.as_str()).collect();
                 format!("{} {} [{}]", group.state_name(), group.generation(), members.join(" "))
             }
-            Some(AnyGroup::Consumer(_) | AnyGroup::Share(_)) | None => "no group".to_owned(),
+            Some(AnyGroup::Consumer(_) | AnyGroup::Share(_) | AnyGroup::Streams(_)) | None => "no group".to_owned(),
         };
         if state != self.state {
             self.say(&format!("= {state}"));
@@ -272,7 +272,10 @@ fn entry_text(happened: &Happened) -> String {
         } => {
             format!("generation {generation} of {members} after {took_ms} ms")
         }
-        Happened::Unowned { .. } => panic!("not of the classic protocol: {happened:?}"),
+        Happened::Unowned { .. }
+        | Happened::NotReady { .. }
+        | Happened::TasksAssigned { .. }
+        | Happened::ShutdownRequested { .. } => panic!("not of the classic protocol: {happened:?}"),
     }
 }
 
