@@ -1,5 +1,5 @@
 //! A consumer with the KIP-848 protocol: it has one heartbeat in flight at a time, which reports the partitions it
-//! owns.
+//! owns. As a thread of a streams group, it differs only in its heartbeats.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,11 +7,13 @@ use klamm_coordinator::call::{
     CommitOffsets, CommitPartition, CommitTopic, ConsumerHeartbeat, FetchOffsets, FetchTopic, MemberIdChoice,
     PartitionsByTopic, Stability,
 };
-use klamm_coordinator::reply::{ConsumerHeartbeatReply, FetchedOffsets};
+use klamm_coordinator::reply::FetchedOffsets;
+use klamm_coordinator::streams::Assignment;
 use klamm_coordinator::{Call, Client, Reply};
 use klamm_types::{ErrorCode, TopicId};
 
 use super::member::{Act, Claim, Heard, Model, Surroundings};
+use super::streams::Thread;
 use crate::metadata::TOPIC;
 use crate::plan::{MS, Time};
 use crate::rng::Rng;
@@ -42,10 +44,12 @@ pub struct Consumer {
     /// Whether the next heartbeat contains all fields.
     says_all: bool,
     wake: Option<Time>,
+    /// Only in a streams group.
+    thread: Option<Thread>,
 }
 
 impl Consumer {
-    pub fn new(name: String, group: String, start: Time) -> Consumer {
+    pub fn new(name: String, group: String, start: Time, thread: Option<Thread>) -> Consumer {
         let mut consumer = Consumer {
             name,
             group,
@@ -59,6 +63,7 @@ impl Consumer {
             asked: None,
             says_all: true,
             wake: None,
+            thread,
         };
         consumer.crash(start);
         consumer
@@ -73,11 +78,23 @@ impl Consumer {
         self.asked = None;
         self.says_all = true;
         self.wake = Some(at);
+        if let Some(thread) = &mut self.thread {
+            thread.run(Assignment::default());
+        }
     }
 
     fn heartbeat(&mut self, topic: TopicId) -> Call {
         let joins = self.epoch == 0;
         let all = std::mem::take(&mut self.says_all) || joins;
+        if let Some(thread) = &mut self.thread {
+            if all {
+                thread.repeat_tasks();
+            }
+            return Call::StreamsHeartbeat {
+                group: self.group.clone(),
+                heartbeat: Box::new(thread.heartbeat(&self.member, self.epoch)),
+            };
+        }
         let owned: BTreeSet<i32> = self.owned.keys().copied().collect();
         let owned = match owned.is_empty() {
             true => PartitionsByTopic::new(),
@@ -130,20 +147,49 @@ impl Consumer {
         }))
     }
 
-    fn heard(&mut self, around: Surroundings, reply: &ConsumerHeartbeatReply) {
-        if reply.error != ErrorCode::None {
-            return self.rejoin(around.now + BACKOFF);
+    /// Whether the call is a heartbeat of this process, other than a leave.
+    fn is_own_heartbeat(&self, call: &Call) -> bool {
+        match call {
+            Call::ConsumerHeartbeat(said) => said.member == self.member && said.member_epoch >= 0,
+            Call::StreamsHeartbeat { heartbeat, .. } => heartbeat.member == self.member && heartbeat.member_epoch >= 0,
+            _ => false,
         }
-        self.epoch = reply.member_epoch;
-        if let Some(assignment) = &reply.assignment {
-            let assigned = assignment.get(&around.topic).cloned().unwrap_or_default();
+    }
+
+    fn heartbeat_ended(&mut self, around: Surroundings, heard: Heard<'_>) {
+        self.waits = false;
+        match heard {
+            Some(Reply::ConsumerHeartbeat(reply)) if reply.error == ErrorCode::None => {
+                let assignment = reply.assignment.as_ref();
+                let assigned = assignment.map(|it| it.get(&around.topic).cloned().unwrap_or_default());
+                self.accepted(around, (reply.member_epoch, reply.heartbeat_interval_ms), assigned);
+            }
+            Some(Reply::ConsumerHeartbeat(_)) => self.rejoin(around.now + BACKOFF),
+            Some(Reply::StreamsHeartbeat(result)) => match &**result {
+                Ok(reply) => {
+                    let change = self.thread.as_mut().zip(reply.assignment.clone());
+                    let assigned = change.map(|(thread, tasks)| thread.run(tasks));
+                    self.accepted(around, (reply.member_epoch, reply.interval_ms), assigned);
+                }
+                Err(_) => self.rejoin(around.now + BACKOFF),
+            },
+            _ => {
+                self.says_all = true;
+                self.wake = Some(around.now + BACKOFF);
+            }
+        }
+    }
+
+    fn accepted(&mut self, around: Surroundings, (epoch, interval_ms): (i32, i32), assigned: Option<BTreeSet<i32>>) {
+        self.epoch = epoch;
+        if let Some(assigned) = assigned {
             self.owned.retain(|partition, _| assigned.contains(partition));
             self.positions.retain(|partition, _| assigned.contains(partition));
             for partition in assigned {
                 self.owned.entry(partition).or_insert(self.epoch);
             }
         }
-        let interval = reply.heartbeat_interval_ms.unsigned_abs();
+        let interval = interval_ms.unsigned_abs();
         self.wake = Some(around.now + (u64::from(interval) * MS).min(PACE_MAX));
     }
 
@@ -218,16 +264,7 @@ impl Model for Consumer {
             self.committed = positions;
         }
         match (call, heard) {
-            (Call::ConsumerHeartbeat(said), heard) if said.member == self.member && said.member_epoch >= 0 => {
-                self.waits = false;
-                match heard {
-                    Some(Reply::ConsumerHeartbeat(reply)) => self.heard(around, reply),
-                    _ => {
-                        self.says_all = true;
-                        self.wake = Some(around.now + BACKOFF);
-                    }
-                }
-            }
+            _ if self.is_own_heartbeat(call) => self.heartbeat_ended(around, heard),
             (Call::FetchOffsets(asked), heard) if asked.member.as_ref() == Some(&self.member) => {
                 self.asked = None;
                 if let Some(Reply::FetchOffsets(fetched)) = heard {
@@ -263,6 +300,10 @@ impl Model for Consumer {
             epoch: self.epoch,
             partitions: self.owned.keys().copied().collect(),
         })
+    }
+
+    fn thread(&self) -> Option<&Thread> {
+        self.thread.as_ref()
     }
 
     fn positions(&mut self) -> &mut BTreeMap<i32, i64> {

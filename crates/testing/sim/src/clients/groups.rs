@@ -1,13 +1,15 @@
 //! Consumer groups: calls between members and their coordinator, what members read, and the invariants that must hold.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use klamm_coordinator::{Call, Reply};
-use klamm_invariants::{Broken, CommittedOffsetsKept, Committer, GroupOwnership, OffsetsNeverSkipped};
+use klamm_invariants::{Broken, CommittedOffsetsKept, Committer, GroupOwnership, OffsetsNeverSkipped, TaskOwnership};
 use klamm_replication::Isolation;
 use klamm_types::{ErrorCode, Offset};
 
 use super::member::{Member, OpenCall, Surroundings, group_name};
+use super::streams::{PROCESSES, THREADS_PER_PROCESS};
 use crate::broker::ReplicaId;
 use crate::plan::{Fault, MS, Setup, Time, What};
 use crate::rng::Rng;
@@ -19,13 +21,15 @@ pub struct GroupLedger {
     owners: GroupOwnership,
     reading: OffsetsNeverSkipped,
     offsets: CommittedOffsetsKept,
+    tasks: TaskOwnership,
     /// The newest epoch in which a member claims partitions.
     epoch: i32,
 }
 
-/// The number of members of each group.
+/// The number of members of each consumer group.
 const MEMBERS: usize = 3;
 
+/// In a seed with a streams group, that group takes the place of the first consumer group.
 pub fn draw_members(setup: &Setup, rng: &mut Rng) -> Vec<Member> {
     let count = setup.groups * MEMBERS;
     let start = |_| 20 * MS + rng.below(100 * MS);
@@ -34,7 +38,19 @@ pub fn draw_members(setup: &Setup, rng: &mut Rng) -> Vec<Member> {
         let group = index % setup.groups;
         Member::new(index, group, group + setup.partitions, start)
     };
-    starts.into_iter().enumerate().map(member).collect()
+    let mut members: Vec<Member> = starts.into_iter().enumerate().map(member).collect();
+    if setup.streams && setup.groups > 0 {
+        members.retain(|member| member.group != 0);
+        for index in 0..PROCESSES * THREADS_PER_PROCESS {
+            members.push(Member::thread(
+                index,
+                0,
+                index % PROCESSES,
+                20 * MS + rng.below(200 * MS),
+            ));
+        }
+    }
+    members
 }
 
 impl World {
@@ -174,6 +190,7 @@ impl World {
             attempt,
             OpenCall {
                 call: call.clone(),
+                sent: self.now,
                 due,
                 overtaken: BTreeMap::new(),
             },
@@ -226,7 +243,10 @@ impl World {
         }
         let around = self.around();
         self.members[member].model.hear(around, &open.call, reply);
-        let claimed = self.check_claim(member);
+        let mut claimed = self.check_claim(member);
+        if let (Some(answer), Some(Reply::StreamsHeartbeat(_))) = (&answer, reply) {
+            claimed = claimed.and(self.check_tasks(member, open.sent, answer.is_current));
+        }
         self.hold(claimed.map_err(|broken| broken.at(group_name(self.members[member].group))));
         self.set_member_wake(member);
     }
@@ -298,6 +318,20 @@ impl World {
         Ok(())
     }
 
+    /// Checks a thread's tasks after a heartbeat. A deposed coordinator's response proves nothing.
+    fn check_tasks(&mut self, member: usize, sent: Time, is_current: bool) -> Result<(), Broken> {
+        let is_valid = is_current && !self.has_lost_by_permission(self.controller.offsets_partition());
+        let known = &self.members[member];
+        let (owners, name) = (&mut self.groups[known.group].tasks, observed_name(member));
+        let Some(thread) = known.model.thread().filter(|_| is_valid) else {
+            owners.released(&name);
+            return Ok(());
+        };
+        let claim = thread.claim(sent);
+        self.counts.standby_claims += u64::from(!claim.standby.is_empty());
+        owners.claimed(Duration::from_micros(self.now), &name, claim)
+    }
+
     /// Makes a member crash, pause or leave.
     pub fn trouble_member(&mut self, fault: &Fault) {
         if self.members.is_empty() {
@@ -307,6 +341,9 @@ impl World {
         let (now, again_at) = (self.now, self.now + fault.lasts);
         self.counts.member_faults += 1;
         let known = &mut self.members[member];
+        if fault.what != What::PauseMember {
+            self.groups[known.group].tasks.released(&observed_name(member));
+        }
         match fault.what {
             What::PauseMember => known.paused_until = known.paused_until.max(again_at),
             What::MemberLeaves => {
@@ -351,6 +388,11 @@ impl World {
             })
         })
     }
+}
+
+/// The name of a member across its restarts.
+fn observed_name(member: usize) -> String {
+    format!("member-{member}")
 }
 
 fn says_not_coordinator(reply: &Reply) -> bool {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_coordinator::{Call, Reply};
 use klamm_types::{Offset, TopicId};
 
-use super::{classic::Classic, consumer::Consumer};
+use super::{classic::Classic, consumer::Consumer, streams::Thread};
 use crate::plan::Time;
 use crate::rng::Rng;
 
@@ -54,6 +54,11 @@ pub trait Model: std::fmt::Debug {
     /// The partitions it considers its own; `None` if it surely owns none.
     fn claim(&self) -> Option<Claim>;
 
+    /// Only for a member of a streams group.
+    fn thread(&self) -> Option<&Thread> {
+        None
+    }
+
     /// Its position in each partition that it owns.
     fn positions(&mut self) -> &mut BTreeMap<i32, i64>;
 }
@@ -76,6 +81,7 @@ pub struct Member {
 #[derive(Debug)]
 pub struct OpenCall {
     pub call: Call,
+    pub sent: Time,
     pub due: BTreeMap<i32, Offset>,
     /// For a commit: the lowest offset of each partition that the member has tried to commit since. Responses may come
     /// in any order.
@@ -95,9 +101,19 @@ impl Member {
     pub fn new(index: usize, group: usize, kind: usize, start: Time) -> Member {
         let name = format!("member-{index}");
         let model: Box<dyn Model> = match kind % 2 {
-            0 => Box::new(Consumer::new(name, group_name(group), start)),
+            0 => Box::new(Consumer::new(name, group_name(group), start, None)),
             _ => Box::new(Classic::new(name, group_name(group), start)),
         };
+        Member::with(group, model)
+    }
+
+    /// A thread of a streams application.
+    pub fn thread(index: usize, group: usize, process: usize, start: Time) -> Member {
+        let (name, thread) = (format!("thread-{index}"), Some(Thread::new(process)));
+        Member::with(group, Box::new(Consumer::new(name, group_name(group), start, thread)))
+    }
+
+    fn with(group: usize, model: Box<dyn Model>) -> Member {
         Member {
             group,
             model,

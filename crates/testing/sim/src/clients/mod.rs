@@ -7,6 +7,7 @@ mod classic;
 mod consumer;
 mod groups;
 mod member;
+mod streams;
 
 use std::collections::VecDeque;
 
@@ -17,6 +18,7 @@ use klamm_types::{ErrorCode, NodeId, Offset, ProducerEpoch, ProducerId, Sequence
 use crate::broker::{Fetch, ReplicaId};
 pub use groups::{GroupLedger, draw_members};
 pub use member::Member;
+pub use streams::with_modelled_topic;
 
 use crate::plan::{MS, Setup, Time};
 use crate::rng::Rng;
@@ -50,6 +52,8 @@ pub struct Producer {
     /// Its records have keys, and some are tombstones.
     keyed: bool,
     deletes_keys: bool,
+    /// Most of its records have keys, for a share group with key order.
+    has_queue_keys: bool,
     batches: u64,
     pub flights: VecDeque<Flight>,
     /// Nothing that is sent on this connection arrives any more.
@@ -94,6 +98,7 @@ impl Producer {
             made: 0,
             keyed: setup.compacts(index % setup.partitions),
             deletes_keys: setup.tombstones,
+            has_queue_keys: setup.key_order,
             batches: 0,
             flights: VecDeque::new(),
             is_cut: false,
@@ -148,6 +153,11 @@ impl Producer {
                 } else {
                     draw_key(rng)
                 }
+            });
+            let key = key.or_else(|| {
+                self.has_queue_keys
+                    .then(|| crate::shares::draw_queue_key(rng))
+                    .flatten()
             });
             let is_tombstone = self.keyed && self.deletes_keys && rng.below(5) == 0;
             let value = (!is_tombstone).then_some(&value[..]);
