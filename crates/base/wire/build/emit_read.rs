@@ -95,6 +95,7 @@ fn sized(ty: &Type, prefix: &str) -> String {
         Type::Array(item) => match &**item {
             Type::String => format!("{prefix}string_array(flexible)"),
             Type::Int8 => format!("{prefix}i8_array(flexible)"),
+            Type::Int16 => format!("{prefix}i16_array(flexible)"),
             Type::Int32 => format!("{prefix}i32_array(flexible)"),
             Type::Int64 => format!("{prefix}i64_array(flexible)"),
             Type::Struct(name) => format!("{prefix}array(flexible, version, {name}::read)"),

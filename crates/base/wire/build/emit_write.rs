@@ -101,6 +101,7 @@ fn plain(ty: &Type, path: &str, borrowed: bool) -> String {
             Type::Struct(name) => format!("writer.array({reference}, flexible, version, {name}::write)?"),
             Type::String => format!("writer.string_array({reference}, flexible)?"),
             Type::Int8 => format!("writer.i8_array({reference}, flexible)?"),
+            Type::Int16 => format!("writer.i16_array({reference}, flexible)?"),
             Type::Int64 => format!("writer.i64_array({reference}, flexible)?"),
             _ => format!("writer.i32_array({reference}, flexible)?"),
         },

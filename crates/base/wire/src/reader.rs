@@ -249,6 +249,11 @@ impl<'a> Reader<'a> {
         Ok(bytes.iter().map(|byte| byte.cast_signed()).collect())
     }
 
+    pub fn i16_array(&mut self, flexible: bool) -> Result<Vec<i16>> {
+        let count = self.array_length(flexible, 2)?.ok_or(DecodeError::UnexpectedNull)?;
+        (0..count).map(|_| self.i16()).collect()
+    }
+
     pub fn i64_array(&mut self, flexible: bool) -> Result<Vec<i64>> {
         let count = self.array_length(flexible, 8)?.ok_or(DecodeError::UnexpectedNull)?;
         (0..count).map(|_| self.i64()).collect()

@@ -214,6 +214,10 @@ impl Writer {
         self.numbers(items, flexible, Writer::i8)
     }
 
+    pub fn i16_array(&mut self, items: &[i16], flexible: bool) -> Result<()> {
+        self.numbers(items, flexible, Writer::i16)
+    }
+
     pub fn i64_array(&mut self, items: &[i64], flexible: bool) -> Result<()> {
         self.numbers(items, flexible, Writer::i64)
     }
