@@ -1,5 +1,7 @@
 //! The table that classifies Kafka's broker settings and the variables of its images.
 
+use std::sync::LazyLock;
+
 use Class::{Cluster, ClusterAlias, Derived, NoEffect, Node, Refused, Renamed, Warned};
 
 use crate::DESCRIBED;
@@ -106,7 +108,7 @@ pub const TABLE: &[(Class, &str)] = &[
          group.share.delivery.count.limit group.share.min.delivery.count.limit group.share.max.delivery.count.limit \
          group.share.partition.max.record.locks group.share.min.partition.max.record.locks \
          group.share.max.partition.max.record.locks group.share.record.lock.duration.ms \
-         group.share.min.record.lock.duration.ms group.share.max.record.lock.duration.ms \
+         group.share.min.record.lock.duration.ms group.share.max.record.lock.duration.ms group.share.max.release.backoff.ms \
          group.streams.num.standby.replicas group.streams.max.standby.replicas \
          errors.deadletterqueue.auto.create.topics.enable errors.deadletterqueue.topic.name.prefix"),
     (ClusterAlias(&["log.retention.ms"], MINUTE), "log.retention.minutes"),
@@ -215,15 +217,17 @@ pub(crate) fn entries() -> impl Iterator<Item = (String, Class)> {
 }
 
 pub(crate) fn class_of(key: &str) -> Option<Class> {
+    // The table is parsed only once, because a node looks up each of Kafka's settings at its start.
+    static ENTRIES: LazyLock<Vec<(String, Class)>> = LazyLock::new(|| entries().collect());
     let covers = |pattern: &str| {
         pattern
             .split_once('*')
             .is_some_and(|(start, end)| key.starts_with(start) && key.ends_with(end))
     };
-    let exact = entries().find(|(name, _)| name == key);
+    let exact = ENTRIES.iter().find(|(name, _)| name == key);
     exact
-        .or_else(|| entries().find(|(name, _)| covers(name)))
-        .map(|(_, class)| class)
+        .or_else(|| ENTRIES.iter().find(|(name, _)| covers(name)))
+        .map(|(_, class)| *class)
 }
 
 /// Whether an image reads this variable itself, instead of passing it on to Kafka.

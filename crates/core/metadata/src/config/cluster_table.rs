@@ -1,6 +1,7 @@
 //! The table of cluster settings that are not defaults for topics.
 
-use super::group_table::{DELIVERY_COUNTS, LOCK_DURATIONS, RECORD_LOCKS, STANDBY_COUNTS};
+use super::backoff;
+use super::group_table::{BACKOFFS, DELIVERY_COUNTS, LOCK_DURATIONS, RECORD_LOCKS, STANDBY_COUNTS};
 use super::replication::{PRODUCER_EXPIRATION, SHARE_FACTOR, SHARE_MIN_ISR, TRANSACTIONS_MIN_ISR};
 use super::streams::{STANDBYS, STANDBYS_MAX};
 use super::table::{Bounds, ClusterSetting, INT, Kind, POSITIVE};
@@ -160,6 +161,13 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         "3600000",
         LOCK_DURATIONS,
         "The maximum for a group's share.record.lock.duration.ms.",
+    ),
+    cluster(
+        backoff::CLUSTER_MAX,
+        Kind::Int,
+        "60000",
+        BACKOFFS,
+        "The maximum for a group's share.release.backoff.ms and share.release.backoff.max.ms.",
     ),
     cluster(
         "group.share.min.delivery.count.limit",

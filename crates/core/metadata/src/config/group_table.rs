@@ -1,5 +1,6 @@
 //! The table of settings that can be set for a single group.
 
+use super::backoff;
 use super::streams::{GROUP_STANDBYS, STANDBYS};
 use super::table::{Bounds, INT, Kind};
 
@@ -15,6 +16,7 @@ pub struct GroupSetting {
     pub doc: &'static str,
 }
 
+pub(super) const BACKOFFS: Bounds = Bounds::Range(1, 86_400_000);
 pub(super) const DELIVERY_COUNTS: Bounds = Bounds::Range(2, 25);
 pub(super) const RECORD_LOCKS: Bounds = Bounds::Range(100, 10_000);
 pub(super) const STANDBY_COUNTS: Bounds = Bounds::Range(0, INT);
@@ -61,6 +63,22 @@ pub const GROUP_SETTINGS: &[GroupSetting] = &[
         fallback: None,
         default: "",
         doc: "The topic for records that a share group rejects or that reach the delivery limit. Empty means none.",
+    },
+    GroupSetting {
+        name: "klamm.share.key.order.enable",
+        kind: Kind::Boolean,
+        bounds: Bounds::Any,
+        fallback: None,
+        default: "false",
+        doc: "Whether a share group delivers the records of each key one at a time, in offset order.",
+    },
+    GroupSetting {
+        name: "klamm.share.partition.max.waiting.records",
+        kind: Kind::Int,
+        bounds: Bounds::Range(100, 10_000),
+        fallback: None,
+        default: "5000",
+        doc: "How many records of a partition can wait for a backoff or behind their key before later records wait too.",
     },
     GroupSetting {
         name: "share.assignment.interval.ms",
@@ -117,6 +135,30 @@ pub const GROUP_SETTINGS: &[GroupSetting] = &[
         fallback: Some("group.share.record.lock.duration.ms"),
         default: "30000",
         doc: "How long a consumer may hold a record before the record is delivered again.",
+    },
+    GroupSetting {
+        name: backoff::MAX,
+        kind: Kind::Int,
+        bounds: BACKOFFS,
+        fallback: Some(backoff::CLUSTER_MAX),
+        default: "60000",
+        doc: "The longest wait before a record's next delivery.",
+    },
+    GroupSetting {
+        name: backoff::MODE,
+        kind: Kind::String,
+        bounds: Bounds::OneOf(&["off", "fixed", "exponential"]),
+        fallback: None,
+        default: "off",
+        doc: "Whether a released or expired record waits before its next delivery. With exponential, each wait is twice the previous one.",
+    },
+    GroupSetting {
+        name: backoff::FIRST,
+        kind: Kind::Int,
+        bounds: BACKOFFS,
+        fallback: None,
+        default: "2000",
+        doc: "The wait after a record's first failed delivery.",
     },
     GroupSetting {
         name: "share.renew.acknowledge.enable",

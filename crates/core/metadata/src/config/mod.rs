@@ -3,6 +3,7 @@
 //!
 //! Settings in a broker's own file are not handled here. Nothing here changes an image.
 
+mod backoff;
 mod broker_table;
 mod brokers;
 mod check;
@@ -20,6 +21,7 @@ mod tests;
 mod tiers;
 mod tuning_table;
 
+pub use backoff::ReleaseBackoff;
 pub use broker_table::{BROKER_SETTINGS, BrokerSetting, CORDONED_LOG_DIRS, broker_setting, broker_settings};
 pub use broker_table::{CLEANER_RATE, DIRECTORY_MOVE_RATE, FOLLOWER_THROTTLED_RATE, LEADER_THROTTLED_RATE, LOG_LEVEL};
 pub use brokers::{BrokerOverrides, ReplicaSet, ReplicationRates, ThrottledReplicas, compaction_rate};

@@ -4,7 +4,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use super::resolve::{cluster, read};
-use super::{SettingError, cluster_setting, group_setting};
+use super::{ReleaseBackoff, SettingError, cluster_setting, group_setting};
+use crate::feature::SAFEGUARDS_LEVEL;
 use crate::image::{Image, Resource};
 
 /// The topic setting that lets share groups write dead letters to the topic.
@@ -22,6 +23,11 @@ pub struct ShareConfig {
     pub dead_letter_topic: Option<String>,
     /// Whether dead letters contain a copy of the record.
     pub dead_letter_copy: bool,
+    /// `None` if failed records return at once.
+    pub backoff: Option<ReleaseBackoff>,
+    pub key_order: bool,
+    /// The limit for the records of a partition that wait for a backoff or behind their key.
+    pub waiting_max: u32,
 }
 
 /// The value of `share.auto.offset.reset`.
@@ -59,6 +65,9 @@ impl Image {
             renew_enabled: self.group_value(group, "share.renew.acknowledge.enable"),
             dead_letter_topic: Some(topic).filter(|topic| !topic.is_empty()),
             dead_letter_copy: self.group_value(group, "errors.deadletterqueue.copy.record.enable"),
+            backoff: self.release_backoff(group),
+            key_order: self.group_value(group, "klamm.share.key.order.enable"),
+            waiting_max: self.group_value(group, "klamm.share.partition.max.waiting.records"),
         }
     }
 
@@ -100,6 +109,16 @@ impl Image {
         {
             return self.lacks_storage("tiered storage and backups");
         }
+        if [
+            "klamm.share.",
+            "share.release.backoff.",
+            "group.share.max.release.backoff.",
+        ]
+        .iter()
+        .any(|prefix| name.starts_with(prefix))
+        {
+            return self.lacks_level(SAFEGUARDS_LEVEL, "backoff and key order");
+        }
         let prefixes = ["share.", "group.share.", "errors.deadletterqueue."];
         self.lacks_share_groups()
             .filter(|_| prefixes.iter().any(|prefix| name.starts_with(prefix)))
@@ -109,6 +128,7 @@ impl Image {
 
     /// Refuses a group's value outside the cluster's `group.share.min.*` and `group.share.max.*`.
     pub(crate) fn check_share_limits(&self, name: &str, value: &str) -> Result<(), SettingError> {
+        self.check_backoff_limit(name, value)?;
         match (self.share_limits::<i64>(name), value.parse()) {
             (Some((min, max)), Ok(number)) if !(min..=max).contains(&number) => Err(SettingError::BadValue {
                 name: name.into(),
@@ -139,7 +159,7 @@ impl Image {
         }
     }
 
-    fn group_value<T: FromStr + Default>(&self, group: &Resource, name: &str) -> T {
+    pub(super) fn group_value<T: FromStr + Default>(&self, group: &Resource, name: &str) -> T {
         let setting = group_setting(name).expect("the name is in the table");
         let given = self
             .config(group, name)
