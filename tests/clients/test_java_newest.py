@@ -68,7 +68,7 @@ def test_tools_set_up_a_queue(topic_name: str) -> None:
     assert "was upgraded" in tool("FeatureCommand", "upgrade --feature share.version=1")
     features = tool("FeatureCommand", "describe")
     assert re.search(r"share\.version.*FinalizedVersionLevel: 2", features), features
-    assert re.search(r"streams\.version.*FinalizedVersionLevel: 0", features), features
+    assert re.search(r"streams\.version.*FinalizedVersionLevel: 1", features), features
     tool("TopicCommand", f"--create --topic dlq.{topic_name} --config errors.deadletterqueue.group.enable=true")
     settings = [f"errors.deadletterqueue.topic.name=dlq.{topic_name}", "share.auto.offset.reset=by_duration:PT1H"]
     tool("ConfigCommand", f"--group {topic_name} --alter --add-config {','.join(settings)}")

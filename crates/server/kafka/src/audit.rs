@@ -13,9 +13,12 @@
 mod changes;
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use klamm_coordinator::streams::InternalTopic;
+use klamm_types::ErrorCode;
 use klamm_wire::ApiKey;
 use parking_lot::Mutex;
 use tracing::Level;
@@ -61,7 +64,7 @@ pub(crate) fn log(client: &Client, request: &Request, answer: &Answer) {
         request: request.body(),
         response: Bytes::from(segments.concat()),
     };
-    let mut changes = match read(&exchange) {
+    let changes = match read(&exchange) {
         Ok(changes) if changes.is_empty() => return,
         Ok(changes) => changes,
         Err(error) => {
@@ -69,31 +72,50 @@ pub(crate) fn log(client: &Client, request: &Request, answer: &Answer) {
             return;
         }
     };
-    let principal = match client.session.is_node() {
-        true => "node".to_owned(),
-        false => client.principal().to_string(),
-    };
-    let host = client.peer.ip().to_canonical();
-    let asked = changes.len();
-    let audit = &client.shared.audit;
-    audit
-        .lines
-        .lock()
-        .limit(Instant::now(), request.key, &principal, &mut changes);
-    for change in &changes {
-        tracing::info!(
-            target: TARGET,
-            principal,
-            %host,
-            action = change.action,
-            resource = change.resource,
-            details = change.details,
-            result = change.result.name(),
-            "administrative action"
-        );
+    Actor::of(client).log(&client.shared.audit, request.key, changes);
+}
+
+/// Who made a change.
+pub(crate) struct Actor {
+    principal: String,
+    host: IpAddr,
+}
+
+impl Actor {
+    pub fn of(client: &Client) -> Actor {
+        Actor {
+            principal: match client.session.is_node() {
+                true => "node".to_owned(),
+                false => client.principal().to_string(),
+            },
+            host: client.peer.ip().to_canonical(),
+        }
     }
-    if changes.len() < asked && request.key != ApiKey::OffsetCommit && audit.left_out.may_log().is_some() {
-        tracing::warn!(target: TARGET, "too many administrative actions: some are not logged");
+
+    /// Logs the topics that were created for a streams group. No response reports them.
+    pub fn log_internal_topics(&self, audit: &Audit, group: &str, results: &[(&InternalTopic, ErrorCode)]) {
+        let changes = changes::internal_topics(group, results);
+        self.log(audit, ApiKey::StreamsGroupHeartbeat, changes);
+    }
+
+    fn log(&self, audit: &Audit, key: ApiKey, mut changes: Vec<Change>) {
+        let (Actor { principal, host }, asked) = (self, changes.len());
+        audit.lines.lock().limit(Instant::now(), key, principal, &mut changes);
+        for change in &changes {
+            tracing::info!(
+                target: TARGET,
+                principal,
+                %host,
+                action = change.action,
+                resource = change.resource,
+                details = change.details,
+                result = change.result.name(),
+                "administrative action"
+            );
+        }
+        if changes.len() < asked && key != ApiKey::OffsetCommit && audit.left_out.may_log().is_some() {
+            tracing::warn!(target: TARGET, "too many administrative actions: some are not logged");
+        }
     }
 }
 

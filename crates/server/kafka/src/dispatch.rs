@@ -118,7 +118,7 @@ async fn handle(client: &Client, request: &Request, served: Served) -> Answer {
     }
 }
 
-/// The APIs of consumer groups and share groups.
+/// The APIs of consumer groups, share groups and streams groups.
 async fn handle_group(client: &Client, request: &Request) -> Answer {
     match request.key {
         ApiKey::JoinGroup => api::group_members::join(client, request).await,
@@ -141,6 +141,8 @@ async fn handle_group(client: &Client, request: &Request) -> Answer {
         ApiKey::DescribeShareGroupOffsets => api::share_offsets::describe(client, request).await,
         ApiKey::AlterShareGroupOffsets => api::share_offsets::alter(client, request).await,
         ApiKey::DeleteShareGroupOffsets => api::share_offsets::delete(client, request).await,
+        ApiKey::StreamsGroupHeartbeat => api::streams_groups::heartbeat(client, request).await,
+        ApiKey::StreamsGroupDescribe => api::streams_groups::describe(client, request).await,
         key => Err(RequestError::NotServed(key)),
     }
 }
@@ -151,6 +153,7 @@ fn log_limit_refusal(client: &Client, key: ApiKey, answer: &Answer) {
         ApiKey::JoinGroup
         | ApiKey::ConsumerGroupHeartbeat
         | ApiKey::ShareGroupHeartbeat
+        | ApiKey::StreamsGroupHeartbeat
         | ApiKey::OffsetCommit
         | ApiKey::TxnOffsetCommit => ("group", "klamm.max.groups"),
         ApiKey::InitProducerId => ("transactional id", "klamm.max.transactional.ids"),

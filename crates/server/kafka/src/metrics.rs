@@ -39,6 +39,8 @@ klamm_broker::definitions! {
     FETCH_SESSIONS_EVICTED = "fetch_sessions_evicted": Counter, "sessions", [];
     /// Open share sessions: one for each share consumer that fetches from this broker.
     SHARE_SESSIONS = "share_sessions": Gauge, "sessions", [];
+    /// Failed attempts to create a changelog or repartition topic of a streams group.
+    STREAMS_TOPIC_FAILURES = "streams_topic_failures": Counter, "attempts", [];
     /// Failed authentications. A high rate may indicate password guessing.
     LOGINS_REFUSED = "logins_refused": Counter, "logins", [];
     /// Operations that ACLs denied, or would have denied with `authorization=report`.
@@ -62,6 +64,7 @@ pub struct Metrics {
     pub(crate) broken: Counter,
     pub(crate) received_bytes: Counter,
     pub(crate) sent_bytes: Counter,
+    pub(crate) streams_topic_failures: Counter,
     pub(crate) fetch_sessions: Mutex<fetch_sessions::Counts>,
     pub(crate) share_sessions: Mutex<share_sessions::Counts>,
     pub(crate) refusals: Mutex<Refusals>,
@@ -118,6 +121,7 @@ impl Default for Metrics {
             broken: Counter::default(),
             received_bytes: Counter::default(),
             sent_bytes: Counter::default(),
+            streams_topic_failures: Counter::default(),
             fetch_sessions: Mutex::default(),
             share_sessions: Mutex::default(),
             refusals: Mutex::default(),
@@ -193,6 +197,7 @@ impl Metrics {
                 &SHARE_SESSIONS,
                 Value::Gauge(self.share_sessions.lock().sessions as f64),
             ),
+            Family::single(&STREAMS_TOPIC_FAILURES, self.streams_topic_failures.value()),
             Family::single(&LOGINS_REFUSED, self.refused_logins.value()),
             refusals,
             throttled,

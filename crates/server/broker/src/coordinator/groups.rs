@@ -141,6 +141,8 @@ pub(super) struct Seen {
     racks: BTreeMap<NodeId, String>,
     cluster_settings: Option<(i32, usize, usize)>,
     groups: BTreeMap<String, GroupConfig>,
+    /// The default number of standby tasks, and the limit.
+    standbys: (u32, u32),
     access: Arc<AccessRules>,
 }
 
@@ -163,6 +165,7 @@ impl Seen {
             || !racks(image).eq(self.racks.iter().map(|(node, rack)| (*node, rack.as_str())))
             || self.overrides != image.broker_overrides(self.node)
             || self.cluster_settings != Some(cluster_settings(image))
+            || self.standbys != standbys(image)
             || !image
                 .group_configs()
                 .eq(self.groups.iter().map(|(name, config)| (name.as_str(), *config)))
@@ -174,6 +177,7 @@ impl Seen {
         self.overrides = image.broker_overrides(self.node);
         self.access = Arc::clone(image.shared_access());
         self.cluster_settings = Some(cluster_settings(image));
+        self.standbys = standbys(image);
         let groups = image.group_configs();
         self.groups = groups.map(|(name, config)| (name.to_owned(), config)).collect();
     }
@@ -185,11 +189,12 @@ impl Seen {
         let mut settings = Settings {
             initial_rebalance_delay: Duration::from_millis(u64::try_from(delay).unwrap_or(0)),
             groups_max,
+            streams_standby_replicas: image.standby_replicas(None) as usize,
             ..overridden(&inner.config.groups, &self.overrides)
         };
         let own = self.groups.iter();
         settings.own = own
-            .map(|(name, config)| (name.clone(), of_group(&settings, config)))
+            .map(|(name, config)| (name.clone(), of_group(&image, &settings, config)))
             .collect();
         let offsets = image.topic_by_name(OFFSETS_TOPIC);
         let epochs = offsets.map(|topic| topic.partitions.iter().map(|state| state.leader_epoch).collect());
@@ -218,6 +223,10 @@ fn cluster_settings(image: &Image) -> (i32, usize, usize) {
     )
 }
 
+fn standbys(image: &Image) -> (u32, u32) {
+    (image.standby_replicas(None), image.standby_replicas(Some(u32::MAX)))
+}
+
 /// The node's settings after the changes that were made at run time.
 fn overridden(node: &Settings, set: &BrokerOverrides) -> Settings {
     Settings {
@@ -227,13 +236,16 @@ fn overridden(node: &Settings, set: &BrokerOverrides) -> Settings {
         session_timeout_max: set.group_session_timeout_max.unwrap_or(node.session_timeout_max),
         offset_metadata_bytes_max: set.offset_metadata_bytes_max.unwrap_or(node.offset_metadata_bytes_max),
         offsets_retention: set.offsets_retention.unwrap_or(node.offsets_retention),
+        streams_assignment_interval: set
+            .group_streams_assignment_interval
+            .unwrap_or(node.streams_assignment_interval),
         ..node.clone()
     }
 }
 
 /// The node's settings, with the group's own in their place. A heartbeat interval that is set for a group also applies
 /// while nothing changes in the group, instead of the node's shorter one.
-fn of_group(settings: &Settings, own: &GroupConfig) -> Settings {
+fn of_group(image: &Image, settings: &Settings, own: &GroupConfig) -> Settings {
     let or = |own: Option<u32>, other: Duration| own.map_or(other, |ms| Duration::from_millis(ms.into()));
     Settings {
         consumer_assignment_interval: or(
@@ -242,12 +254,22 @@ fn of_group(settings: &Settings, own: &GroupConfig) -> Settings {
         ),
         consumer_heartbeat_interval: or(own.consumer_heartbeat_interval_ms, settings.consumer_heartbeat_interval),
         consumer_resting_interval: or(
-            own.consumer_heartbeat_interval_ms.or(own.share_heartbeat_interval_ms),
+            own.consumer_heartbeat_interval_ms
+                .or(own.share_heartbeat_interval_ms)
+                .or(own.streams_heartbeat_interval_ms),
             settings.consumer_resting_interval,
         ),
         consumer_session_timeout: or(own.consumer_session_timeout_ms, settings.consumer_session_timeout),
         share_heartbeat_interval: or(own.share_heartbeat_interval_ms, settings.share_heartbeat_interval),
         share_session_timeout: or(own.share_session_timeout_ms, settings.share_session_timeout),
+        streams_assignment_interval: or(own.streams_assignment_interval_ms, settings.streams_assignment_interval),
+        streams_heartbeat_interval: or(own.streams_heartbeat_interval_ms, settings.streams_heartbeat_interval),
+        streams_initial_rebalance_delay: or(
+            own.streams_initial_rebalance_delay_ms,
+            settings.streams_initial_rebalance_delay,
+        ),
+        streams_session_timeout: or(own.streams_session_timeout_ms, settings.streams_session_timeout),
+        streams_standby_replicas: image.standby_replicas(own.streams_num_standby_replicas) as usize,
         ..settings.clone()
     }
 }
@@ -303,6 +325,13 @@ mod tests {
         })]);
         assert!(is_news(&meta));
         assert!(!is_news(&meta));
+        meta.apply(vec![Record::Config(Config {
+            resource_type: ResourceType::Broker.into(),
+            name: "group.streams.max.standby.replicas".to_owned(),
+            value: Some("1".to_owned()),
+            ..Default::default()
+        })]);
+        assert!(is_news(&meta));
         meta.apply(vec![Record::FeatureLevel(FeatureLevel {
             name: METADATA_LEVEL.to_owned(),
             level: SECURITY_LEVEL,
@@ -327,12 +356,14 @@ mod tests {
         };
         let own = GroupConfig {
             consumer_session_timeout_ms: Some(9000),
+            streams_num_standby_replicas: Some(5),
             ..GroupConfig::default()
         };
         let expected = Settings {
             consumer_session_timeout: Duration::from_secs(9),
+            streams_standby_replicas: 2,
             ..node.clone()
         };
-        assert_eq!(of_group(&node, &own), expected);
+        assert_eq!(of_group(&Meta::default().image(), &node, &own), expected);
     }
 }

@@ -84,6 +84,10 @@ impl Historian {
                 () = sleep(RETRY_INTERVAL), if !self.waiting.is_empty() => false,
                 _ = sweep.tick() => true,
             };
+            for entry in &batch {
+                let text = || klamm_coordinator::history::render::sentence(&entry.happened);
+                tracing::debug!(target: "klamm_groups", "group {:?}: {}", entry.group, text().escape_debug());
+            }
             self.waiting.extend(batch.drain(..));
             let Some(inner) = self.inner.upgrade() else { return };
             if sweeping {

@@ -232,7 +232,7 @@ impl Coordinators {
             txn::Call::End(end) if end.outcome == Outcome::Commit => Some(self.0.commit_gate.pass().await),
             _ => None,
         };
-        self.0.transactions.call(&self.0, &id, call).await
+        self.0.transactions.call_awaiting_ids(&self.0, &id, call).await
     }
 
     /// The transactions that this broker coordinates, sorted by transactional id.

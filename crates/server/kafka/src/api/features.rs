@@ -29,6 +29,7 @@ const TYPES_FROM: i16 = 1;
 /// How many updates a request may have.
 const UPDATES_MAX: usize = 100;
 const SHARE_VERSION: &str = "share.version";
+const STREAMS_VERSION: &str = "streams.version";
 /// The feature and the level with which scripts enable KIP-848 groups, which Klamm always has.
 const CONSUMER_GROUPS: (&str, i16) = ("group.version", 1);
 
@@ -79,12 +80,11 @@ const KAFKA_FEATURES: &[KafkaFeature] = &[
         max: 2,
         metadata_level: feature::SHARE_LEVEL,
     },
-    // Kafka Streams runs with classic groups.
     KafkaFeature {
-        name: "streams.version",
+        name: STREAMS_VERSION,
         min: 0,
-        max: 0,
-        metadata_level: 0,
+        max: 1,
+        metadata_level: feature::STREAMS_LEVEL,
     },
     // From level 2 on, producers leave it to the brokers to add partitions to their transactions.
     KafkaFeature {
@@ -183,6 +183,9 @@ async fn carry_out(client: &Client, asked: &UpdateFeaturesRequest<'_>, version: 
             if known.name == SHARE_VERSION && enables {
                 image.lacks_share_groups().map_or(Ok(()), |text| Err(refused(text)))?;
                 continue;
+            }
+            if known.name == STREAMS_VERSION && enables {
+                image.lacks_streams_groups().map_or(Ok(()), |text| Err(refused(text)))?;
             }
             check_fixed(known, known.finalized(&image), update.max_version_level)?;
             continue;

@@ -35,6 +35,7 @@ pub(crate) mod share_fetch;
 pub(crate) mod share_groups;
 pub(crate) mod share_offsets;
 mod share_response;
+pub(crate) mod streams_groups;
 pub(crate) mod topic_changes;
 pub(crate) mod transaction_admin;
 pub(crate) mod transaction_offsets;

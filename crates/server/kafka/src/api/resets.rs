@@ -50,7 +50,10 @@ pub(crate) async fn undo(client: &Client, request: &Request) -> Answer {
 pub(crate) fn observe(client: &Client, key: ApiKey) {
     if matches!(
         key,
-        ApiKey::DescribeGroups | ApiKey::ConsumerGroupDescribe | ApiKey::ShareGroupDescribe
+        ApiKey::DescribeGroups
+            | ApiKey::ConsumerGroupDescribe
+            | ApiKey::ShareGroupDescribe
+            | ApiKey::StreamsGroupDescribe
     ) {
         client.group_activity.lock().described();
     }

@@ -7,6 +7,7 @@ mod quotas;
 mod replicas;
 mod resets;
 mod share_offsets;
+mod streams;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -21,6 +22,7 @@ use klamm_wire::{
     Reader, RemoveRaftVoterRequest, Request, UpdateFeaturesRequest, WriteTxnMarkersRequest, read_response_header,
 };
 
+pub(super) use self::streams::internal_topics;
 use crate::api::alter_configs::{BROKER, BROKER_LOGGER, GROUP, TOPIC};
 
 /// The characters of a name or value that are logged. A topic's name is not longer.

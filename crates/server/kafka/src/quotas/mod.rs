@@ -29,7 +29,7 @@ use crate::net::Listener;
 
 pub(crate) use account::{Account, timed};
 use limiter::{Limit, Limiter};
-pub(crate) use mutations::Mutations;
+pub(crate) use mutations::{DeferredCharge, Mutations};
 
 /// A new connection that would have to wait longer is closed after this time.
 const CONNECTION_DELAY_MAX: Duration = Duration::from_secs(1);

@@ -4,6 +4,7 @@
 //! controller's reply, so that failed changes cost nothing.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use klamm_metadata::image::Topic;
 use klamm_metadata::quota::Kind;
@@ -14,6 +15,9 @@ use super::Account;
 use super::limiter::Limit;
 use crate::context::Client;
 use crate::net::request::Request;
+
+/// The outcomes of a change that took effect or may have.
+const CHARGED_CODES: [ErrorCode; 2] = [ErrorCode::None, ErrorCode::RequestTimedOut];
 
 pub(crate) struct Mutations<'a> {
     quota: Option<(&'a Account, Limit)>,
@@ -79,7 +83,7 @@ impl<'a> Mutations<'a> {
     /// Takes each topic's error code, and charges the changes that took effect or may have.
     pub fn charge<'r>(mut self, results: impl Iterator<Item = (&'r str, i16)>) {
         let Some((account, limit)) = self.quota else { return };
-        let charged_codes = [ErrorCode::None, ErrorCode::RequestTimedOut].map(ErrorCode::code);
+        let charged_codes = CHARGED_CODES.map(ErrorCode::code);
         let changed = results.filter(|(_, code)| charged_codes.contains(code));
         let partitions = changed
             .filter_map(|(topic, _)| Some(self.admitted.remove(topic)? as f64))
@@ -90,6 +94,32 @@ impl<'a> Mutations<'a> {
         if self.has_refused || !self.is_strict {
             account.throttle(limit.kind, delay);
         }
+    }
+}
+
+/// The charge for topics that are created after their request was answered. It causes no pause, which would delay the
+/// client's heartbeats.
+pub(crate) struct DeferredCharge(Option<(Arc<Account>, Limit)>);
+
+impl DeferredCharge {
+    /// `None` while the client's bucket is in debt.
+    pub fn admit(client: &Client) -> Option<DeferredCharge> {
+        let Some((account, limit)) = quota(client) else {
+            return Some(DeferredCharge(None));
+        };
+        let balance = account.buckets.with_limiter(|limiter, now| limiter.balance(now, limit));
+        let account = client.account.get().map(|account| (Arc::clone(account), limit));
+        (balance >= 0.0).then_some(DeferredCharge(account))
+    }
+
+    /// Takes each topic's partition count and error code.
+    pub fn settle(self, results: impl Iterator<Item = (i32, ErrorCode)>) {
+        let Some((account, limit)) = self.0 else { return };
+        let changed = results.filter(|(_, code)| CHARGED_CODES.contains(code));
+        let partitions = changed.map(|(partitions, _)| f64::from(partitions)).sum();
+        account
+            .buckets
+            .with_limiter(|limiter, now| limiter.charge(now, limit, partitions));
     }
 }
 

@@ -80,6 +80,7 @@ impl Case {
                 }],
                 ..Default::default()
             }))),
+            ApiKey::StreamsGroupDescribe => crate::streams_groups::described(Vec::new()),
             ApiKey::OffsetDelete => Reply::DeleteOffsets(DeletedOffsets { error, topics }),
             _ => Reply::FetchOffsets(FetchedOffsets {
                 error,
@@ -242,9 +243,15 @@ fn of_groups() -> Vec<Case> {
             needs Delete Group, Read Topic;
         DescribeGroupsRequest { groups: vec!["g"] } 5 needs Describe Group;
         ConsumerGroupDescribeRequest { group_ids: vec!["g"] } 0 needs Describe Group;
+        StreamsGroupDescribeRequest { group_ids: vec!["g"] } 0 needs Describe Group, Describe Topic;
         DeleteGroupsRequest { groups_names: vec!["g"] } 2 needs Delete Group;
     };
     cases.push(case(member, 1, &[(Read, Group), (Describe, Topic)]));
+    cases.push(case(
+        crate::streams_groups::join(),
+        0,
+        &[(Read, Group), (Describe, Topic)],
+    ));
     cases
 }
 

@@ -80,7 +80,7 @@ async fn every_version_lists_what_is_served() {
                 3..3,
                 [
                     supported("share.version", 0, 2),
-                    supported("streams.version", 0, 0),
+                    supported("streams.version", 0, 1),
                     supported("transaction.version", 0, 2),
                 ],
             );

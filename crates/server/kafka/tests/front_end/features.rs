@@ -175,17 +175,22 @@ async fn the_finalized_level_is_the_clusters() {
 }
 
 #[tokio::test]
-async fn scripts_may_enable_share_groups_once_the_metadata_level_has_them() {
-    for (metadata_level, codes) in [(7, [0, 95, 95, 95]), (8, [95, 0, 0, 95])] {
+async fn scripts_may_enable_a_kind_of_group_once_the_metadata_level_has_it() {
+    for (feature, metadata_level, codes) in [
+        ("share.version", 7, [0, 95, 95, 95]),
+        ("share.version", 8, [95, 0, 0, 95]),
+        ("streams.version", 8, [0, 95, 95, 95]),
+        ("streams.version", 9, [95, 0, 95, 95]),
+    ] {
         let mut world = World::three();
         world.level(metadata_level);
         let front = Front::start(Fake::new(world)).await;
         for (level, code) in (0..).zip(codes) {
-            let reply = front.call(&asked(&[("share.version", level)]), 2).await;
+            let reply = front.call(&asked(&[(feature, level)]), 2).await;
             assert_eq!(
                 reply.read::<UpdateFeaturesRequest<'_>>().error_code,
                 code,
-                "{metadata_level}, {level}"
+                "{feature}, {metadata_level}, {level}"
             );
         }
     }

@@ -33,6 +33,7 @@ mod quotas;
 mod reassignments;
 mod share_fetch;
 mod share_groups;
+mod streams_groups;
 mod topic_changes;
 mod topic_partitions;
 mod transactions;

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use klamm_broker::grpc::kafka::Requester;
 use klamm_metadata::feature::OPERATIONS_LEVEL;
+use klamm_metadata::feature::STREAMS_LEVEL;
 use klamm_metadata::quota::{Entity, Kind, Name};
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_types::ErrorCode;
@@ -19,6 +20,7 @@ use tokio::time::timeout;
 use crate::client::{Client, Front, no_topics};
 use crate::fake::Fake;
 use crate::produce::{batch, produce_of};
+use crate::streams_groups::{ask_for, cause_for};
 use crate::world::{Part, World};
 
 /// Far below the throttle times of tiny quotas.
@@ -191,6 +193,16 @@ async fn mutations_are_refused_for_new_clients_and_only_delayed_for_old_ones() {
         assert_eq!(codes, [tried.code(), second.code()]);
         assert!(throttle.contains(&response.throttle_time_ms), "{response:?}");
     }
+}
+
+#[tokio::test]
+async fn the_internal_topics_of_streams_groups_count_as_mutations() {
+    let front = front(Kind::ControllerMutationRate, 1.0).await;
+    front.fake.with(|state| state.world.level(STREAMS_LEVEL));
+    // The fake controller times out, and a change with an unknown outcome is charged.
+    cause_for(&front, &["a"]).await;
+    let detail = ask_for(&front, &["b"]).await;
+    assert!(detail.ends_with("controller_mutation_rate is exceeded"), "{detail}");
 }
 
 #[tokio::test]

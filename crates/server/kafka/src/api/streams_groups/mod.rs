@@ -1,0 +1,135 @@
+//! The members of streams groups: StreamsGroupHeartbeat (88) and StreamsGroupDescribe (89).
+
+mod attempts;
+mod from_wire;
+mod internal_topics;
+mod to_wire;
+
+use klamm_coordinator::streams::{Described, Heartbeat, HeartbeatReply, Refusal};
+use klamm_coordinator::{Call, Reply};
+use klamm_metadata::access::Operation;
+use klamm_types::ErrorCode;
+use klamm_wire::streams_group_describe_response::DescribedGroup;
+use klamm_wire::{
+    StreamsGroupDescribeRequest, StreamsGroupDescribeResponse, StreamsGroupHeartbeatRequest,
+    StreamsGroupHeartbeatResponse,
+};
+
+use crate::access::{Access, Resource};
+use crate::context::Client;
+use crate::net::request::{Answer, Request};
+
+pub(crate) use self::attempts::Attempts;
+use super::coordinator::{error_of, for_each};
+use super::group_members::caller;
+use super::groups::HAS_HIDDEN_TOPICS;
+use super::limits::{check_partitions, distinct};
+use super::share_groups::Failure;
+
+/// Joins a streams group, keeps the membership alive, or leaves the group.
+pub(crate) async fn heartbeat(client: &Client, request: &Request) -> Answer {
+    let body = request.body();
+    let asked: StreamsGroupHeartbeatRequest<'_> = request.decode(&body)?;
+    let lists = [&asked.active_tasks, &asked.standby_tasks, &asked.warmup_tasks];
+    let tasks = lists.into_iter().flatten().flatten();
+    check_partitions(tasks.map(|tasks| ("", tasks.partitions.len())))?;
+    let heartbeat = from_wire::heartbeat(&asked, caller(client, request));
+    match send_heartbeat(client, asked.group_id, heartbeat).await {
+        Ok(reply) => request.answer(&to_wire::heartbeat(asked.member_id, &reply)),
+        Err(failure) => request.answer(&StreamsGroupHeartbeatResponse {
+            error_code: failure.error.code(),
+            error_message: failure.message.as_deref(),
+            ..Default::default()
+        }),
+    }
+}
+
+async fn send_heartbeat(client: &Client, group: &str, heartbeat: Heartbeat) -> Result<HeartbeatReply, Failure> {
+    let access = admit(client, Operation::Read, group)?;
+    heartbeat.validate(group)?;
+    for topic in heartbeat.topology.iter().flat_map(|topology| topology.topics()) {
+        access.check(Operation::Describe, Resource::Topic(topic))?;
+    }
+    let call = Call::StreamsHeartbeat {
+        group: group.to_owned(),
+        heartbeat: Box::new(heartbeat),
+    };
+    let mut reply = match client.groups().coordinate(call).await {
+        Ok(Reply::StreamsHeartbeat(result)) => (*result)?,
+        other => return Err(for_member(error_of(other)).into()),
+    };
+    if !reply.missing_topics.is_empty() {
+        internal_topics::create(client, group, &reply.missing_topics);
+        let names = reply.missing_topics.iter().map(|topic| topic.name.as_str());
+        internal_topics::add_causes(client, names, &mut reply.statuses);
+    }
+    Ok(reply)
+}
+
+/// Kafka Streams retries only the errors about coordinators, and stops after any other.
+fn for_member(error: ErrorCode) -> ErrorCode {
+    match error {
+        ErrorCode::NotCoordinator | ErrorCode::CoordinatorLoadInProgress => error,
+        _ if error.is_retriable() => ErrorCode::CoordinatorNotAvailable,
+        _ => error,
+    }
+}
+
+/// The state, topology and members of streams groups.
+pub(crate) async fn describe(client: &Client, request: &Request) -> Answer {
+    let body = request.body();
+    let asked: StreamsGroupDescribeRequest<'_> = request.decode(&body)?;
+    let names = distinct(&asked.group_ids);
+    let results = for_each(&names, |group| describe_one(client, group)).await;
+    let access = client.access();
+    let groups = names.iter().zip(&results).map(|(&group_id, result)| match result {
+        Ok(group) => DescribedGroup {
+            group_id,
+            authorized_operations: access.operations(asked.include_authorized_operations, Resource::Group(group_id)),
+            statuses: match asked.include_statuses {
+                true => to_wire::described_statuses(&group.statuses),
+                false => Vec::new(),
+            },
+            ..to_wire::described(group)
+        },
+        Err(failure) => DescribedGroup {
+            group_id,
+            error_code: failure.error.code(),
+            error_message: failure.message.as_deref(),
+            ..Default::default()
+        },
+    });
+    request.answer(&StreamsGroupDescribeResponse {
+        groups: groups.collect(),
+        ..Default::default()
+    })
+}
+
+async fn describe_one(client: &Client, group: &str) -> Result<Described, Failure> {
+    let access = admit(client, Operation::Describe, group)?;
+    if group.is_empty() {
+        return Err(ErrorCode::InvalidGroupId.into());
+    }
+    let group = group.to_owned();
+    let mut described = match client.groups().coordinate(Call::DescribeStreamsGroup { group }).await {
+        Ok(Reply::DescribeStreamsGroup(result)) => (*result)?,
+        other => return Err(error_of(other).into()),
+    };
+    let topics = described.topology.topics();
+    for topic in &topics {
+        let checked = access.check(Operation::Describe, Resource::Topic(topic));
+        checked.map_err(|code| Refusal::new(code, HAS_HIDDEN_TOPICS))?;
+    }
+    internal_topics::add_causes(client, topics.into_iter(), &mut described.statuses);
+    Ok(described)
+}
+
+/// Checks the client's permission for the group, and that every broker can read the records of streams groups.
+fn admit<'a>(client: &'a Client, operation: Operation, group: &str) -> Result<Access<'a>, Failure> {
+    let access = client.access();
+    access.check(operation, Resource::Group(group))?;
+    if let Some(message) = client.image().lacks_streams_groups() {
+        return Err(Refusal::new(ErrorCode::UnsupportedVersion, message).into());
+    }
+    Ok(access)
+}
