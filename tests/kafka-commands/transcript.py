@@ -2,6 +2,7 @@
 
 A line that starts with "$ " is a shell command. The lines after it are its standard output, followed by "[exit N]" if
 the command fails. Lines that start with "# " are comments. $A is the node's address and $B is "--bootstrap-server $A".
+$LIB is the folder of shared test programs.
 """
 
 import difflib
@@ -74,6 +75,7 @@ def play(path: Path, klamm: Path, tools: Path) -> Iterator[tuple[str, str, str]]
     environment = os.environ | {
         "PATH": f"{tools}:{os.environ['PATH']}",
         "KLAMM": str(klamm),
+        "LIB": str(Path(__file__).resolve().parents[1] / "lib"),
         "A": f"{host}:29092",
         "B": f"--bootstrap-server {host}:29092",
         "LC_ALL": "C.UTF-8",

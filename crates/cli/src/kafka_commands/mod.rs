@@ -40,7 +40,7 @@ type Outcome = Result<ExitCode, Failure>;
 /// Takes the whole command line, including the program's name.
 type Tool = fn(&[OsString]) -> Outcome;
 
-const TOOLS: [(&str, Tool); 18] = [
+const TOOLS: [(&str, Tool); 19] = [
     ("kafka-topics", |line| block_on(topics::run(parse(line)))),
     ("kafka-console-producer", |line| block_on(producer::run(parse(line)))),
     ("kafka-console-consumer", |line| block_on(consumer::run(parse(line)))),
@@ -49,6 +49,9 @@ const TOOLS: [(&str, Tool); 18] = [
         block_on(share_consumer::run(parse(line)))
     }),
     ("kafka-share-groups", |line| block_on(groups::share::run(parse(line)))),
+    ("kafka-streams-groups", |line| {
+        block_on(groups::streams::run(parse(line)))
+    }),
     ("kafka-configs", |line| {
         block_on(configs::run(configs::Args::from_line(line)))
     }),
@@ -99,6 +102,7 @@ mod tests {
             groups::Args::command(),
             share_consumer::Args::command(),
             groups::share::Args::command(),
+            groups::streams::Args::command(),
             configs::Args::command(),
             acls::Args::command(),
             reassign::Args::command(),

@@ -22,6 +22,9 @@ use crate::error::RequestError;
 /// The type name and protocol type of share groups.
 pub(super) const SHARE: &str = "share";
 
+/// The type name and protocol type of streams groups.
+pub(super) const STREAMS: &str = "streams";
+
 /// The protocol of a group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GroupType {
@@ -29,7 +32,8 @@ pub enum GroupType {
     Classic,
     /// KIP-848.
     Consumer,
-    /// The name of another type; see [`GroupType::is_share`]. Empty if the broker is too old to send one.
+    /// The name of another type; see [`GroupType::is_share`] and [`GroupType::is_streams`]. Empty if the broker is too
+    /// old to send one.
     Unknown(String),
 }
 
@@ -37,6 +41,11 @@ impl GroupType {
     /// Whether this is the type of share groups (KIP-932).
     pub fn is_share(&self) -> bool {
         matches!(self, GroupType::Unknown(name) if name.eq_ignore_ascii_case(SHARE))
+    }
+
+    /// Whether this is the type of streams groups (KIP-1071).
+    pub fn is_streams(&self) -> bool {
+        matches!(self, GroupType::Unknown(name) if name.eq_ignore_ascii_case(STREAMS))
     }
 
     fn from_wire(name: &str) -> GroupType {
@@ -73,7 +82,7 @@ pub enum GroupState {
     Reconciling,
     Stable,
     Dead,
-    /// The name of a state that this client does not know. Empty if the broker is too old to send one.
+    /// The name of another state, such as `NotReady` for a streams group. Empty if the broker is too old to send one.
     Unknown(String),
 }
 
@@ -122,7 +131,7 @@ pub struct GroupMember {
     /// Only KIP-848: the regular expression of its subscription.
     pub topic_regex: Option<String>,
     pub assignment: BTreeSet<TopicPartition>,
-    /// Only KIP-848: its assignment once other members have released their partitions.
+    /// Only KIP-848 and streams groups: its assignment once other members have released their partitions.
     pub target: Option<BTreeSet<TopicPartition>>,
 }
 
@@ -198,7 +207,7 @@ impl Admin {
         join_all(described).await.into_iter().collect()
     }
 
-    /// A classic, KIP-848 or share group with its members.
+    /// A group of any kind with its members.
     ///
     /// ```
     /// # tokio::runtime::Runtime::new()?.block_on(async {
@@ -246,8 +255,12 @@ impl Admin {
             described => return described,
         };
         match self.describe_share(group_id).await {
+            Err(failure) if is_absent(&failure) => {}
+            described => return described,
+        }
+        match self.describe_streams(group_id).await {
             Err(failure) if is_absent(&failure) => Err(not_found),
-            described => described,
+            described => Ok(described?.group),
         }
     }
 

@@ -3,6 +3,7 @@
 pub mod lag;
 pub mod offsets;
 pub mod share;
+mod streams;
 mod undo;
 
 use std::process::ExitCode;
@@ -19,6 +20,7 @@ use klamm_types::{ErrorCode, counted};
 use serde_json::{Value, json};
 
 use self::lag::Report;
+use self::streams::Described;
 use super::{all_tried, connect};
 use crate::Common;
 use crate::confirm::{Preview, print_dry_run};
@@ -33,17 +35,18 @@ pub enum Command {
         /// Only groups in this state, such as Stable or Empty.
         #[arg(long)]
         state: Option<String>,
-        /// Only groups of this type: classic, consumer or share.
+        /// Only groups of this type: classic, consumer, share or streams.
         #[arg(long = "type", value_name = "TYPE")]
         kind: Option<String>,
     },
-    /// Show the state, protocol, epochs, members and lag of groups.
+    /// Show the state, protocol, epochs, members and lag of groups. For a streams group, also show its topology and why it
+    /// is not ready.
     Describe {
         /// One or more group ids.
         #[arg(required = true)]
         groups: Vec<String>,
     },
-    /// Show the members of a group and their partitions.
+    /// Show the members of a group and their partitions or tasks.
     Members {
         /// The group id.
         group: String,
@@ -170,18 +173,19 @@ async fn list(common: &Common, admin: &Admin, state: Option<&str>, kind: Option<
 async fn describe(common: &Common, admin: &Admin, names: &[String]) -> Result<(), Failure> {
     let mut groups = Vec::with_capacity(names.len());
     for name in names {
-        groups.push(admin.describe_group(name).await?);
+        groups.push(Described::fetch(admin, name).await?);
     }
     let mut described = Vec::with_capacity(groups.len());
     for group in &groups {
-        described.push((group, lag_if_available(admin, group).await));
+        described.push((group, lag_if_available(admin, group.group()).await));
     }
     let value: Vec<Value> = described
         .iter()
         .map(|(group, lag)| to_json(group, lag.as_ref()))
         .collect();
     output::print(common.output, &value, |_| {
-        let texts = described.iter().map(|(group, lag)| {
+        let texts = described.iter().map(|(described, lag)| {
+            let group = described.group();
             let number = |epoch: Option<i32>| epoch.map_or_else(|| "-".to_owned(), |epoch| epoch.to_string());
             format!(
                 "group {}\n  type {}, state {}, protocol type {:?}, assignor {:?}\n  group epoch {}, assignment epoch {}\n{}{}",
@@ -192,7 +196,7 @@ async fn describe(common: &Common, admin: &Admin, names: &[String]) -> Result<()
                 group.assignor,
                 number(group.group_epoch),
                 number(group.assignment_epoch),
-                table(&group.members),
+                described.streams().map_or_else(|| table(&group.members), streams::to_text),
                 lag.as_ref().map(|lag| format!("\n{}", lag.text)).unwrap_or_default(),
             )
         });
@@ -216,9 +220,11 @@ async fn lag_if_available(admin: &Admin, group: &GroupDescription) -> Option<Rep
 }
 
 async fn members(common: &Common, admin: &Admin, name: &str) -> Result<(), Failure> {
-    let group = admin.describe_group(name).await?;
-    let value: Vec<Value> = group.members.iter().map(member_to_json).collect();
-    output::print(common.output, &value, |_| table(&group.members))
+    let described = Described::fetch(admin, name).await?;
+    output::print(common.output, &members_to_json(&described), |_| match &described {
+        Described::Streams(group) => streams::members_table(group),
+        Described::Other(group) => table(&group.members),
+    })
 }
 
 fn table(members: &[GroupMember]) -> String {
@@ -245,8 +251,9 @@ fn table(members: &[GroupMember]) -> String {
     table.to_string()
 }
 
-fn to_json(group: &GroupDescription, lag: Option<&Report>) -> Value {
-    json!({
+fn to_json(described: &Described, lag: Option<&Report>) -> Value {
+    let group = described.group();
+    let mut value = json!({
         "group": group.group_id,
         "type": group.group_type.to_string(),
         "state": group.state.to_string(),
@@ -254,11 +261,24 @@ fn to_json(group: &GroupDescription, lag: Option<&Report>) -> Value {
         "assignor": group.assignor,
         "group_epoch": group.group_epoch,
         "assignment_epoch": group.assignment_epoch,
-        "members": group.members.iter().map(member_to_json).collect::<Vec<_>>(),
+        "members": members_to_json(described),
         "lag": lag.filter(|lag| lag.total.unavailable == 0).map(|lag| lag.total.known),
         "known_lag": lag.map(|lag| lag.total.known),
         "partitions": lag.map(|lag| &lag.rows),
-    })
+    });
+    if let Some(group) = described.streams() {
+        streams::add_to_group(&mut value, group);
+    }
+    value
+}
+
+fn members_to_json(described: &Described) -> Vec<Value> {
+    let mut members: Vec<Value> = described.group().members.iter().map(member_to_json).collect();
+    let threads = described.streams().into_iter().flat_map(|group| &group.threads);
+    for (member, thread) in members.iter_mut().zip(threads) {
+        streams::add_to_member(member, thread);
+    }
+    members
 }
 
 fn member_to_json(member: &GroupMember) -> Value {

@@ -15,10 +15,11 @@ use crate::output;
 pub async fn run(client: &Client, name: &str, args: &Args) -> Result<(), Failure> {
     let admin = client.admin();
     let group = admin.describe_group(name).await?;
-    if group.group_type.is_share() {
+    if group.group_type.is_share() || group.group_type.is_streams() {
+        let kind = &group.protocol_type;
         return Err(Failure::new(
             Failure::REFUSED,
-            anyhow!("{name} is a share group; use kafka-share-groups"),
+            anyhow!("{name} is a {kind} group; use kafka-{kind}-groups"),
         ));
     }
     match group.state {

@@ -1,8 +1,9 @@
-//! `kafka-consumer-groups`: its flags, listing and deletion, and the parts that `kafka-share-groups` also uses.
+//! `kafka-consumer-groups`: its flags, listing and deletion, and the parts that the tools for other groups also use.
 
 mod describe;
 mod reset;
 pub mod share;
+pub mod streams;
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -151,7 +152,7 @@ async fn execute(args: &Args) -> Result<(), Failure> {
     for group in groups {
         match args.describe {
             true => describe::run(&client, group, args).await?,
-            false => delete_offsets(&admin, group, &args.topic).await?,
+            false => delete_offsets(&admin, group, named_partitions(&admin, &args.topic).await?).await?,
         }
     }
     Ok(())
@@ -212,6 +213,19 @@ fn list(mut groups: Vec<GroupListing>, args: &Args) -> Result<(), Failure> {
     Ok(outln!("{}", table.to_text())?)
 }
 
+/// The list of share groups or streams groups. `state` is the value of `--state`.
+fn list_with_states(mut groups: Vec<GroupListing>, state: Option<&str>, known: &[&str]) -> Result<(), Failure> {
+    if state.is_none() {
+        return Ok(groups.iter().try_for_each(|group| outln!("{}", group.group_id))?);
+    }
+    let states = filter(state, known)?;
+    groups.retain(|group| states.is_empty() || states.contains(&group.state.to_string()));
+    let mut table = Columns::new(&groups);
+    table.add("GROUP", 15, &|group| group.group_id.clone());
+    table.add("STATE", 0, &|group| group.state.to_string());
+    Ok(outln!("{}", table.to_text())?)
+}
+
 async fn delete(admin: &Admin, groups: &[&str]) -> Result<(), Failure> {
     let outcomes = admin.delete_groups(groups).await.into_iter();
     let outcomes = outcomes.map(|(group, outcome)| (group, outcome.map_err(|error| exception(&error.into()))));
@@ -239,8 +253,7 @@ fn print_deletions(kind: &str, outcomes: Vec<(String, Result<(), String>)>) -> R
     Ok(())
 }
 
-async fn delete_offsets(admin: &Admin, group: &str, topics: &[String]) -> Result<(), Failure> {
-    let partitions = named_partitions(admin, topics).await?;
+async fn delete_offsets(admin: &Admin, group: &str, partitions: BTreeSet<TopicPartition>) -> Result<(), Failure> {
     let refused = admin.delete_group_offsets(group, &partitions).await?;
     match refused.is_empty() {
         true => outln!("Request succeeded for deleting offsets from group {group}.")?,

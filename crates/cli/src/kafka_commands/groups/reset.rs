@@ -1,6 +1,6 @@
-//! `kafka-consumer-groups --reset-offsets`.
+//! `--reset-offsets` of `kafka-consumer-groups`, and the parts that the tools for other groups also use.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -58,6 +58,17 @@ pub fn datetime(text: &str) -> Result<i64, &'static str> {
 }
 
 impl Target {
+    /// Reads the file of `--from-file`. `groups` is the number of `--group` flags.
+    pub fn plan(&self, groups: usize) -> Result<Option<Vec<Row>>, Failure> {
+        let plan = self.from_file.as_deref().map(read_plan).transpose()?;
+        if groups != 1 && plan.iter().flatten().any(|row| row.group.is_none()) {
+            return Err(Failure::usage(
+                "a file without a group column needs exactly one --group",
+            ));
+        }
+        Ok(plan)
+    }
+
     fn position(&self, committed: Option<i64>) -> Position {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let time = self
@@ -78,7 +89,7 @@ impl Target {
 
 /// A line of a reset plan.
 #[derive(Debug, PartialEq, Eq)]
-struct Row {
+pub struct Row {
     /// Plans for a single group omit this column.
     group: Option<String>,
     partition: TopicPartition,
@@ -112,14 +123,9 @@ fn read_plan(path: &Path) -> anyhow::Result<Vec<Row>> {
 }
 
 pub async fn run(admin: &Admin, groups: &[&str], args: &Args) -> Result<(), Failure> {
-    let plan = args.target.from_file.as_deref().map(read_plan).transpose()?;
+    let plan = args.target.plan(args.group.len())?;
     if plan.is_none() && args.topic.is_empty() && !args.all_topics {
         return Err(Failure::usage("--reset-offsets needs --topic or --all-topics"));
-    }
-    if args.group.len() != 1 && plan.iter().flatten().any(|row| row.group.is_none()) {
-        return Err(Failure::usage(
-            "a file without a group column needs exactly one --group",
-        ));
     }
     if !args.execute && !args.dry_run {
         output::note("WARN: No action will be performed as the --execute option is missing.");
@@ -131,12 +137,14 @@ pub async fn run(admin: &Admin, groups: &[&str], args: &Args) -> Result<(), Fail
             described => described?.state,
         };
         if state != GroupState::Empty {
-            outln!(
-                "\nError: Assignments can only be reset if the group '{group}' is inactive, but the current state is {state}."
-            )?;
+            print_active(group, &state)?;
             continue;
         }
-        let offsets = new_offsets(admin, group, plan.as_deref(), args).await?;
+        let partitions = match args.all_topics || plan.is_some() {
+            true => None,
+            false => Some(named_partitions(admin, &args.topic).await?),
+        };
+        let offsets = new_offsets(admin, group, plan.as_deref(), &args.target, partitions).await?;
         if args.execute && !offsets.is_empty() {
             commit(admin, group, &offsets).await?;
         }
@@ -146,32 +154,39 @@ pub async fn run(admin: &Admin, groups: &[&str], args: &Args) -> Result<(), Fail
                 .map(|(partition, offset)| (group, partition, offset)),
         );
     }
-    Ok(print(&rows, args)?)
+    Ok(match args.export {
+        true => print_plan(&rows, args.group.len()),
+        false => print_table(&rows, 15),
+    }?)
 }
 
-async fn new_offsets(
+pub fn print_active(group: &str, state: &GroupState) -> anyhow::Result<()> {
+    outln!(
+        "\nError: Assignments can only be reset if the group '{group}' is inactive, but the current state is {state}."
+    )
+}
+
+/// The offsets of the plan, or else of these partitions, or else of all partitions with a committed offset.
+pub async fn new_offsets(
     admin: &Admin,
     group: &str,
     plan: Option<&[Row]>,
-    args: &Args,
+    target: &Target,
+    partitions: Option<BTreeSet<TopicPartition>>,
 ) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
     let committed = admin.list_group_offsets(group).await?;
     let before = |partition: &TopicPartition| committed.get(partition).map(|committed| committed.offset.0);
-    let by_flag = |partition: &TopicPartition| (partition.clone(), args.target.position(before(partition)));
-    let wanted: Vec<_> = match plan {
-        Some(rows) => {
+    let by_flag = |partition: &TopicPartition| (partition.clone(), target.position(before(partition)));
+    let wanted: Vec<_> = match (plan, partitions) {
+        (Some(rows), _) => {
             let own = rows
                 .iter()
                 .filter(|row| row.group.as_deref().is_none_or(|name| name == group));
             own.map(|row| (row.partition.clone(), Position::Offset(row.offset)))
                 .collect()
         }
-        None if args.all_topics => committed.keys().map(by_flag).collect(),
-        None => named_partitions(admin, &args.topic)
-            .await?
-            .iter()
-            .map(by_flag)
-            .collect(),
+        (None, Some(partitions)) => partitions.iter().map(by_flag).collect(),
+        (None, None) => committed.keys().map(by_flag).collect(),
     };
     let mut offsets = BTreeMap::new();
     for (partition, position) in wanted {
@@ -182,25 +197,24 @@ async fn new_offsets(
     Ok(offsets)
 }
 
-fn print(rows: &[(&str, TopicPartition, i64)], args: &Args) -> anyhow::Result<()> {
-    if args.export {
-        for (group, TopicPartition { topic, partition }, offset) in rows {
-            let group = match args.group.len() {
-                1 => String::new(),
-                _ if group.contains([',', '"', ' ']) => format!("\"{}\",", group.replace('"', "\"\"")),
-                _ => format!("{group},"),
-            };
-            outln!("{group}{topic},{partition},{offset}")?;
-        }
-        return output::print_out("");
+/// Prints CSV for `--from-file`. `groups` is the number of `--group` flags.
+pub fn print_plan(rows: &[(&str, TopicPartition, i64)], groups: usize) -> anyhow::Result<()> {
+    for (group, TopicPartition { topic, partition }, offset) in rows {
+        let group = match groups {
+            1 => String::new(),
+            _ if group.contains([',', '"', ' ']) => format!("\"{}\",", group.replace('"', "\"\"")),
+            _ => format!("{group},"),
+        };
+        outln!("{group}{topic},{partition},{offset}")?;
     }
-    print_table(rows)
+    output::print_out("")
 }
 
-pub fn print_table(rows: &[(&str, TopicPartition, i64)]) -> anyhow::Result<()> {
+/// `width` is the least width of the columns of names.
+pub fn print_table(rows: &[(&str, TopicPartition, i64)], width: usize) -> anyhow::Result<()> {
     let mut table = Columns::new(rows);
-    table.add("GROUP", 15, &|(group, ..)| (*group).to_owned());
-    table.add("TOPIC", 15, &|(_, partition, _)| partition.topic.to_string());
+    table.add("GROUP", width, &|(group, ..)| (*group).to_owned());
+    table.add("TOPIC", width, &|(_, partition, _)| partition.topic.to_string());
     table.add("PARTITION", 10, &|(_, partition, _)| partition.partition.to_string());
     table.add("NEW-OFFSET", 0, &|(.., offset)| offset.to_string());
     outln!("\n{}", table.to_text())

@@ -7,7 +7,7 @@ use klamm_client::admin::{Admin, GroupDescription, GroupListing, GroupState};
 use klamm_client::{Client, ErrorCode};
 
 use super::describe::{assignment, coordinator};
-use super::{connect, filter, finish, named_partitions, print_deletions, reset};
+use super::{connect, finish, list_with_states, named_partitions, print_deletions, reset};
 use crate::commands::group::offsets::look_up;
 use crate::commands::group::share;
 use crate::commands::position::Position;
@@ -96,7 +96,7 @@ async fn execute(args: &Args) -> Result<(), Failure> {
         listed.retain(|group| group.group_type.is_share());
     }
     if args.list {
-        return list(listed, args);
+        return list_with_states(listed, args.state.as_deref(), &["Empty", "Stable", "Dead"]);
     }
     let groups: BTreeSet<&str> = match args.all_groups {
         true => listed.iter().map(|group| group.group_id.as_str()).collect(),
@@ -115,18 +115,6 @@ async fn execute(args: &Args) -> Result<(), Failure> {
         }
     }
     Ok(())
-}
-
-fn list(mut groups: Vec<GroupListing>, args: &Args) -> Result<(), Failure> {
-    if args.state.is_none() {
-        return Ok(groups.iter().try_for_each(|group| outln!("{}", group.group_id))?);
-    }
-    let states = filter(args.state.as_deref(), &["Empty", "Stable", "Dead"])?;
-    groups.retain(|group| states.is_empty() || states.contains(&group.state.to_string()));
-    let mut table = Columns::new(&groups);
-    table.add("GROUP", 15, &|group| group.group_id.clone());
-    table.add("STATE", 0, &|group| group.state.to_string());
-    Ok(outln!("{}", table.to_text())?)
 }
 
 async fn describe(client: &Client, name: &str, args: &Args) -> Result<(), Failure> {
@@ -242,7 +230,7 @@ async fn reset_offsets(admin: &Admin, group: &str, args: &Args) -> Result<(), Fa
     let rows = offsets
         .into_iter()
         .map(|(partition, offset)| (group, partition, offset));
-    Ok(reset::print_table(&Vec::from_iter(rows))?)
+    Ok(reset::print_table(&Vec::from_iter(rows), 15)?)
 }
 
 async fn delete_offsets(admin: &Admin, group: &str, topics: &[String]) -> Result<(), Failure> {
