@@ -1,4 +1,4 @@
-//! Consumer and share groups: their names at once, their lag for those that somebody looks at.
+//! Groups of all kinds: their names at once, their lag for those that somebody looks at.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use crate::input::{Asked, Long};
 use crate::offsets::{self, BROKER_PATIENCE, Logs};
 use crate::refusal::{Refusal, needs};
 use crate::topics::must_exist;
-use crate::{Shared, share_groups};
+use crate::{Shared, share_groups, streams_groups};
 
 /// Groups whose lag is asked for at once.
 const LAGS_MAX: usize = 100;
@@ -259,6 +259,9 @@ async fn describe(client: &Client, group: &str) -> Result<Json<Value>, Refusal> 
     response["coordinator"] = json!(coordinator.0);
     response["assignor"] = json!(Some(&described.assignor).filter(|name| !name.is_empty()));
     response["members"] = json!(members(&described));
+    if described.group_type.is_streams() {
+        response["streams"] = streams_groups::details(&admin.describe_streams_group(group).await?);
+    }
     Ok(Json(response))
 }
 

@@ -31,6 +31,7 @@ mod settings;
 mod share_groups;
 mod storage;
 mod streams;
+mod streams_groups;
 mod topics;
 mod transactions;
 

@@ -27,7 +27,8 @@ export function shownValue(name: string, value: string): string {
 const SECTIONS: readonly (readonly [string, RegExp])[] = [
   ["Retention", /^(log\.)?(retention|cleanup)\./],
   ["Tiers and backups", /^(log\.)?(local\.retention|remote)\.|^(bucket|tier|klamm\.backup)\./],
-  ["Share groups", /^(group\.)?share\./],
+  ["Share groups", /^(group\.|klamm\.)?share\./],
+  ["Streams groups", /^(group\.)?streams\./],
   ["Consumer groups", /^(group|consumer|offsets?)\./],
   ["Transactions", /^transaction/],
   ["Replication", /replica|insync|leader|durability/],

@@ -45,6 +45,8 @@ export interface Partition {
   start: string | null;
   end: string | null;
   bytes: string | null;
+  /** The size in the bucket. Older nodes omit it. */
+  tieredBytes?: string | null;
 }
 
 export interface Topic {
@@ -103,6 +105,13 @@ export interface GroupPartition extends Place {
   consumers?: number;
   /** Why the group cannot make progress here. */
   stall?: string | null;
+  /** Null unless the group has a backoff or key order. */
+  waiting?: string | null;
+  blocked?: string | null;
+  hotKeyOffset?: string | null;
+  hotKeyRecords?: string | null;
+  /** Why waiting records hold up the others. */
+  slowdown?: string | null;
 }
 
 export interface Group {
@@ -117,6 +126,35 @@ export interface Group {
   deadLetterTopic?: string | null;
   /** Why that topic is unusable. */
   deadLetterFault?: string | null;
+  /** The ids of a share group's members that have disconnected or missed a heartbeat. */
+  absentMembers?: string[];
+  /** Only a streams group has this field. */
+  streams?: { statuses: string[]; subtopologies: Subtopology[]; threads: StreamThread[] };
+}
+
+export interface Subtopology {
+  id: string;
+  inputs: string[];
+  repartitionSinks: string[];
+  changelogs: string[];
+}
+
+export interface Tasks {
+  subtopology: string;
+  partitions: number[];
+}
+
+export interface StreamThread {
+  id: string;
+  clientId: string;
+  host: string;
+  process: string;
+  /** The address for interactive queries. */
+  endpoint: string | null;
+  active: Tasks[];
+  standby: Tasks[];
+  /** The thread does not have its target assignment yet. */
+  isReconciling: boolean;
 }
 
 export interface OffsetChange extends Place {

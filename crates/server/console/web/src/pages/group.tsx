@@ -1,4 +1,4 @@
-// One consumer or share group: how far it is behind, who reads what, what happened to it, and setting its offsets.
+// One group of any kind: how far it is behind, who reads what, what happened to it, and setting its offsets.
 
 import type { JSX } from "preact";
 import { useMemo, useState } from "preact/hooks";
@@ -19,14 +19,16 @@ import { command } from "../text";
 import type { Group, GroupHappened, GroupPartition, History, Member } from "../types";
 import { Lag, State } from "./groups";
 import { DeleteOffsets, ResetOffsets, isShare, resetSetting } from "./offsets";
+import { QueueNotes, waitColumns, waitFacts } from "./queue";
 import { Settings } from "./settings";
+import { Statuses, Threads, Topology } from "./streams";
 import { UndoReset } from "./undo-reset";
 
 const REFRESH_MS = 2000;
 const ENTRIES_MAX = 200;
 const CAUSES_MAX = 5;
 /** The settings that apply to each type of group. Classic groups have none. */
-const SETTINGS: Record<string, RegExp> = { share: /^(share|errors)\./, consumer: /^consumer\./ };
+const SETTINGS: Record<string, RegExp> = { share: /^(share|klamm\.share|errors)\./, consumer: /^consumer\./, streams: /^streams\./ };
 
 export function GroupPage({ id }: { id: string }): JSX.Element {
   const loaded = useLoaded(`group ${id}`, (signal) => get<Group>(path`api/groups/${id}`, signal), REFRESH_MS);
@@ -77,6 +79,7 @@ function Details({ group }: { group: Group }): JSX.Element {
   const activity: [string, JSX.Element | string][] = [
     ["In flight", count(sum(group.partitions.map(({ inFlight }) => inFlight ?? null)))],
     ["Redeliveries", count(sum(group.partitions.map(({ redeliveries }) => redeliveries ?? null)))],
+    ...waitFacts(group),
   ];
   const { deadLetterTopic, deadLetterFault } = group;
   if (typeof deadLetterTopic === "string") {
@@ -101,11 +104,13 @@ function Details({ group }: { group: Group }): JSX.Element {
           ["Protocol", [group.type, group.assignor].filter(Boolean).join(", ")],
         ]}
       />
+      {group.streams && <Statuses of={group.streams.statuses} />}
       {[...new Set(stalls.map(({ stall }) => stall))].slice(0, CAUSES_MAX).map((cause) => (
         <p key={cause} class="problem">
           The queue is stalled in {plural(stalls.filter(({ stall }) => stall === cause).length, "partition")}: {cause}
         </p>
       ))}
+      <QueueNotes group={group} />
       {deadLetterFault && stalls.length === 0 && <p class="problem">The first rejected record will stall the queue: {deadLetterFault}</p>}
       {unavailable > 0 && <p class="note">The total lag excludes {plural(unavailable, "unavailable partition")}.</p>}
       {uncommitted > 0 && (
@@ -122,16 +127,17 @@ function Details({ group }: { group: Group }): JSX.Element {
       {sorted.length > 0 ? (
         <Table
           label="Partitions and their lag"
-          columns={isShare(group) ? SHARE_COLUMNS : partitionColumns(members)}
+          columns={isShare(group) ? [...SHARE_COLUMNS, ...waitColumns(group)] : partitionColumns(members)}
           rows={sorted}
           keyOf={({ topic, partition }) => `${topic}/${partition}`}
         />
       ) : (
         <Empty title="The group has no assigned partitions or committed offsets" />
       )}
+      {group.streams && <Topology of={group.streams.subtopologies} />}
       <h2>Members</h2>
       {group.members.length > 0 ? (
-        <Table label="Members" columns={MEMBER_COLUMNS} rows={group.members} keyOf={({ id }) => id} />
+        <Members group={group} />
       ) : (
         <Empty title="The group has no active members">
           {isShare(group) ? "A share group keeps its progress until it is deleted." : "Committed offsets are kept until their retention period ends."}
@@ -139,6 +145,11 @@ function Details({ group }: { group: Group }): JSX.Element {
       )}
     </>
   );
+}
+
+function Members({ group }: { group: Group }): JSX.Element {
+  if (group.streams) return <Threads of={group.streams.threads} />;
+  return <Table label="Members" columns={MEMBER_COLUMNS} rows={group.members} keyOf={({ id }) => id} />;
 }
 
 const PLACE_COLUMNS: Column<GroupPartition>[] = [
@@ -226,7 +237,7 @@ async function historyOf(id: string, signal: AbortSignal): Promise<Told> {
 
 function Happened({ id, coordinator }: { id: string; coordinator: number | undefined }): JSX.Element {
   const loaded = useLoaded(`history of ${id}`, (signal) => historyOf(id, signal), 5000);
-  const isBad = (what: string): boolean => what === "member_removed" || what === "unowned";
+  const isBad = (what: string): boolean => ["member_removed", "unowned", "not_ready", "shutdown_requested"].includes(what);
   return (
     <Show of={loaded}>
       {({ entries, isElsewhere }) => {

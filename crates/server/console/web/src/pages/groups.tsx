@@ -145,7 +145,7 @@ export function Lag({ of, isPartial, hasUncommitted }: LagProps): JSX.Element {
   return reason ? <span title={reason}>at least {count(of)}</span> : <>{count(of)}</>;
 }
 
-const TONES: Record<string, Tone> = { stable: "good", empty: "plain", dead: "bad", stalled: "bad" };
+const TONES: Record<string, Tone> = { stable: "good", empty: "plain", dead: "bad", stalled: "bad", "not ready": "bad" };
 
 export function State({ of }: { of: string }): JSX.Element {
   const words = of.replace(/([a-z])([A-Z])/g, "$1 $2").toLowerCase();
