@@ -37,6 +37,7 @@ const RULES: &[(&str, Rule, &str)] = &[
         Rule::Presence,
         "Klamm has its own wording",
     ),
+    (".status_detail", Rule::Presence, "Klamm has its own wording"),
     (".documentation", Rule::Presence, "Klamm has its own wording"),
     (".controller_id", Rule::Broker, "any live broker will do"),
     (
@@ -55,6 +56,7 @@ const RULES: &[(&str, Rule, &str)] = &[
     ("JoinGroup.members", Rule::Unordered, HASH_MAP),
     ("DescribeGroups.groups.members", Rule::Unordered, HASH_MAP),
     ("ConsumerGroupDescribe.groups.members", Rule::Unordered, HASH_MAP),
+    ("StreamsGroupDescribe.groups.members", Rule::Unordered, HASH_MAP),
     (".topic_partitions", Rule::Unordered, "a set"),
     (".topic_partitions.partitions", Rule::Unordered, "a set"),
     (
@@ -68,6 +70,7 @@ const RULES: &[(&str, Rule, &str)] = &[
         Rule::Ignored,
         "a tagged field that only Klamm has",
     ),
+    (".absent_members", Rule::Ignored, "a tagged field that only Klamm has"),
     (".in_flight_count", Rule::Ignored, "a tagged field that only Klamm has"),
     (".redelivery_count", Rule::Ignored, "a tagged field that only Klamm has"),
     ("ListGroups.groups", Rule::Unordered, HASH_MAP),

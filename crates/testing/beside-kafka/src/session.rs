@@ -189,6 +189,13 @@ impl<'c> Session<'c> {
         }
     }
 
+    /// Removes all other top-level fields from the last response.
+    pub fn keep_fields(&mut self, names: &[&str]) {
+        if let Some(Answer::Message(Tree::Fields(fields))) = self.exchanges.last_mut().map(|last| &mut last.answer) {
+            fields.retain(|(field, _)| names.contains(field));
+        }
+    }
+
     /// The last recorded response.
     pub fn answer(&self) -> Result<&Tree> {
         match self.exchanges.last().map(|exchange| &exchange.answer) {

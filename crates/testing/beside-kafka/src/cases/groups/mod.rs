@@ -1,4 +1,4 @@
-//! Group APIs: coordinators, classic, KIP-848 and share groups with their members, and their offsets.
+//! Group APIs: coordinators, classic, KIP-848, share and streams groups with their members, and their offsets.
 
 mod administration;
 mod commit;
@@ -15,6 +15,7 @@ mod members;
 mod migration;
 mod offsets;
 mod share;
+mod streams;
 mod sync;
 
 use crate::cases::Cases;
@@ -34,6 +35,7 @@ pub fn cases(cases: &mut Cases) {
         consumer_offsets::cases,
         migration::cases,
         share::cases,
+        streams::cases,
         expiry::cases,
     ]);
 }
