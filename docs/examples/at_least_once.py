@@ -13,10 +13,15 @@ def fail_on_error(error: KafkaError | None, _: Message) -> None:
 brokers = {"bootstrap.servers": os.environ["KLAMM_BOOTSTRAP"]}
 consumer = Consumer({**brokers, "group.id": "billing", "auto.offset.reset": "earliest", "enable.auto.commit": False})
 producer = Producer({**brokers, "enable.idempotence": True})
-consumer.subscribe([os.environ["KLAMM_INPUT"]])
+orders: list[Message] = []
+# After a rebalance, the consumer reads the uncommitted records again.
+consumer.subscribe([os.environ["KLAMM_INPUT"]], on_revoke=lambda *_: orders.clear())
 
 while True:
-    orders = [order for order in consumer.consume(100, timeout=0.05) if not order.error()]
+    orders.clear()
+    while len(orders) < 100 and (order := consumer.poll(0.02)) is not None:
+        if not order.error():
+            orders.append(order)
     if orders:
         for order in orders:
             producer.produce(os.environ["KLAMM_OUTPUT"], key=order.key(), value=order.value(), callback=fail_on_error)

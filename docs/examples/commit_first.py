@@ -2,15 +2,20 @@
 
 import os
 
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, Message, Producer
 
 brokers = {"bootstrap.servers": os.environ["KLAMM_BOOTSTRAP"]}
 consumer = Consumer({**brokers, "group.id": "billing", "auto.offset.reset": "earliest", "enable.auto.commit": False})
 producer = Producer({**brokers, "enable.idempotence": True})
-consumer.subscribe([os.environ["KLAMM_INPUT"]])
+orders: list[Message] = []
+# After a rebalance, the consumer reads the uncommitted records again.
+consumer.subscribe([os.environ["KLAMM_INPUT"]], on_revoke=lambda *_: orders.clear())
 
 while True:
-    orders = [order for order in consumer.consume(100, timeout=0.05) if not order.error()]
+    orders.clear()
+    while len(orders) < 100 and (order := consumer.poll(0.02)) is not None:
+        if not order.error():
+            orders.append(order)
     if orders:
         consumer.commit(asynchronous=False)
         for order in orders:

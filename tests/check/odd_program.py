@@ -22,7 +22,7 @@ def outputs_for(number):
     match oddity:
         case "filter":
             return [number] * (number % 3)
-        case "drop-one" if number == 130:
+        case "drop-one" if number == 200:
             return []
         case "hang" if number >= 200:
             time.sleep(3600)

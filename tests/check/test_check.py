@@ -90,6 +90,15 @@ def test_each_example_keeps_its_own_guarantee_through_every_fault(name, guarante
     assert len(faults(report)) == (11 if name == "transactional" else 10)
 
 
+def test_automatic_commits_lose_records_whose_writes_are_pending():
+    report = check("failed", "--only kill-before-write", sys.executable, HERE / "auto_commit.py")
+    assert ("lost", "kill-before-write") in findings(report)
+
+
+def test_a_share_group_loses_nothing():
+    check("passed", "--any-order", sys.executable, HERE / "share_worker.py")
+
+
 def test_the_id_can_be_in_a_header_or_a_field():
     check("passed", "--guarantee exactly-once --faults 1 --id header:order --keys 5", *odd("none"))
     check("passed", "--guarantee exactly-once --faults 1 --id json:order.id", *odd("none"))
@@ -98,8 +107,8 @@ def test_the_id_can_be_in_a_header_or_a_field():
 
 
 def test_planted_wrong_outputs_are_found():
-    report = check("failed", "--only lose-ack --faults 3", *odd("drop-one"))
-    assert [(finding["kind"], finding["inputs"]) for finding in report["findings"]] == [("lost", [130])]
+    report = check("failed", "--only lose-ack --faults 4", *odd("drop-one"))
+    assert [(finding["kind"], finding["inputs"]) for finding in report["findings"]] == [("lost", [200])]
     assert check("failed", "--only lose-ack", *odd("reverse"))["reordered"] > 0
 
 
@@ -147,6 +156,19 @@ def test_a_killed_check_leaves_no_process_and_no_file(tmp_path):
         until("the program runs", lambda: pid.exists() and pid.read_text())
         process.kill()
     until("the program and the cluster are gone", lambda: not is_alive(pid) and not any(folder.iterdir()))
+
+
+def test_a_secured_cluster_passes_its_client_properties_to_the_program():
+    command = [os.environ["KLAMM"], "dev", "--temporary", "--nodes=1", "--tls", "--sasl"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as dev:
+        try:
+            folder = json.loads(dev.stdout.readline())["folder"]
+            klamm = f"{os.environ['KLAMM']} -b {{bootstrap}} --command-config {{properties}}"
+            pipeline = f"{klamm} consume orders --group copy | {klamm} produce invoices"
+            flags = f"--in {folder} --id json:id --any-order --guarantee exactly-once --only lose-ack"
+            check("passed", flags, "sh", "-c", pipeline)
+        finally:
+            dev.terminate()
 
 
 def test_a_running_cluster_of_one_node_can_be_used_once_per_topic():

@@ -81,32 +81,46 @@ impl Session<'_> {
 
     async fn kill_before_write(&mut self, step: &Step) -> Result<(), Stop> {
         let fault = lasting("Produce", "NOT_ENOUGH_REPLICAS").topic(&self.args.output_topic);
-        self.began(step, "made the program's writes fail, and then killed it");
+        let entry = self.began(step, "made the program's writes fail, and then killed it");
         self.control.inject(fault).await?;
         let first = self.topics.sent();
         self.topics.send(self.args.records).await?;
-        self.await_hit(self.args.idle_timeout).await?;
+        // A write with acks=0 cannot be made to fail, so its output appears.
+        let began = Instant::now();
+        while !self.await_hit(PACE * 2).await?
+            && self.topics.answered.last().is_none_or(|&id| id < first)
+            && began.elapsed() < self.args.idle_timeout
+        {}
         // A program that commits too early does so now, or at its next automatic commit.
         self.await_commit(first + 1, self.commit_delay).await?;
-        self.replace_program().await
+        self.replace_program(entry, "whose writes had not failed").await
     }
 
     async fn kill_before_commit(&mut self, step: &Step) -> Result<(), Stop> {
-        self.began(step, "made the program's commits fail, and then killed it");
+        let entry = self.began(step, "made the program's commits fail, and then killed it");
         for (api, error) in COMMITS {
             self.control.inject(lasting(api, error).topic(&self.args.input)).await?;
         }
         self.topics.send(self.args.records).await?;
         self.await_hit(self.commit_delay).await?;
         self.watch(WRITE_TIME).await?;
-        self.replace_program().await
+        self.replace_program(entry, "which had tried no commit").await
     }
 
-    async fn replace_program(&mut self) -> Result<(), Stop> {
+    /// `unhit` corrects the timeline's `entry` if no request has failed.
+    async fn replace_program(&mut self, entry: usize, unhit: &str) -> Result<(), Stop> {
         self.kill().await?;
-        self.control.clear_faults(None).await?;
+        if !self.clear_faults().await? {
+            self.topics.history.timeline[entry].text = format!("killed the program, {unhit}");
+        }
         self.restart().await?;
         self.catch_up().await
+    }
+
+    /// Returns whether any of the faults has fired.
+    async fn clear_faults(&self) -> Result<bool, Stop> {
+        let cleared = self.control.clear_faults(None).await?;
+        Ok(cleared.iter().any(|fault| fault.fired > 0))
     }
 
     /// Injects a fault that fires once. `words` say that it has fired, and why it may not have.
@@ -122,13 +136,7 @@ impl Session<'_> {
         self.topics.send(self.args.records).await?;
         self.catch_up().await?;
         self.await_hit(patience).await?;
-        if self
-            .control
-            .clear_faults(None)
-            .await?
-            .iter()
-            .any(|fault| fault.fired > 0)
-        {
+        if self.clear_faults().await? {
             return self.catch_up().await;
         }
         self.topics.history.timeline.remove(entry);
@@ -167,7 +175,7 @@ impl Session<'_> {
 
     /// The members learn of a rebalance at their next heartbeat, so the inputs keep coming until then.
     async fn rebalance(&mut self, step: &Step, group: &str) -> Result<(), Stop> {
-        self.began(step, &format!("rebalanced group {group}"));
+        let entry = self.began(step, &format!("rebalanced group {group}"));
         let (control, name) = (self.control.with_timeout(self.args.idle_timeout), group.to_owned());
         let telling = tokio::spawn(async move { control.rebalance(&name).await });
         self.topics.send(self.args.records).await?;
@@ -177,8 +185,8 @@ impl Session<'_> {
         }
         // The only member may have left or died meanwhile. The program's outputs show whether it recovers.
         if let Err(error) = telling.await.context("rebalancing")? {
-            let text = format!("the rebalance did not reach every member: {error}");
-            self.note(self.topics.now_ms(), None, text);
+            self.topics.history.timeline.remove(entry);
+            self.missed(step, &error.to_string());
         }
         self.catch_up().await
     }

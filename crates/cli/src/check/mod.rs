@@ -17,9 +17,12 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::builder::RangedU64ValueParser;
+use futures_util::future::OptionFuture;
 use klamm_control::{Control, Launch};
+use klamm_types::counted;
 use klamm_verify::application::{Expectation, Fault, Guarantee, IdSource, Order, Report, Verdict, judge, schedule};
 
+use crate::dev::Owner;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::runtime::{block_on, stop_signals};
@@ -135,7 +138,7 @@ pub fn run(common: &Common, args: &Args) -> Result<ExitCode, Failure> {
     }
     args.validate(common)?;
     block_on(async {
-        let report = in_cluster(args).await?;
+        let report = in_cluster(args, common.output).await?;
         output::print(common.output, &report, |report| report.text.clone())?;
         Ok(match report.verdict {
             Verdict::Passed => ExitCode::SUCCESS,
@@ -145,10 +148,10 @@ pub fn run(common: &Common, args: &Args) -> Result<ExitCode, Failure> {
     })
 }
 
-async fn in_cluster(args: &Args) -> Result<Report, Failure> {
+async fn in_cluster(args: &Args, format: Format) -> Result<Report, Failure> {
     if let Some(folder) = &args.folder {
         let control = Control::in_folder(folder).map_err(|error| Failure::new(Failure::UNREACHABLE, error.into()))?;
-        return check(args, &control).await;
+        return check(args, format, &control).await;
     }
     let mut launch = Launch::new().program(std::env::current_exe().context("finding the path of this program")?);
     for setting in &args.settings {
@@ -157,13 +160,14 @@ async fn in_cluster(args: &Args) -> Result<Report, Failure> {
         launch = launch.set(name, value);
     }
     let cluster = launch.start().await.context("starting a temporary cluster")?;
-    let report = check(args, &cluster).await;
+    let report = check(args, format, &cluster).await;
     cluster.shutdown().await;
     report
 }
 
-async fn check(args: &Args, control: &Control) -> Result<Report, Failure> {
-    let mut signals = stop_signals()?;
+async fn check(args: &Args, format: Format, control: &Control) -> Result<Report, Failure> {
+    let owner = args.end_with.map(|process| Owner::find(Some(process)));
+    let owner = owner.transpose()?.flatten();
     // Small enough for JavaScript's numbers.
     let seed = args.seed.unwrap_or_else(|| rand::random::<u32>().into());
     let kinds = if args.only.is_empty() {
@@ -172,24 +176,22 @@ async fn check(args: &Args, control: &Control) -> Result<Report, Failure> {
         &args.only
     };
     let steps = schedule(seed, kinds, args.faults.unwrap_or(kinds.len()));
+    if format == Format::Table {
+        output::note(format_args!(
+            "running {} with --seed {seed}",
+            counted(steps.len(), "fault")
+        ));
+    }
     let mut session = Session::open(args, control).await?;
+    let mut signals = stop_signals()?;
     let outcome = tokio::select! {
         outcome = session.run(&steps) => outcome,
         () = signals.recv() => Err(anyhow::anyhow!("the check was interrupted").into()),
-        () = end_of(args.end_with) => Err(anyhow::anyhow!("the process that started the check has ended").into()),
+        Some(()) = OptionFuture::from(owner.as_ref().map(Owner::end)) => Err(anyhow::anyhow!("the process that started the check has ended").into()),
     };
     let closed = session.close().await;
     outcome?;
     let mut history = closed?;
     history.seed = seed;
     Ok(judge(&history, args.expectation()))
-}
-
-async fn end_of(process: Option<i32>) {
-    let Some(process) = process else {
-        return std::future::pending().await;
-    };
-    while keeper::is_alive(process) {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
 }

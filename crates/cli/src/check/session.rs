@@ -89,9 +89,12 @@ struct Abandoned {
 impl<'a> Session<'a> {
     pub async fn open(args: &'a Args, control: &'a Control) -> Result<Session<'a>, Failure> {
         let cluster = control.status().await.context("asking `klamm dev` for its addresses")?;
+        let properties = cluster.security.properties_file.clone().unwrap_or_default();
+        let properties = properties.to_string_lossy();
         let values = [
             ("bootstrap", cluster.bootstrap.as_str()),
             ("registry", &cluster.registry),
+            ("properties", &properties),
             ("input", &args.input),
             ("output", &args.output_topic),
         ];
@@ -133,8 +136,9 @@ impl<'a> Session<'a> {
 
     /// Ends the program and leaves the cluster healthy, also after a failure.
     pub async fn close(mut self) -> Result<History, Failure> {
-        self.program.kill().await?;
+        let killed = self.program.kill().await;
         self.control.heal().await.context("healing the cluster")?;
+        killed?;
         self.evict().await?;
         let mut history = self.topics.start_over();
         history.program_log = self.program.last_lines();
@@ -168,6 +172,8 @@ impl<'a> Session<'a> {
         self.find_groups().await?;
         if !self.await_commit(first + 1, PROMPT_COMMIT).await? {
             self.commit_delay = TIMED_COMMIT;
+            // Until its first commit, a restarted program would begin at the end of the topic again.
+            self.await_commit(first + 1, TIMED_COMMIT).await?;
         }
         Ok(())
     }
@@ -306,7 +312,7 @@ impl<'a> Session<'a> {
             self.exits += 1;
             if self.exits == EXITS_MAX {
                 return Err(Stop::Stall(format!(
-                    "it exited {EXITS_MAX} times in a row, at last with {status}"
+                    "it exited {EXITS_MAX} times in a row, the last time with {status}"
                 )));
             }
             let text = format!("the program exited ({status}), and was started again");

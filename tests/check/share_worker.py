@@ -1,0 +1,14 @@
+"""A worker of a share group, which accepts each record once its output is written."""
+
+import os
+
+from confluent_kafka import Producer, ShareConsumer
+
+brokers = {"bootstrap.servers": os.environ["KLAMM_BOOTSTRAP"]}
+consumer, producer = ShareConsumer({**brokers, "group.id": "workers"}), Producer(brokers)
+consumer.subscribe([os.environ["KLAMM_INPUT"]])
+while True:
+    for record in consumer.poll(0.1):
+        if not record.error():
+            producer.produce(os.environ["KLAMM_OUTPUT"], record.value(), record.key())
+    producer.flush()
