@@ -284,6 +284,13 @@ groups:
         annotations:
           summary: "{{ $labels.group }} cannot write the dead letters of {{ $labels.topic }}"
           description: Deliveries stop once the in-flight limit is reached. The broker's log gives the cause.
+      - alert: KlammShareHotKey
+        expr: max by (group, topic) (klamm_share_hot_key_records) > 2500
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "One key holds up {{ $labels.group }} on {{ $labels.topic }}"
+          description: The key takes over half of the default limit on waiting records. klamm group lag finds the key.
       - alert: KlammShareLocksExpiring
         expr: sum by (group, topic) (rate(klamm_share_expired_records_total[5m])) > 0.01 * sum by (group, topic) (rate(klamm_share_delivered_records_total[5m]))
         for: 15m

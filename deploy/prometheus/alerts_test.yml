@@ -456,6 +456,20 @@ tests:
             exp_annotations:
               summary: workers cannot write the dead letters of jobs
               description: Deliveries stop once the in-flight limit is reached. The broker's log gives the cause.
+  - name: KlammShareHotKey ignores a burst
+    interval: 1m
+    input_series:
+      - {series: 'klamm_share_hot_key_records{group="workers",topic="jobs"}', values: '5000x30'}
+      - {series: 'klamm_share_hot_key_records{group="bursty",topic="jobs"}', values: '5000x9 20x5 5000x14'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: KlammShareHotKey}
+      - eval_time: 20m
+        alertname: KlammShareHotKey
+        exp_alerts:
+          - exp_labels: {severity: warning, group: workers, topic: jobs}
+            exp_annotations:
+              summary: One key holds up workers on jobs
+              description: The key takes over half of the default limit on waiting records. klamm group lag finds the key.
   - name: KlammShareLocksExpiring ignores rare expiries
     interval: 1m
     input_series:

@@ -93,3 +93,27 @@ test("a share group shows its deliveries, and is reset and deleted", async (cont
   await page.getByText("There are no groups yet").waitFor();
   assert.deepEqual(problems, []);
 });
+
+test("a share group shows a hot key and an absent member", async (context) => {
+  const cluster = await start({ nodes: 1 });
+  context.after(() => cluster.stop());
+  const browser = await launch();
+  context.after(() => browser.close());
+  const page = await visitor(browser);
+  const klamm = (line, input) => run(cluster, line.split(" "), input);
+  klamm("topic create jobs --partitions 1");
+  klamm("config alter --group workers share.auto.offset.reset=earliest share.release.backoff.mode=fixed share.release.backoff.ms=1m");
+  klamm("config alter --group workers klamm.share.key.order.enable=true klamm.share.partition.max.waiting.records=100");
+  klamm("produce jobs --key hot", `${LARGE}\n${"job\n".repeat(200)}`);
+  const member = spawn(process.env.KLAMM, `-b ${cluster.bootstrap} consume jobs --share-group workers --max 1`.split(" "));
+  context.after(() => member.kill("SIGKILL"));
+  await once(member.stdout, "readable");
+  member.kill("SIGKILL");
+
+  await visit(page, cluster.address, "groups/workers");
+  await page.getByText("1 member disconnected or missed a heartbeat").waitFor();
+  await page.getByText("The queue is slowed in jobs-0: the key at offset 0").waitFor();
+  await page.getByRole("cell", { name: /^10\d records from offset 0$/ }).waitFor();
+  await checkAccessOf(page);
+  assert.deepEqual(problems, []);
+});

@@ -1,4 +1,5 @@
-//! Brokers write a share group's dead letters, and `klamm deadletter` lists and replays them.
+//! Brokers write a share group's dead letters, and `klamm deadletter` lists and replays them. The commands also show
+//! a key that holds up its queue.
 
 use std::time::{Duration, Instant};
 
@@ -98,6 +99,60 @@ impl Queue {
         lines.dedup();
         lines
     }
+}
+
+#[test]
+fn a_failing_key_is_shown_and_its_dead_letter_keeps_the_attempts() {
+    let runtime = Runtime::new().unwrap();
+    let cluster = runtime.block_on(Cluster::start()).unwrap();
+    let queue = Queue { cluster, runtime };
+    queue.run("topic create jobs --partitions 1");
+    queue.run("topic create dlq.jobs --partitions 1 --config errors.deadletterqueue.group.enable=true");
+    queue.run(
+        "config alter --group workers share.auto.offset.reset=earliest errors.deadletterqueue.topic.name=dlq.jobs \
+         share.delivery.count.limit=2 share.release.backoff.mode=fixed share.release.backoff.ms=60000 \
+         klamm.share.key.order.enable=true klamm.share.partition.max.waiting.records=100",
+    );
+    queue.run_with(&"job\n".repeat(300), "produce jobs --key hot").good();
+    let client = queue
+        .runtime
+        .block_on(Client::connect(ClientConfig::new(queue.cluster.bootstrap())))
+        .unwrap();
+    let mut consumer = queue
+        .runtime
+        .block_on(async { client.queue_consumer(["jobs"], QueueConfig::new("workers")).unwrap() });
+    let mut fail = || {
+        queue.runtime.block_on(async {
+            let delivery = tokio::time::timeout(PATIENCE, consumer.receive())
+                .await
+                .unwrap()
+                .unwrap();
+            assert_eq!(delivery.record().offset.0, 0);
+            delivery.release().await.unwrap();
+        });
+    };
+
+    fail();
+    queue.wait_for("klamm_share_waiting_records", 1);
+    queue.wait_for("klamm_share_blocked_records", 99);
+    queue.wait_for("klamm_share_hot_key_records", 100);
+    let lag = queue.run("group lag workers");
+    let slowed = "slowed in jobs-0: the key at offset 0 has";
+    assert!(lag.contains("waiting 1, blocked") && lag.contains(slowed), "{lag}");
+    assert!(
+        lag.contains("klamm consume jobs --partition 0 --from 0 --max 1"),
+        "{lag}"
+    );
+    let doctor = queue.run_with("", "doctor");
+    assert!(doctor.stdout.contains(slowed), "{doctor:?}");
+
+    queue.run("config alter --group workers share.release.backoff.mode=off");
+    fail();
+    queue.wait_for("klamm_share_dead_lettered_records", 1);
+    let listed: Value = serde_json::from_str(&queue.run("--output json deadletter list dlq.jobs")).unwrap();
+    assert_eq!(listed[0]["tries"], 2);
+    drop(consumer);
+    queue.runtime.block_on(queue.cluster.stop());
 }
 
 #[test]

@@ -36,8 +36,44 @@ pub struct ShareGroupOffset {
     /// The number of repeated deliveries since the partition's leader loaded the group's state. Apache Kafka does not
     /// report it.
     pub redeliveries: Option<i64>,
+    /// The number of failed records that wait for their backoff. This field and the next two are known only for groups
+    /// with backoff or key order.
+    pub waiting: Option<i64>,
+    /// The number of records that wait behind an earlier record of their key.
+    pub blocked: Option<i64>,
+    /// The limit for `waiting` and `blocked` together.
+    pub waiting_limit: Option<i64>,
+    /// The oldest unfinished record of the *hot key*, the key with the most unfinished records. `None` without key
+    /// order, and if no key has more than one.
+    pub hot_key_offset: Option<Offset>,
+    /// The hot key's unfinished records, as far as the leader has looked ahead.
+    pub hot_key_records: Option<i64>,
     /// Why the partition could not be described, for example because it has no leader.
     pub error: Option<ErrorCode>,
+}
+
+impl ShareGroupOffset {
+    /// Explains why records that could be processed are held up by others: failed records or one key have filled the
+    /// limit on waiting records.
+    pub fn slowdown(&self) -> Option<String> {
+        let (waiting, limit) = (self.waiting?, self.waiting_limit?);
+        let held_back = waiting.saturating_add(self.blocked?);
+        let has_later_records = self.lag? > held_back.saturating_add(self.in_flight?);
+        // Every finished record makes room for a moment.
+        if !has_later_records || held_back < limit - limit / 10 {
+            return None;
+        }
+        let cause = match self.hot_key_offset.zip(self.hot_key_records) {
+            Some((offset, records)) if records > limit / 2 => {
+                format!("the key at offset {offset} has {records} unfinished records")
+            }
+            _ if waiting > limit / 2 => format!("{waiting} failed records wait for their backoff"),
+            _ => return None,
+        };
+        Some(format!(
+            "{cause}, and later records must wait for room (klamm.share.partition.max.waiting.records is {limit})"
+        ))
+    }
 }
 
 /// A share group's progress, and whatever holds it up. Apache Kafka reports only the offsets.
@@ -49,6 +85,8 @@ pub struct ShareGroupStatus {
     pub stalls: BTreeMap<TopicPartition, String>,
     /// Why the group's dead-letter topic is unusable. The first rejected record stalls its partition.
     pub dead_letter_fault: Option<String>,
+    /// The ids of the members that have lost their connection or missed a heartbeat. Other members read their partitions.
+    pub absent_members: BTreeSet<String>,
 }
 
 impl Admin {
@@ -131,6 +169,7 @@ impl Admin {
             accept(&what, group.error_code, group.error_message)?;
             let mut status = ShareGroupStatus {
                 dead_letter_fault: group.dead_letter_fault.map(str::to_owned),
+                absent_members: group.absent_members.iter().copied().map(str::to_owned).collect(),
                 ..Default::default()
             };
             for topic in &group.topics {
@@ -228,6 +267,11 @@ fn offset(partition: &DescribeShareGroupOffsetsResponsePartition<'_>) -> ShareGr
         lag: known(partition.lag),
         in_flight: known(partition.in_flight_count),
         redeliveries: known(partition.redelivery_count),
+        waiting: known(partition.waiting_count),
+        blocked: known(partition.blocked_count),
+        waiting_limit: known(partition.waiting_limit),
+        hot_key_offset: known(partition.hot_key_offset).map(Offset),
+        hot_key_records: known(partition.hot_key_count),
         error,
     }
 }
@@ -250,5 +294,35 @@ fn member(member: &Member<'_>) -> GroupMember {
         topic_regex: None,
         assignment,
         target: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_waiting_limit_is_a_slowdown_only_if_one_key_or_failures_fill_it() {
+        for (waiting, blocked, hot_key_records, expected) in [
+            (1, 99, 80, Some("the key at offset 7 has 80 unfinished records")),
+            (95, 0, 2, Some("95 failed records wait for their backoff")),
+            (0, 100, 10, None),
+            (0, 79, 80, None),
+            (1, 100, 101, None),
+        ] {
+            let offset = ShareGroupOffset {
+                lag: Some(101),
+                in_flight: Some(0),
+                waiting: Some(waiting),
+                blocked: Some(blocked),
+                waiting_limit: Some(100),
+                hot_key_offset: Some(Offset(7)),
+                hot_key_records: Some(hot_key_records),
+                ..Default::default()
+            };
+            let slowdown = offset.slowdown();
+            assert_eq!(slowdown.as_deref().and_then(|text| text.split(',').next()), expected);
+        }
+        assert_eq!(ShareGroupOffset::default().slowdown(), None);
     }
 }

@@ -55,6 +55,7 @@ pub async fn progress(admin: &Admin, group: &GroupDescription) -> Result<Value, 
         "partitions": rows(group, &status, &logs.ends),
         "deadLetterTopic": topic.map(|entry| entry.value.unwrap_or_default()),
         "deadLetterFault": status.dead_letter_fault,
+        "absentMembers": status.absent_members,
     }))
 }
 
@@ -83,13 +84,14 @@ pub async fn dead_letter_fault(admin: &Admin, topic: &str) -> Option<String> {
     }
 }
 
-/// Rows with the fields of a consumer group's rows, where `committed` is the start offset, and four more.
+/// Rows with the fields of a consumer group's rows, where `committed` is the start offset, and the queue's own fields.
 fn rows(group: &GroupDescription, status: &ShareGroupStatus, ends: &Offsets) -> Vec<Value> {
     let row = |(partition, offset): (&TopicPartition, &ShareGroupOffset)| {
         let consumers = group
             .members
             .iter()
-            .filter(|member| member.assignment.contains(partition));
+            .filter(|member| member.assignment.contains(partition))
+            .filter(|member| !status.absent_members.contains(&member.member_id));
         json!({
             "topic": &*partition.topic,
             "partition": partition.partition.0,
@@ -100,6 +102,11 @@ fn rows(group: &GroupDescription, status: &ShareGroupStatus, ends: &Offsets) -> 
             "metadata": null,
             "inFlight": offset.in_flight.map(Long),
             "redeliveries": offset.redeliveries.map(Long),
+            "waiting": offset.waiting.map(Long),
+            "blocked": offset.blocked.map(Long),
+            "hotKeyOffset": offset.hot_key_offset.map(|oldest| Long(oldest.0)),
+            "hotKeyRecords": offset.hot_key_records.map(Long),
+            "slowdown": offset.slowdown(),
             "consumers": consumers.count(),
             "stall": status.stalls.get(partition),
         })

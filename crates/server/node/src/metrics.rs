@@ -342,6 +342,7 @@ async fn groups(node: &Node, broker: &Broker) -> Vec<Family> {
     let logs = node.follow_logs(&mut committed).await;
     let sums = group_lag::sum(&image, &committed, &logs);
     families.push(share_group_metrics::stalled(coordinators, &image, &committed, &sums).await);
+    families.push(share_group_metrics::absent(coordinators, &committed).await);
     for ((group, topic), lag) in sums {
         let family = if lag.is_partial { &mut partial } else { &mut lags };
         family.push(

@@ -1,13 +1,14 @@
 //! The metrics of share groups. Each broker reports the share-partitions that it leads and has loaded, and the
-//! stalls of the groups that it coordinates.
+//! stalls and absent members of the groups that it coordinates.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use klamm_broker::coordinator::Coordinators;
 use klamm_broker::metrics::{Family, Value};
 use klamm_broker::partitions::{Partitions, ShareStatus};
+use klamm_coordinator::{Call, Reply, share};
 use klamm_metadata::Image;
 use klamm_types::ErrorCode;
 use tokio::time::{Instant, timeout_at};
@@ -36,6 +37,14 @@ klamm_broker::definitions! {
     IN_FLIGHT = "in_flight_records": Gauge, "records", ["group", "topic"];
     /// Records that are being redelivered or are awaiting redelivery.
     RETRYING = "retrying_records": Gauge, "records", ["group", "topic"];
+    /// Failed records that wait for their backoff.
+    WAITING = "waiting_records": Gauge, "records", ["group", "topic"];
+    /// Records that wait behind an earlier record of their key, as far as the leaders have looked ahead.
+    BLOCKED = "blocked_records": Gauge, "records", ["group", "topic"];
+    /// The unfinished records of the key that has the most; 0 without key order.
+    HOT_KEY = "hot_key_records": Gauge, "records", ["group", "topic"];
+    /// Members that have disconnected or missed a heartbeat, and whose sessions have not expired yet.
+    ABSENT = "absent_members": Gauge, "members", ["group"];
     /// Records waiting to be written to the dead-letter topic.
     ARCHIVING = "archiving_records": Gauge, "records", ["group", "topic"];
     /// Partitions in which a group cannot make progress, reported by its coordinator. Only stalls have a series.
@@ -46,7 +55,7 @@ klamm_broker::definitions! {
 
 /// The maximum number of pairs of a group and a topic in one answer. Clients decide how many groups there are.
 const PAIRS_MAX: usize = 2000;
-/// How long a scrape waits for the leaders' reports of stalls.
+/// How long a scrape waits for the leaders' reports of stalls, and for the coordinators' absent members.
 const STALLS_WAIT_MAX: Duration = Duration::from_secs(1);
 const GROUPS_AT_ONCE: usize = 32;
 
@@ -90,9 +99,31 @@ pub(crate) async fn families(partitions: &Partitions) -> Vec<Family> {
         family(&DISCARDED, |status| Value::Count(status.counters.discarded)),
         family(&IN_FLIGHT, |status| Value::Gauge(status.in_flight as f64)),
         family(&RETRYING, |status| Value::Gauge(status.retrying as f64)),
+        family(&WAITING, |status| Value::Gauge(status.waiting as f64)),
+        family(&BLOCKED, |status| Value::Gauge(status.blocked as f64)),
+        family(&HOT_KEY, |status| Value::Gauge(status.hot_key_records as f64)),
         family(&ARCHIVING, |status| Value::Gauge(status.archiving as f64)),
         family(&LAG, |status| Value::Gauge(status.lag as f64)),
     ]
+}
+
+/// Covers the share groups among `offsets`.
+pub(crate) async fn absent(coordinators: &Coordinators, offsets: &[Committed]) -> Family {
+    let (mut family, deadline) = (Family::new(&ABSENT), Instant::now() + STALLS_WAIT_MAX);
+    let queues = offsets.iter().filter(|one| one.share.is_some());
+    let groups: BTreeSet<&String> = queues.map(|one| &one.group).collect();
+    for group in groups.into_iter().take(PAIRS_MAX) {
+        let asked = coordinators.call(Call::share(group, share::Request::ListAbsent));
+        let Ok(reply) = timeout_at(deadline, asked).await else {
+            break;
+        };
+        if let Ok(Reply::Share(result)) = reply
+            && let Ok(share::Response::Absent(members)) = *result
+        {
+            family.push(vec![group.clone()], Value::Gauge(members.len() as f64));
+        }
+    }
+    family
 }
 
 /// Asks the leaders only about topics in which a share group may have unfinished records.

@@ -38,6 +38,7 @@ pub(super) async fn report(admin: &Admin, group: &str) -> Result<Report, Failure
         offsets,
         stalls,
         dead_letter_fault,
+        absent_members,
         ..
     } = status(admin, group).await?;
     if let Some(fault) = dead_letter_fault.filter(|_| stalls.is_empty()) {
@@ -61,21 +62,71 @@ pub(super) async fn report(admin: &Admin, group: &str) -> Result<Report, Failure
             .filter_map(|row| row[field].as_i64())
             .reduce(i64::saturating_add)
     };
-    let headings = ["TOPIC", "PARTITION", "START", "LAG", "IN FLIGHT", "REDELIVERIES"];
-    let fields = ["topic", "partition", "start_offset", "lag", "in_flight", "redeliveries"];
     let lag = Total {
         known: total("lag").unwrap_or(0),
         unavailable: offsets.values().filter(|offset| offset.error.is_some()).count(),
     };
-    let activity = match (total("in_flight"), total("redeliveries")) {
-        (Some(in_flight), Some(redeliveries)) => format!(", in flight {in_flight}, redeliveries {redeliveries}"),
-        _ => String::new(),
-    };
-    let mut text = format!("{}total lag {lag}{activity}\n", Table::of(&rows, &headings, &fields));
-    for (partition, cause) in &stalls {
-        text.push_str(&format!("stalled in {partition}: {cause}\n"));
+    let counts = ["in_flight", "redeliveries", "waiting", "blocked"].into_iter();
+    let activity: String = counts
+        .filter_map(|field| Some(format!(", {} {}", field.replace('_', " "), total(field)?)))
+        .collect();
+    let mut text = format!("{}total lag {lag}{activity}\n", table(&rows));
+    text.extend(hottest_key(&offsets));
+    for (partition, offset) in &offsets {
+        match (stalls.get(partition), offset.slowdown()) {
+            (Some(cause), _) => text.push_str(&format!("stalled in {partition}: {cause}\n")),
+            (None, Some(cause)) => text.push_str(&format!("slowed in {partition}: {cause}\n")),
+            (None, None) => {}
+        }
+    }
+    for member in absent_members {
+        text.push_str(&format!(
+            "member {member} is absent: it has disconnected or missed a heartbeat\n"
+        ));
     }
     Ok(Report { total: lag, rows, text })
+}
+
+/// Only groups with backoff or key order have the last two columns.
+fn table(rows: &[Value]) -> Table {
+    let headings = [
+        "TOPIC",
+        "PARTITION",
+        "START",
+        "LAG",
+        "IN FLIGHT",
+        "REDELIVERIES",
+        "WAITING",
+        "BLOCKED",
+    ];
+    let fields = [
+        "topic",
+        "partition",
+        "start_offset",
+        "lag",
+        "in_flight",
+        "redeliveries",
+        "waiting",
+        "blocked",
+    ];
+    if rows.iter().any(|row| row["waiting"].is_number()) {
+        return Table::of(rows, &headings, &fields);
+    }
+    let ([headings @ .., _, _], [fields @ .., _, _]) = (headings, fields);
+    Table::of(rows, &headings, &fields)
+}
+
+/// Brokers do not report keys, because describing a group needs no permission to read its topics.
+fn hottest_key(offsets: &BTreeMap<TopicPartition, ShareGroupOffset>) -> Option<String> {
+    let keys = offsets.iter();
+    let keys =
+        keys.filter_map(|(partition, offset)| Some((offset.hot_key_records?, partition, offset.hot_key_offset?)));
+    let (records, partition, offset) = keys.max()?;
+    Some(format!(
+        "hottest key: {records} unfinished records in {partition}; show it with \
+         `klamm consume {} --partition {} --from {offset} --max 1 --format '%k\\n'`\n",
+        partition.topic, partition.partition
+    ))
 }
 
 fn row(partition: &TopicPartition, offset: &ShareGroupOffset, stall: Option<&String>) -> Value {
@@ -86,6 +137,11 @@ fn row(partition: &TopicPartition, offset: &ShareGroupOffset, stall: Option<&Str
         "lag": offset.lag,
         "in_flight": offset.in_flight,
         "redeliveries": offset.redeliveries,
+        "waiting": offset.waiting,
+        "blocked": offset.blocked,
+        "hot_key_offset": offset.hot_key_offset.map(|oldest| oldest.0),
+        "hot_key_records": offset.hot_key_records,
+        "slowdown": offset.slowdown(),
         "error": offset.error.map(ErrorCode::name),
         "stall": stall,
     })

@@ -113,6 +113,25 @@ pub(super) fn of_queue(group: &str, status: &ShareGroupStatus) -> Vec<Problem> {
         let advice = "fix the topic or errors.deadletterqueue.topic.name before a rejected record stops the queue";
         problems.push(problem(Severity::Warning, fault.clone(), advice));
     }
+    let running = status
+        .offsets
+        .iter()
+        .filter(|(key, _)| !status.stalls.contains_key(key));
+    let slowed: Vec<_> = running
+        .filter_map(|(key, offset)| Some((key, offset.slowdown()?)))
+        .collect();
+    if let Some((first, cause)) = slowed.first() {
+        let others = match slowed.len() - 1 {
+            0 => String::new(),
+            more => format!("; also slowed in {}", counted(more, "other partition")),
+        };
+        let advice = "fix the failing records, spread the work over more keys, or raise the limit";
+        problems.push(problem(
+            Severity::Warning,
+            format!("slowed in {first}: {cause}{others}"),
+            advice,
+        ));
+    }
     let silent = status
         .offsets
         .iter()

@@ -42,6 +42,7 @@ struct Described<'a> {
     topics: Vec<DescribedTopic<'a>>,
     stalls: BTreeMap<TopicPartition, String>,
     dead_letter_fault: Option<String>,
+    absent_members: Vec<String>,
 }
 
 impl Described<'_> {
@@ -57,6 +58,7 @@ impl Described<'_> {
             group_id,
             topics,
             dead_letter_fault: self.dead_letter_fault.as_deref(),
+            absent_members: self.absent_members.iter().map(String::as_str).collect(),
             ..Default::default()
         }
     }
@@ -116,19 +118,29 @@ async fn describe_group<'a>(
     let keys = started.iter().map(|(key, ..)| *key).collect();
     let mut activities = client.groups().share_activity(asked.group_id, keys).await;
     let (mut stalls, dead_letter_fault) = (BTreeMap::new(), image.dead_letter_fault(asked.group_id));
+    let config = image.share_config(asked.group_id);
     for (key, mut progress, partition) in started {
         let activity = activities.remove(&key).unwrap_or(Err(ErrorCode::UnknownServerError));
         if let Ok(activity) = &activity {
             progress.state.follow_log_start(activity.log_start);
+            if config.backoff.is_some() || config.key_order {
+                fill_waiting(partition, activity, config.waiting_max);
+            }
         }
         fill(partition, &progress, &activity);
         let stall = progress.stall(dead_letter_fault.as_deref(), activity.map(|activity| activity.stall));
         stalls.extend(stall.map(|stall| (key, stall.to_string())));
     }
+    let absent_members = match coordinate(client, asked.group_id, share::Request::ListAbsent).await {
+        Ok(Response::Absent(members)) => members,
+        // The coordinator has just moved, and its successor counts every member as present.
+        _ => Vec::new(),
+    };
     Ok(Described {
         topics,
         stalls,
         dead_letter_fault,
+        absent_members,
     })
 }
 
@@ -178,11 +190,24 @@ fn fill(partition: &mut DescribedPartition<'_>, progress: &Progress, activity: &
     match activity {
         Ok(activity) => {
             partition.lag = progress.lag(activity.end);
-            partition.in_flight_count = i64::try_from(activity.in_flight).unwrap_or(i64::MAX);
-            partition.redelivery_count = i64::try_from(activity.redeliveries).unwrap_or(i64::MAX);
+            partition.in_flight_count = count(activity.in_flight);
+            partition.redelivery_count = count(activity.redeliveries);
         }
         Err(code) => (partition.error_code, partition.error_message) = (code.code(), Some(code.sentence())),
     }
+}
+
+fn fill_waiting(partition: &mut DescribedPartition<'_>, activity: &ShareActivity, limit: u32) {
+    partition.waiting_count = count(activity.waiting);
+    partition.blocked_count = count(activity.blocked);
+    partition.waiting_limit = limit.into();
+    if let Some(key) = activity.hot_key {
+        (partition.hot_key_offset, partition.hot_key_count) = (key.offset.0, count(key.records));
+    }
+}
+
+fn count(records: u64) -> i64 {
+    i64::try_from(records).unwrap_or(i64::MAX)
 }
 
 /// Sets the start offsets of a group without members, and creates the group if necessary.

@@ -19,7 +19,7 @@ pub fn activity(key: TopicPartition) -> (TopicPartition, Result<ShareActivity, E
         end: Offset(100),
         in_flight: 3,
         redeliveries: 2,
-        stall: None,
+        ..ShareActivity::default()
     };
     (
         key,
