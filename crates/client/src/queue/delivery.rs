@@ -67,7 +67,8 @@ impl QueueDelivery {
     }
 
     /// The time until the lock expires, or zero if the lock is known to be lost. The broker's deadline is earlier by the
-    /// transit time of its response, so renew well ahead.
+    /// transit time of its response, so renew well ahead. In key order, a lost lock also lets other consumers pass this
+    /// record, so check the lock before an effect that must not come late.
     pub fn lock_remaining(&self) -> Duration {
         let now = self.shared.client.now();
         let expiry = self.shared.state.lock().core.lock_expiry(now, self.acquired.ticket);
@@ -79,7 +80,8 @@ impl QueueDelivery {
         self.finish(Kind::Accept)
     }
 
-    /// Returns the record to the group for another attempt, unless it has reached the group's delivery limit.
+    /// Returns the record to the group for another attempt, unless it has reached the group's delivery limit. The
+    /// attempt follows after the group's backoff, if the group has one.
     pub fn release(self) -> Confirmation {
         self.finish(Kind::Release)
     }

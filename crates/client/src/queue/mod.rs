@@ -24,9 +24,12 @@ use self::task::{Shared, Task};
 use crate::client::Client;
 
 /// Consumes topics as a queue: the members of a share group take records from the same partitions and acknowledge each
-/// record separately. Delivery is at least once, and unordered. Created by [`Client::queue_consumer`].
+/// record separately. Delivery is at least once. Created by [`Client::queue_consumer`].
 ///
 /// A new group starts at the end of each partition, unless its `share.auto.offset.reset` setting says otherwise.
+/// Two more group settings need no change to the program. With `share.release.backoff.mode`, a released record waits
+/// before its next delivery. With `klamm.share.key.order.enable`, the group holds only one record of each key at a time,
+/// so a program may process all its deliveries concurrently and still keeps each key's order.
 ///
 /// ```no_run
 /// # async fn example(client: klamm_client::Client) -> Result<(), Box<dyn std::error::Error>> {

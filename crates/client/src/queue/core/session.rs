@@ -215,6 +215,8 @@ impl Session {
             return;
         };
         let expires = now + response.lock_duration;
+        // In key order, a finished record frees the next record of its key.
+        let mut has_finished_records = false;
         for (place, (range, waiters)) in std::mem::take(&mut request.acknowledgements) {
             let outcome = match response.acknowledged.get(&place.0) {
                 Some(ErrorCode::None) => Ok(()),
@@ -224,7 +226,11 @@ impl Session {
             if let (Kind::Renew, Ok(()), Some(lock)) = (range.kind, outcome, self.locks.get_mut(&place)) {
                 lock.expires = expires;
             }
+            has_finished_records |= outcome.is_ok() && matches!(range.kind, Kind::Accept | Kind::Reject);
             out.settle(range.kind, waiters, outcome);
+        }
+        if has_finished_records {
+            self.probe_at = now;
         }
         if self.epoch == FINAL_EPOCH {
             return self.disconnect(AcknowledgeError::UNANSWERED, out);
@@ -242,11 +248,13 @@ impl Session {
                 Err(_) => {}
             }
         }
+        let is_failing = failure.is_some();
         match failure {
             Some(failure) => self.retry.failed(now, failure, out),
             None => self.retry.reset(),
         }
-        self.probe_at = if self.buffer.is_empty() { now + SHORT_WAIT } else { now };
+        let is_idle = self.buffer.is_empty() && (is_failing || !has_finished_records);
+        self.probe_at = if is_idle { now + SHORT_WAIT } else { now };
         // One failing partition must not slow down the others.
         self.retry.at = self.retry.at.min(self.probe_at);
     }

@@ -165,6 +165,18 @@ fn a_fetch_waits_at_the_broker_only_when_no_acknowledgement_can_follow() {
 }
 
 #[test]
+fn a_confirmed_acceptance_is_followed_by_one_immediate_fetch() {
+    let (mut scene, [a, ..]) = Scene::holding();
+    scene.acknowledge(a, Kind::Accept).unwrap();
+    scene.poll();
+    assert_eq!(
+        scene.step(response(ONE, 0, ErrorCode::None)),
+        [settle(0, Ok(())), send(ONE, 2, &[], probe())]
+    );
+    assert_eq!(scene.step(response(ONE, 0, ErrorCode::None)), []);
+}
+
+#[test]
 fn an_error_is_a_refusal_only_if_nothing_can_have_been_stored() {
     let deposed = ErrorCode::NotLeaderOrFollower;
     for (code, error) in [
