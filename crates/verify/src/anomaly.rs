@@ -31,10 +31,12 @@ pub enum Kind {
     QueueRedelivery,
     QueueSkip,
     TwoHolders,
+    KeyDisorder,
+    EarlyRetry,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 18] = [
+    pub const ALL: [Kind; 20] = [
         Kind::LostWrite,
         Kind::G1a,
         Kind::G0,
@@ -53,6 +55,8 @@ impl Kind {
         Kind::QueueRedelivery,
         Kind::QueueSkip,
         Kind::TwoHolders,
+        Kind::KeyDisorder,
+        Kind::EarlyRetry,
     ];
 
     pub fn name(self) -> &'static str {
@@ -75,6 +79,8 @@ impl Kind {
             Kind::QueueRedelivery => "queue-redelivery",
             Kind::QueueSkip => "queue-skip",
             Kind::TwoHolders => "two-holders",
+            Kind::KeyDisorder => "key-disorder",
+            Kind::EarlyRetry => "early-retry",
         }
     }
 
@@ -99,6 +105,8 @@ impl Kind {
             Kind::QueueRedelivery => "a record was redelivered after its acknowledgement was confirmed",
             Kind::QueueSkip => "a record was never delivered, or an unfinished record was never redelivered",
             Kind::TwoHolders => "a broker delivered a record that a member of the share group still held",
+            Kind::KeyDisorder => "a record was delivered before an earlier record of its key was finished",
+            Kind::EarlyRetry => "a failed record was redelivered before its backoff had passed",
         }
     }
 }
@@ -122,6 +130,8 @@ impl Kind {
             Kind::QueueRedelivery => Invariant::ConfirmedNeverReturns,
             Kind::QueueSkip => Invariant::NoneSkipped,
             Kind::TwoHolders => Invariant::SingleHolder,
+            Kind::KeyDisorder => Invariant::KeyOrder,
+            Kind::EarlyRetry => Invariant::BackoffKept,
         }
     }
 }
@@ -260,6 +270,17 @@ pub enum Anomaly {
         offset: i64,
         broker: i32,
     },
+    /// Both offsets have the same key.
+    KeyDisorder {
+        partition: i32,
+        earlier: i64,
+        later: i64,
+    },
+    EarlyRetry {
+        partition: i32,
+        offset: i64,
+        early_ms: u64,
+    },
 }
 
 impl Anomaly {
@@ -283,6 +304,8 @@ impl Anomaly {
             Anomaly::QueueRedelivery { .. } => Kind::QueueRedelivery,
             Anomaly::QueueSkip { .. } => Kind::QueueSkip,
             Anomaly::TwoHolders { .. } => Kind::TwoHolders,
+            Anomaly::KeyDisorder { .. } => Kind::KeyDisorder,
+            Anomaly::EarlyRetry { .. } => Kind::EarlyRetry,
         }
     }
 
@@ -305,7 +328,9 @@ impl Anomaly {
             | Anomaly::Unfounded { partition, .. }
             | Anomaly::QueueRedelivery { partition, .. }
             | Anomaly::QueueSkip { partition, .. }
-            | Anomaly::TwoHolders { partition, .. } => *partition,
+            | Anomaly::TwoHolders { partition, .. }
+            | Anomaly::KeyDisorder { partition, .. }
+            | Anomaly::EarlyRetry { partition, .. } => *partition,
         }
     }
 }
@@ -355,6 +380,15 @@ impl fmt::Display for Anomaly {
             }
             Anomaly::QueueSkip { offset, .. } => write!(f, "the share group skipped offset {offset}"),
             Anomaly::TwoHolders { offset, broker, .. } => write!(f, "broker {broker} locked offset {offset} twice"),
+            Anomaly::KeyDisorder { earlier, later, .. } => {
+                write!(
+                    f,
+                    "offset {later} was delivered before offset {earlier} of its key was finished"
+                )
+            }
+            Anomaly::EarlyRetry { offset, early_ms, .. } => {
+                write!(f, "offset {offset} was redelivered at least {early_ms} ms too early")
+            }
         }
     }
 }

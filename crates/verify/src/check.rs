@@ -62,7 +62,7 @@ impl Verdict {
             *match kind {
                 Kind::LostWrite | Kind::Unseen | Kind::Unprocessed | Kind::QueueSkip => &mut self.lost,
                 Kind::Duplicate | Kind::QueueRedelivery | Kind::TwoHolders => &mut self.doubled,
-                Kind::NonmonotonicSend | Kind::NonmonotonicPoll | Kind::G0 => &mut self.reordered,
+                Kind::NonmonotonicSend | Kind::NonmonotonicPoll | Kind::G0 | Kind::KeyDisorder => &mut self.reordered,
                 Kind::TornTransaction => &mut self.torn,
                 Kind::G1a
                 | Kind::G1c
@@ -70,6 +70,7 @@ impl Verdict {
                 | Kind::InconsistentOffsets
                 | Kind::PollSkip
                 | Kind::WrongTotal
+                | Kind::EarlyRetry
                 | Kind::Unfounded => &mut self.inconsistent,
             } += count;
         }

@@ -1,5 +1,8 @@
 //! Checks the history of a share group, without a clock or a socket: a confirmed record never returns, no record is
-//! skipped, and no record has two holders. The group must start at offset 0 of a topic without offset gaps.
+//! skipped, and no record has two holders. `rules` adds key order and backoff. The group must start at offset 0 of a
+//! topic without offset gaps.
+
+mod rules;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,6 +11,7 @@ use klamm_client::AcknowledgeError;
 use serde::Serialize;
 
 use crate::anomaly::{Anomaly, Findings};
+pub(crate) use rules::backoff_max;
 
 /// The number of recent records, over all partitions, whose deliveries are kept after their confirmation.
 const RECENT_MAX: i64 = 100_000;
@@ -21,6 +25,8 @@ pub(crate) struct Delivered {
     pub offset: i64,
     pub broker: i32,
     pub count: u16,
+    /// `None` if the record needs no order.
+    pub key: Option<u8>,
     /// The broker granted the lock between these two times.
     pub requested: Duration,
     pub received: Duration,
@@ -59,6 +65,10 @@ pub struct QueueTotals {
     pub renewed: u64,
     pub refused: u64,
     pub unknown: u64,
+    /// The deliveries that were checked against another record of their key.
+    pub ordered: u64,
+    /// The redeliveries whose backoff was checked.
+    pub backed_off: u64,
 }
 
 /// Checks deliveries and acknowledgements in the order in which the consumers saw them.
@@ -66,6 +76,8 @@ pub struct QueueTotals {
 pub struct QueueJudge {
     partitions: BTreeMap<i32, Partition>,
     recent_max: i64,
+    /// The first wait of an exponential backoff.
+    backoff: Option<Duration>,
     findings: Findings,
     totals: QueueTotals,
 }
@@ -76,6 +88,8 @@ struct Partition {
     /// Every offset below the floor is in `records`, or was confirmed by `floor_confirmed`.
     floor: i64,
     floor_confirmed: Duration,
+    /// For each key, the first delivery of its highest offset so far.
+    newest_of_key: BTreeMap<u8, Delivered>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -128,10 +142,11 @@ impl Partition {
 }
 
 impl QueueJudge {
-    pub fn new(partitions: i32) -> QueueJudge {
+    pub fn new(partitions: i32, backoff: Option<Duration>) -> QueueJudge {
         QueueJudge {
             partitions: (0..partitions).map(|number| (number, Partition::default())).collect(),
             recent_max: RECENT_MAX / i64::from(partitions.max(1)),
+            backoff,
             findings: Findings::default(),
             totals: QueueTotals::default(),
         }
@@ -153,6 +168,8 @@ impl QueueJudge {
         if confirmed.is_some_and(|confirmed| confirmed < delivery.requested) {
             self.findings.note(Anomaly::QueueRedelivery { partition, offset });
         }
+        self.check_key_order(delivery);
+        self.check_backoff(delivery);
         self.totals.delivered += 1;
         self.totals.redelivered += u64::from(!is_first);
         is_first
@@ -265,6 +282,7 @@ mod tests {
             offset,
             broker,
             count: 1,
+            key: None,
             requested,
             received,
         };
@@ -296,7 +314,7 @@ mod tests {
             (Action::Accept, REFUSED, 12, &[]),
             (Action::Release, Ok(()), 12, &[]),
         ] {
-            let mut judge = QueueJudge::new(1);
+            let mut judge = QueueJudge::new(1, None);
             let first = deliver(&mut judge, 0, 1, 0..1);
             acknowledge(&mut judge, first, action, 10, outcome);
             deliver(&mut judge, 0, 2, requested..20);
@@ -315,7 +333,7 @@ mod tests {
             (Action::Accept, UNKNOWN, 1, 1, &[]),
             (Action::Accept, REFUSED, DELIVERY_LIMIT, 1, &[]),
         ] {
-            let mut judge = QueueJudge::new(1);
+            let mut judge = QueueJudge::new(1, None);
             let first = deliver(&mut judge, 0, 1, 0..1);
             acknowledge(&mut judge, Delivered { count, ..first }, action, 10, outcome);
             assert_eq!(judge.has_reached(&[end]), found.is_empty());
@@ -334,7 +352,7 @@ mod tests {
             (1, 3, None, REFUSED, &[]),
             (1, 3, Some(Ok(())), Ok(()), &[]),
         ] {
-            let mut judge = QueueJudge::new(1);
+            let mut judge = QueueJudge::new(1, None);
             let first = deliver(&mut judge, 0, 1, 1..2);
             let second = deliver(&mut judge, 0, broker, requested..4);
             if let Some(outcome) = of_second {
@@ -349,7 +367,7 @@ mod tests {
     fn old_records_are_forgotten_but_still_checked() {
         let mut judge = QueueJudge {
             recent_max: 10,
-            ..QueueJudge::new(1)
+            ..QueueJudge::new(1, None)
         };
         for offset in (0..1000).filter(|offset| *offset != 7) {
             let delivery = deliver(&mut judge, offset as i64, 1, offset..offset + 1);

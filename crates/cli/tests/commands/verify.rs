@@ -63,6 +63,8 @@ fn a_good_run_is_told_in_every_form_and_leaves_nothing_behind() {
                 "1",
                 "--transactions=50",
                 "--queue=4",
+                "--key-order",
+                "--backoff=200ms",
             ][..],
             &files,
         ]
@@ -81,10 +83,11 @@ fn a_good_run_is_told_in_every_form_and_leaves_nothing_behind() {
     let again = totals["redelivered"].as_u64().unwrap();
     assert_eq!(totals["read_by_group"].as_u64(), Some(sent + again), "{totals}");
     assert_eq!(totals["unchecked"], 0);
-    assert_eq!(told["anomalies"].as_object().unwrap().len(), 18);
+    assert_eq!(told["anomalies"].as_object().unwrap().len(), 20);
     let queue = |count: &str| told["queue"][count].as_u64().unwrap();
     assert_eq!(queue("delivered"), sent + queue("redelivered"), "{}", told["queue"]);
     assert!(queue("released") > 0 && queue("renewed") > 0, "{}", told["queue"]);
+    assert!(queue("ordered") > 0 && queue("backed_off") > 0, "{}", told["queue"]);
     let transactions = &told["transactions"];
     assert!(transactions["committed"].as_u64().unwrap() > 10, "{transactions}");
     assert_eq!(transactions["receipts"], transactions["entries"], "{transactions}");

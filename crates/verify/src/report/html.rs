@@ -175,6 +175,8 @@ fn queue(report: &Report) -> String {
         ("accepted", count(queue.totals.accepted)),
         ("released", count(queue.totals.released)),
         ("rejected", count(queue.totals.rejected)),
+        ("deliveries checked for key order", count(queue.totals.ordered)),
+        ("backoffs checked", count(queue.totals.backed_off)),
         ("refused acknowledgements", count(queue.totals.refused)),
         ("acknowledgements with an unknown outcome", count(queue.totals.unknown)),
         (

@@ -16,7 +16,7 @@ use crate::monitor::{Bucket, LatencySummary, Monitor, Timeline, millis};
 use crate::outage::{Outage, Outages, as_millis, summarize};
 use crate::queue::QueueTotals;
 use crate::transactions::TransactionTotals;
-use crate::workload::{QueueMonitor, TransactionMonitor};
+use crate::workload::{Load, QueueMonitor, TransactionMonitor};
 
 pub use html::to_html;
 
@@ -79,6 +79,18 @@ pub struct Queue {
     pub totals: QueueTotals,
     /// The longest time in which a partition delivered no new record.
     pub longest_gap_ms: f64,
+}
+
+impl Queue {
+    fn sentence(&self) -> String {
+        let kept = match (self.totals.ordered, self.totals.backed_off) {
+            (0, 0) => "",
+            (_, 0) => ", and kept each key in order",
+            (0, _) => ", and kept every backoff",
+            _ => ", kept each key in order, and kept every backoff",
+        };
+        format!("; the queue skipped no records and redelivered no confirmed ones{kept}")
+    }
 }
 
 /// All results of a run.
@@ -153,10 +165,12 @@ impl Report {
     }
 
     /// Adds a share group that consumed the topic.
-    pub fn add_queue(&mut self, monitor: &QueueMonitor) {
+    pub fn add_queue(&mut self, monitor: &QueueMonitor, load: &Load) {
         self.add_findings(monitor.judge.findings());
         let totals = monitor.judge.totals();
-        if self.is_good() && (!monitor.is_complete || totals.accepted == 0) {
+        let is_too_short =
+            (load.key_order && totals.ordered == 0) || (load.backoff.is_some() && totals.backed_off == 0);
+        if self.is_good() && (!monitor.is_complete || totals.accepted == 0 || is_too_short) {
             self.verdict = "queue unchecked";
         }
         self.queue = Some(Queue {
@@ -192,10 +206,7 @@ impl Report {
                 } else {
                     ""
                 };
-                let queue = self.queue.as_ref().map_or(
-                    "",
-                    |_| "; the queue skipped no records and redelivered no confirmed ones",
-                );
+                let queue = self.queue.as_ref().map(Queue::sentence).unwrap_or_default();
                 format!("no acknowledged record was lost, duplicated or reordered{whole}{queue}{unchecked}")
             }
             "anomalies" => {
@@ -203,7 +214,9 @@ impl Report {
                 let found: Vec<_> = found.map(|(kind, count)| format!("{count} {}", kind.name())).collect();
                 format!("the cluster violated its guarantees: {}{unchecked}", found.join(", "))
             }
-            "queue unchecked" => "the share group did not finish, so the queue was not fully checked".to_owned(),
+            "queue unchecked" => {
+                "the share group did not finish or got too few records, so the queue was not fully checked".to_owned()
+            }
             "no transactions" => "no transaction was committed, so none was checked".to_owned(),
             _ => "no write was acknowledged, so there is nothing to check".to_owned(),
         }

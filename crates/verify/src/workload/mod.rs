@@ -73,6 +73,10 @@ pub struct Load {
     pub request_timeout: Duration,
     /// What the readers do when the log was truncated below what they have read.
     pub when_cut: WhenCut,
+    /// Whether records have keys, which a [`QueueRun`] consumes in order.
+    pub key_order: bool,
+    /// The first wait of a [`QueueRun`]'s exponential backoff.
+    pub backoff: Option<Duration>,
 }
 
 impl Load {
@@ -96,6 +100,8 @@ impl Load {
             api_timeout: Duration::from_secs(60),
             request_timeout: Duration::from_secs(30),
             when_cut: WhenCut::ReadOn,
+            key_order: false,
+            backoff: None,
         }
     }
 

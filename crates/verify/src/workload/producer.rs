@@ -19,6 +19,8 @@ use crate::judge::Event;
 
 /// How often records are sent; at a higher rate, several are sent at a time.
 const TICK: Duration = Duration::from_millis(2);
+/// The keys of each partition, for key order. All producers use them in the same sequence, so they compete for keys.
+const KEYS: u64 = 64;
 
 pub(super) struct Task {
     pub shared: Shared,
@@ -63,7 +65,10 @@ impl Task {
                         let value = Value { producer: self.number, number: numbers[turn] };
                         let partition = i32::try_from(turn).unwrap_or(0);
                         let record = ProducerRecord::to(topic.clone()).partition(partition);
-                        let record = record.value(value.encode(load.record_bytes));
+                        let mut record = record.value(value.encode(load.record_bytes));
+                        if load.key_order && !value.number.is_multiple_of(KEYS) {
+                            record = record.key((value.number % KEYS).to_string());
+                        }
                         let handed_over = Instant::now();
                         self.shared.note(partition, Event::Sent { value });
                         if let Ok(delivery) = producer.send(record).await {

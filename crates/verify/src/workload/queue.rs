@@ -17,15 +17,15 @@ use tokio::time::sleep;
 use super::run::{connect, end_offsets};
 use super::{Load, WorkloadError};
 use crate::outage::Outages;
-use crate::queue::{Acknowledgement, Action, Delivered, QueueJudge};
+use crate::queue::{Acknowledgement, Action, Delivered, QueueJudge, backoff_max};
 
-const OFFSET_RESET: &str = "share.auto.offset.reset";
 /// How long some records are held, so that a second holder would be noticed.
 const HOLD: Duration = Duration::from_millis(50);
 /// The most unconfirmed records of one consumer, and its prefetch limit. With small fetches, partitions would take turns
 /// after an outage, which would lengthen the measured gaps.
 const UNCONFIRMED_MAX: usize = 2000;
-/// At the end, the run gives up after this long without a new record. It exceeds a session timeout plus a lock duration.
+/// At the end, the run gives up after this long without a new record. It exceeds a session timeout plus a lock
+/// duration, and a lock duration plus the longest backoff.
 const SILENCE_MAX: Duration = Duration::from_secs(90);
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -43,6 +43,7 @@ pub struct QueueMonitor {
 
 struct Shared {
     started: Instant,
+    has_backoff: bool,
     monitor: Mutex<QueueMonitor>,
 }
 
@@ -59,34 +60,55 @@ fn no_gaps(load: &Load) -> Outages {
     Outages::new(usize::try_from(load.partitions).unwrap_or(0), Duration::MAX)
 }
 
+/// The group's settings.
+fn settings(load: &Load) -> Vec<(&'static str, String)> {
+    let mut settings = vec![("share.auto.offset.reset", "earliest".to_owned())];
+    if load.key_order {
+        settings.push(("klamm.share.key.order.enable", "true".to_owned()));
+    }
+    if let Some(first) = load.backoff {
+        settings.extend([
+            ("share.release.backoff.mode", "exponential".to_owned()),
+            ("share.release.backoff.ms", first.as_millis().to_string()),
+            (
+                "share.release.backoff.max.ms",
+                backoff_max(first).as_millis().to_string(),
+            ),
+        ]);
+    }
+    settings
+}
+
 impl QueueRun {
     /// Starts the consumers. The load's topic must exist.
     #[inline(never)]
     pub fn start(load: Load, consumers: u32) -> BoxFuture<'static, Result<QueueRun, WorkloadError>> {
         Box::pin(async move {
             let monitor = QueueMonitor {
-                judge: QueueJudge::new(load.partitions),
+                judge: QueueJudge::new(load.partitions, load.backoff),
                 deliveries: no_gaps(&load),
                 failure: None,
                 is_complete: false,
             };
             let mut run = QueueRun {
                 client: connect(&load).await?,
-                load,
                 shared: Arc::new(Shared {
                     started: Instant::now(),
+                    has_backoff: load.backoff.is_some(),
                     monitor: Mutex::new(monitor),
                 }),
+                load,
                 stop: watch::Sender::new(false),
                 consumers: JoinSet::new(),
             };
-            let earliest = AlterConfig::Set {
-                name: OFFSET_RESET.to_owned(),
-                value: "earliest".to_owned(),
+            let set = |(name, value): (&str, String)| AlterConfig::Set {
+                name: name.to_owned(),
+                value,
             };
-            let configured = run.client.admin().alter_group_configs(&run.group(), &[earliest]).await;
+            let changes: Vec<_> = settings(&run.load).into_iter().map(set).collect();
+            let configured = run.client.admin().alter_group_configs(&run.group(), &changes).await;
             configured.map_err(WorkloadError::PrepareQueue)?;
-            // No request tells when every broker has applied a group's setting, and a leader that lacks this one would
+            // No request tells when every broker has applied a group's settings, and a leader that lacks them would
             // start at the end of its partition.
             sleep(Duration::from_secs(1)).await;
             let mut config = QueueConfig::new(run.group());
@@ -161,19 +183,14 @@ impl QueueRun {
         Ok(ends)
     }
 
-    /// Deletes the group and its setting. Returns a warning if that fails.
+    /// Deletes the group and its settings. Returns a warning if that fails.
     pub async fn clean_up(&mut self) -> Option<String> {
         self.stop.send_replace(true);
         while self.consumers.join_next().await.is_some() {}
         let (admin, group) = (self.client.admin(), self.group());
-        let unset = admin
-            .alter_group_configs(
-                &group,
-                &[AlterConfig::Delete {
-                    name: OFFSET_RESET.to_owned(),
-                }],
-            )
-            .await;
+        let delete = |(name, _): (&str, String)| AlterConfig::Delete { name: name.to_owned() };
+        let changes: Vec<_> = settings(&self.load).into_iter().map(delete).collect();
+        let unset = admin.alter_group_configs(&group, &changes).await;
         let error = admin.delete_group(&group).await.and(unset).err()?;
         Some(format!(
             "could not delete group {group}: {:#}",
@@ -209,6 +226,7 @@ impl Shared {
             self.acknowledge(seen, Action::Renew, || delivery.renew()).await;
         }
         match (seen.offset % 100, seen.count) {
+            (50, 2) if self.has_backoff => self.acknowledge(seen, Action::Release, || delivery.release()).await,
             (1 | 50, 1) => self.acknowledge(seen, Action::Release, || delivery.release()).await,
             (99, _) => self.acknowledge(seen, Action::Reject, || delivery.reject()).await,
             _ => self.acknowledge(seen, Action::Accept, || delivery.accept()).await,
@@ -216,12 +234,14 @@ impl Shared {
     }
 
     fn note(&self, delivery: &QueueDelivery) -> Delivered {
+        let key = delivery.record().key.as_deref();
         let mut monitor = self.monitor.lock();
         let seen = Delivered {
             partition: delivery.record().partition.0,
             offset: delivery.record().offset.0,
             broker: delivery.broker().0,
             count: delivery.delivery_count(),
+            key: key.and_then(|key| std::str::from_utf8(key).ok()?.parse().ok()),
             requested: delivery.requested_at().saturating_duration_since(self.started),
             received: self.started.elapsed(),
         };

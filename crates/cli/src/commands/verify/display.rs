@@ -147,14 +147,7 @@ pub fn to_text(report: &Report) -> String {
         ));
     }
     describe_transactions(report, &mut lines);
-    if let Some(queue) = &report.queue {
-        let totals = &queue.totals;
-        lines.push(format!(
-            "queue: {} delivered ({} redelivered), {} accepted, {} released, {} rejected, {} unconfirmed, longest gap {:.0} ms",
-            totals.delivered, totals.redelivered, totals.accepted, totals.released, totals.rejected,
-            totals.refused + totals.unknown, queue.longest_gap_ms
-        ));
-    }
+    describe_queue(report, &mut lines);
     let spans = match (away.p50_ms, away.p99_ms, away.max_ms) {
         (Some(p50), Some(p99), Some(max)) => {
             let times = counted(away.spans as u64 + away.not_listed, "time");
@@ -180,6 +173,22 @@ pub fn to_text(report: &Report) -> String {
     lines.extend(report.troubles.iter().map(|trouble| format!("warning: {trouble}")));
     lines.push(format!("verdict: {}", report.sentence()));
     lines.join("\n")
+}
+
+fn describe_queue(report: &Report, lines: &mut Vec<String>) {
+    let Some(queue) = &report.queue else { return };
+    let totals = &queue.totals;
+    lines.push(format!(
+        "queue: {} delivered ({} redelivered), {} accepted, {} released, {} rejected, {} unconfirmed, longest gap {:.0} ms",
+        totals.delivered, totals.redelivered, totals.accepted, totals.released, totals.rejected,
+        totals.refused + totals.unknown, queue.longest_gap_ms
+    ));
+    if totals.ordered + totals.backed_off > 0 {
+        lines.push(format!(
+            "queue: {} checked for key order, {} for backoff",
+            totals.ordered, totals.backed_off
+        ));
+    }
 }
 
 fn describe_transactions(report: &Report, lines: &mut Vec<String>) {

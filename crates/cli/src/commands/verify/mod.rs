@@ -77,6 +77,12 @@ pub struct Args {
     #[arg(long, value_name = "CONSUMERS", num_args = 0..=1, require_equals = true, default_missing_value = "16",
           value_parser = clap::value_parser!(u32).range(1..=200))]
     queue: Option<u32>,
+    /// Give the records keys, and check that the queue delivers each key in order. Needs Klamm.
+    #[arg(long, requires = "queue")]
+    key_order: bool,
+    /// Give the queue a backoff that starts at this duration (at most 20s), and check that no retry comes early.
+    #[arg(long, value_name = "DURATION", requires = "queue", value_parser = backoff)]
+    backoff: Option<Duration>,
     /// Count a partition as unavailable after this long without an acknowledged write. The threshold is raised at low
     /// rates.
     #[arg(long, default_value = "200ms", value_name = "DURATION", value_parser = units::parse_duration_ms)]
@@ -111,6 +117,14 @@ fn group_protocol(text: &str) -> Result<GroupProtocol, String> {
         "consumer" => Ok(GroupProtocol::Consumer),
         _ => Err("expected classic or consumer".to_owned()),
     }
+}
+
+fn backoff(text: &str) -> Result<Duration, String> {
+    units::within(
+        units::parse_duration(text)?,
+        Duration::from_millis(1),
+        Duration::from_secs(20),
+    )
 }
 
 pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
@@ -247,6 +261,8 @@ async fn load(common: &Common, args: &Args, client: &Client) -> Result<Load, Fai
         group_protocol: args.group_protocol,
         rejoin_interval: Some(args.rejoin_seconds).filter(|interval| !interval.is_zero()),
         api_timeout: common.timeout,
+        key_order: args.key_order,
+        backoff: args.backoff,
         ..Load::new(common.bootstrap(), args.topic.clone().unwrap_or_else(made))
     })
 }
@@ -320,7 +336,7 @@ async fn watched(
         report.add_transactions(&transactions);
     }
     if let Some(queue) = &running.queue {
-        report.add_queue(&queue.monitor());
+        report.add_queue(&queue.monitor(), run.load());
     }
     report
 }
