@@ -1,6 +1,7 @@
-"""Measures share groups with the Java clients in Queues.java."""
+"""Measures share groups with the Java clients in Queues.java and KeyOrder.java."""
 
 import contextlib
+import itertools
 import os
 import select
 import subprocess
@@ -20,6 +21,10 @@ TIMEOUT_SECONDS = 300
 BACKLOG_RECORDS_MIN, BACKLOG_RECORDS_MAX = 20_000, 1_500_000
 # The warm-up and the rounds share a topic and a group. New ones could get a leader or coordinator with a cold JVM.
 SPEED_QUEUE = "speed"
+# The kinds of group that KeyOrder.java compares, with their settings. A classic group has none.
+KEY_ORDER_GROUPS = {"classic": None, "unordered": "false", "key order": "true"}
+# Java's default for max.poll.records, and a value that suits 10 ms of work per record.
+POLL_RECORDS = (500, 10)
 
 
 @dataclass
@@ -48,6 +53,31 @@ class Driver:
         """Returns the killed broker, and the gap in deliveries in milliseconds."""
         with self._group(cluster, f"bench-{uuid.uuid4().hex[:8]}", consumers, backoff_ms) as leader:
             return leader, self._ask("kill", cluster.pids[leader - 1])[0]
+
+    def measure_key_order(self, cluster: Cluster) -> Iterator[Report]:
+        """Needs KeyOrder.java. Each group works on the same backlog from its beginning."""
+        cluster.create_topic("keyed", 1)
+        self._ask("fill", cluster.bootstrap, "keyed")
+        os.sync()
+        for number, (poll_records, (kind, ordered)) in enumerate(
+            itertools.product(POLL_RECORDS, KEY_ORDER_GROUPS.items())
+        ):
+            group, steal = f"workers-{number}", StealMeter()
+            if ordered:
+                settings = ["share.auto.offset.reset=earliest", f"klamm.share.key.order.enable={ordered}"]
+                cluster.run("config", "alter", "--group", group, *settings)
+            elif poll_records != POLL_RECORDS[0]:
+                continue
+            rate, disorders = self._ask("work", group, "share" if ordered else "classic", poll_records, self.seconds)
+            if disorders and kind != "unordered":
+                raise SystemExit(f"{kind}: {disorders:.0f} records were processed out of order")
+            yield {
+                "group": kind,
+                "poll_records": poll_records,
+                "records_per_second": rate,
+                "disorders": disorders,
+                "steal_percent": steal.percent(),
+            }
 
     def _measure(self, cluster: Cluster) -> Report:
         # Earlier writes must not reach the disk during a measurement.
@@ -92,10 +122,10 @@ class Driver:
 
 
 @contextlib.contextmanager
-def start_driver(seconds: int) -> Iterator[Driver]:
+def start_driver(seconds: int, program: str = "Queues.java") -> Iterator[Driver]:
     subprocess.run([PEER, "setup"], check=True)
     command = ["java", "-Xms1g", "-Xmx1g", f"-Dlog4j.configurationFile={KAFKA_HOME}/log4j2.properties"]
-    command += ["-cp", f"{KAFKA_HOME}/lib/*", f"{HERE}/Queues.java"]
+    command += ["-cp", f"{KAFKA_HOME}/lib/*", f"{HERE}/{program}"]
     with (
         tempfile.NamedTemporaryFile() as log,
         subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True) as process,

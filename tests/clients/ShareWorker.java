@@ -19,6 +19,9 @@ public class ShareWorker {
             consumer.subscribe(List.of(arguments[1]));
             while (true) {
                 var records = consumer.poll(Duration.ofSeconds(1));
+                var receipt = new StringBuilder("received " + System.currentTimeMillis());
+                records.forEach(record -> receipt.append(" " + record.value() + ":" + record.deliveryCount().orElseThrow()));
+                report.println(receipt);
                 for (var record : records) {
                     consumer.acknowledge(record, fails(record) ? AcknowledgeType.RELEASE : AcknowledgeType.ACCEPT);
                 }

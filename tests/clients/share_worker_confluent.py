@@ -1,6 +1,7 @@
 """The worker that share_workers.py describes, with confluent-kafka."""
 
 import sys
+import time
 
 from confluent_kafka import AcknowledgeType, KafkaException, Message, ShareConsumer
 
@@ -18,6 +19,9 @@ def main(bootstrap: str, name: str) -> None:
         for record in records:
             if record.error():
                 raise KafkaException(record.error())
+        receipt = (f"{record.value().decode()}:{record.delivery_count()}" for record in records)
+        print("received", time.time_ns() // 1_000_000, *receipt, flush=True)
+        for record in records:
             consumer.acknowledge(record, AcknowledgeType.RELEASE if fails(record) else AcknowledgeType.ACCEPT)
         confirmed = {partition.partition for partition, error in consumer.commit_sync().items() if error is None}
         for record in records:

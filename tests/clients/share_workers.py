@@ -2,7 +2,8 @@
 
 A worker takes the bootstrap servers and a name for both its topic and its group. Record values are numbers. The worker
 releases the first delivery of each multiple of ten, and accepts all other deliveries. After each commit, it prints one
-line per record: the value, the delivery count, and `released`, `confirmed` or `unconfirmed`.
+line per record: the value, the delivery count, and `released`, `confirmed` or `unconfirmed`. Before it acknowledges the
+records of a poll, it prints `received`, the time in milliseconds, and `VALUE:COUNT` for each record.
 """
 
 import contextlib
@@ -26,11 +27,18 @@ class Delivery(NamedTuple):
     outcome: str
 
 
+class Receipt(NamedTuple):
+    time_ms: int
+    value: int
+    delivery_count: int
+
+
 class Queue:
     """A new topic of consecutive numbers, and a group of the same name that starts at the earliest offset."""
 
-    def __init__(self, bootstrap: str, name: str, partitions: int) -> None:
-        self.bootstrap, self.name, self.partitions, self.produced = bootstrap, name, partitions, 0
+    def __init__(self, bootstrap: str, name: str, partitions: int, keys: int = 0) -> None:
+        assert keys % partitions == 0, "each key must stay in one partition"
+        self.bootstrap, self.name, self.partitions, self.keys, self.produced = bootstrap, name, partitions, keys, 0
         admin = AdminClient({"bootstrap.servers": bootstrap})
         earliest = ConfigEntry("share.auto.offset.reset", "earliest", incremental_operation=AlterConfigOpType.SET)
         group = ConfigResource("group", name, incremental_configs=[earliest])
@@ -41,9 +49,9 @@ class Queue:
     def produce(self, count: int) -> None:
         errors = []
         for value in range(self.produced, self.produced + count):
-            partition = value % self.partitions
+            partition, key = value % self.partitions, str(value % self.keys) if self.keys else None
             self._producer.produce(
-                self.name, str(value), partition=partition, on_delivery=lambda error, _: errors.append(error)
+                self.name, str(value), key, partition=partition, on_delivery=lambda error, _: errors.append(error)
             )
         self._producer.flush(TIMEOUT_SECONDS)
         assert errors == [None] * count, f"{len(errors)} of {count} writes ended, with {set(errors)}"
@@ -54,14 +62,26 @@ class Queue:
 class Process:
     process: subprocess.Popen[bytes]
     output: Path
+    is_killed: bool = False
+
+    def kill(self) -> None:
+        self.is_killed = True
+        self.process.kill()
+        self.process.wait()
 
     def lines(self) -> list[str]:
-        """The complete lines so far. The process must still be running."""
-        assert self.process.poll() is None, f"a consumer exited: {self.output.with_suffix('.log').read_text()[-2000:]}"
+        """The complete lines so far. The process must not have ended by itself."""
+        log = self.output.with_suffix(".log")
+        assert self.is_killed or self.process.poll() is None, f"a consumer exited: {log.read_text()[-2000:]}"
         return self.output.read_text().split("\n")[:-1]
 
     def deliveries(self) -> list[Delivery]:
-        return [Delivery(int(value), int(count), outcome) for value, count, outcome in map(str.split, self.lines())]
+        lines = (line.split() for line in self.lines() if not line.startswith("received"))
+        return [Delivery(int(value), int(count), outcome) for value, count, outcome in lines]
+
+    def receipts(self) -> list[Receipt]:
+        polls = (line.split()[1:] for line in self.lines() if line.startswith("received"))
+        return [Receipt(int(time), *map(int, record.split(":"))) for time, *records in polls for record in records]
 
 
 @contextlib.contextmanager

@@ -10,8 +10,12 @@ from pathlib import Path
 import connect
 import mirror
 import share_tools
+import spark
+import streams_groups
+import streams_smoke
 import word_count
 from kafka_clients import CLIENTS, pinned
+from ordered_queues import check_order, check_takeover
 from running import JARS
 from share_consumers import check_franz_go_tests, check_kills
 
@@ -33,18 +37,30 @@ def client_test(environment: str, passed: str) -> Callable[[str, Path], str]:
 
 
 KILLED = "counts words while each broker is killed and started again"
+SMOKE = "Kafka's `StreamsSmokeTest`, exactly once, while each broker and each instance is killed"
 RESTORED = "counts words exactly once; killed, and its state restored from the changelog"
 SECURED = "writes and reads over each security protocol and login"
 TOOLS = "; `kafka-configs` and `kafka-acls` create a user and its rights"
 SHARED = "three share consumers accept and release records while each broker is killed and restarted"
+ORDERED = "share consumers with key order and backoff, while each broker and a consumer are killed"
+TAKEOVER = "one of two share consumers is killed"
 SHARE_TOOLS = "`VerifiableShareConsumer`, `kafka-console-share-consumer` and `kafka-share-groups` in every mode"
 # Name, program, version, what is checked, and the check: it returns what to say about a success, and raises otherwise.
 CHECKS: list[tuple[str, str, str, str, Callable[[str, Path], str]]] = [
     ("streams", "Kafka Streams", KAFKA, f"at least once: {KILLED}", lambda *at: word_count.check(*at, "at_least_once")),
     ("streams-exactly-once", "Kafka Streams", KAFKA, f"exactly once: {KILLED}", lambda *at: word_count.check(*at, "exactly_once_v2")),
+    ("streams-group", "Kafka Streams", KAFKA, f"streams group, at least once: {KILLED}", lambda *at: word_count.check(*at, "at_least_once", "streams")),
+    ("streams-group-exactly-once", "Kafka Streams", KAFKA, f"streams group, exactly once: {KILLED}", lambda *at: word_count.check(*at, "exactly_once_v2", "streams")),
+    ("streams-group-queries", "Kafka Streams", KAFKA, "interactive queries and standby tasks, while each broker and an instance are killed", lambda *at: streams_groups.check_queries(*at, KAFKA)),
+    ("streams-group-releases", "Kafka Streams", KAFKA, "an application shuts down, and restarts with another topology", lambda *at: streams_groups.check_releases(*at, KAFKA)),
+    ("streams-group-migration", "Kafka Streams", KAFKA, "an application with joins migrates from the classic protocol and back", lambda *at: streams_groups.check_migration(*at, KAFKA)),
+    ("streams-group-static", "Kafka Streams", NEWER_KAFKA, "an instance with static members restarts", lambda *at: streams_groups.check_static_members(*at, NEWER_KAFKA)),
+    ("streams-smoke-classic", "Kafka Streams", KAFKA, f"classic group: {SMOKE}", lambda *at: streams_smoke.check(*at, KAFKA, "classic")),
+    ("streams-smoke-group", "Kafka Streams", KAFKA, f"streams group: {SMOKE}", lambda *at: streams_smoke.check(*at, KAFKA, "streams")),
     ("connect", "Kafka Connect", KAFKA, "file to topic exactly once, and back to a file; a worker is killed, then each broker", connect.check),
     ("mirror", "MirrorMaker 2", KAFKA, "copies a topic and a group's offsets to a second cluster", mirror.check),
     ("quixstreams", "Quix Streams", pinned("quixstreams", "quixstreams"), RESTORED, client_test("quixstreams", "all counts exact")),
+    ("spark", "Spark Structured Streaming", spark.VERSION, f"{KILLED}, then restarts from its checkpoint", spark.check),
     ("java", "Kafka's console producer and consumer", KAFKA, SECURED + TOOLS, client_test("java", "each way works")),
     ("java-newer", "Java client and tools", NEWER_KAFKA, "the newest API versions", client_test("java-4.4.0", "all work")),
     ("franz-go", "franz-go", CLIENTS["franz-go"].version, SECURED, client_test("franz-go", "each way works")),
@@ -52,6 +68,10 @@ CHECKS: list[tuple[str, str, str, str, Callable[[str, Path], str]]] = [
     ("share-java-newer", "Java client", NEWER_KAFKA, SHARED, lambda *at: check_kills(*at, "java", NEWER_KAFKA)),
     ("share-confluent-kafka", "confluent-kafka", CLIENTS["confluent-kafka"].version, SHARED, lambda *at: check_kills(*at, "confluent-kafka")),
     ("share-franz-go", "franz-go", CLIENTS["franz-go"].version, SHARED, lambda *at: check_kills(*at, "franz-go")),
+    ("share-ordered-java", "Java client", KAFKA, ORDERED, lambda *at: check_order(*at, "java")),
+    ("share-ordered-franz-go", "franz-go", CLIENTS["franz-go"].version, ORDERED, lambda *at: check_order(*at, "franz-go")),
+    ("share-takeover-java", "Java client", KAFKA, TAKEOVER, lambda *at: check_takeover(*at, "java")),
+    ("share-takeover-franz-go", "franz-go", CLIENTS["franz-go"].version, TAKEOVER, lambda *at: check_takeover(*at, "franz-go")),
     ("share-franz-go-tests", "franz-go", CLIENTS["franz-go"].version, "its own `TestShareGroup…` tests", check_franz_go_tests),
     ("share-tools", "Kafka's Java tools", KAFKA, SHARE_TOOLS, share_tools.check),
     ("share-tools-newer", "Kafka's Java tools", NEWER_KAFKA, SHARE_TOOLS, lambda *at: share_tools.check(*at, NEWER_KAFKA)),

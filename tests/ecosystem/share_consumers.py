@@ -39,12 +39,12 @@ def check_kills(klamm: str, folder: Path, client: str, java_version: str | None 
 
 
 @contextlib.contextmanager
-def producing(queue: Queue) -> Iterator[None]:
+def producing(queue: Queue, records_per_step: int = 25) -> Iterator[None]:
     stopped = threading.Event()
 
     def produce() -> None:
         while not stopped.wait(0.01):
-            queue.produce(25)
+            queue.produce(records_per_step)
 
     with ThreadPoolExecutor(1) as pool:
         producer = pool.submit(produce)

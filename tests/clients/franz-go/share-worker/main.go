@@ -8,6 +8,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -34,6 +35,11 @@ func main() {
 		if err := fetches.Err(); err != nil {
 			log.Print(err)
 		}
+		receipt := []any{"received", time.Now().UnixMilli()}
+		fetches.EachRecord(func(record *kgo.Record) {
+			receipt = append(receipt, fmt.Sprintf("%s:%d", record.Value, record.DeliveryCount()))
+		})
+		fmt.Println(receipt...)
 		confirmed.Clear()
 		fetches.EachRecord(func(record *kgo.Record) {
 			if fails(record) {
