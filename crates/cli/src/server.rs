@@ -177,6 +177,7 @@ async fn serve(
         return Ok(ExitCode::SUCCESS);
     };
     served.set_node(&node);
+    crate::dev::log_elections(&node, id);
     let (mut front_end, mut mirrors, mut backups) = (None, None, None);
     let early = match asked {
         true => Some(End::Asked),

@@ -32,9 +32,10 @@ use klamm_control::Control;
 use layout::NODES_MAX;
 pub use layout::{Cluster, Folder};
 pub use nodes::Nodes;
-pub use obey::obey;
+pub use obey::{log_elections, obey};
 pub use setup::Setup;
 use storage::DISKS_MAX;
+pub use temporary::Owner;
 
 use crate::Common;
 use crate::failure::Failure;

@@ -145,6 +145,9 @@ impl Nodes {
                 .last()
                 .context("the cluster has no nodes")?
                 .clone();
+            if nodes.setup.is_temporary {
+                running.held_ports.extend(hold_ports(&node));
+            }
             let started = nodes
                 .folder
                 .write(&running.cluster)
@@ -152,8 +155,6 @@ impl Nodes {
             if started.is_err() {
                 running.cluster = before;
                 nodes.folder.write(&running.cluster)?;
-            } else if nodes.setup.is_temporary {
-                running.held_ports.extend(hold_ports(&node));
             }
             Ok((node, started?))
         });

@@ -1,21 +1,27 @@
-//! The part of `klamm dev` that runs in each node: it simulates the faults that arrive on standard input.
+//! The part of `klamm dev` that runs in each node: it simulates the faults that arrive on standard input, and logs
+//! elections for the cluster's events.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, Write};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use anyhow::Context;
 use futures_util::future::BoxFuture;
 use klamm_broker::space;
 use klamm_control::OWN_CLIENT_ID;
 use klamm_kafka::{FaultEffect, FaultSource, FaultStage, FaultSubject, install_fault_source};
+use klamm_metadata::config::is_internal_topic;
+use klamm_node::Node;
 use klamm_transport::cut;
+use klamm_types::NodeId;
 use klamm_wire::ApiKey;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
 
 use super::orders::{Order, Report, Simulated, Watch, line};
+
+static OBEYS: AtomicBool = AtomicBool::new(false);
 
 #[derive(Default)]
 struct Orders {
@@ -26,6 +32,7 @@ struct Orders {
 
 /// Follows the orders of `klamm dev` from now on.
 pub fn obey() -> anyhow::Result<()> {
+    OBEYS.store(true, Ordering::Relaxed);
     let orders = Arc::new(Orders::default());
     install_fault_source(Box::new(Source(orders.clone())));
     let work = move || {
@@ -39,6 +46,33 @@ pub fn obey() -> anyhow::Result<()> {
         .spawn(work)
         .map(drop)
         .context("listening for commands from klamm dev")
+}
+
+/// Logs the partitions that this node takes over from others, if it belongs to `klamm dev` and its log level asks for them.
+pub fn log_elections(node: &Arc<Node>, id: NodeId) {
+    if !OBEYS.load(Ordering::Relaxed) || !tracing::enabled!(target: "klamm_elections", tracing::Level::DEBUG) {
+        return;
+    }
+    let (node, mut changes) = (node.clone(), node.image_changes());
+    tokio::spawn(async move {
+        let mut before = node.image();
+        while changes.changed().await.is_ok() {
+            let image = node.image();
+            let won = image.partitions().filter(|(topic, number, state)| {
+                let was_elsewhere = before
+                    .partition(topic.id, *number)
+                    .is_some_and(|old| old.leader != Some(id));
+                state.leader == Some(id) && was_elsewhere && !is_internal_topic(&topic.name)
+            });
+            let won: Vec<String> = won
+                .map(|(topic, number, _)| format!("{}-{number}", topic.name))
+                .collect();
+            if !won.is_empty() {
+                tracing::debug!(target: "klamm_elections", "now the leader of {}", won.join(", "));
+            }
+            before = image;
+        }
+    });
 }
 
 impl Orders {

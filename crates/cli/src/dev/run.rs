@@ -3,7 +3,6 @@
 use std::fs::{File, TryLockError};
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,8 +71,7 @@ async fn supervise(args: &Args, format: Format, threads: &Handle) -> Result<(), 
     };
     if started.is_ok() {
         if args.temporary {
-            let parent = folder.path().parent().map(Path::to_owned);
-            threads.spawn_blocking(move || parent.as_deref().map(temporary::remove_abandoned));
+            threads.spawn_blocking(temporary::remove_abandoned);
         }
         tokio::select! {
             () = end => {}

@@ -16,9 +16,9 @@ use crate::{security, units};
 pub const REBALANCE_DELAY: &str = "group.initial.rebalance.delay.ms";
 
 const DEFAULTS: [&str; 2] = ["log_level=info", "group_streams_initial_rebalance_delay_ms=0"];
-/// A temporary cluster starts quickly and needs little disk space. Its events include the changes of groups.
+/// A temporary cluster starts quickly and needs little disk space. Its events include elections and the changes of groups.
 const TEMPORARY_DEFAULTS: [&str; 5] = [
-    "log_level=info,klamm_groups=debug",
+    "log_level=info,klamm_elections=debug,klamm_groups=debug",
     "disk_reserve_bytes=0",
     "journal_bytes=0",
     "offsets_topic_num_partitions=3",

@@ -30,9 +30,9 @@ pub struct Directory(PathBuf);
 impl Directory {
     pub fn create() -> anyhow::Result<Directory> {
         let has_room = |disk: StatVfs| disk.f_bavail.saturating_mul(disk.f_frsize) >= MEMORY_BYTES_MIN;
-        let is_free = std::env::var_os("TMPDIR").is_none() && statvfs(MEMORY).is_ok_and(has_room);
+        let is_free = chosen_parent().is_none() && statvfs(MEMORY).is_ok_and(has_room);
         let in_memory = is_free.then(|| Directory::create_in(Path::new(MEMORY)).ok()).flatten();
-        in_memory.map_or_else(|| Directory::create_in(&std::env::temp_dir()), Ok)
+        in_memory.map_or_else(|| Directory::create_in(&parent_on_disk()), Ok)
     }
 
     fn create_in(parent: &Path) -> anyhow::Result<Directory> {
@@ -56,8 +56,23 @@ impl Drop for Directory {
     }
 }
 
+fn chosen_parent() -> Option<PathBuf> {
+    std::env::var_os("TMPDIR")
+        .filter(|path| !path.is_empty())
+        .map(PathBuf::from)
+}
+
+fn parent_on_disk() -> PathBuf {
+    chosen_parent().unwrap_or_else(|| "/tmp".into())
+}
+
 /// Removes this user's temporary clusters whose `klamm dev` was killed.
-pub fn remove_abandoned(parent: &Path) {
+pub fn remove_abandoned() {
+    remove_abandoned_in(Path::new(MEMORY));
+    remove_abandoned_in(&parent_on_disk());
+}
+
+fn remove_abandoned_in(parent: &Path) {
     let user = rustix::process::geteuid().as_raw();
     let entries = std::fs::read_dir(parent).into_iter().flatten().flatten();
     for entry in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(PREFIX)) {
@@ -145,7 +160,7 @@ mod tests {
         let running = std::fs::File::open(kept[0].join(Access::FILE)).unwrap();
         running.lock().unwrap();
         std::os::unix::fs::symlink(&kept[2], parent.path().join("klamm-temporary-link")).unwrap();
-        remove_abandoned(parent.path());
+        remove_abandoned_in(parent.path());
         assert!(!abandoned.exists());
         assert!(kept.iter().all(|path| path.join(Access::FILE).exists()));
     }

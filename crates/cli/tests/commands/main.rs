@@ -4,6 +4,7 @@
 
 mod backup;
 mod certificates;
+mod control;
 mod deadletter;
 mod deleted_topics;
 mod dev;

@@ -1,6 +1,24 @@
-//! A cluster within this process for tests and examples: real nodes on free ports of 127.0.0.1, in a temporary folder.
+//! Clusters for tests and examples: real nodes on free ports of 127.0.0.1, in a temporary folder.
 //!
-//! It behaves like separate processes, except that nodes cannot be killed; use `klamm dev` for that.
+//! [`Launch`] starts a [`DevCluster`], whose nodes are processes of the `klamm` binary. A test can break its nodes and
+//! make requests fail, with the methods of [`Control`]. [`Check`] judges a whole program.
+//!
+//! ```no_run
+//! use klamm_testkit::{Fault, FaultKind, Launch, Target};
+//!
+//! # async fn example() -> Result<(), klamm_testkit::Error> {
+//! let cluster = Launch::new().nodes(3).start().await?;
+//! cluster.create_topic("orders").await?;
+//! let fault = cluster.inject(Fault::new(FaultKind::LoseAck).topic("orders")).await?;
+//! // The application writes an order to `cluster.bootstrap()` here.
+//! cluster.wait_for_fault(&fault).await?;
+//! cluster.kill(Target::leader("orders", 0)).await?;
+//! assert_eq!(cluster.read("orders").await?.len(), 1);
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! A [`Cluster`] runs within this process, so it needs no binary, but its nodes cannot be killed.
 //!
 //! ```
 //! # tokio::runtime::Runtime::new().unwrap().block_on(async {
@@ -11,6 +29,8 @@
 //! # Ok::<(), anyhow::Error>(())
 //! # }).unwrap();
 //! ```
+
+mod check;
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -29,6 +49,14 @@ use klamm_node::config;
 use klamm_node::{AdvertisedListener, Node, Runtimes};
 use klamm_security::SecurityProtocol;
 use tokio::runtime::Handle;
+
+pub use check::Check;
+pub use klamm_control::{
+    Access, Action, AddNode, Code, Control, CreatedTopic, DevCluster, Error, Event, EventKind, Fault, FaultKind,
+    Header, Info, InjectedFault, Launch, NewRecord, NewTopic, Node as DevNode, Position, Problem, Read, Record,
+    Security, State, Target, WaitForFault,
+};
+pub use klamm_verify::application::{Guarantee, Report, Verdict};
 
 /// How long all nodes together may take to become ready.
 const READY_MAX: Duration = Duration::from_secs(30);
@@ -109,6 +137,7 @@ impl Cluster {
                 ),
                 set("controllers", voters.join(",")),
                 set("grpc_bind", format!("127.0.0.1:{port}")),
+                set("group_streams_initial_rebalance_delay_ms", "0".to_owned()),
                 set("offsets_topic_num_partitions", OFFSETS_PARTITIONS.to_string()),
                 set(
                     "group_consumer_session_timeout_ms",

@@ -82,6 +82,16 @@ impl Dev {
     }
 
     pub async fn act(&self, action: Action, target: &Target, wait: &Wait) -> Result<klamm_control::Node, Problem> {
+        let mends = matches!(
+            action,
+            Action::Start | Action::Resume | Action::Reconnect | Action::Free
+        );
+        if mends && !matches!(target, Target::Node(_)) {
+            let name = action.name();
+            return Err(Code::Invalid.because(format!(
+                "{name} needs a node's id, because a broken node loses its roles"
+            )));
+        }
         let (node, process) = self.locate(target, wait).await?;
         let verb = match action {
             Action::Cut => "cut off",
