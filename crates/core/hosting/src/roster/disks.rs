@@ -158,9 +158,10 @@ impl Roster {
         }
         let mut logs = self.disks.found.remove(&id).unwrap_or_default();
         let assigned = logs.iter().position(|log| log.directory == entry.directory);
-        // Controllers of earlier versions do not notice that an operator has moved a folder.
+        // Controllers of earlier versions do not notice that an operator has moved a folder. A replica that can be
+        // copied again would be misplaced there, and the shell cannot adopt and release a log in one pass.
         let moved_by_hand = (0..logs.len()).max_by_key(|&index| (logs[index].last_epoch, logs[index].end));
-        let chosen = assigned.or(moved_by_hand.filter(|_| pass.is_first));
+        let chosen = assigned.or(moved_by_hand.filter(|_| pass.is_first && !can_copy_again(state, self.node)));
         let chosen = chosen.map(|index| logs.remove(index));
         for log in logs {
             let is_contained = |chosen: &FoundLog| {

@@ -360,6 +360,11 @@ fn a_replica_that_has_returned_to_another_disk_starts_again_there() {
         }
         records
     };
+    let mut restarted = Stage::with_disks(&[1, 2], &[(1, 1, 9)]);
+    assert_eq!(
+        restarted.apply([register(1, 1), register(2, 2), on_disk(2)]),
+        ["discard 1 on 1: Stray", "host 1 in t1-0"]
+    );
     let again = ["release 1 in t1-0: Stray", "host 1 in t1-0"];
     for has_copy in [false, true] {
         let mut stage = Stage::with_disks(&[1, 2], &[]);
