@@ -120,6 +120,14 @@ fn a_mirror_can_be_tiered() {
     assert_eq!(outcomes(49..50, options)[0].violation, None);
 }
 
+/// A leader uploads a record, and the next leader has compacted that record and its tombstone away.
+#[test]
+fn tiering_a_formerly_compacted_topic_brings_no_deleted_key_back() {
+    let outcome = run(2410, Options::default(), Keep::Nothing);
+    assert_eq!(outcome.violation, None);
+    assert!(outcome.counts.replaced_tiers > 0);
+}
+
 #[test]
 fn tiers_and_disks_survive_unclean_elections_and_quorum_recoveries() {
     let options = Options {

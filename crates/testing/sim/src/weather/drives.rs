@@ -46,6 +46,12 @@ impl World {
         if self.disk_losses >= self.plan.setup.disk_losses_max || self.brokers[victim].process.is_none() {
             return;
         }
+        // After the loss of the only electable replica, a partition rightly waits for an operator.
+        let node = self.brokers[victim].node;
+        let mut states = (0..self.ledgers.len()).filter_map(|partition| self.controller.state(partition));
+        if states.any(|state| state.isr.iter().chain(state.elr.iter()).eq([&node])) {
+            return;
+        }
         self.disk_losses += 1;
         self.counts.disk_faults += 1;
         self.counts.failed_disks += 1;

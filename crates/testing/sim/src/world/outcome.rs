@@ -145,6 +145,8 @@ counts! {
     overruled_leaders
     /// Partitions whose tiering was disabled after they had committed a pointer.
     ended_tiers
+    /// Pointers to a manifest whose objects have replaced those of a formerly compacted log.
+    replaced_tiers
     store_failures
     /// Replicas that have moved to another disk of their broker.
     directory_moves
