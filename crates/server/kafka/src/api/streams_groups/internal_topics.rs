@@ -134,7 +134,8 @@ fn outcomes(
 fn finish(shared: &Shared, group: &str, topics: &[InternalTopic], outcomes: &[Result<(), RequestError>]) {
     let (mut attempts, now) = (shared.streams_topics.lock(), shared.now());
     for (topic, outcome) in topics.iter().zip(outcomes) {
-        let Err(error) = outcome else {
+        let failure = outcome.as_ref().err();
+        let Some(error) = failure.filter(|error| error.code != ErrorCode::TopicAlreadyExists) else {
             attempts.succeed(&topic.name);
             continue;
         };
