@@ -25,10 +25,13 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 22
       - name: Install the tools
         run: |
           sudo apt-get update
-          sudo apt-get install -y --no-install-recommends musl-tools busybox netcat-openbsd
+          sudo apt-get install -y --no-install-recommends musl-tools busybox netcat-openbsd python3-venv
           rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --target "$(uname -m)-unknown-linux-musl"
       - run: scripts/release ${{ matrix.architecture }}
       - uses: actions/upload-artifact@v5

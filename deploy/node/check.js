@@ -4,10 +4,12 @@
 const { launch } = require("./binary.js");
 const { toFlags } = require("./values.js");
 
-async function check(command, { binary, cwd, env, idleTimeoutMs, ...options } = {}) {
+const duration = (ms) => (ms === undefined ? undefined : `${ms}ms`);
+
+async function check(command, { binary, cwd, env, idleTimeoutMs, settleMs, ...options } = {}) {
   if (!Array.isArray(command)) throw new TypeError("the command must be an array of strings");
-  const idleTimeout = idleTimeoutMs === undefined ? undefined : `${idleTimeoutMs}ms`;
-  const args = ["check", "-o", "json", ...toFlags({ ...options, idleTimeout, endWith: process.pid }), "--", ...command];
+  const flags = toFlags({ ...options, idleTimeout: duration(idleTimeoutMs), settle: duration(settleMs), endWith: process.pid });
+  const args = ["check", "-o", "json", ...flags, "--", ...command];
   const { line, ended } = launch(binary, args, "the check gave no verdict", { cwd, env });
   const report = await line;
   await ended;

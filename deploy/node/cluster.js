@@ -9,6 +9,8 @@ const { KlammError, decodeRecord, encodeRecord, toCamelCase, toFlags, toSnakeCas
 
 // The cluster's own timeout error says what was missing, so the socket waits this much longer.
 const GRACE_MS = 30_000;
+// The cluster closes the connection during a larger request, before its error can be read.
+const REQUEST_BYTES_MAX = 64 << 20;
 const STOP_TIMEOUT_MS = 30_000;
 const SHOWN_EVENTS_MAX = 100;
 
@@ -184,6 +186,7 @@ class Cluster {
     // The port of an ended cluster may belong to another program by now.
     if (this.#isShutDown) throw new KlammError("unreachable", `${operation}: the cluster has been shut down`);
     const body = JSON.stringify(toSnakeCase({ ...fields, timeoutMs }));
+    if (Buffer.byteLength(body) > REQUEST_BYTES_MAX) throw new KlammError("invalid", `${operation}: the request is larger than 64 MiB`);
     let status, result;
     try {
       const response = await post(`${this.#control}/${operation}`, this.#token, body, timeoutMs + GRACE_MS);

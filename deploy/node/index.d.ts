@@ -159,10 +159,10 @@ export class Cluster {
   cut(target: Target): Promise<Node>;
   /** Makes a node find its disk full. `free` undoes it. */
   fill(target: Target): Promise<Node>;
-  start(target: Target): Promise<Node>;
-  resume(target: Target): Promise<Node>;
-  reconnect(target: Target): Promise<Node>;
-  free(target: Target): Promise<Node>;
+  start(node: number | Node): Promise<Node>;
+  resume(node: number | Node): Promise<Node>;
+  reconnect(node: number | Node): Promise<Node>;
+  free(node: number | Node): Promise<Node>;
 
   createTopic(topic: string, options?: TopicOptions): Promise<Topic>;
   /** Writes records or plain values. */
@@ -221,6 +221,7 @@ export interface CheckOptions {
   value?: string;
   baseline?: boolean;
   idleTimeoutMs?: number;
+  settleMs?: number;
   log?: string;
 }
 

@@ -4,6 +4,7 @@ A page without an entry in SCENES gets an empty cluster, and its commands only h
 """
 
 import re
+import sys
 import tomllib
 from urllib.request import ProxyHandler, build_opener
 
@@ -142,6 +143,14 @@ class Queues(Scene):
         return super().run(command)
 
 
+class Streams(Scene):
+    def prepare(self) -> None:
+        self.terminal.run("klamm topic create lines --partitions 2")
+        member = ROOT / "tests/lib/streams_member.py"
+        self.terminal.spawn(f"exec {sys.executable} {member} {self.terminal.nodes[0]['kafka']} word-count lines")
+        until("the tasks", lambda: "Stable" in self.terminal.run("klamm group list"))
+
+
 class Scaling(Scene):
     expected = {
         "klamm cluster balance": "to copy",
@@ -234,6 +243,7 @@ SCENES = {
     "docs/guide/scaling.md": Scaling,
     "docs/guide/schemas.md": Schemas,
     "docs/guide/security.md": Security,
+    "docs/guide/streams.md": Streams,
     "docs/contributing/testing.md": Testing,
     "docs/guide/tiered-storage.md": WithBucket,
     "docs/guide/verify.md": Verify,

@@ -17,7 +17,7 @@ Guarantee = Literal["at-least-once", "at-most-once", "exactly-once"]
 
 
 class CheckOptions(TypedDict, total=False):
-    """The program's directory and environment, and the flags that `klamm check --help` describes."""
+    """The program's directory and environment, and the flags of `klamm check`. Times are in seconds."""
 
     cwd: StrPath
     env: Mapping[str, str]
@@ -33,6 +33,7 @@ class CheckOptions(TypedDict, total=False):
     value: str
     baseline: bool
     idle_timeout: float
+    settle: float
     log: StrPath
 
 
@@ -123,7 +124,7 @@ def _flags_of(name: str, value: Any) -> list[str]:
     if name == "only":
         require_list(name, value)
         value = ",".join(value)
-    elif name == "idle_timeout":
+    elif name in ("idle_timeout", "settle"):
         value = f"{round(value * 1000)}ms"
     flag = f"--{name.replace('_', '-')}"
     return [flag if value is True else f"{flag}={value}"]

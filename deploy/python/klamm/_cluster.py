@@ -43,6 +43,8 @@ if TYPE_CHECKING:
 
 # The cluster's own timeout error says what was missing, so the socket waits this much longer.
 GRACE_SECONDS = 30
+# The cluster closes the connection during a larger request, before its error can be read.
+REQUEST_BYTES_MAX = 64 << 20
 SHOWN_EVENTS_MAX = 100
 
 running: list["Cluster"] = []
@@ -151,17 +153,17 @@ class Cluster:
         """Makes a node find its disk full. `free` undoes it."""
         return self._act("fill", target)
 
-    def start(self, target: Target) -> Node:
-        return self._act("start", target)
+    def start(self, node: int | Node) -> Node:
+        return self._act("start", node)
 
-    def resume(self, target: Target) -> Node:
-        return self._act("resume", target)
+    def resume(self, node: int | Node) -> Node:
+        return self._act("resume", node)
 
-    def reconnect(self, target: Target) -> Node:
-        return self._act("reconnect", target)
+    def reconnect(self, node: int | Node) -> Node:
+        return self._act("reconnect", node)
 
-    def free(self, target: Target) -> Node:
-        return self._act("free", target)
+    def free(self, node: int | Node) -> Node:
+        return self._act("free", node)
 
     def create_topic(
         self,
@@ -269,6 +271,8 @@ class Cluster:
         timeout = self._timeout if timeout is None else timeout
         request = {name: value for name, value in fields.items() if value is not None}
         body = json.dumps({**request, "timeout_ms": round(timeout * 1000)})
+        if len(body) > REQUEST_BYTES_MAX:
+            raise Error("invalid", f"{operation}: the request is larger than 64 MiB")
         headers = {"Authorization": f"Bearer {self._token}", "Content-Type": "application/json"}
         try:
             # Unlike urllib, http.client ignores the environment's proxies.

@@ -1,0 +1,219 @@
+"""Installs the wheel and the npm package as users do, and runs the tests in `python` and `node` with them."""
+
+import json
+import os
+import re
+import shutil
+import struct
+import subprocess
+import sys
+import tempfile
+import tomllib
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from harness import until
+from projects import ROOT, Project
+
+KLAMM = os.environ["KLAMM"]
+QUICK = bool(os.environ["QUICK"])
+LIBRARIES = Path(os.environ["LIBRARIES"])
+GUIDE = "docs/guide/testing.md"
+BUILD_WHEEL = [sys.executable, ROOT / "deploy/python/klamm_build.py"]
+VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+PYTEST = ["python", "-m", "pytest", "-q", "-p", "no:cacheprovider", "--strict-markers", "--timeout=120"]
+NODE_TEST = ["node", "--test", "--test-reporter=spec"]
+KILL_EVENT = re.compile(r"\d\d:\d\d:\d\d\.\d{3} action .*kill")
+
+
+def temporary_project() -> Iterator[Project]:
+    # pytest would keep its own temporary directories, with a copy of the binary in each.
+    with tempfile.TemporaryDirectory(prefix="packages-") as folder:
+        yield Project(Path(folder).resolve())
+
+
+project = pytest.fixture(temporary_project)
+
+
+@pytest.fixture(scope="module")
+def python() -> Iterator[Project]:
+    for project in temporary_project():
+        wheel = project.run(*BUILD_WHEEL, KLAMM, project.folder.parent, *["--uncompressed"] * QUICK).strip()
+        project.create_venv()
+        project.pip_install(wheel)
+        if QUICK:
+            project.borrow_libraries()
+        else:
+            project.pip_install(*(LIBRARIES / "wheels").iterdir())
+        project.copy("python")
+        yield project
+
+
+@pytest.fixture(scope="module")
+def node() -> Iterator[Project]:
+    for project in temporary_project():
+        tarball = project.folder.parent / ("klamm.tar" if QUICK else "klamm.tgz")
+        architecture = {"x86_64": "amd64", "aarch64": "arm64"}[os.uname().machine]
+        subprocess.run([ROOT / "deploy/node/pack", KLAMM, architecture, VERSION, tarball], check=True)
+        shutil.copytree(LIBRARIES / "node", project.folder, symlinks=True, dirs_exist_ok=True)
+        project.npm_install(tarball)
+        project.copy("node")
+        yield project
+
+
+@pytest.mark.quick
+def test_the_binary_is_on_the_path(python: Project, node: Project) -> None:
+    expected = subprocess.check_output([KLAMM, "--version"], text=True)
+    assert python.run("klamm", "--version") == expected
+    assert node.run("node_modules/.bin/klamm", "--version") == expected
+    assert json.loads((ROOT / "package.json").read_text())["version"] == VERSION
+
+
+@pytest.mark.quick
+def test_each_language_has_a_method_for_each_operation(python: Project, node: Project) -> None:
+    page = (ROOT / "docs/reference/control.md").read_text()
+    rows = "".join(re.findall(r"^\| operation \|.*?\n\n", page, re.M | re.S))
+    operations = set(re.findall(r"`([a-z-]+)`", "".join(re.findall(r"^\|[^|]*", rows, re.M))))
+    expected = operations | {"check", "format-events"}
+
+    names = python.run("python", "-c", "import klamm; print(*vars(klamm.Cluster))").split()
+    assert {name.replace("_", "-") for name in names if not name.startswith("_")} == expected
+
+    defined = node.run("node", "-p", "Object.getOwnPropertyNames(require('klamm').Cluster.prototype).join(' ')").split()
+    types = (ROOT / "deploy/node/index.d.ts").read_text().split("export class Cluster")[1].split("\n}")[0]
+    for names in (set(defined) - {"constructor"}, re.findall(r"^  (\w+)\(", types, re.M)):
+        assert {re.sub("[A-Z]", r"-\g<0>", name).lower() for name in names} == expected
+
+
+@pytest.mark.quick
+def test_python_examples_pass_and_a_failure_shows_its_events_under_xdist(python: Project) -> None:
+    examples = python.copy_examples(GUIDE, "python") + python.copy_examples("README.md", "python")
+    if QUICK:
+        examples.remove("test_invoices.py")
+    shutil.copy(ROOT / "docs/examples/transactional.py", python.folder)
+    output = python.run(*PYTEST, "-n2", *examples, "test_kafka_python.py", "failing.py", status=1)
+    assert re.findall(r"^(?:FAILED|ERROR) (\S+)", output, re.M) == ["failing.py::test_failure"], output
+    assert f"{len(examples) + 1} passed" in output
+    assert "Events of <klamm.Cluster" in output and KILL_EVENT.search(output), output
+    assert python.leftovers() == []
+
+
+@pytest.mark.quick
+def test_node_example_passes_and_a_failure_shows_its_events(node: Project) -> None:
+    output = node.run(*NODE_TEST, *node.copy_examples(GUIDE, "js"), "failing.mjs", status=1)
+    assert "pass 1\n" in output and "fail 1\n" in output, output
+    assert output.count("Events of the cluster") == 1 and KILL_EVENT.search(output), output
+    assert node.leftovers() == []
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("command", ["python abandon.py", "node abandon.cjs"])
+def test_nothing_is_left_after_sigkill(request: pytest.FixtureRequest, command: str) -> None:
+    project = request.getfixturevalue(command.split()[0])
+    with project.spawn(*command.split()) as process:
+        assert (line := process.stdout.readline()) == "paused\n", line + process.communicate()[0]
+        assert len(project.leftovers()) >= 3
+        process.kill()
+        until("the cluster's end", lambda: not project.leftovers())
+
+
+def test_python_api(python: Project) -> None:
+    python.run(*PYTEST, "-n2", "test_api.py")
+    assert python.leftovers() == []
+
+
+def test_twenty_clusters_start_at_once(python: Project) -> None:
+    assert python.run("python", "twenty.py") == "20 clusters\n"
+    assert python.leftovers() == []
+
+
+def test_node_api(node: Project) -> None:
+    node.run(*NODE_TEST, "api.test.mjs")
+    assert node.leftovers() == []
+
+
+def test_the_guides_example_fails_without_idempotence(python: Project) -> None:
+    example = python.folder / python.copy_examples(GUIDE, "python")[0]
+    example.write_text(example.read_text().replace('"enable.idempotence": True', '"enable.idempotence": False'))
+    assert "b'first' != b'second'" in python.run(*PYTEST, example, status=1)
+
+
+@pytest.mark.parametrize(
+    "command", ["node --test timing-out.mjs", "npx vitest run vitest.test.mjs", "npx jest jest.test.js"]
+)
+def test_other_node_failures_show_their_events(node: Project, command: str) -> None:
+    output = node.run(*command.split(), status=1)
+    assert KILL_EVENT.search(output), output
+    assert node.leftovers() == []
+
+
+def test_a_forgotten_cluster_does_not_keep_node_alive(node: Project) -> None:
+    node.run("node", "--eval", "require('klamm').Cluster.start({ nodes: 1 })")
+    until("the cluster's end", lambda: not node.leftovers())
+
+
+def test_types(python: Project, node: Project) -> None:
+    linters = subprocess.check_output([ROOT / "tests/clients/environment", "lint"], text=True).strip()
+    python.run(f"{linters}/bin/mypy", "--strict", f"--python-executable={python.venv}/bin/python", "test_api.py")
+    node.run("npx", "tsc", "--strict", "--noEmit", "--module", "node16", "--types", "node", "types.mts")
+
+
+@pytest.mark.quick
+def test_only_a_static_binary_is_tagged_for_every_linux(project: Project) -> None:
+    def tags(machine: int, segment: int) -> str:
+        header = b"\x7fELF\x02\x01".ljust(18, b"\0") + struct.pack("<H12xQ14xHH6x", machine, 64, 56, 1)
+        (project.folder / "klamm").write_bytes(header + struct.pack("<I52x", segment))
+        return project.run(*BUILD_WHEEL, "klamm", ".").strip().split("-py3-none-")[1]
+
+    assert tags(183, segment=1) == "manylinux2014_aarch64.manylinux_2_17_aarch64.musllinux_1_1_aarch64.whl"
+    assert tags(62, segment=3) == "linux_x86_64.whl"
+
+
+@pytest.fixture
+def clone(project: Project) -> Path:
+    """A repository with the packages' sources. The project's `cargo` pretends to compile `echo`."""
+    clone = project.folder.parent / "klamm"
+    sources = ["deploy", "Cargo.toml", "pyproject.toml", "package.json", "LICENSE", "README.md", ".gitignore"]
+    listed = subprocess.check_output(["git", "ls-files", "-co", "--exclude-standard", *sources], cwd=ROOT, text=True)
+    for name in listed.splitlines():
+        (clone / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(ROOT / name, clone / name)
+    git = ["git", "-C", clone, "-c", "user.name=test", "-c", "user.email=test@example.com"]
+    for arguments in (["init"], ["add", "."], ["commit", "--no-gpg-sign", "--message=Sources"]):
+        project.run(*git, *arguments)
+    (project.tools / "cargo").write_text(
+        f"""#!/bin/sh -e
+        [ -f Cargo.toml ]
+        [ "$1 $2 $3" = "build --release --locked" ]
+        install -D {shutil.which("echo")} target/release/klamm
+        echo '{{"reason":"compiler-artifact","executable":null}}'
+        printf '{{"reason":"compiler-artifact","executable":"%s","fresh":false}}\\n' "$PWD/target/release/klamm"
+        """
+    )
+    (project.tools / "cargo").chmod(0o755)
+    return clone
+
+
+@pytest.mark.parametrize("source", ["{clone}", "git+file://{clone}", "--editable={clone}", "{sdist}"])
+def test_pip_builds_from_source(project: Project, clone: Path, source: str) -> None:
+    hook = f"import sys; sys.path.append('{clone}/deploy/python'); import klamm_build as b; print(b.build_sdist('.'))"
+    sdist = project.run(sys.executable, "-c", hook).strip()
+    project.create_venv()
+    project.pip_install("--no-cache-dir", source.format(clone=clone, sdist=sdist))
+    assert project.run("klamm", "built") == "built\n"
+    assert project.run("python", "-c", "import klamm; print(klamm.binary_path())") == f"{project.venv}/bin/klamm\n"
+
+
+@pytest.mark.parametrize("source", ["{clone}", "git+file://{clone}"])
+def test_npm_builds_from_source(project: Project, clone: Path, source: str) -> None:
+    project.npm_install(source.format(clone=clone))
+    assert project.run("node_modules/.bin/klamm", "built") == "built\n"
+    assert project.run(project.run("node", "-p", "require('klamm').binaryPath()").strip(), "found") == "found\n"
+
+
+def test_a_source_build_says_that_it_needs_rust(project: Project, clone: Path) -> None:
+    (project.tools / "cargo").unlink()
+    project.create_venv()
+    assert "needs Rust" in project.pip_install(clone, status=1)
+    assert "needs Rust" in project.npm_install(clone, status=1)
