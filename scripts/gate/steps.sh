@@ -130,6 +130,13 @@ run_faults() {
 step tiering 30 needs=venv,weed,binaries reads="$python",tests/tiering
 run_tiering() { tests/tiering/run "$tested/klamm" ${quick:+--quick}; }
 
+step check 20 needs=venv,binaries reads="$python",tests/check,docs/examples
+run_check() { tests/check/run "$tested/klamm" ${quick:+--quick}; }
+
+# Installs the wheel and the npm package outside the checkout, and runs users' tests with them.
+step installed 25 needs=venv,npm,binaries reads="$python",tests/packages,deploy,docs,README.md,package.json,pyproject.toml
+run_installed() { tests/packages/installed "$tested/klamm" ${quick:+--quick}; }
+
 step containers 15 needs=venv,containers,binaries reads="$python",tests/containers,tests/kubernetes,deploy,scripts
 run_containers() {
   tests/containers/run "$tested/klamm" ${quick:+--quick}
@@ -148,7 +155,7 @@ run_limits() { tests/limits/run "$tested/klamm"; }
 step commands 16 needs=venv,binaries reads="$python",tests/kafka-commands
 run_commands() { tests/kafka-commands/run "$tested/klamm"; }
 
-step console 25 needs=npm,chromium,binaries reads=tests/console,crates/server/console/web
+step console 25 needs=npm,chromium,binaries reads=tests/console,tests/lib,crates/server/console/web
 run_console() {
   local some='the node lists the topics|a topic is created|messages are browsed|stays text|nothing went wrong meanwhile'
   tests/console/run "$tested/klamm" ${quick:+"$some"}
@@ -175,5 +182,6 @@ install_packages() {
     [ -n "$(missing java)" ] || tests/applications/run --install java
   fi
   [ -n "$(missing npm)" ] || tests/console/install
+  [ -n "$(missing venv)$(missing npm)" ] || tests/packages/libraries --quick
   [ -n "$(missing venv)$(missing weed)" ] || python3 tests/lib/s3_server.py
 }

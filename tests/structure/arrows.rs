@@ -14,6 +14,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("klamm-metadata-records", "types"),
     ("klamm-invariants", "types"),
     ("klamm-http-client", ""),
+    ("klamm-control", "http-client"),
     ("klamm-text", ""),
     ("klamm-security", "http-client text"),
     ("klamm-proto", "metadata-records"),
@@ -78,7 +79,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("klamm-beside-kafka", "types record wire"),
     (
         "klamm-testkit",
-        "metadata-records security transport metadata bucket broker kafka node client mirror backup",
+        "metadata-records security transport metadata bucket broker kafka node client mirror backup control verify",
     ),
     (
         "klamm-sim",
@@ -92,7 +93,7 @@ const ALLOWED: &[(&str, &str)] = &[
         "klamm",
         "types record wire metadata-records text security proto trace transport metadata planner replication hosting sharing coordinator log \
          mirroring tiering restore-points kafka-settings bucket partition controller broker kafka node http serdes client mirror backup \
-         registry console http-client allocator verify faults testkit",
+         registry console control http-client allocator verify faults testkit",
     ),
     ("klamm-tests", ""),
     // Takes the place of a dependency of openraft.
