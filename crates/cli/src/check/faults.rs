@@ -85,12 +85,7 @@ impl Session<'_> {
         self.control.inject(fault).await?;
         let first = self.topics.sent();
         self.topics.send(self.args.records).await?;
-        // A write with acks=0 cannot be made to fail, so its output appears.
-        let began = Instant::now();
-        while !self.await_hit(PACE * 2).await?
-            && self.topics.answered.last().is_none_or(|&id| id < first)
-            && began.elapsed() < self.args.idle_timeout
-        {}
+        self.await_hit_or_output(first, PACE * 2).await?;
         // A program that commits too early does so now, or at its next automatic commit.
         self.await_commit(first + 1, self.commit_delay).await?;
         self.replace_program(entry, "whose writes had not failed").await
@@ -101,8 +96,9 @@ impl Session<'_> {
         for (api, error) in COMMITS {
             self.control.inject(lasting(api, error).topic(&self.args.input)).await?;
         }
+        let first = self.topics.sent();
         self.topics.send(self.args.records).await?;
-        self.await_hit(self.commit_delay).await?;
+        self.await_hit_or_output(first, self.commit_delay).await?;
         self.watch(WRITE_TIME).await?;
         self.replace_program(entry, "which had tried no commit").await
     }
@@ -205,6 +201,17 @@ impl Session<'_> {
             self.watch(POLL).await?;
         }
         Ok(true)
+    }
+
+    /// Waits for a hit, for at least `patience`. An output for `first` or a later input shows that the program gets by
+    /// without the failing request, for example because it writes with acks=0 or commits nothing.
+    async fn await_hit_or_output(&mut self, first: usize, patience: Duration) -> Result<(), Stop> {
+        let began = Instant::now();
+        while !self.await_hit(patience).await?
+            && self.topics.answered.last().is_none_or(|&id| id < first)
+            && began.elapsed() < self.args.idle_timeout
+        {}
+        Ok(())
     }
 
     /// Returns how many of the step's inputs are left.
