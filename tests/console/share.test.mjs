@@ -105,7 +105,7 @@ test("a share group shows a hot key and an absent member", async (context) => {
   klamm("config alter --group workers share.auto.offset.reset=earliest share.release.backoff.mode=fixed share.release.backoff.ms=1m");
   klamm("config alter --group workers klamm.share.key.order.enable=true klamm.share.partition.max.waiting.records=100");
   klamm("produce jobs --key hot", `${LARGE}\n${"job\n".repeat(200)}`);
-  const member = spawn(process.env.KLAMM, `-b ${cluster.bootstrap} consume jobs --share-group workers --max 1`.split(" "));
+  const member = spawn(process.env.KLAMM, `-b ${cluster.bootstrap} consume jobs --share-group workers`.split(" "));
   context.after(() => member.kill("SIGKILL"));
   await once(member.stdout, "readable");
   member.kill("SIGKILL");

@@ -24,8 +24,7 @@ const HOLD: Duration = Duration::from_millis(50);
 /// The most unconfirmed records of one consumer, and its prefetch limit. With small fetches, partitions would take turns
 /// after an outage, which would lengthen the measured gaps.
 const UNCONFIRMED_MAX: usize = 2000;
-/// At the end, the run gives up after this long without a new record. It exceeds a session timeout plus a lock
-/// duration, and a lock duration plus the longest backoff.
+/// At the end, the run gives up after this long without a new record. It exceeds a session timeout plus a lock duration.
 const SILENCE_MAX: Duration = Duration::from_secs(90);
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -167,11 +166,16 @@ impl QueueRun {
     async fn drain(&self) -> Result<Vec<i64>, WorkloadError> {
         let ends = end_offsets(&self.client, &self.load).await?;
         let (mut records, mut progressed) = (0, Instant::now());
-        while !self.monitor().judge.has_reached(&ends) && progressed.elapsed() < SILENCE_MAX {
+        let silence_max = SILENCE_MAX
+            + self
+                .load
+                .backoff
+                .map_or(Duration::ZERO, |first| first + backoff_max(first));
+        while !self.monitor().judge.has_reached(&ends) && progressed.elapsed() < silence_max {
             sleep(LOOK_INTERVAL).await;
             let monitor = self.monitor();
             if let Some(failure) = &monitor.failure
-                && (!failure.is_retriable() || progressed.elapsed() >= SILENCE_MAX)
+                && (!failure.is_retriable() || progressed.elapsed() >= silence_max)
             {
                 return Err(failure.clone().into());
             }

@@ -80,8 +80,8 @@ pub struct Args {
     /// Give the records keys, and check that the queue delivers each key in order. Needs Klamm.
     #[arg(long, requires = "queue")]
     key_order: bool,
-    /// Give the queue a backoff that starts at this duration (at most 20s), and check that no retry comes early.
-    #[arg(long, value_name = "DURATION", requires = "queue", value_parser = backoff)]
+    /// Give the queue a backoff that starts at this duration and doubles once, and check that no retry comes early.
+    #[arg(long, value_name = "DURATION", requires = "queue", value_parser = units::parse_duration)]
     backoff: Option<Duration>,
     /// Count a partition as unavailable after this long without an acknowledged write. The threshold is raised at low
     /// rates.
@@ -117,14 +117,6 @@ fn group_protocol(text: &str) -> Result<GroupProtocol, String> {
         "consumer" => Ok(GroupProtocol::Consumer),
         _ => Err("expected classic or consumer".to_owned()),
     }
-}
-
-fn backoff(text: &str) -> Result<Duration, String> {
-    units::within(
-        units::parse_duration(text)?,
-        Duration::from_millis(1),
-        Duration::from_secs(20),
-    )
 }
 
 pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
