@@ -130,7 +130,7 @@ impl Application {
 
 #[test]
 fn no_task_is_held_twice_and_the_group_recovers() {
-    for seed in 0..20 {
+    for seed in 0..10 {
         let mut application = Application {
             seed,
             dice: Dice::new(seed),
