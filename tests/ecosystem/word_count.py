@@ -3,14 +3,15 @@ from pathlib import Path
 
 from counting import Counts, Words, create
 from running import Cluster, Java
+from streams_runner import describe
 
 DEMO = "org.apache.kafka.streams.examples.wordcount.WordCountDemo"
 INPUT, OUTPUT = "streams-plaintext-input", "streams-wordcount-output"
 TIMES = 100
 
 
-def check(klamm: str, folder: Path, guarantee: str) -> str:
-    settings = {"processing.guarantee": guarantee, "state.dir": folder / "state", "commit.interval.ms": 100}
+def check(klamm: str, folder: Path, guarantee: str, protocol: str = "classic") -> str:
+    settings = {"processing.guarantee": guarantee, "state.dir": folder / "state", "commit.interval.ms": 100, "group.protocol": protocol}
     with Cluster(klamm, folder / "cluster") as cluster:
         create(cluster.bootstrap, INPUT, OUTPUT)
         words = Words(cluster.bootstrap, INPUT)
@@ -25,6 +26,7 @@ def check(klamm: str, folder: Path, guarantee: str) -> str:
                 cluster.start(node)
             words.write(TIMES)
             counts.wait_for_all(words.times)
+            assert describe(cluster, "streams-wordcount")["type"] == protocol
     if counts.are_exact(words.times):
         return f"{counts.total()} counts, all exact"
     extra = counts.total() - words.times * len(counts.of)
