@@ -1,13 +1,14 @@
 """Restore points: their cuts, their cost, their expiry, and what operators see when none can be taken."""
 
 import json
+import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from confluent_kafka import KafkaError, TopicPartition
 from harness import TIMEOUT, until
-from topics import consumer, create, leader, producer, read, value, watermarks, write
+from topics import consumer, create, leader, producer, read, value, wait_until_tiered, watermarks, write
 
 
 @pytest.fixture
@@ -130,7 +131,7 @@ def test_the_status_names_the_loss_and_its_cause(start, bucket):
 
     lost = leader(cluster, "lonely")
     cluster.kill(lost)
-    until("the cause is shown", lambda: status(cluster)["problem"] == "partition lonely-0 has no leader")
+    until("the cause is shown", lambda: "partition lonely-0 has no leader" in str(status(cluster)["problem"]))
     until("the limit is exceeded", lambda: cluster.attempt("backup status").returncode == 5)
     for node in set(cluster.nodes) - {lost}:
         assert cluster.nodes[node].metric("klamm_backup_possible_loss_seconds") >= 2
@@ -141,6 +142,94 @@ def test_the_status_names_the_loss_and_its_cause(start, bucket):
     cluster.run("backup now")
     assert (status(cluster)["problem"], status(cluster)["excluded_topics"]) == (None, ["lonely"])
     assert ends(points(bucket)[-1])["lonely"] == []
+
+
+def test_partial_points_save_the_other_partitions_while_one_has_no_leader(start, bucket, tmp_path):
+    cluster = start(bucket_url=f"file://{bucket}")
+    for name, replicas in ("lonely", 1), ("orders", 3):
+        create(cluster, name, replicas=replicas, settings={})
+        write(cluster, name, range(10))
+    turn_on(cluster, max_loss="1s", retention="0")
+    cluster.run("backup now")
+    lost = leader(cluster, "lonely")
+    cluster.kill(lost)
+    until("the points are partial", lambda: "are partial" in str(status(cluster)["problem"]))
+    write(cluster, "orders", range(10, 20))
+    restore = f"cluster restore --from file://{bucket}"
+
+    def ends_with(options):
+        preview = cluster.json(f"{restore} --dry-run {options}")
+        return {topic["topic"]: topic["end_offsets"] for topic in preview["topics"]}
+
+    until("a partial point has the records", lambda: ends_with("--accept-omissions=offline")["orders"] == [20])
+    until("only the last complete point is left", lambda: len(points(bucket)) == 1)
+    assert ends_with("") == {"lonely": [10], "orders": [10]}
+    assert "--accept-omissions=offline uses it" in cluster.run(f"{restore} --dry-run")
+
+    target = start(nodes=1)
+    assert "offline lonely-0" in target.run(f"{restore} --accept-omissions=offline,replicas")
+    assert (read(target, "lonely"), read(target, "orders")) == (list(range(10)), list(range(20)))
+
+    cluster.start(lost)
+    cluster.run("backup now")
+    assert status(cluster)["problem"] is None
+    until("the partial points expire", lambda: not list(bucket.glob("*/cluster/points/*.partial")))
+
+
+def test_points_expire_while_backups_are_off(start, bucket, tmp_path):
+    cluster = start(nodes=1, bucket_url=f"file://{bucket}")
+    create(cluster, "orders", settings={})
+    turn_on(cluster)
+    for number in range(3):
+        write(cluster, "orders", [number])
+        cluster.run("backup now")
+    cluster.run("config alter --cluster klamm.backup.max.loss.ms=-1")
+    assert len(points(bucket)) >= 3
+    cluster.run("config alter --cluster klamm.backup.retention.ms=0")
+    until("only the newest point is left", lambda: len(points(bucket)) == len(objects(bucket, "index")) == 1)
+    assert read(restored(start, bucket, tmp_path), "orders") == [0, 1, 2]
+
+
+def test_backups_go_on_after_a_quorum_recovery(start, bucket, tmp_path):
+    cluster, metadata = start(nodes=1, bucket_url=f"file://{bucket}"), tmp_path / "metadata"
+    node, names = cluster.nodes[1], ["tiered", "plain"]
+
+    def write_and_back_up(numbers):
+        for name in names:
+            write(cluster, name, numbers)
+        until("the records are tiered", lambda: cluster.json("topic tiers tiered")["partitions"][0]["waiting"] == 0)
+        cluster.run("backup now")
+
+    create(cluster, "tiered")
+    create(cluster, "plain", settings={})
+    turn_on(cluster)
+    cluster.run(f"quorum backup --to {metadata} --http {node.http[0]}:{node.http[1]}")
+    write_and_back_up(range(1500))
+    wait_until_tiered(cluster, "tiered")
+    before, (old,) = cluster.json("backup list")[0], bucket.glob("*/cluster")
+
+    [layout] = json.loads((node.folder.parent / "cluster.json").read_text())["nodes"]
+    cluster.stop(1)
+    data = node.disks()[0]
+    (data / "quorum").rename(tmp_path / "lost-quorum")
+    cluster.run(f"quorum recover --data-dir {data} --node 1 --address {layout['grpc']} --from {metadata}")
+    cluster.start(1)
+    write_and_back_up(range(1500, 3000))
+    assert before in cluster.json("backup list")
+    earlier = start(nodes=1)
+    earlier.run(f"cluster restore --from file://{bucket} --as-of @{before['until_ms']} --accept-omissions=tier")
+    assert all(read(earlier, name) == list(range(1500)) for name in names)
+
+    turn_on(cluster, max_loss="1s", retention="0")
+    (new,) = set(bucket.glob("*/cluster")) - {old}
+    first = min(new.glob("points/*"))
+    until("the new generation is swept", lambda: not first.exists())
+    assert list(old.glob("points/*")), "the recovery hold keeps the old points"
+    cluster.run("config alter --cluster klamm.recovery.hold=false")
+    until("the old generation's backup is deleted", lambda: not any(files for _, _, files in os.walk(old)))
+    cluster.kill(1)
+    target = restored(start, bucket, tmp_path)
+    assert all(read(target, name) == list(range(3000)) for name in names)
 
 
 def test_a_first_backup_shows_progress_and_survives_its_leader(start, bucket, tmp_path):

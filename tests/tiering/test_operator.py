@@ -26,6 +26,8 @@ def test_plans_drain_and_balance_disks(start):
     for partition in range(6):
         write(cluster, "t", range(100), partition)
     first, second = disks(cluster, 1)
+    [broker] = cluster.json("top --once --interval 100ms")["brokers"]
+    assert broker["disk_bytes"] == disks(cluster, 1)[first]["total_bytes"], "both directories share a file system"
     assert replicas(cluster, 1) == [3, 3]
 
     refused = cluster.attempt("cluster drain 1 /nowhere --execute")

@@ -7,7 +7,19 @@ import pytest
 from confluent_kafka import Producer, ShareConsumer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource
 from harness import TIMEOUT, until
-from topics import TIERED, consumer, create, leader, producer, read, value, wait_until_tiered, watermarks, write
+from topics import (
+    TIERED,
+    consumer,
+    create,
+    leader,
+    local_start,
+    producer,
+    read,
+    value,
+    wait_until_tiered,
+    watermarks,
+    write,
+)
 
 REFUSED = 4
 WITH_ACLS = {"authorization": "on", "allow_everyone_if_no_acl_found": "true"}
@@ -250,7 +262,8 @@ def test_lost_objects_need_the_operators_consent(start, bucket):
     expired.unlink()
     assert f"{expired.name} has expired" in refusal(new, f"{restore} --dry-run")
     assert "nothing was changed" in refusal(new, restore)
-    outcome = new.run(f"{restore} --accept-omissions")
+    assert "--accept-omissions=records,replicas" in refusal(new, f"{restore} --accept-omissions=replicas")
+    outcome = new.run(f"{restore} --accept-omissions=records")
     assert "records orders-0" in outcome and "records plain-0" in outcome
     for topic in "orders", "plain":
         first = watermarks(new, topic)[0]
@@ -258,8 +271,8 @@ def test_lost_objects_need_the_operators_consent(start, bucket):
     assert read(new, "cache") == []
 
 
-def test_a_damaged_object_stops_the_restore(start, bucket):
-    old, new = start(nodes=1, bucket_url=url(bucket)), start(nodes=1)
+def test_a_damaged_object_stops_a_restore_that_accepts_fewer_replicas(start, bucket):
+    old, new = start(bucket_url=url(bucket)), start(nodes=1)
     create(old, "plain", settings={})
     write(old, "plain", range(10))
     back_up(old)
@@ -267,11 +280,37 @@ def test_a_damaged_object_stops_the_restore(start, bucket):
     (path,) = bucket.glob("*/cluster/partitions/*/0/*.data")
     intact = path.read_bytes()
     path.write_bytes(intact.replace(value(0), value(1)))
-    stuck = new.attempt(f"cluster restore --from {url(bucket)} --timeout 2")
+    restore = f"cluster restore --from {url(bucket)}"
+    assert "only --accept-omissions=replicas accepts" in refusal(new, restore)
+    stuck = new.attempt(f"{restore} --accept-omissions=replicas --timeout 2")
     assert stuck.returncode == 1 and "fails its checksum" in stuck.stderr and is_read_only(new, "plain")
     path.write_bytes(intact)
-    new.run(f"cluster restore --from {url(bucket)}")
+    new.run(f"{restore} --accept-omissions=replicas")
     assert read(new, "plain") == list(range(10))
+
+
+def test_a_config_file_opens_another_store_for_a_restore_and_for_inherited_objects(start, store, tmp_path):
+    old, new = start(nodes=1, **store.settings), start(nodes=1, bucket_url=url(tmp_path / "own"))
+    create(old, "orders")
+    write(old, "orders", range(1500))
+    wait_until_tiered(old, "orders")
+    back_up(old)
+    destroy(old)
+    config, secret = tmp_path / "old.properties", store.settings["bucket_secret_access_key"]
+    text = "".join(f"{name}={setting}\n" for name, setting in store.settings.items() if name != "bucket_url")
+    restore = f"cluster restore --from {store.url} --from-config {config}"
+    absent = new.attempt(restore)
+    assert absent.returncode != 0 and str(config) in absent.stderr and "mirror" not in absent.stderr
+    config.write_text(text.replace(secret, "a-wrong-secret"))
+    denied = new.attempt(restore)
+    assert denied.returncode != 0 and "403" in denied.stderr and "a-wrong-secret" not in denied.stderr
+    config.write_text(text)
+    outcome = new.run(restore)
+    assert local_start(new.nodes[1], "orders") > 0, "the first records are inherited"
+    new.stop(1)
+    new.start(1)
+    assert read(new, "orders") == list(range(1500))
+    assert secret not in outcome + new.nodes[1].log()
 
 
 def test_restored_acls_neither_lock_the_operator_out_midway_nor_hide_the_outcome(start, bucket):

@@ -165,6 +165,32 @@ def test_a_recovery_from_an_old_backup_adopts_the_newest_manifest(start, bucket,
     assert (checked["log_start"], checked["problems"]) == (700, [])
 
 
+def test_uploads_go_on_under_a_leader_that_was_down_while_tiering_was_disabled(start, bucket):
+    cluster = start(bucket_url=f"file://{bucket}")
+    topics.create(cluster, "events", replicas=2, settings=topics.TIERED | {"remote.log.delete.on.disable": "true"})
+    slow, quick = topics.producer(cluster).list_topics("events").topics["events"].partitions[0].replicas
+    cluster.stop(slow)
+    cluster.nodes[slow].configure(retention_check_interval_ms=3_600_000)
+    cluster.start(slow)
+    topics.write(cluster, "events", range(5500))
+    topics.wait_until_tiered(cluster, "events", 4000, nodes=[quick])
+    cluster.stop(quick)
+
+    def tiers():
+        return cluster.json("topic tiers events")["partitions"][0]
+
+    cluster.run("topic alter events remote.storage.enable=false local.retention.bytes=-2")
+    cluster.run("topic alter events remote.storage.enable=true remote.copy.lag.ms=-1 remote.copy.lag.bytes=3145728")
+    until("the new tier has records", lambda: tiers()["tiered_end"])
+    cluster.start(quick)
+    first = topics.local_start(cluster.nodes[quick], "events")
+    assert tiers()["log_start"] < tiers()["tiered_end"] < first
+    cluster.stop(slow)
+    cluster.run("topic alter events remote.copy.lag.ms=0")
+    until("everything is tiered", lambda: tiers()["tiered_end"] == 5500)
+    assert tiers()["log_start"] == first and topics.read(cluster, "events", first) == list(range(first, 5500))
+
+
 def test_a_broker_with_another_bucket_uploads_nothing(start, bucket, tmp_path):
     cluster = start(bucket_url=f"file://{bucket}")
     until("the bucket is claimed", lambda: list(bucket.glob("*/root")))

@@ -24,6 +24,8 @@ pub struct Disk {
     /// The size of the directory's file system. Kafka before 3.3 does not report it.
     pub total_bytes: Option<u64>,
     pub usable_bytes: Option<u64>,
+    /// An earlier directory of the broker is on the same file system. Only Klamm reports this.
+    pub shares_file_system: bool,
     pub replicas: Vec<DiskReplica>,
     /// The unfinished copies of replicas that are moving here from the broker's other directories.
     pub future_replicas: Vec<DiskReplica>,
@@ -65,7 +67,7 @@ impl Admin {
     /// # Errors
     /// The broker can't be reached, or the user may not describe the cluster.
     pub async fn describe_disks(&self, broker: NodeId) -> Result<Vec<Disk>, AdminError> {
-        self.disks(broker, &DescribeLogDirsRequest { topics: None }).await
+        self.disks(broker, None).await
     }
 
     /// Like [`Admin::describe_disks`], with the replicas of these partitions only.
@@ -87,12 +89,19 @@ impl Admin {
                 }),
             }
         }
-        self.disks(broker, &DescribeLogDirsRequest { topics: Some(topics) })
-            .await
+        self.disks(broker, Some(topics)).await
     }
 
-    async fn disks(&self, broker: NodeId, request: &DescribeLogDirsRequest<'_>) -> Result<Vec<Disk>, AdminError> {
-        let reply = self.call_node(broker, request).await?;
+    async fn disks(
+        &self,
+        broker: NodeId,
+        topics: Option<Vec<DescribableLogDirTopic<'_>>>,
+    ) -> Result<Vec<Disk>, AdminError> {
+        let request = DescribeLogDirsRequest {
+            topics,
+            wants_sharing: true,
+        };
+        let reply = self.call_node(broker, &request).await?;
         let response = decode::<DescribeLogDirsRequest<'_>>(&reply)?;
         accept("describing log directories", response.error_code, None)?;
         Ok(response.results.iter().map(Disk::from_wire).collect())
@@ -112,6 +121,16 @@ impl DiskReplica {
 }
 
 impl Disk {
+    /// The total and the usable bytes of one broker's working directories. A file system counts once. `None` if no
+    /// directory reports them.
+    pub fn space_of(disks: &[Disk]) -> Option<(u64, u64)> {
+        let counted = disks
+            .iter()
+            .filter(|disk| disk.failure.is_none() && !disk.shares_file_system);
+        let spaces = counted.filter_map(|disk| disk.total_bytes.zip(disk.usable_bytes));
+        spaces.reduce(|sum, one| (sum.0.saturating_add(one.0), sum.1.saturating_add(one.1)))
+    }
+
     fn from_wire(found: &DescribeLogDirsResult<'_>) -> Disk {
         let known = |number: i64| u64::try_from(number).ok();
         let code = code_from_wire(found.error_code);
@@ -124,6 +143,7 @@ impl Disk {
             cordoned: found.is_cordoned,
             total_bytes: known(found.total_bytes),
             usable_bytes: known(found.usable_bytes),
+            shares_file_system: found.shares_file_system,
             ..Disk::default()
         };
         for topic in &found.topics {

@@ -44,8 +44,9 @@ pub struct BucketOptions {
     pub as_of_ms: Option<i64>,
     /// Restores the whole cluster, which must be empty. The topics become writable without a promotion.
     pub restores: bool,
-    /// The restore finishes even if something is missing.
-    pub accept_omissions: bool,
+    /// The restore finishes despite omissions of these [kinds](NotCopied::kind). With `offline`, it may use a partial
+    /// restore point.
+    pub accepted_omissions: Vec<String>,
 }
 
 #[derive(Clone, Copy)]
@@ -312,12 +313,13 @@ impl Admin {
     fn new_mirror_request<'a>(&self, action: Action, mirror: &'a NewMirror) -> ManageMirrorRequest<'a> {
         let bucket = mirror.bucket.as_ref();
         let generation = bucket.and_then(|bucket| bucket.generation.as_deref());
+        let accepted = bucket.into_iter().flat_map(|bucket| &bucket.accepted_omissions);
         ManageMirrorRequest {
             source_kind: bucket.map_or(0, |bucket| if bucket.restores { 2 } else { 1 }),
             generation: generation.unwrap_or_default(),
             // A time before 1970 must not turn into "the newest point".
             as_of_ms: bucket.and_then(|bucket| bucket.as_of_ms).map_or(-1, |ms| ms.max(0)),
-            accept_omissions: bucket.is_some_and(|bucket| bucket.accept_omissions),
+            accepted_kinds: accepted.map(String::as_str).collect(),
             bootstrap_servers: &mirror.bootstrap_servers,
             config_path: mirror.config_path.as_deref().unwrap_or_default(),
             excluded_topics: mirror.exclude_pattern.as_deref().filter(|pattern| !pattern.is_empty()),

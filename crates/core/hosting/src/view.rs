@@ -68,6 +68,7 @@ pub fn tier_of(image: &Image, id: TopicPartition) -> Option<Tier> {
         is_presumed: false,
         manifest: Arc::clone(&pointer.manifest),
         max_timestamp: pointer.max_timestamp,
+        disabled_end: image.disabled_tier_end(id),
     })
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use klamm_metadata::Image;
-use klamm_metadata::mirror::MirroredTopic;
+use klamm_metadata::mirror::{Link, MirroredTopic};
 use klamm_types::{Offset, PartitionId};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +31,10 @@ pub enum Kind {
     Pattern,
     Topic,
     Records,
+    /// A partition had no leader at the restore point.
+    Offline,
+    Replicas,
+    Tier,
     Group,
     Password,
     Acl,
@@ -68,6 +72,9 @@ impl Kind {
             Kind::Pattern => "pattern",
             Kind::Topic => "topic",
             Kind::Records => "records",
+            Kind::Offline => "offline",
+            Kind::Replicas => "replicas",
+            Kind::Tier => "tier",
             Kind::Group => "group",
             Kind::Password => "password",
             Kind::Acl => "acl",
@@ -75,6 +82,18 @@ impl Kind {
             Kind::Setting => "setting",
         }
     }
+}
+
+/// Whether a restore must wait, because something is missing that the operator has not accepted.
+pub fn stops_restore(link: &Link, omitted: &[Omission]) -> bool {
+    let stops = |item: &Omission| item.weight == Weight::Missing && !link.accepts(item.kind.as_str());
+    omitted.iter().any(stops)
+}
+
+/// Why a restore could not copy all of this topic.
+pub fn unrestored(topic: &MirroredTopic) -> Option<Omission> {
+    let cause = topic.failure().filter(|_| topic.follows_source())?;
+    Some(Kind::Topic.missing(&*topic.name, cause))
 }
 
 /// Why a promotion leaves this topic read-only.

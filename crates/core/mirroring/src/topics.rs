@@ -54,6 +54,7 @@ fn is_selected(image: &Image, link: &Link, topic: &Listed) -> Result<bool, Omiss
         return Ok(is_followed(own) && is_same_topic(own, topic.id));
     }
     match link.selection(name) {
+        Selection::Excluded if link.restores() => return omit("the restore excludes the topic"),
         Selection::Excluded => return omit("the mirror excludes the topic"),
         _ if link.excluded.contains(name) => {
             return omit("the topic was deleted here; `klamm mirror recopy` copies it again");
@@ -167,6 +168,9 @@ pub fn registry_write_refusal(image: &Image) -> Option<String> {
     match image.topic_by_name(SCHEMAS_TOPIC) {
         Some(topic) => image.mirror_write_refusal(topic.id),
         None => image.mirror_claiming(SCHEMAS_TOPIC).map(|link| {
+            if link.restores() {
+                return "The schema registry is read-only until the restore of this cluster has finished.".to_owned();
+            }
             format!(
                 "The schema registry is read-only because the mirror '{0}' includes the topic '{SCHEMAS_TOPIC}'. \
                  `klamm mirror promote {0}` makes it writable.",

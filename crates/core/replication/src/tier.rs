@@ -30,6 +30,8 @@ pub struct Tier {
     /// The key of the manifest; empty if there is none.
     pub manifest: Arc<str>,
     pub max_timestamp: Timestamp,
+    /// The end of an earlier tier that the operator has disabled. Its records may be missing from any replica.
+    pub disabled_end: Offset,
 }
 
 impl Default for Tier {
@@ -42,6 +44,7 @@ impl Default for Tier {
             is_presumed: false,
             manifest: Arc::from(""),
             max_timestamp: Timestamp::NONE,
+            disabled_end: Offset(0),
         }
     }
 }
@@ -50,6 +53,13 @@ impl Tier {
     /// Whether no record of the log is in the bucket.
     pub fn is_empty(&self) -> bool {
         self.end <= self.log_start.into()
+    }
+
+    /// Whether a leader's log start must move up to its local start, because the records between the tiered end and
+    /// that offset were deleted on purpose. Any other gap is left to the operator: a new log start would delete the
+    /// records in the bucket.
+    pub(crate) fn gives_way_to(&self, local_start: Offset) -> bool {
+        !self.is_stale && self.end < local_start && (self.is_empty() || local_start <= self.disabled_end)
     }
 
     pub fn holds(&self, offset: Offset) -> bool {

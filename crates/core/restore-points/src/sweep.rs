@@ -20,13 +20,13 @@ pub struct Sweep {
 
 impl Sweep {
     /// Keeps the points that a restore needs for any time from `horizon` on. `newest` is the round of the newest
-    /// committed point. `None` if no point is that old.
+    /// committed point that is complete. `None` if no complete point is that old.
     pub fn plan(listed: &[PointName], newest: u64, horizon: Timestamp) -> Option<Sweep> {
         // A fenced broker may have stored a point that was never committed. No later point builds on it.
         let committed: BTreeSet<u64> = listed.iter().map(|name| name.parent).chain([newest]).collect();
         let is_base =
             |name: &&PointName| name.round <= newest && committed.contains(&name.round) && name.until <= horizon;
-        let base = *listed.iter().filter(is_base).max()?;
+        let base = *listed.iter().filter(|name| !name.is_partial).filter(is_base).max()?;
         let expired = listed.iter().filter(|name| name.round < base.round);
         Some(Sweep {
             base,
@@ -54,6 +54,7 @@ mod tests {
             parent,
             time,
             until,
+            is_partial: false,
         }
     }
 
@@ -69,6 +70,17 @@ mod tests {
         assert_eq!(plan(105), Some((1, vec![])));
         assert_eq!(plan(604), Some((2, vec![1])));
         assert_eq!(plan(i64::MAX), Some((6, vec![1, 2, 3])));
+    }
+
+    #[test]
+    fn a_partial_point_never_replaces_a_complete_one() {
+        let partial = PointName {
+            is_partial: true,
+            ..point(2, 1)
+        };
+        let listed = [point(1, 0), partial, point(3, 2)];
+        let base = |horizon| Sweep::plan(&listed, 3, Timestamp(horizon)).unwrap().base.round;
+        assert_eq!([base(304), base(305)], [1, 3]);
     }
 
     #[test]

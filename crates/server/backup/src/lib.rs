@@ -24,7 +24,7 @@ use sweep::Damage;
 
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
-/// A broker's part in backups. Dropping the service stops its tasks. While backups are off, it has no timer or thread.
+/// A broker's part in backups. Dropping the service stops its tasks. Without restore points, it has no timer or thread.
 pub struct Service {
     _supervisor: AbortOnDropHandle<()>,
 }
@@ -42,7 +42,11 @@ impl Service {
 async fn supervise(port: BackupPort, leader: Arc<Leader>) {
     let is_on = |image: &Image| image.backup_config().is_some();
     loop {
-        until(&port, is_on).await;
+        tokio::select! {
+            biased;
+            () = until(&port, is_on) => {}
+            () = sweep::while_off(&port) => {}
+        }
         tokio::select! {
             () = until(&port, |image| !is_on(image)) => leader.forget(),
             () = act_as_backup_broker(&port) => {}

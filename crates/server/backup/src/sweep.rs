@@ -1,5 +1,8 @@
 //! Deletes expired restore points, and the objects that only they need.
 //!
+//! Points also expire while backups are off, except for the newest. The points from before a quorum recovery go together,
+//! once the new generation alone covers the retention.
+//!
 //! The listing also shows whether the newest point still has all its own objects. Later points would inherit a gap, for
 //! example from a bucket's lifecycle rule, so the next round uploads a damaged partition again.
 
@@ -9,17 +12,21 @@ use std::time::Duration;
 
 use klamm_broker::backup_port::BackupPort;
 use klamm_bucket::{Bucket, PAGE_OBJECTS};
+use klamm_metadata::Image;
 use klamm_restore_points::sweep::Sweep;
 use klamm_restore_points::{Index, Point, PointName, keys, schedule};
+use klamm_tiering::keys::cluster_prefix;
 use klamm_types::{Timestamp, TopicPartition};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::failure::Failure;
-use crate::{millis, now};
+use crate::{millis, now, until};
 
 /// A broker that is often restarted must get to sweep too.
 const FIRST_WAIT_MAX: Duration = Duration::from_secs(60);
+/// Stands for `klamm.backup.max.loss.ms` in the schedule while backups are off.
+const INTERVAL_MIN_WHILE_OFF: Duration = Duration::from_secs(1);
 
 /// The losses that sweeps have found and no round has repaired yet. Clones share this state.
 #[derive(Clone, Default)]
@@ -29,6 +36,13 @@ pub(crate) struct Damage(Arc<Mutex<Missing>>);
 pub(crate) struct Missing {
     pub partitions: BTreeSet<TopicPartition>,
     pub metadata: bool,
+}
+
+struct Swept {
+    /// What the newest point lacks.
+    missing: Missing,
+    /// Without a new point, a later sweep would delete nothing.
+    is_final: bool,
 }
 
 struct Sweeper<'a> {
@@ -43,6 +57,20 @@ struct Sweeper<'a> {
 impl Damage {
     pub fn current(&self) -> Missing {
         self.0.lock().clone()
+    }
+
+    fn found(&self, found: Missing) {
+        if found.metadata || !found.partitions.is_empty() {
+            tracing::error!(
+                partitions = found.partitions.len(),
+                lacks_metadata = found.metadata,
+                "objects of the newest restore point are missing from the bucket; the next point uploads them again. \
+                 Check the bucket's lifecycle rules"
+            );
+            let mut missing = self.0.lock();
+            missing.partitions.extend(found.partitions);
+            missing.metadata |= found.metadata;
+        }
     }
 
     pub fn repaired(&self, repaired: &Missing) {
@@ -84,20 +112,52 @@ pub(crate) async fn run(port: &BackupPort, damage: &Damage) {
             continue;
         }
         let horizon = Timestamp(now().0.saturating_sub(config.retention_ms));
-        if let Err(error) = sweep(port, &newest, horizon, damage).await {
-            tracing::warn!(%error, "deleting expired restore points failed; the next sweep tries again");
+        match sweep(port, &newest, horizon).await {
+            Ok(swept) => damage.found(swept.missing),
+            Err(error) => warn_of(&error),
         }
         (last, longest) = (Instant::now(), Duration::MAX);
     }
 }
 
-async fn sweep(port: &BackupPort, newest: &str, horizon: Timestamp, damage: &Damage) -> Result<(), Failure> {
+/// Sweeps while backups are off, until only the newest point is left. Never returns.
+pub(crate) async fn while_off(port: &BackupPort) {
+    let has_work = |image: &Image| image.backup().newest.is_some() && image.sweep_broker() == Some(port.node());
+    let (mut last, mut longest) = (Instant::now(), FIRST_WAIT_MAX);
+    loop {
+        until(port, has_work).await;
+        let image = port.image();
+        let (index, retention_ms) = (image.applied_index(), image.backup_retention_ms());
+        let newest = image.backup().newest.clone().unwrap_or_default().key;
+        drop(image);
+        let interval = schedule::sweep_interval(INTERVAL_MIN_WHILE_OFF, millis(retention_ms));
+        let wait = interval.min(longest).saturating_sub(last.elapsed());
+        if !wait.is_zero() {
+            let _ = timeout(wait, port.newer_image(index)).await;
+            continue;
+        }
+        match sweep(port, &newest, Timestamp(now().0.saturating_sub(retention_ms))).await {
+            Ok(swept) if swept.is_final => return std::future::pending().await,
+            Ok(_) => {}
+            Err(error) => warn_of(&error),
+        }
+        (last, longest) = (Instant::now(), Duration::MAX);
+    }
+}
+
+fn warn_of(error: &Failure) {
+    tracing::warn!(%error, "deleting expired restore points failed; the next sweep tries again");
+}
+
+async fn sweep(port: &BackupPort, newest: &str, horizon: Timestamp) -> Result<Swept, Failure> {
     port.tier().ready().await?;
     let bucket = port.tier().bucket();
     let Some(newest) = load_point(bucket, newest).await? else {
-        return Ok(());
+        let (missing, is_final) = (Missing::default(), true);
+        return Ok(Swept { missing, is_final });
     };
     let base = expire_points(bucket, &newest, horizon).await?;
+    let base_round = base.as_ref().map(|(sweep, _)| sweep.base.round);
     let with_index = newest.entries().filter(|(_, entry)| entry.index.is_some());
     let unseen = with_index.map(|(key, _)| key).collect();
     let mut sweeper = Sweeper {
@@ -108,18 +168,46 @@ async fn sweep(port: &BackupPort, newest: &str, horizon: Timestamp, damage: &Dam
     };
     let lacks_metadata = !sweeper.sweep_metadata().await?;
     sweeper.sweep_partitions().await?;
-    if lacks_metadata || !sweeper.unseen.is_empty() {
-        tracing::error!(
-            partitions = sweeper.unseen.len(),
-            lacks_metadata,
-            "objects of the newest restore point are missing from the bucket; the next point uploads them again. Check \
-             the bucket's lifecycle rules"
-        );
-        let mut missing = damage.0.lock();
-        missing.partitions.extend(sweeper.unseen);
-        missing.metadata |= lacks_metadata;
+    let are_ancestors_gone = base_round.is_some() && delete_ancestors(port, &sweeper.newest).await?;
+    let is_final = are_ancestors_gone && base_round == Some(sweeper.newest.name.round);
+    let missing = Missing {
+        partitions: sweeper.unseen,
+        metadata: lacks_metadata,
+    };
+    Ok(Swept { missing, is_final })
+}
+
+/// Deletes the backups of the generations that quorum recoveries have ended. Returns false during the recovery hold,
+/// because only those backups have the topics that the recovered metadata lack.
+async fn delete_ancestors(port: &BackupPort, newest: &Point) -> Result<bool, Failure> {
+    let image = port.image();
+    let generation = image.generation().filter(|own| own.id == newest.generation);
+    let Some(generation) = generation.filter(|_| !image.has_recovery_hold()).cloned() else {
+        return Ok(false);
+    };
+    drop(image);
+    let bucket = port.tier().bucket();
+    for ancestor in generation.ancestors {
+        // The points go first, so that no restore chooses one that lacks objects.
+        for folder in [keys::points(ancestor), cluster_prefix(ancestor)] {
+            let mut after = None;
+            loop {
+                let page = bucket.list_page(&folder, after.as_deref()).await?;
+                let is_last = page.len() < PAGE_OBJECTS;
+                after = page.last().map(|object| object.key.clone());
+                let is_ours = |key: &String| PointName::parse(key).is_some() || keys::round_of(key).is_some();
+                delete(
+                    bucket,
+                    page.into_iter().map(|object| object.key).filter(is_ours).collect(),
+                )
+                .await?;
+                if is_last {
+                    break;
+                }
+            }
+        }
     }
-    Ok(())
+    Ok(true)
 }
 
 /// Returns the oldest point that stays, if it is old enough to tell garbage from needed objects.

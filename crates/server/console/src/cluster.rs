@@ -135,12 +135,7 @@ impl Held {
 fn row(broker: &ClusterBroker, held: &Held, directories: Option<&[Disk]>) -> Value {
     let count = |counts: &BTreeMap<NodeId, usize>| counts.get(&broker.id).copied().unwrap_or(0);
     let bytes = directories.map(|directories| directories.iter().map(Disk::bytes).sum::<u64>());
-    // The protocol does not say which directories share a disk, so such a disk counts more than once.
-    let sum = |size: fn(&Disk) -> Option<u64>| {
-        let working = directories?.iter().filter(|directory| directory.failure.is_none());
-        working.map(size).sum::<Option<u64>>()
-    };
-    let disk = sum(|directory| directory.total_bytes).zip(sum(|directory| directory.usable_bytes));
+    let disk = directories.and_then(Disk::space_of);
     json!({
         "id": broker.id.0,
         "host": broker.host,

@@ -9,7 +9,7 @@ use axum::{Extension, Json, Router};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use klamm_client::admin::{
-    Admin, DeleteBefore, MirrorState, NewTopic, OffsetSpec, PartitionDescription, TopicDescription,
+    Admin, DeleteBefore, DiskReplica, MirrorState, NewTopic, OffsetSpec, PartitionDescription, TopicDescription,
 };
 use klamm_client::{Client, ErrorCode, Offset, PartitionId, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -93,23 +93,24 @@ struct Sizes {
     starts: offsets::Offsets,
     ends: offsets::Offsets,
     newest: offsets::Offsets,
-    bytes: BTreeMap<TopicPartition, u64>,
+    /// The leaders' replicas.
+    replicas: BTreeMap<TopicPartition, DiskReplica>,
 }
 
 impl Sizes {
     async fn of(admin: &Admin, topics: &[TopicDescription]) -> Sizes {
         let led = leaders(topics);
-        let (starts, ends, newest, bytes) = tokio::join!(
+        let (starts, ends, newest, replicas) = tokio::join!(
             offsets::list(admin, &led, OffsetSpec::Earliest),
             offsets::list(admin, &led, OffsetSpec::Latest),
             offsets::list(admin, &led, OffsetSpec::MaxTimestamp),
-            bytes(admin, &led),
+            replicas(admin, &led),
         );
         Sizes {
             starts,
             ends,
             newest,
-            bytes,
+            replicas,
         }
     }
 
@@ -120,7 +121,7 @@ impl Sizes {
         let records = |key| Some((offsets::of(&self.ends, key)? - offsets::of(&self.starts, key)?).max(0));
         // A part of the partitions would be a wrong sum.
         let records: Option<i64> = keys.iter().map(records).sum();
-        let bytes: Option<u64> = keys.iter().map(|key| self.bytes.get(key).copied()).sum();
+        let bytes: Option<u64> = keys.iter().map(|key| Some(self.replicas.get(key)?.bytes)).sum();
         let newest = keys.iter().filter_map(|key| self.newest.get(key)?.as_ref().ok());
         json!({
             "records": records.map(Long),
@@ -131,13 +132,13 @@ impl Sizes {
 }
 
 /// The sizes of the leaders' replicas. Whoever may not see them gets none.
-async fn bytes(admin: &Admin, led: &Led) -> BTreeMap<TopicPartition, u64> {
+async fn replicas(admin: &Admin, led: &Led) -> BTreeMap<TopicPartition, DiskReplica> {
     let asked = led.iter().map(|(leader, partitions)| async move {
         let directories = timeout(BROKER_PATIENCE, admin.describe_disks_of(*leader, partitions)).await;
         let directories = directories.ok().and_then(Result::ok).unwrap_or_default();
         let replicas = directories.into_iter().flat_map(|directory| directory.replicas);
         replicas
-            .map(|replica| (replica.partition, replica.bytes))
+            .map(|replica| (replica.partition.clone(), replica))
             .collect::<Vec<_>>()
     });
     join_all(asked).await.into_iter().flatten().collect()
@@ -201,7 +202,8 @@ async fn describe(client: &Client, topic: &str) -> Result<Json<Value>, Refusal> 
             "adding": ids(moving.adding(&topic, partition)),
             "start": offsets::of(&sizes.starts, &key).map(Long),
             "end": offsets::of(&sizes.ends, &key).map(Long),
-            "bytes": sizes.bytes.get(&key).map(u64::to_string),
+            "bytes": sizes.replicas.get(&key).map(|replica| replica.bytes.to_string()),
+            "tieredBytes": sizes.replicas.get(&key).and_then(|replica| Some(replica.tiered_bytes?.to_string())),
         })
     };
     Ok(Json(json!({

@@ -139,6 +139,7 @@ async fn describe_directories(partitions: Partitions) -> Vec<DataDirectory> {
             path: status.path.display().to_string(),
             total_bytes: status.room.map(|room| room.capacity),
             usable_bytes: status.room.map(|room| room.available),
+            file_system: status.file_system,
             replicas: replicas.collect(),
             failure,
         });

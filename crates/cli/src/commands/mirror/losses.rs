@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Context;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use klamm_client::admin::{Admin, AdminError, MirrorPreview, MirrorPreviewTopic, OffsetSpec};
-use klamm_client::{ClientConfig, PartitionId, Security};
+use klamm_client::{ClientConfig, ErrorCode, PartitionId, Security};
 use klamm_types::{Timestamp, counted};
 use serde_json::Value;
 
@@ -24,11 +24,17 @@ pub struct Losses {
     pub preview: MirrorPreview,
     /// The topics that only the running old cluster has. `None` if only the bucket tells of later offsets.
     absent: Option<Vec<String>>,
+    /// The running old cluster has told the end of every partition.
+    is_exact: bool,
 }
 
 impl Losses {
     pub fn new(preview: MirrorPreview) -> Losses {
-        Losses { preview, absent: None }
+        Losses {
+            preview,
+            absent: None,
+            is_exact: false,
+        }
     }
 
     pub async fn ask_old_cluster(
@@ -64,10 +70,14 @@ impl Losses {
         if !names.iter().any(|&name| present.contains_key(name)) {
             return Ok(());
         }
+        self.is_exact = true;
         for topic in &mut self.preview.topics {
             if let Some(partitions) = present.remove(&topic.name) {
-                let later = later_offsets(admin, topic, partitions).await;
-                topic.later_offsets = later.context("reading the old cluster's offsets")?;
+                match later_offsets(admin, topic, partitions).await {
+                    // The count from the bucket stays.
+                    Err(error) if error.code() == Some(ErrorCode::LeaderNotAvailable) => self.is_exact = false,
+                    later => topic.later_offsets = later.context("reading the old cluster's offsets")?,
+                }
             }
         }
         self.absent = Some(present.into_keys().collect());
@@ -81,7 +91,7 @@ impl Losses {
     pub fn json(&self) -> Value {
         let mut value = json::preview("restore", &self.preview);
         value["later_offsets"] = serde_json::json!(self.sum(|topic| topic.later_offsets));
-        value["later_offsets_are_exact"] = serde_json::json!(self.absent.is_some());
+        value["later_offsets_are_exact"] = serde_json::json!(self.is_exact);
         value["absent_topics"] = serde_json::json!(self.absent);
         value
     }
@@ -132,13 +142,13 @@ impl Losses {
     fn lines(&self) -> Vec<String> {
         let time = self.preview.bucket.as_ref().and_then(|bucket| bucket.point_time_ms);
         let time = Timestamp(time.unwrap_or(-1)).utc();
-        let mut lines = vec![match (self.sum(|topic| topic.later_offsets), &self.absent) {
-            (later, Some(_)) => format!(
+        let mut lines = vec![match (self.sum(|topic| topic.later_offsets), self.is_exact) {
+            (later, true) => format!(
                 "everything after {time}: {} in the running cluster",
                 counted(later, "offset")
             ),
-            (0, None) => format!("everything after {time}; the bucket does not show how much that is"),
-            (later, None) => format!("everything after {time}: at least {}", counted(later, "offset")),
+            (0, false) => format!("everything after {time}; the bucket does not show how much that is"),
+            (later, false) => format!("everything after {time}: at least {}", counted(later, "offset")),
         }];
         if let open @ 1.. = self.sum(|topic| topic.open_transactions.into()) {
             lines.push(format!(

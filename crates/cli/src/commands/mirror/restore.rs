@@ -1,17 +1,20 @@
 //! `klamm cluster restore`: shows what a restore loses, begins it, and follows it. The brokers do the work, so the
 //! command can be interrupted and repeated.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
+use clap::builder::PossibleValuesParser;
 use klamm_client::ErrorCode;
-use klamm_client::admin::{Admin, BucketOptions, Mirror, NewMirror, NotCopied};
+use klamm_client::admin::{Admin, AdminError, BucketOptions, Mirror, NewMirror, NotCopied};
+use klamm_metadata::mirror::OMISSION_KINDS;
 use klamm_types::counted;
 
 use super::bucket::{Source, describe, patient};
 use super::losses::Losses;
-use super::status::{self, PROGRESS_INTERVAL};
-use super::{print, text, with_upgrade_hint};
+use super::status::PROGRESS_INTERVAL;
+use super::{is_unsupported, print, text};
 use crate::Common;
 use crate::command_config::CommandConfig;
 use crate::commands::connect;
@@ -29,10 +32,12 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 pub struct Restore {
     #[command(flatten)]
     source: Source,
-    /// Finish although records, topics, group offsets, settings, users or ACLs are missing.
-    #[arg(long)]
-    accept_omissions: bool,
-    /// The old cluster's brokers, if it still runs. The records that it has got since the restore point are counted.
+    /// Finish despite omissions of these kinds. The dry run lists each omission with its kind. `offline` also allows a
+    /// partial restore point.
+    #[arg(long, value_name = "KIND,…", value_delimiter = ',', value_parser = PossibleValuesParser::new(OMISSION_KINDS))]
+    accept_omissions: Vec<String>,
+    /// Brokers of the old cluster, if that cluster is still running. The command asks them how many records the restore
+    /// would lose.
     #[arg(long, value_name = "HOST:PORT,…")]
     old_cluster: Option<String>,
     /// A Kafka client properties file on this machine, with TLS and SASL settings for --old-cluster.
@@ -46,13 +51,17 @@ pub struct Restore {
 
 impl Restore {
     pub async fn run(&self, common: &Common) -> Result<(), Failure> {
-        self.restore(common).await.map_err(with_upgrade_hint)
+        self.restore(common).await.map_err(in_terms_of_restore)
     }
 
     async fn restore(&self, common: &Common) -> Result<(), Failure> {
         let (client, patient) = (connect(common).await?, patient(common).await?);
         let mut options = BucketOptions::default();
-        (options.restores, options.accept_omissions) = (true, self.accept_omissions);
+        options.restores = true;
+        options.accepted_omissions = BTreeSet::from_iter(&self.accept_omissions)
+            .into_iter()
+            .cloned()
+            .collect();
         let mut mirror = self.source.mirror(NAME, options);
         let earlier = match client.admin().describe_mirror(NAME).await {
             Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => None,
@@ -104,13 +113,18 @@ impl Restore {
     }
 
     fn check_complete(&self, items: &[NotCopied], consequence: &str) -> Result<(), Failure> {
-        match items.iter().filter(|item| item.blocks_promotion).count() {
-            count @ 1.. if !self.accept_omissions => Err(Failure::refused(format!(
-                "the restore has {}, which only --accept-omissions accepts{consequence}",
-                counted(count, "omission")
-            ))),
-            _ => Ok(()),
+        let is_open = |item: &&NotCopied| item.blocks_promotion && !self.accept_omissions.contains(&item.kind);
+        let open = Vec::from_iter(items.iter().filter(is_open).map(|item| &item.kind));
+        if open.is_empty() {
+            return Ok(());
         }
+        let kinds = open.iter().copied().chain(&self.accept_omissions);
+        let kinds = BTreeSet::from_iter(kinds.map(String::as_str));
+        Err(Failure::refused(format!(
+            "the restore has {}, which only --accept-omissions={} accepts{consequence}",
+            counted(open.len(), "omission"),
+            Vec::from_iter(kinds).join(",")
+        )))
     }
 
     /// Returns the status of the finished restore.
@@ -130,7 +144,8 @@ impl Restore {
                 return Ok(mirror);
             }
             if mirror.paused {
-                return Err(status::paused(&mirror));
+                let text = format!("the restore is paused; `klamm mirror resume {NAME}` continues it");
+                return Err(Failure::refused(text));
             }
             let stays = "; the topics stay read-only until the causes are removed";
             if let Err(failure) = self.check_complete(&mirror.not_copied, stays) {
@@ -146,7 +161,8 @@ impl Restore {
                 Some(problem) if moved_at.elapsed() >= common.timeout * 2 => {
                     return Err(anyhow!(
                         "the restore is stuck ({problem}); the brokers keep trying, and the same command follows them \
-                         again. If an object is lost, --accept-omissions gives up its partition's records up to its end"
+                         again. If an object is lost, --accept-omissions=records gives up its partition's records up to \
+                         its end"
                     )
                     .into());
                 }
@@ -158,6 +174,20 @@ impl Restore {
             }
         }
     }
+}
+
+/// The client library describes its calls as requests about a mirror.
+fn in_terms_of_restore(mut failure: Failure) -> Failure {
+    if let Some(AdminError::Refused { what, .. }) = failure.error.downcast_mut::<AdminError>()
+        && what.contains("mirror")
+    {
+        "restoring the cluster".clone_into(what);
+    }
+    if failure.error.downcast_ref().is_some_and(is_unsupported) {
+        let hint = "--bootstrap must name the new cluster, which needs metadata level 9 (see `klamm cluster upgrade`)";
+        return failure.error.context(hint).into();
+    }
+    failure
 }
 
 fn outcome(mirror: &Mirror) -> String {

@@ -228,9 +228,10 @@ impl Collector {
         let name = &listed.group_id;
         let described = answer(async {
             // `describe_group` tries the other kinds first, which would show up in the brokers' error rate.
-            match listed.group_type.is_share() {
-                true => self.admin.describe_share_group(name).await,
-                false => self.admin.describe_group(name).await,
+            match &listed.group_type {
+                kind if kind.is_share() => self.admin.describe_share_group(name).await,
+                kind if kind.is_streams() => Ok(self.admin.describe_streams_group(name).await?.group),
+                _ => self.admin.describe_group(name).await,
             }
         });
         let (mut share_lag, mut share_lag_is_partial, mut stall) = (None, false, None);
@@ -344,16 +345,10 @@ async fn ask(admin: &Admin, broker: &ClusterBroker, led: Option<&BTreeSet<TopicP
     }
     match directories {
         Ok(directories) => {
-            let disk = directories.iter().filter_map(|directory| {
-                let (total_bytes, usable_bytes) = (directory.total_bytes?, directory.usable_bytes?);
-                Some(Disk {
-                    total_bytes,
-                    usable_bytes,
-                })
-            });
-            answers.disk = disk.reduce(|one, other| Disk {
-                total_bytes: one.total_bytes + other.total_bytes,
-                usable_bytes: one.usable_bytes + other.usable_bytes,
+            let space = klamm_client::admin::Disk::space_of(&directories);
+            answers.disk = space.map(|(total_bytes, usable_bytes)| Disk {
+                total_bytes,
+                usable_bytes,
             });
             for replica in directories.iter().flat_map(|directory| &directory.replicas) {
                 answers.sizes.insert(replica.partition.clone(), replica.bytes);

@@ -159,8 +159,13 @@ impl Image {
         let max_loss_ms = cluster(self, BACKUP_MAX_LOSS);
         (max_loss_ms > 0 && self.has_storage()).then(|| BackupConfig {
             max_loss_ms,
-            retention_ms: cluster(self, BACKUP_RETENTION),
+            retention_ms: self.backup_retention_ms(),
         })
+    }
+
+    /// Applies also while backups are off.
+    pub fn backup_retention_ms(&self) -> i64 {
+        cluster(self, BACKUP_RETENTION)
     }
 
     /// Whether backups include the topic's records, provided that backups are on. They always include offsets and schemas.

@@ -39,9 +39,12 @@ fn update(overlay: &mut Overlay, request: &UpdateBackupRequest) -> Result<(), Re
             let text = "the restore point's key is empty or too long";
             return Err(Refusal::new(ErrorCode::InvalidRequest, text));
         }
-        Some(Update::Commit(point)) if state.newest.as_ref() == Some(point) => {}
+        Some(Update::Commit(point)) if overlay.image().last_restore_point() == Some(point) => {}
+        Some(Update::Commit(point)) if is_current(point.round) && point.is_partial => {
+            (state.partial, state.bytes_uploaded, state.bytes_left) = (Some(point.clone()), 0, 0);
+        }
         Some(Update::Commit(point)) if is_current(point.round) => {
-            state.newest = Some(point.clone());
+            (state.newest, state.partial) = (Some(point.clone()), None);
             (state.problem, state.bytes_uploaded, state.bytes_left) = (String::new(), 0, 0);
         }
         Some(Update::BeginRound(_) | Update::Commit(_)) => {

@@ -17,7 +17,7 @@ use super::leadership::read_partition;
 use super::mirrors::partitions_of;
 use super::overlay::{Overlay, Refusal, Why, error_fields};
 use super::registration::LEADER_EPOCH_MAX;
-use crate::image::{Generation, Image, TierPointer, TierPurge, tier_record};
+use crate::image::{Generation, Image, TierPointer, TierPurge, disabled_record, tier_record};
 
 /// The longest URL of a bucket, and the longest key.
 pub(super) const KEY_BYTES_MAX: usize = 1024;
@@ -68,7 +68,7 @@ fn require_adoption(overlay: &mut Overlay, topic: TopicId) {
     };
     for key in partitions_of(overlay.image(), topic) {
         if overlay.image().tier_pointer(key).is_none() {
-            overlay.write(tier_record(key, Some(&stale)));
+            overlay.write(tier_record(key, &stale));
         }
     }
 }
@@ -90,8 +90,8 @@ pub(super) fn follow_settings(overlay: &mut Overlay, topic: &str, was_tiered: bo
 fn disable(overlay: &mut Overlay, topic: TopicId, name: &str) {
     let mut below_epochs = Vec::new();
     for key in partitions_of(overlay.image(), topic) {
-        if overlay.image().tier_pointer(key).is_some() {
-            overlay.write(tier_record(key, None));
+        if let Some(end) = overlay.image().tier_pointer(key).map(|pointer| pointer.tiered_end) {
+            overlay.write(disabled_record(key, end));
         }
         overlay.change(key, Why::new(Cause::TierDisabled, ""), |draft| draft.new_epoch = true);
         let state = overlay.image().partition(topic, key.partition);
@@ -253,7 +253,7 @@ fn commit(
         return Err(invalid("the log start and the tiered end must not decrease"));
     }
     let is_foreign = asked.inherited || image.awaits_adoption(key) || new.last_epoch > epoch;
-    overlay.write(tier_record(key, Some(&new)));
+    overlay.write(tier_record(key, &new));
     if is_foreign {
         let why = Why::new(Cause::EpochFloor, "the partition took over objects in the bucket");
         overlay.change(key, why, |draft| {
@@ -279,7 +279,7 @@ pub(super) fn inherit(
             "only a new, tiered partition with a higher leader epoch can inherit objects",
         ));
     }
-    overlay.write(tier_record(key, Some(&pointer)));
+    overlay.write(tier_record(key, &pointer));
     Ok(())
 }
 

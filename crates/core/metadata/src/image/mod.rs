@@ -41,8 +41,8 @@ pub use directories::{Directory, DirectoryTarget, is_same_path};
 pub use setup::{CLUSTER_NAME_BYTES_MAX, InitialItem};
 pub use snapshot::SnapshotError;
 pub(crate) use snapshot::partition_message;
-pub(crate) use tiers::tier_record;
 pub use tiers::{Generation, TierPointer, TierPurge};
+pub(crate) use tiers::{disabled_record, tier_record};
 pub use validate::Violation;
 
 /// Settings that were set explicitly, by name.

@@ -62,6 +62,8 @@ pub(super) type Pointers = BTreeMap<PartitionId, Arc<TierPointer>>;
 pub(super) struct Tiers {
     pub generation: Option<Generation>,
     pub pointers: Arc<BTreeMap<TopicId, Arc<Pointers>>>,
+    /// The highest tiered end at which each partition's tiering was disabled.
+    pub disabled_ends: Arc<BTreeMap<TopicPartition, Offset>>,
     pub purges: Arc<BTreeMap<TopicId, Arc<TierPurge>>>,
     pub backup: BackupState,
 }
@@ -74,9 +76,10 @@ impl Tiers {
                 .as_ref()
                 .map(|known| Record::Generation(known.to_message())),
         );
+        records.extend(self.disabled_ends.iter().map(|(&key, &end)| disabled_record(key, end)));
         for (&topic, pointers) in self.pointers.iter() {
             for (&partition, pointer) in pointers.iter() {
-                records.push(tier_record(TopicPartition { topic, partition }, Some(pointer)));
+                records.push(tier_record(TopicPartition { topic, partition }, pointer));
             }
         }
         records.extend(self.purges.values().map(|purge| Record::TierPurge(purge.to_message())));
@@ -87,12 +90,23 @@ impl Tiers {
     }
 }
 
-/// The record that sets or removes a partition's pointer.
-pub(crate) fn tier_record(key: TopicPartition, pointer: Option<&TierPointer>) -> Record {
+/// The record that sets a partition's pointer.
+pub(crate) fn tier_record(key: TopicPartition, pointer: &TierPointer) -> Record {
     Record::PartitionTier(schema::PartitionTier {
         topic_id: id_bytes(key.topic.as_bytes()),
         partition: key.partition.0,
-        pointer: pointer.map(TierPointer::to_message),
+        pointer: Some(pointer.to_message()),
+        disabled_end: 0,
+    })
+}
+
+/// The record that removes the pointer of a tier with this end.
+pub(crate) fn disabled_record(key: TopicPartition, end: Offset) -> Record {
+    Record::PartitionTier(schema::PartitionTier {
+        topic_id: id_bytes(key.topic.as_bytes()),
+        partition: key.partition.0,
+        pointer: None,
+        disabled_end: end.0,
     })
 }
 
@@ -230,6 +244,11 @@ impl Image {
         self.tiers.pointers.get(&key.topic)?.get(&key.partition)
     }
 
+    /// The offset below which the operator has given up the partition's records by disabling its tiering; otherwise 0.
+    pub fn disabled_tier_end(&self, key: TopicPartition) -> Offset {
+        self.tiers.disabled_ends.get(&key).copied().unwrap_or_default()
+    }
+
     /// Whether the pointer dates from before a quorum recovery. The leader must then commit the newest manifest of the
     /// earlier generations before it serves or deletes anything tiered.
     pub fn awaits_adoption(&self, key: TopicPartition) -> bool {
@@ -254,6 +273,11 @@ impl Image {
     /// The broker that takes restore points. `None` while backups are off.
     pub fn backup_broker(&self) -> Option<NodeId> {
         self.backup_config()?;
+        self.sweep_broker()
+    }
+
+    /// The broker that deletes expired restore points, also while backups are off.
+    pub fn sweep_broker(&self) -> Option<NodeId> {
         self.bucket_worker(0)
     }
 
@@ -269,6 +293,11 @@ impl Image {
 
     pub fn backup(&self) -> &BackupState {
         &self.tiers.backup
+    }
+
+    /// The point that the next one builds on. It may be partial.
+    pub fn last_restore_point(&self) -> Option<&schema::RestorePoint> {
+        self.backup().partial.as_ref().or(self.backup().newest.as_ref())
     }
 
     /// How many milliseconds of writes a restore would lose now. Before the first restore point, this is the time since

@@ -35,6 +35,11 @@ pub const LINKS_MAX: usize = 32;
 pub const LINK_TEXT_BYTES_MAX: usize = 4096;
 /// From how many generations a cluster can inherit objects.
 pub const ORIGINS_MAX: usize = 1024;
+/// The kinds of omissions that a restore can accept.
+pub const OMISSION_KINDS: [&str; 12] = [
+    "records", "offline", "replicas", "tier", "topic", "pattern", "group", "password", "acl", "quota", "setting",
+    "cluster",
+];
 /// How many deleted topics a link remembers.
 pub const EXCLUSIONS_MAX: usize = 10_000;
 /// A partition drops older source epochs.
@@ -180,6 +185,12 @@ impl Link {
     /// Whether the link restores the whole cluster from a bucket, or has done so.
     pub fn restores(&self) -> bool {
         self.bucket.as_ref().is_some_and(|bucket| bucket.restores)
+    }
+
+    /// Whether the link is a restore that finishes despite omissions of this kind.
+    pub fn accepts(&self, kind: &str) -> bool {
+        let mut accepted = self.bucket.iter().flat_map(|bucket| &bucket.accepted_omissions);
+        accepted.any(|one| one == kind)
     }
 
     pub fn is_restoring(&self) -> bool {

@@ -49,15 +49,9 @@ impl Leader {
 
 impl Peer {
     /// Checks a follower whose log is a prefix of the leader's. Returns the answer if the follower must start again.
-    pub(super) fn check_recopy(
-        &mut self,
-        ctx: &Context<'_>,
-        subscribe: &Subscribe,
-        tiered_end: Option<Offset>,
-    ) -> Option<SubscribeAnswer> {
+    pub(super) fn check_recopy(&mut self, ctx: &Context<'_>, subscribe: &Subscribe) -> Option<SubscribeAnswer> {
         let log = &*ctx.log;
-        // A log that has restarted at the tiered end is empty, but has leader epochs.
-        if subscribe.last_epoch == LeaderEpoch::NONE || Some(subscribe.next_offset) == tiered_end {
+        if subscribe.last_epoch == LeaderEpoch::NONE {
             self.recopy_offset = Some(Offset(0));
             if subscribe.next_offset < log.high_watermark.into() {
                 self.full_copy.get_or_insert(FullCopy::First { since: ctx.now.moment });

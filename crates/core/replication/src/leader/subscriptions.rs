@@ -5,7 +5,7 @@ use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
 use super::Leader;
 use super::peer::{Acked, Receiving, Subscription};
-use super::tier::restart_answer;
+use super::tier::{bypasses_tier, restart_answer};
 use crate::effect::{self, Alarm, Effect, Lane};
 use crate::event::{self, Acknowledge, PushFailure, Subscribe, SubscribeAnswer, SubscriptionNumber};
 use crate::log_state::LogState;
@@ -60,8 +60,11 @@ impl Leader {
             peer.acked = None;
         }
         let answer = match compare(ctx.log, self.epoch, &subscribe, tiered_end) {
-            accepted @ SubscribeAnswer::Accepted { .. } => {
-                peer.check_recopy(ctx, &subscribe, tiered_end).unwrap_or(accepted)
+            accepted @ SubscribeAnswer::Accepted { .. } => peer.check_recopy(ctx, &subscribe).unwrap_or(accepted),
+            restart @ SubscribeAnswer::Tiered(_) => {
+                // The restarted log has leader epochs, so its subscription will not show that it is empty.
+                peer.recopy_offset = Some(Offset(0));
+                restart
             }
             other => other,
         };
@@ -310,7 +313,11 @@ fn compare(
             leader_epoch,
         };
     }
-    if let Some(restart) = tiered_end.and_then(|end| restart_answer(log, subscribe, end)) {
+    if tiered_end.is_some_and(|end| bypasses_tier(log, end)) {
+        if subscribe.last_epoch == LeaderEpoch::NONE && next > log.log_start.into() {
+            return out_of_range();
+        }
+    } else if let Some(restart) = tiered_end.and_then(|end| restart_answer(log, subscribe, end)) {
         return restart;
     }
     if next < log.log_start.into() {

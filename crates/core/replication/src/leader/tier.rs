@@ -11,7 +11,7 @@ use crate::replica::Context;
 use crate::tier::TierStart;
 
 impl Leader {
-    /// Where a follower's empty log begins, if the bucket holds any record of this log.
+    /// The end of the records that a follower need not copy, if the bucket holds any record of this log.
     pub(super) fn tiered_end(&self, log: &LogState) -> Option<Offset> {
         let tier = self.view.tier.as_ref()?;
         let end = match tier.is_stale {
@@ -65,6 +65,11 @@ impl Leader {
     }
 }
 
+/// Whether followers must copy the whole log, because it may lack the tombstones for records in the bucket.
+pub(super) fn bypasses_tier(log: &LogState, tiered_end: Offset) -> bool {
+    log.recopy_offset > tiered_end && log.local_start.0 == log.log_start.0
+}
+
 /// The answer for a follower that must restart at `tiered_end`: its log is empty, or ends below the leader's local
 /// start. A log that diverges is truncated first, so that its records are set aside.
 pub(super) fn restart_answer(log: &LogState, subscribe: &Subscribe, tiered_end: Offset) -> Option<SubscribeAnswer> {
@@ -75,7 +80,9 @@ pub(super) fn restart_answer(log: &LogState, subscribe: &Subscribe, tiered_end: 
             next < tiered_end || log.epochs.last_record_epoch(tiered_end) != LeaderEpoch::NONE
         }
         Some(end) => end.epoch == last_epoch && next <= end.end_offset && next < log.local_start.into(),
-        None => next <= tiered_end,
+        None if log.lacks_tiered_epochs() => next <= tiered_end,
+        // All epochs of the leader's log are newer, so the follower's records from the log start on diverge.
+        None => next <= log.log_start.into(),
     };
     must_restart.then(|| {
         let below = log.epochs.entries().iter().filter(|entry| entry.start < tiered_end);

@@ -9,6 +9,11 @@ use crate::effect::Effect;
 use crate::event::Now;
 
 impl Replica {
+    /// Below this offset, the log may lack expired tombstones and transaction markers.
+    pub fn recopy_offset(&self) -> Offset {
+        self.log.recopy_offset
+    }
+
     /// The offset from which compaction should keep expired tombstones and markers, because a follower is copying the
     /// log. `retention` is the topic's `delete.retention.ms`.
     pub fn tombstones_needed_from(&self, now: Moment, retention: Duration) -> Option<Offset> {

@@ -44,8 +44,19 @@ impl Replica {
     }
 
     /// The offset below which the bucket holds the records of this log, so that the disk need not. `None` until the log
-    /// is known to agree with the tier.
+    /// is known to agree with the tier, and while the log could not [continue](Replica::continues_tier) it.
     pub fn uploaded_end(&self) -> Option<Offset> {
+        self.agreed_tier_end().filter(|_| self.continues_tier())
+    }
+
+    /// Whether the log has every tombstone and marker after the tiered end. If not, the bucket may hold another replica's
+    /// copy of a record that this log has deleted. The replica then keeps its whole log, and replaces the objects if it leads.
+    pub fn continues_tier(&self) -> bool {
+        let tier = self.tier().filter(|tier| !tier.is_stale);
+        tier.is_some_and(|tier| self.log.recopy_offset <= tier.end)
+    }
+
+    fn agreed_tier_end(&self) -> Option<Offset> {
         let agrees = match &self.role {
             RoleState::Leader(_) => true,
             RoleState::Follower(follower) => follower.has_matched,
@@ -140,11 +151,7 @@ impl Replica {
             return;
         };
         let to = match self.tier() {
-            // Retention has deleted these records before tiering was enabled. A gap above records in the bucket is left
-            // to the operator, because a new log start would delete those records.
-            Some(tier) if !tier.is_stale && tier.is_empty() && tier.end < self.log.local_start.into() => {
-                LogStartOffset(self.log.local_start.0)
-            }
+            Some(tier) if tier.gives_way_to(self.log.local_start.into()) => LogStartOffset(self.log.local_start.0),
             Some(tier) => tier.log_start.min(self.log.written.into()),
             // Otherwise a later election would delete the records that only some replicas still have.
             None if self.tier_work.disabled_in == Some(leader.epoch) => {
@@ -157,7 +164,7 @@ impl Replica {
             self.log.log_start_advanced(to);
             effects.push(Effect::AdvanceLogStart { to });
         }
-        if let Some(end) = self.uploaded_end().filter(|_| self.log.lacks_tiered_epochs()) {
+        if let Some(end) = self.agreed_tier_end().filter(|_| self.log.lacks_tiered_epochs()) {
             self.load_tier_state(end, effects);
         }
     }

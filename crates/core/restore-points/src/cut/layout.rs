@@ -21,8 +21,8 @@ pub struct Layout {
 pub struct CutTopic {
     pub name: Arc<str>,
     pub stage: Stage,
-    /// By partition number.
-    pub leaders: Vec<Leadership>,
+    /// By partition number. The cut leaves out a partition without a leader.
+    pub leaders: Vec<Option<Leadership>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub fn is_listed(topic: &str) -> bool {
 
 impl Layout {
     /// # Errors
-    /// A partition has no leader.
+    /// A transaction coordinator has no leader, so nobody knows which commits are under way.
     pub fn of(image: &Image) -> Result<Layout, Obstacle> {
         let mut topics = BTreeMap::new();
         for topic in image.live_topics().filter(|topic| image.is_backed_up(&topic.name)) {
@@ -58,15 +58,29 @@ impl Layout {
                 name if image.effective_config(name).cleanup_compact => Stage::Compacted,
                 _ => Stage::Records,
             };
-            let (name, leaders) = (Arc::clone(&topic.name), leaders(topic)?);
+            let (name, leaders) = (Arc::clone(&topic.name), leaders(topic).collect());
             topics.insert(topic.id, CutTopic { name, stage, leaders });
         }
-        let shards = image.topic_by_name(TRANSACTIONS_TOPIC).map(|topic| leaders(topic));
-        let shards = shards.transpose()?.unwrap_or_default();
+        let shards = image.topic_by_name(TRANSACTIONS_TOPIC).into_iter();
+        let shards = shards.flat_map(|topic| leaders(topic)).enumerate();
+        let shards = shards
+            .map(|(number, shard)| shard.ok_or_else(|| Obstacle::NoLeader(format!("{TRANSACTIONS_TOPIC}-{number}"))))
+            .collect::<Result<_, _>>()?;
         Ok(Layout { topics, shards })
     }
 
+    /// The partitions that have a leader.
     pub fn partitions(&self) -> impl Iterator<Item = (TopicPartition, Stage, Leadership)> {
+        self.all()
+            .filter_map(|(key, stage, leadership)| Some((key, stage, leadership?)))
+    }
+
+    pub fn leaderless(&self) -> impl Iterator<Item = TopicPartition> {
+        self.all()
+            .filter_map(|(key, _, leadership)| leadership.is_none().then_some(key))
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = (TopicPartition, Stage, Option<Leadership>)> {
         self.topics.iter().flat_map(|(&topic, cut)| {
             let numbered = (0..).map(PartitionId).zip(&cut.leaders);
             numbered.map(move |(partition, &leadership)| (TopicPartition { topic, partition }, cut.stage, leadership))
@@ -82,14 +96,9 @@ impl Layout {
     }
 }
 
-fn leaders(topic: &Topic) -> Result<Vec<Leadership>, Obstacle> {
-    let mut leaders = Vec::with_capacity(topic.partitions.len());
-    for (number, state) in topic.partitions.iter().enumerate() {
-        let leader = state.leader;
-        leaders.push(Leadership {
-            leader: leader.ok_or_else(|| Obstacle::NoLeader(format!("{}-{number}", topic.name)))?,
-            epoch: state.leader_epoch,
-        });
-    }
-    Ok(leaders)
+fn leaders(topic: &Topic) -> impl Iterator<Item = Option<Leadership>> {
+    topic.partitions.iter().map(|state| {
+        let epoch = state.leader_epoch;
+        state.leader.map(|leader| Leadership { leader, epoch })
+    })
 }

@@ -9,6 +9,9 @@
 //! | Confirm the layout with the quorum. | A deposed leader gives stale answers, and a new partition may hold a marker. |
 //!
 //! The hold only makes success likely. Safety rests on the checks, which need no clock.
+//!
+//! Nobody can read a partition without a leader, so no complete cut exists then. The cut goes through the other
+//! partitions, and its point is *partial*.
 
 mod layout;
 #[cfg(test)]
@@ -93,7 +96,7 @@ pub struct Cutter {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
     pub layout: Layout,
-    /// For every partition of the layout.
+    /// For every partition of the layout that has a leader.
     pub readings: BTreeMap<TopicPartition, Reading>,
 }
 
@@ -129,7 +132,8 @@ impl Cutter {
         };
         for &key in reads.values().flatten() {
             let leadership = self.layout.topics[&key.topic].leaders[key.partition.0 as usize];
-            let found = answers.get(&key).filter(|found| found.leader_epoch == leadership.epoch);
+            let epoch = leadership.map(|leadership| leadership.epoch);
+            let found = answers.get(&key).filter(|found| Some(found.leader_epoch) == epoch);
             let mut reading = *found.ok_or_else(|| Obstacle::NotReady(self.layout.name(key)))?;
             match self.starts.get(&key) {
                 None => {

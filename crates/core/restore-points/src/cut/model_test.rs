@@ -195,7 +195,7 @@ impl World {
                 SCHEMAS => Stage::Schemas,
                 _ => Stage::Records,
             };
-            let (name, leaders) = (format!("log{number}").into(), vec![log.office.leadership()]);
+            let (name, leaders) = (format!("log{number}").into(), vec![Some(log.office.leadership())]);
             (key(number).topic, CutTopic { name, stage, leaders })
         };
         Layout {

@@ -18,7 +18,7 @@ use klamm_types::{EpochStarts, LeaderEpoch, Offset};
 use super::{Bounds, messages};
 
 const INDEX: Kind = Kind {
-    name: "index of a backup",
+    name: "backup index",
     magic: *b"KLIX",
     bytes_max: Index::BYTES_MAX as usize,
     fields_max: 200_000,
@@ -31,6 +31,8 @@ pub struct Index {
     /// The pages and objects of tiered storage. A footer describes the outcome of a transaction at the cut only if its
     /// object ends at or below [`Bounds::stable_end`].
     pub tier: Listing,
+    /// Below this offset, the tier's objects may lack expired tombstones and markers.
+    pub tier_recopy_offset: Offset,
     /// The backup's own objects. They have no producer state, and their footers list no aborted transactions.
     pub chain: Chain,
     /// An unfinished copy of a log that compaction has made much smaller than the chain. A restore ignores it.
@@ -72,7 +74,10 @@ impl Chain {
             return Ok(Chain::default());
         };
         let listing = Listing::decode(&chain.objects)?;
-        INDEX.require(listing.pages.is_empty() && is_dense(&listing), "its objects have a gap")?;
+        INDEX.require(
+            listing.pages.is_empty() && is_dense(&listing),
+            "the listed objects have a gap",
+        )?;
         Ok(Chain {
             objects: listing.objects,
             recopy_offset: Offset(chain.recopy_offset),
@@ -109,7 +114,7 @@ impl Index {
                 covered = covered.max(range.end);
             }
         }
-        INDEX.require(covered >= bounds.end, "its objects do not cover the partition")
+        INDEX.require(covered >= bounds.end, "some offsets are in no object")
     }
 
     pub fn encode(&self) -> Bytes {
@@ -120,6 +125,7 @@ impl Index {
         INDEX.seal(&messages::Index {
             epochs: epochs.collect(),
             tier: self.tier.encode(),
+            tier_recopy_offset: self.tier_recopy_offset.0,
             chain: Some(self.chain.to_message()),
             snapshot: Some(self.snapshot.to_message()),
         })
@@ -135,6 +141,7 @@ impl Index {
                 .map(|entry| (LeaderEpoch(entry.epoch), Offset(entry.start)))
                 .collect(),
             tier: Listing::decode(&found.tier)?,
+            tier_recopy_offset: Offset(found.tier_recopy_offset),
             chain: Chain::from_message(found.chain)?,
             snapshot: Chain::from_message(found.snapshot)?,
         })

@@ -14,6 +14,8 @@ pub struct PointName {
     pub time: Timestamp,
     /// The point has nothing that was written after this time.
     pub until: Timestamp,
+    /// Some partition had no leader, and has kept its entry from an earlier point. Only the others are consistent.
+    pub is_partial: bool,
 }
 
 /// The folder of a generation's points.
@@ -82,19 +84,25 @@ pub fn round_of(key: &str) -> Option<u64> {
 impl PointName {
     pub fn key(&self, generation: Uuid) -> String {
         let (folder, round, parent) = (points(generation), self.round, self.parent);
-        format!("{folder}{round:020}-{parent}-{}-{}.point", self.time.0, self.until.0)
+        let extension = if self.is_partial { "partial" } else { "point" };
+        format!(
+            "{folder}{round:020}-{parent}-{}-{}.{extension}",
+            self.time.0, self.until.0
+        )
     }
 
     /// `None` for any other key.
     pub fn parse(key: &str) -> Option<PointName> {
-        let mut parts = key.rsplit('/').next()?.strip_suffix(".point")?.split('-');
+        let (stem, extension) = key.rsplit('/').next()?.rsplit_once('.')?;
+        let mut parts = stem.split('-');
         let name = PointName {
             round: parts.next()?.parse().ok()?,
             parent: parts.next()?.parse().ok()?,
             time: Timestamp(parts.next()?.parse().ok()?),
             until: Timestamp(parts.next()?.parse().ok()?),
+            is_partial: extension == "partial",
         };
-        parts.next().is_none().then_some(name)
+        (parts.next().is_none() && (name.is_partial || extension == "point")).then_some(name)
     }
 
     /// The points in a listing of [`points`], oldest first.

@@ -57,6 +57,8 @@ pub(super) struct Entry {
     pub tiered_bytes: u64,
     #[prost(string, optional, tag = "9")]
     pub manifest: Option<String>,
+    #[prost(int64, optional, tag = "10")]
+    pub frozen_at: Option<i64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -70,6 +72,8 @@ pub(super) struct Index {
     pub chain: Option<Chain>,
     #[prost(message, optional, tag = "4")]
     pub snapshot: Option<Chain>,
+    #[prost(int64, tag = "5")]
+    pub tier_recopy_offset: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]

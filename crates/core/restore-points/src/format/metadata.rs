@@ -29,7 +29,7 @@ pub fn encode(image: &Image) -> Bytes {
 /// The object is damaged, or has records that only a later version knows.
 pub fn decode(bytes: &[u8]) -> Result<Image, FormatError> {
     let found: messages::Metadata = METADATA.open(bytes)?;
-    Image::from_snapshot(&found.parts).map_err(|_| METADATA.invalid("this version of Klamm cannot apply its records"))
+    Image::from_snapshot(&found.parts).map_err(|_| METADATA.invalid("this version of Klamm cannot apply the records"))
 }
 
 /// Whether a restore would read the same from both images.

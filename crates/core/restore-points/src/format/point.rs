@@ -48,6 +48,9 @@ pub struct Entry {
     pub tiered_bytes: u64,
     /// The manifest from which the index has the tier's objects. It only shows changes, and may have been deleted.
     pub manifest: Option<Arc<str>>,
+    /// Set if the partition had no leader, so that the entry comes from the point with this time. The time is `NONE` if
+    /// no point has read the partition.
+    pub frozen_at: Option<Timestamp>,
 }
 
 /// The offsets of a partition at the cut.
@@ -92,6 +95,16 @@ impl Point {
         })
     }
 
+    /// The entry that the next point gets for a partition without a leader.
+    pub fn frozen_entry(parent: Option<&Point>, key: TopicPartition) -> Entry {
+        let known = parent.and_then(|parent| Some((parent.entry(key)?.clone(), parent.name.time)));
+        let (entry, time) = known.unwrap_or((Entry::default(), Timestamp::NONE));
+        Entry {
+            frozen_at: entry.frozen_at.or(Some(time)),
+            ..entry
+        }
+    }
+
     /// The size of the batches in both kinds of objects.
     pub fn bytes(&self) -> u64 {
         let sizes = self.entries().flat_map(|(_, entry)| [entry.bytes, entry.tiered_bytes]);
@@ -121,7 +134,7 @@ impl Point {
     /// The point is damaged or of a later version.
     pub fn decode(bytes: &[u8]) -> Result<Point, FormatError> {
         let found: messages::Point = POINT.open(bytes)?;
-        let generation = Uuid::from_slice(&found.generation).ok_or(POINT.invalid("it has no generation"))?;
+        let generation = Uuid::from_slice(&found.generation).ok_or(POINT.invalid("the generation is missing"))?;
         let (folder, mut entries) = (keys::partitions_folder(generation), found.entries.into_iter());
         let mut topics = BTreeMap::new();
         for topic in found.topics {
@@ -134,13 +147,15 @@ impl Point {
                 .map(|entry| Entry::from_message(entry, &folder));
             let (name, partitions) = (topic.name, partitions.collect::<Result<_, _>>()?);
             let is_new = topics.insert(id, PointTopic { name, partitions }).is_none();
-            POINT.require(is_new, "it lists a topic twice")?;
+            POINT.require(is_new, "a topic is listed twice")?;
         }
         POINT.require(entries.len() == 0, "a partition has no topic")?;
         let is_inside = found.metadata.starts_with(&keys::metadata_folder(generation));
-        POINT.require(is_inside, "it names no metadata")?;
+        POINT.require(is_inside, "the key of the metadata is missing or wrong")?;
+        let mut entries = topics.values().flat_map(|topic| &topic.partitions);
         Ok(Point {
             name: PointName {
+                is_partial: entries.any(|entry| entry.frozen_at.is_some()),
                 round: found.round,
                 parent: found.parent,
                 time: Timestamp(found.time),
@@ -166,6 +181,7 @@ impl Entry {
             bytes: self.bytes,
             tiered_bytes: self.tiered_bytes,
             manifest: self.manifest.as_deref().map(str::to_owned),
+            frozen_at: self.frozen_at.map(|at| at.0),
         }
     }
 
@@ -192,6 +208,7 @@ impl Entry {
             bytes: entry.bytes,
             tiered_bytes: entry.tiered_bytes,
             manifest: entry.manifest.map(Arc::from),
+            frozen_at: entry.frozen_at.map(Timestamp),
         })
     }
 }
@@ -221,6 +238,7 @@ mod tests {
             bytes: 700,
             tiered_bytes: 300,
             manifest: Some("manifest".into()),
+            frozen_at: None,
         };
         let listed = |name: &str, partitions| PointTopic {
             name: name.to_owned(),
@@ -233,6 +251,7 @@ mod tests {
                 parent: 4,
                 time: Timestamp(1000),
                 until: Timestamp(1010),
+                is_partial: false,
             },
             generation,
             cluster_id: "production".to_owned(),
@@ -250,6 +269,25 @@ mod tests {
         incomplete.topics.values_mut().next().unwrap().partitions[1].index = None;
         let refused = POINT.invalid("a partition has no valid index");
         assert_eq!(Point::decode(&incomplete.encode()), Err(refused));
+    }
+
+    #[test]
+    fn a_partition_without_a_leader_keeps_the_entry_of_the_last_point_that_read_it() {
+        let (first, mut second) = (point(), point());
+        let (key, old) = first.entries().last().unwrap();
+        (second.name.time, second.name.is_partial) = (Timestamp(2000), true);
+        second.topics.get_mut(&key.topic).unwrap().partitions[1] = Point::frozen_entry(Some(&first), key);
+        assert_eq!(Point::decode(&second.encode()), Ok(second.clone()));
+        assert_eq!(PointName::parse(&second.name.key(second.generation)), Some(second.name));
+        let frozen_at = Some(first.name.time);
+        assert_eq!(
+            Point::frozen_entry(Some(&second), key),
+            Entry {
+                frozen_at,
+                ..old.clone()
+            }
+        );
+        assert_eq!(Point::frozen_entry(None, key).frozen_at, Some(Timestamp::NONE));
     }
 
     #[test]

@@ -49,7 +49,7 @@ impl SourceLog {
         let log = SourceLog {
             bounds,
             epochs: index.epochs,
-            recopy_offset: index.chain.recopy_offset,
+            recopy_offset: index.chain.recopy_offset.max(index.tier_recopy_offset),
             ..SourceLog::default()
         };
         log.covered_by(tier, index.chain.objects, from)
@@ -71,6 +71,7 @@ impl SourceLog {
         let log = SourceLog {
             bounds,
             epochs: manifest.epochs,
+            recopy_offset: manifest.recopy_offset,
             ..SourceLog::default()
         };
         log.covered_by(tier, Vec::new(), from)
@@ -94,7 +95,7 @@ impl SourceLog {
             true => Ok(self),
             false => Err(FormatError::Invalid {
                 kind: "partition",
-                fault: "its objects do not cover it",
+                fault: "some offsets are in no object",
             }),
         }
     }
@@ -102,7 +103,12 @@ impl SourceLog {
     /// The objects that a copy can use as they are. A later footer may call a transaction committed that the seal aborts.
     pub fn inheritable(&self) -> &[ObjectEntry] {
         let tier = &self.objects[..self.tiered];
-        &tier[..tier.partition_point(|object| object.end <= self.bounds.stable_end)]
+        let stable = &tier[..tier.partition_point(|object| object.end <= self.bounds.stable_end)];
+        // Only a copy that began empty may continue below the recopy offset.
+        match stable.last().is_some_and(|last| last.end >= self.recopy_offset) {
+            true => stable,
+            false => &[],
+        }
     }
 
     /// Gives up the first `count` objects. A log has no holes, so the log start moves past them.
@@ -170,7 +176,7 @@ pub fn batches_of(block: &Block, bytes: Bytes, from: Offset, end: Offset) -> Res
     if batches.last().map(Batch::next_offset) != Some(block.end) || batches.iter().any(spans_end) {
         return Err(FormatError::Invalid {
             kind: "block",
-            fault: "its batches are damaged or do not match the partition",
+            fault: "the batches are damaged or belong to another partition",
         });
     }
     batches.retain(|batch| batch.next_offset() > from && batch.next_offset() <= end);

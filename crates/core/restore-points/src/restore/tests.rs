@@ -101,6 +101,11 @@ fn only_tiered_objects_between_the_log_start_and_the_stable_end_are_inherited() 
         (ends(chained.inheritable()), ends(&chained.objects)),
         (vec![10, 20], vec![10, 20, 25, 45])
     );
+    let compacted = SourceLog {
+        recopy_offset: Offset(35),
+        ..reaching
+    };
+    assert!(compacted.inheritable().is_empty());
     chained.skip(1);
     assert_eq!(
         (chained.bounds.log_start, ends(chained.inheritable())),
@@ -332,7 +337,7 @@ fn a_restored_topic_keeps_its_retention_under_other_defaults() {
     assert_eq!(shape.settings, BTreeMap::from(expected));
     // This cluster has no bucket for the tier.
     assert_eq!(
-        Vec::from_iter(shape.omitted.iter().map(|item| item.weight)),
-        [Weight::Missing]
+        Vec::from_iter(shape.omitted.iter().map(|item| (item.weight, item.kind))),
+        [(Weight::Missing, Kind::Tier)]
     );
 }

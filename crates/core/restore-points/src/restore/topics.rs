@@ -66,6 +66,24 @@ pub fn of_point(point: &Point, image: &Image) -> Vec<SourceTopic> {
     topics.collect()
 }
 
+/// The partitions of the chosen topics that had no leader at a partial point.
+pub fn offline(point: &Point, is_chosen: impl Fn(&str) -> bool) -> Vec<Omission> {
+    let mut omitted = Vec::new();
+    for (key, entry) in point.entries() {
+        let topic = &point.topics[&key.topic].name;
+        let Some(time) = entry.frozen_at.filter(|_| is_chosen(topic)) else {
+            continue;
+        };
+        let lost = match time.is_none() {
+            true => "all its records are missing".to_owned(),
+            false => format!("its records after {} are missing", time.utc()),
+        };
+        let reason = format!("the partition had no leader, so {lost}, including its part of committed transactions");
+        omitted.push(Kind::Offline.missing(format!("{topic}-{}", key.partition), reason));
+    }
+    omitted
+}
+
 /// A manifest lacks the source's defaults, and this cluster's default must not delete records that the source keeps.
 pub fn of_manifest(manifest: &Manifest) -> SourceTopic {
     let topic = &manifest.topic;
@@ -143,14 +161,14 @@ impl SourceTopic {
         }
         shape
             .omitted
-            .extend(untiered.map(|reason| Kind::Topic.missing(topic, reason)));
+            .extend(untiered.map(|reason| Kind::Tier.missing(topic, reason)));
         // The cluster raises the replication factor of its own topics as brokers join.
         if topic != SCHEMAS_TOPIC {
             shape.replication_factor = self.replication_factor.min(target.brokers().len());
             if shape.replication_factor < self.replication_factor {
                 let (replicas, brokers) = (self.replication_factor, counted(target.brokers().len(), "broker"));
                 let reason = format!("the topic had {replicas} replicas, but this cluster has only {brokers}");
-                shape.omitted.push(Kind::Topic.missing(topic, reason));
+                shape.omitted.push(Kind::Replicas.missing(topic, reason));
             }
         }
         if !self.has_records {

@@ -65,8 +65,15 @@ pub fn unchanged(parent: Option<&Entry>, reading: &Reading, manifest: Option<&st
     let parent = parent.filter(|parent| log(parent.bounds) == log(bounds) && parent.manifest.as_deref() == manifest)?;
     (!is_bloated(parent.bytes, reading.log_bytes)).then(|| Entry {
         bounds,
+        frozen_at: None,
         ..parent.clone()
     })
+}
+
+/// Whether a backup may combine the tier's objects with later records of this log. If the log lacks tombstones after the
+/// tiered end, the objects may hold another replica's copy of a deleted record.
+pub fn can_use_tier(manifest: &Manifest, log: &LocalLog) -> bool {
+    log.recopy_offset <= manifest.end
 }
 
 fn is_bloated(chain_bytes: u64, log_bytes: u64) -> bool {
@@ -75,7 +82,7 @@ fn is_bloated(chain_bytes: u64, log_bytes: u64) -> bool {
 
 impl Upload {
     /// Keeps the parts of `base` that the cut can use. `epochs` are those of the log at the cut, and `manifest` is the
-    /// newest committed one. `object_bytes` is the size of a full object.
+    /// newest committed one, if the log [can use it](can_use_tier). `object_bytes` is the size of a full object.
     pub fn new(
         base: Index,
         (bounds, epochs): (Bounds, &EpochStarts),
@@ -88,11 +95,13 @@ impl Upload {
                 .map(|found| tier(found, &bounds))
                 .transpose()?
                 .unwrap_or_default(),
+            tier_recopy_offset: manifest.map(|found| found.recopy_offset).unwrap_or_default(),
             chain: base.chain,
             snapshot: base.snapshot,
         };
         index.epochs.truncate(bounds.end);
-        let from = index.tiered_end().unwrap_or(bounds.log_start);
+        let tiered_end = index.tiered_end();
+        let from = tiered_end.unwrap_or(bounds.log_start);
         for chain in [&mut index.chain, &mut index.snapshot] {
             chain.objects.retain(|object| object.end > from);
             // Two logs with the same leader epoch at an offset have the same records up to there.
@@ -101,7 +110,8 @@ impl Upload {
                     && range.end <= bounds.end
                     && base.epochs.before(range.end) == epochs.before(range.end)
             };
-            if !chain.range().is_some_and(fits) {
+            let continues_tier = tiered_end.is_none_or(|end| chain.recopy_offset <= end);
+            if !chain.range().is_some_and(fits) || !continues_tier {
                 *chain = Chain::default();
             }
         }

@@ -270,6 +270,29 @@ fn tiered_records_are_not_copied() {
 }
 
 #[test]
+fn a_tier_is_continued_only_by_records_with_all_later_tombstones() {
+    let mut model = Model::with(80);
+    model.log.push(Some((3, true)));
+    let complete = model.log.clone();
+    model.compact(81, 81);
+    let partition = TopicPartition {
+        topic: TopicId::from_u128(1),
+        partition: PartitionId(0),
+    };
+    let mut manifest = Manifest::empty(partition, TopicDescription::default(), Offset(0));
+    manifest.end = Offset(50);
+    manifest.listing.objects = vec![entry("tier".to_owned(), Offset(0)..manifest.end, 1)];
+    assert!(!can_use_tier(&manifest, &model.local()));
+    model.round().unwrap();
+
+    // The next leader has not compacted its log.
+    (model.log, model.recopy_offset) = (complete, 0);
+    assert!(can_use_tier(&manifest, &model.local()));
+    assert_eq!(model.round_to(model.bounds(), Some(&manifest), |_| true), Ok(()));
+    assert_eq!(model.copied(), [(50, 81)]);
+}
+
+#[test]
 fn a_snapshot_replaces_a_bloated_chain_over_several_rounds() {
     let mut model = Model::with(250);
     model.write((0..250).chain(0..250));

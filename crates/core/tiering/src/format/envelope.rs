@@ -65,7 +65,7 @@ impl Kind {
         if version != VERSION {
             return Err(FormatError::Version { kind, version });
         }
-        let unreadable = |_| self.invalid("it is not Protobuf");
+        let unreadable = |_| self.invalid("the content is not a Protobuf message");
         if count_fields(body).map_err(unreadable)? > self.fields_max {
             return Err(FormatError::TooLarge { kind });
         }

@@ -198,7 +198,7 @@ impl Page {
     pub fn decode(bytes: &[u8], entry: &PageEntry) -> Result<Page, FormatError> {
         let Listing { objects, .. } = Listing::from_message(PAGE.open(bytes)?, &PAGE)?;
         let found = PageEntry::of(&objects, Arc::clone(&entry.key), bytes.len());
-        PAGE.require(found == *entry, "it is not the page that the manifest lists")?;
+        PAGE.require(found == *entry, "the offsets or sizes differ from the manifest's entry")?;
         Ok(Page { objects })
     }
 
@@ -295,7 +295,7 @@ impl Listing {
         };
         let mut end = Offset(0);
         for range in listing.ranges() {
-            kind.require(end <= range.start && range.start < range.end, "its offsets overlap")?;
+            kind.require(end <= range.start && range.start < range.end, "two entries overlap")?;
             end = range.end;
         }
         Ok(listing)

@@ -50,6 +50,10 @@ pub struct Manifest {
     pub expiries: Vec<Expiry>,
     /// The folders of other generations from which the partition has inherited objects. Each key is a prefix.
     pub origins: BTreeSet<Address>,
+    /// Below this offset, the objects may lack expired tombstones and markers. One replica has written all those objects.
+    pub recopy_offset: Offset,
+    /// When a leader last replaced all objects. Readers and restore points may still need the former ones.
+    pub replaced_at: Option<Timestamp>,
 }
 
 /// What another cluster needs to attach the topic.
@@ -114,6 +118,8 @@ impl Manifest {
             kept_from: Offset(0),
             expiries: Vec::new(),
             origins: BTreeSet::new(),
+            recopy_offset: Offset(0),
+            replaced_at: None,
         }
     }
 
@@ -194,11 +200,11 @@ impl Manifest {
         let mut covered = None;
         for range in self.listing.ranges().filter(|range| range.end > self.log_start) {
             let follows = covered.map_or(range.start <= self.log_start, |end| range.start == end);
-            MANIFEST.require(follows, "its objects have a gap or overlap")?;
+            MANIFEST.require(follows, "the listed objects have a gap or overlap")?;
             covered = Some(range.end);
         }
         let reaches_end = covered.map_or(self.end <= self.log_start, |end| end == self.end);
-        MANIFEST.require(reaches_end, "its objects do not reach its end")?;
+        MANIFEST.require(reaches_end, "the listed objects do not reach the tiered end")?;
         MANIFEST.require(self.log_start.0 >= 0 && self.end.0 >= 0, "an offset is negative")
     }
 
@@ -237,6 +243,8 @@ impl Manifest {
             kept_from: self.kept_from.0,
             expiries: expiries.collect(),
             origins: origins.collect(),
+            recopy_offset: self.recopy_offset.0,
+            replaced_at: self.replaced_at.map(|at| at.0),
         })
     }
 
@@ -257,7 +265,7 @@ impl Manifest {
         });
         let manifest = Manifest {
             partition: TopicPartition {
-                topic: TopicId::from_slice(&found.topic_id).ok_or(MANIFEST.invalid("it has no topic id"))?,
+                topic: TopicId::from_slice(&found.topic_id).ok_or(MANIFEST.invalid("the topic id is missing"))?,
                 partition: PartitionId(found.partition),
             },
             topic: TopicDescription {
@@ -277,6 +285,8 @@ impl Manifest {
             kept_from: Offset(found.kept_from),
             expiries: expiries.collect(),
             origins: origins.collect(),
+            recopy_offset: Offset(found.recopy_offset),
+            replaced_at: found.replaced_at.map(Timestamp),
         };
         // A sweep deletes what it finds under an origin, so the prefix must be exactly one partition's folder.
         let is_folder =

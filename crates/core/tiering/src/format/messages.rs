@@ -50,6 +50,10 @@ pub(super) struct Manifest {
     pub expiries: Vec<Expiry>,
     #[prost(message, repeated, tag = "16")]
     pub origins: Vec<Origin>,
+    #[prost(int64, tag = "17")]
+    pub recopy_offset: i64,
+    #[prost(int64, optional, tag = "18")]
+    pub replaced_at: Option<i64>,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -247,7 +247,7 @@ impl Footer {
         }
         let found = (blocks.first().map(|first| first.base), Offset(footer.end), position);
         let listed = (Some(entry.base), entry.end, entry.bytes);
-        FOOTER.require(found == listed, "it belongs to another object")?;
+        FOOTER.require(found == listed, "the offsets or sizes differ from the manifest's entry")?;
         let aborted = |aborted: &messages::Aborted| AbortedTransaction {
             producer_id: ProducerId(aborted.producer_id),
             first_offset: Offset(aborted.first_offset),

@@ -192,7 +192,7 @@ impl Writer {
         if !self.collector.sweep_lane.is_free(now) {
             return;
         }
-        let is_due = self.collector.sweep_at.is_some_and(|at| at <= now) && !self.policy.awaits_purge;
+        let is_due = self.collector.sweep_at.is_some_and(|at| at <= now) && !self.has_needed_orphans();
         if self.collector.sweep.is_none() && is_due {
             self.collector.sweep = self.begin_sweep();
             let delay = self.limits.delete_delay.max(Duration::from_secs(1));
@@ -215,6 +215,14 @@ impl Writer {
         };
         self.collector.sweep = Some(sweep);
         self.collector.sweep_lane.request = Some(self.ask(request));
+    }
+
+    /// The objects of a disabled tier and replaced objects look like orphans, but restore points may need them.
+    fn has_needed_orphans(&self) -> bool {
+        let is_needed =
+            |at| self.policy.holds_deletions || !self.limits.may_delete(at, self.now.wall, self.policy.backups);
+        let replaced_at = self.manifest.as_ref().and_then(|manifest| manifest.replaced_at);
+        self.policy.awaits_purge || replaced_at.is_some_and(is_needed)
     }
 
     fn begin_sweep(&self) -> Option<Sweep> {

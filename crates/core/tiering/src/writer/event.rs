@@ -99,6 +99,8 @@ pub struct LogView {
     pub local_start: Offset,
     pub last_stable_offset: Offset,
     pub high_watermark: Offset,
+    /// Below this offset, the log may lack expired tombstones and transaction markers.
+    pub recopy_offset: Offset,
     /// The first offset of the open segment.
     pub open_segment: Offset,
     /// The writer's [`tiered_end`](super::Writer::tiered_end) when the view was taken.

@@ -12,6 +12,7 @@ mod event;
 mod lane;
 mod load;
 mod publish;
+mod replace;
 mod retention;
 #[cfg(test)]
 mod tests;
@@ -30,6 +31,7 @@ pub use event::{
 };
 use load::Loader;
 use publish::Publisher;
+use replace::Replacement;
 use uploads::Uploads;
 
 /// The shell creates a writer when the metadata name this broker as the leader of a tiered partition. It drops the
@@ -53,6 +55,7 @@ pub struct Writer {
     start_waits_until: Moment,
     loader: Loader,
     uploads: Uploads,
+    replacement: Replacement,
     publisher: Publisher,
     collector: Collector,
     has_ended: bool,
@@ -81,6 +84,7 @@ impl Writer {
             start_waits_until: Moment(0),
             loader: Loader::new(setup.adopt_from, limits.retry_pause),
             uploads: Uploads::new(pointer.end, limits.retry_pause),
+            replacement: Replacement::default(),
             publisher: Publisher::new(limits.retry_pause),
             collector: Collector::new(limits.retry_pause),
             pointer,
@@ -103,6 +107,7 @@ impl Writer {
             Event::Answered(outcome) => self.on_answered(outcome),
         }
         if !self.has_ended {
+            self.check_continuation();
             self.load();
             self.publish();
             self.upload();
@@ -111,9 +116,12 @@ impl Writer {
         effects.append(&mut self.effects);
     }
 
-    /// The committed tiered end, or the committed log start if that is higher.
+    /// The end of the committed objects that this writer builds on, or the committed log start if that is higher.
     pub fn tiered_end(&self) -> Offset {
-        self.pointer.end
+        match self.replacement.is_pending {
+            true => self.pointer.log_start,
+            false => self.pointer.end,
+        }
     }
 
     /// Whether somebody else has changed the pointer or the leader.
@@ -153,7 +161,7 @@ impl Writer {
             self.collector.sweep_soon(self.now.moment);
         }
         self.policy = policy;
-        self.log = log.filter(|log| log.tiered_end == self.pointer.end);
+        self.log = log.filter(|log| log.tiered_end == self.tiered_end());
         self.note_waiting();
         self.retain();
     }

@@ -89,7 +89,7 @@ impl Writer {
         let has_new_start = base.log_start < self.pointer.log_start && self.loader.page_lane.request.is_none();
         is_probe_due
             || (has_new_start && self.now.moment >= self.start_waits_until)
-            || self.uploads.has_stored()
+            || self.has_listable_objects()
             || base.topic != self.policy.topic
             || self.deletable_end(base).is_some()
     }
@@ -99,15 +99,9 @@ impl Writer {
         manifest.topic = self.policy.topic.clone();
         manifest.written_at = self.now.wall;
         manifest.log_start = manifest.log_start.max(self.pointer.log_start);
-        while let Some(upload) = self.uploads.take_stored() {
-            if manifest.end <= manifest.log_start {
-                manifest.epochs = EpochStarts::default();
-            }
-            for start in upload.epochs.entries() {
-                manifest.epochs.assign(start.epoch, start.start);
-            }
-            manifest.end = upload.entry.end;
-            manifest.listing.objects.push(upload.entry);
+        if self.has_listable_objects() {
+            self.clear_for_replacement(&mut manifest);
+            self.list_stored(&mut manifest);
         }
         manifest.epochs.advance_start(manifest.log_start);
         let dropped = self.drop_expired(&mut manifest);
@@ -131,6 +125,19 @@ impl Writer {
             key,
             manifest: Arc::new(manifest),
             dropped,
+        }
+    }
+
+    fn list_stored(&mut self, manifest: &mut Manifest) {
+        while let Some(upload) = self.uploads.take_stored() {
+            if manifest.end <= manifest.log_start {
+                manifest.epochs = EpochStarts::default();
+            }
+            for start in upload.epochs.entries() {
+                manifest.epochs.assign(start.epoch, start.start);
+            }
+            manifest.end = upload.entry.end;
+            manifest.listing.objects.push(upload.entry);
         }
     }
 
@@ -198,6 +205,9 @@ impl Writer {
         let old = std::mem::replace(&mut self.pointer, commit.pointer);
         let is_named = |draft: &mut Draft| self.pointer.manifest.as_ref() == Some(&draft.key);
         if let Some(draft) = self.publisher.draft.take_if(is_named) {
+            if self.manifest.as_ref().map(|old| old.replaced_at) != Some(draft.manifest.replaced_at) {
+                self.collector.sweep_soon(self.now.moment);
+            }
             self.manifest = Some(draft.manifest);
             self.on_manifest_committed(old.manifest, draft.dropped);
         }

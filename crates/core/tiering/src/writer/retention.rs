@@ -36,6 +36,9 @@ impl Writer {
     /// As fine as the loaded manifest and page allow. Without the store, the whole tier is one span.
     fn tiered_spans(&self) -> Vec<Span> {
         let start = self.pointer.log_start;
+        if self.replacement.is_pending {
+            return Vec::new();
+        }
         let Some(manifest) = &self.manifest else {
             let whole = Span {
                 base: start,

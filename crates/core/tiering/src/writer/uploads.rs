@@ -55,8 +55,10 @@ impl Uploads {
         }
     }
 
-    pub fn has_stored(&self) -> bool {
-        self.pending.front().is_some_and(|upload| upload.request.is_none())
+    /// The end of the objects that [`Uploads::take_stored`] would return.
+    pub fn stored_end(&self) -> Option<Offset> {
+        let stored = self.pending.iter().take_while(|upload| upload.request.is_none());
+        stored.last().map(|upload| upload.entry.end)
     }
 
     /// Removes the next object for a manifest.
@@ -68,7 +70,7 @@ impl Uploads {
 impl Writer {
     pub(super) fn note_waiting(&mut self) {
         let Some(log) = &self.log else { return };
-        let uploads = &mut self.uploads;
+        let (tiered_end, uploads) = (log.tiered_end, &mut self.uploads);
         // Frequent elections must not restart the wait each time.
         if !std::mem::replace(&mut uploads.has_seen_log, true)
             && let Some(first) = log.segments.first().filter(|first| !first.newest_time.is_none())
@@ -77,7 +79,7 @@ impl Writer {
             uploads.waiting.note(end, first.newest_time.min(self.now.wall));
         }
         uploads.waiting.note(log.high_watermark, self.now.wall);
-        uploads.waiting.forget_below(self.pointer.end);
+        uploads.waiting.forget_below(tiered_end);
     }
 
     /// The bytes above the tiered end, and since when the oldest of them has waited against the topic's wishes.
@@ -85,7 +87,7 @@ impl Writer {
         let (Some(log), Some(rules)) = (&self.log, self.policy.copy) else {
             return (0, None);
         };
-        let (end, segments) = (self.pointer.end, segments_from(log, self.pointer.end));
+        let (end, segments) = (self.tiered_end(), segments_from(log, self.tiered_end()));
         let bytes = segments.iter().map(|span| bytes_between(span, end, span.end)).sum();
         let since = self.uploads.waiting.since(end);
         (bytes, since.filter(|_| !self.is_held_back(segments, rules, end)))
@@ -105,7 +107,9 @@ impl Writer {
 
     pub(super) fn upload(&mut self) {
         let is_ready = !self.publisher.must_probe && !self.loader.is_adopting() && self.hole().is_none();
-        let has_room = self.uploads.pending.len() < self.limits.uploads_max;
+        // The objects of a replacement wait for a manifest, however many they are.
+        let counts = |upload: &&Upload| upload.request.is_some() || !self.replacement.is_pending;
+        let has_room = self.uploads.pending.iter().filter(counts).count() < self.limits.uploads_max;
         // The log may have lost the offsets below a log start that is not committed yet.
         if !is_ready
             || !has_room
@@ -159,7 +163,8 @@ impl Writer {
         let wait_max = millis(self.limits.upload_interval).min(rules.local_retention_ms.unwrap_or(i64::MAX));
         let bytes_max = usize::try_from(first.bytes).ok().filter(|&bytes| bytes > 0);
         let bytes_max = bytes_max.unwrap_or(usize::MAX).min(self.limits.object_bytes);
-        (is_closed || is_full || self.waited_ms(next) >= wait_max).then_some((up_to, bytes_max))
+        let holds_up_others = self.replacement.is_pending && next < self.replacement_end();
+        (is_closed || is_full || holds_up_others || self.waited_ms(next) >= wait_max).then_some((up_to, bytes_max))
     }
 
     fn waited_ms(&self, offset: Offset) -> i64 {
@@ -229,6 +234,7 @@ impl Writer {
     fn check_built(&self, built: &BuiltObject) -> Result<(), String> {
         let next = self.uploads.next;
         let listed = self.publisher.draft_manifest().or(self.manifest.as_deref());
+        let listed = listed.filter(|_| !self.replacement.is_pending);
         let previous = self.uploads.pending.back().map(|upload| &upload.entry);
         let previous = previous.or_else(|| listed?.listing.objects.last());
         let overlaps = previous.is_some_and(|previous| built.base < previous.end);
@@ -262,21 +268,21 @@ impl Writer {
 
     /// Continues at the committed tiered end after a jump of the log start, or after an adoption.
     pub(super) fn follow_pointer(&mut self, was_adopted: bool) {
-        if was_adopted || self.uploads.next < self.pointer.end {
-            self.restart_uploads(0, self.pointer.end, None);
+        if was_adopted || self.uploads.next < self.tiered_end() {
+            self.restart_uploads(0, self.tiered_end(), None);
             self.uploads.lane.succeed();
         }
     }
 
     /// Gives up the build in progress, and all pending objects but the first `kept`.
-    fn restart_uploads(&mut self, kept: usize, next: Offset, producers: Option<ProducerSource>) {
+    pub(super) fn restart_uploads(&mut self, kept: usize, next: Offset, producers: Option<ProducerSource>) {
         for upload in self.uploads.pending.split_off(kept) {
             self.delete_later(upload.entry.address);
         }
         self.uploads.lane.request = None;
         (self.uploads.next, self.uploads.producers) = (next, producers);
-        if next < self.pointer.end {
-            self.restart_uploads(0, self.pointer.end, None);
+        if next < self.tiered_end() {
+            self.restart_uploads(0, self.tiered_end(), None);
         }
     }
 }

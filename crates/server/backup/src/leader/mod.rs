@@ -136,19 +136,24 @@ impl Leader {
         current.map(act).ok_or(Refusal::OtherAttempt)
     }
 
+    /// The complete points, including those from before a quorum recovery.
     async fn list(&self) -> Result<Vec<ListedPoint>, RequestError> {
-        let Some(generation) = self.port.image().generation().map(|generation| generation.id) else {
+        let Some(newest) = self.port.image().generation().cloned() else {
             return Ok(Vec::new());
         };
-        let listed = self.port.tier().bucket().list(&keys::points(generation)).await;
-        let listed = listed.map_err(storage_error)?;
-        let names = PointName::all(listed.iter().map(|object| object.key.as_str()));
-        let points = names.iter().rev().take(LISTED_POINTS_MAX).map(|name| ListedPoint {
-            round: name.round,
-            time: name.time,
-            until: name.until,
-        });
-        Ok(points.collect())
+        let mut points = Vec::new();
+        for generation in [newest.id].into_iter().chain(newest.ancestors) {
+            let listed = self.port.tier().bucket().list(&keys::points(generation)).await;
+            let listed = listed.map_err(storage_error)?;
+            let names = PointName::all(listed.iter().map(|object| object.key.as_str()));
+            let complete = names.iter().rev().filter(|name| !name.is_partial);
+            points.extend(complete.take(LISTED_POINTS_MAX - points.len()).map(|name| ListedPoint {
+                round: name.round,
+                time: name.time,
+                until: name.until,
+            }));
+        }
+        Ok(points)
     }
 }
 

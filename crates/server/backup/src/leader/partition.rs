@@ -9,7 +9,7 @@ use klamm_bucket::Bucket;
 use klamm_proto::peer::v1::{BackupIndex, BackupProgress};
 use klamm_restore_points::Index;
 use klamm_restore_points::keys::Folder;
-use klamm_restore_points::upload::{LocalLog, Upload};
+use klamm_restore_points::upload::{LocalLog, Upload, can_use_tier};
 use klamm_tiering::{Listing, Manifest};
 use klamm_types::{TopicPartition, Uuid};
 use parking_lot::Mutex;
@@ -77,8 +77,10 @@ impl Uploader<'_> {
         let (manifest_key, manifest) = self.manifest(&order).await?.unzip();
         let (base, object_bytes) = (self.base(&order).await?, self.object_bytes());
         let cut = (order.reading.bounds, &order.epochs);
+        let log = self.log(&order).await?;
+        let manifest = manifest.filter(|manifest| can_use_tier(manifest, &log));
         let mut upload = Upload::new(base, cut, manifest.as_ref(), object_bytes)?;
-        let objects = self.copy(&order, &mut upload).await?;
+        let objects = self.copy(&order, log, &mut upload).await?;
         if objects > 0 && order.bytes_left >= object_bytes {
             self.store_progress(&order, upload.index()).await?;
         }
@@ -104,9 +106,9 @@ impl Uploader<'_> {
     }
 
     /// Returns the number of new objects.
-    async fn copy(&self, order: &Order, upload: &mut Upload) -> Result<u64, Failure> {
+    async fn copy(&self, order: &Order, mut log: LocalLog, upload: &mut Upload) -> Result<u64, Failure> {
         let (folder, round, epoch) = (self.folder(order), self.round.number, order.reading.leader_epoch);
-        let (mut log, mut left, mut objects) = (self.log(order).await?, order.bytes_left, 0);
+        let (mut left, mut objects) = (order.bytes_left, 0);
         loop {
             if Instant::now() >= self.round.hurries_from {
                 upload.hurry();

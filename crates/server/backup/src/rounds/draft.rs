@@ -33,7 +33,12 @@ impl Draft {
             topics.insert(topic.id, PointTopic { name, partitions });
         }
         let mut orders = Orders::new();
-        for (key, _, leadership) in cut.layout.partitions() {
+        for (key, _, leadership) in cut.layout.all() {
+            let topic = topics.get_mut(&key.topic).expect("the image has the topics of the cut");
+            let Some(leadership) = leadership else {
+                topic.partitions.push(Point::frozen_entry(parent, key));
+                continue;
+            };
             let (reading, pointer) = (&cut.readings[&key], image.tier_pointer(key));
             let old = parent.and_then(|parent| parent.entry(key));
             let old = old.filter(|_| !damaged.contains(&key));
@@ -54,7 +59,6 @@ impl Draft {
                     ..Entry::default()
                 }
             });
-            let topic = topics.get_mut(&key.topic).expect("the image has the topics of the cut");
             topic.partitions.push(entry);
         }
         (Draft { topics }, orders)

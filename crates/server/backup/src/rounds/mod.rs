@@ -19,7 +19,7 @@ use klamm_metadata_records::requests::{BackupProgress, UpdateBackupRequest};
 use klamm_proto::peer::v1::BackupUploads;
 use klamm_restore_points::cut::{Cut, Cutter, Layout, Obstacle};
 use klamm_restore_points::{Point, PointName, keys, metadata, schedule};
-use klamm_types::Uuid;
+use klamm_types::{Uuid, counted};
 use tokio::time::{Instant, sleep};
 
 use crate::failure::Failure;
@@ -77,12 +77,14 @@ impl Rounds {
             self.until_due().await;
             self.held = Duration::ZERO;
             let began = Instant::now();
-            if let Err(failure) = self.attempt().await {
-                self.failed(&failure, began.elapsed()).await;
-                continue;
-            }
-            if std::mem::take(&mut self.has_warned) {
-                tracing::info!("restore points are taken again");
+            match self.attempt().await {
+                Err(failure) => {
+                    self.failed(&failure, began.elapsed()).await;
+                    continue;
+                }
+                Ok(Some(problem)) => self.report_partial(problem).await,
+                Ok(None) if std::mem::take(&mut self.has_warned) => tracing::info!("restore points are taken again"),
+                Ok(None) => {}
             }
             self.failures = 0;
         }
@@ -92,9 +94,14 @@ impl Rounds {
         loop {
             let image = self.port.image();
             let (state, index) = (image.backup(), image.applied_index());
-            let Some(newest) = state.newest.as_ref().filter(|newest| newest.requests >= state.requests) else {
+            let last = image.last_restore_point();
+            let Some(newest) = last.filter(|last| last.requests >= state.requests) else {
                 return;
             };
+            // A complete point is due as soon as it is possible.
+            if newest.is_partial && Layout::of(&image).is_ok_and(|layout| layout.leaderless().next().is_none()) {
+                return;
+            }
             let age_ms = now().0.saturating_sub(newest.time_ms);
             let took = Duration::from_millis(newest.duration_ms);
             let wait = schedule::wait(max_loss(&image), millis(age_ms), took);
@@ -126,11 +133,25 @@ impl Rounds {
         sleep(schedule::retry_wait(max_loss(&image), self.failures, self.held)).await;
     }
 
-    async fn attempt(&mut self) -> Result<(), Failure> {
+    async fn report_partial(&mut self, problem: String) {
+        if !std::mem::replace(&mut self.has_warned, true) {
+            tracing::warn!(problem, "no complete restore point can be taken");
+        }
+        if self.port.image().backup().problem != problem {
+            let progress = BackupProgress {
+                problem,
+                ..BackupProgress::default()
+            };
+            self.report(progress).await;
+        }
+    }
+
+    /// Returns why the new point is partial, if it is.
+    async fn attempt(&mut self) -> Result<Option<String>, Failure> {
         let port = self.port.clone();
         let generation = port.tier().ready().await?;
         // This comes first, so that no commit is held while the store is down.
-        let newest = port.image().backup().newest.clone();
+        let newest = port.image().last_restore_point().cloned();
         let parent = match &newest {
             Some(newest) => load_point(port.tier().bucket(), &newest.key).await?,
             None => None,
@@ -144,7 +165,7 @@ impl Rounds {
         let round = before.backup().round + 1;
         let confirmed = self.cut(&mut steps, layout, round).await.and_then(|(cut, image)| {
             let is_current = image.generation().is_some_and(|current| current.id == generation);
-            match is_current && image.backup().newest == newest && !image.is_restoring() {
+            match is_current && image.last_restore_point() == newest.as_ref() && !image.is_restoring() {
                 true => Ok((cut, image)),
                 false => Err(Obstacle::Changed.into()),
             }
@@ -153,11 +174,13 @@ impl Rounds {
             steps.abandon().await;
         }
         let (cut, image) = confirmed?;
+        let problem = why_partial(&cut.layout);
         let name = PointName {
             round,
             parent: newest.map_or(0, |newest| newest.round),
             time,
             until: now().max(time),
+            is_partial: problem.is_some(),
         };
         let granted = Granted {
             cut,
@@ -175,10 +198,11 @@ impl Rounds {
             partitions: u32::try_from(point.entries().count()).unwrap_or(u32::MAX),
             bytes: point.bytes(),
             requests: before.backup().requests,
+            is_partial: name.is_partial,
         }))
         .await?;
         self.damage.repaired(&damage);
-        Ok(())
+        Ok(problem)
     }
 
     /// Takes the cut, and has the quorum grant the round. That entry makes the image current enough to confirm the cut.
@@ -298,6 +322,16 @@ impl Rounds {
             Err(error) => Err(Failure::Controller(error.message)),
         }
     }
+}
+
+fn why_partial(layout: &Layout) -> Option<String> {
+    let mut leaderless = layout.leaderless();
+    let first = layout.name(leaderless.next()?);
+    let subject = match leaderless.count() {
+        0 => format!("partition {first} has"),
+        others => format!("partition {first} and {} have", counted(others, "other")),
+    };
+    Some(format!("{subject} no leader, so new restore points are partial"))
 }
 
 fn max_loss(image: &Image) -> Duration {

@@ -48,6 +48,8 @@ pub struct DataDirectory {
     pub total_bytes: Option<u64>,
     /// Free space there, without the reserve.
     pub usable_bytes: Option<u64>,
+    /// Directories with the same number share their space.
+    pub file_system: u64,
     /// Ordered by topic id and partition.
     pub replicas: Vec<StoredReplica>,
 }

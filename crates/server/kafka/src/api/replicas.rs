@@ -45,6 +45,7 @@ pub(crate) async fn describe_directory(client: &Client, request: &Request) -> An
     }
     let directories = client.local_node().describe_data_directories().await;
     let (image, node, wanted) = (client.image(), client.local_node().node_id(), wanted(&asked));
+    let mut file_systems = BTreeSet::new();
     let results = directories.iter().map(|directory| {
         let error = directory.failure.as_ref().map(|_| ErrorCode::KafkaStorageError);
         DescribeLogDirsResult {
@@ -55,6 +56,7 @@ pub(crate) async fn describe_directory(client: &Client, request: &Request) -> An
             usable_bytes: in_bytes(directory.usable_bytes),
             is_cordoned: directory.id.is_some_and(|id| image.is_directory_cordoned(node, id)),
             failure: directory.failure.as_deref(),
+            shares_file_system: asked.wants_sharing && error.is_none() && !file_systems.insert(directory.file_system),
         }
     });
     request.answer(&DescribeLogDirsResponse {

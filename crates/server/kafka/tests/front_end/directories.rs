@@ -35,6 +35,7 @@ fn asked(topic: &'static str, partitions: &[i32]) -> DescribeLogDirsRequest<'sta
             topic,
             partitions: partitions.to_vec(),
         }]),
+        ..Default::default()
     }
 }
 
@@ -47,7 +48,7 @@ fn directory(topics: Vec<DescribeLogDirsTopic<'static>>) -> Vec<DescribeLogDirsR
         total_bytes: 1000,
         usable_bytes: 400,
         is_cordoned: false,
-        failure: None,
+        ..Default::default()
     }]
 }
 
@@ -66,7 +67,15 @@ async fn the_data_directory_is_described_with_what_is_in_it() {
     let front = front(vec![]).await;
     front.fake.with(|state| state.data_directory = stored());
     for version in 1..=5 {
-        let answer = front.call(&DescribeLogDirsRequest { topics: None }, version).await;
+        let answer = front
+            .call(
+                &DescribeLogDirsRequest {
+                    topics: None,
+                    ..Default::default()
+                },
+                version,
+            )
+            .await;
         let partitions = vec![partition(0, 100), partition(1, i64::MAX)];
         let mut expected = directory(vec![DescribeLogDirsTopic { name: "t", partitions }]);
         if version < 4 {

@@ -155,7 +155,15 @@ async fn replicas_can_only_be_assigned_to_the_one_data_directory() {
         let answer = answer.read::<AlterReplicaLogDirsRequest<'_>>();
         let codes = answer.results[0].partitions.iter().map(|one| one.error_code);
         assert_eq!(codes.collect::<Vec<_>>(), expected, "{path}");
-        let answer = front.call(&DescribeLogDirsRequest { topics: None }, 5).await;
+        let answer = front
+            .call(
+                &DescribeLogDirsRequest {
+                    topics: None,
+                    ..Default::default()
+                },
+                5,
+            )
+            .await;
         assert_eq!(
             answer.read::<DescribeLogDirsRequest<'_>>().results[0].is_cordoned,
             is_cordoned

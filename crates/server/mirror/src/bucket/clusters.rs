@@ -19,6 +19,13 @@ pub(crate) struct FoundPoint {
     pub name: PointName,
 }
 
+/// Which restore points count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Points {
+    Complete,
+    AlsoPartial,
+}
+
 impl FoundPoint {
     pub fn key(&self) -> String {
         self.name.key(self.generation)
@@ -66,7 +73,7 @@ impl Source {
 
     async fn summary(&self, lineage: &Lineage) -> Result<String, BucketError> {
         let root = lineage.newest();
-        let backups = match self.choose_point(lineage, None).await? {
+        let backups = match self.choose_point(lineage, Points::AlsoPartial, None).await? {
             Some(point) => format!("last backed up at {}", point.name.time.utc()),
             None => "without backups".to_owned(),
         };
@@ -78,12 +85,18 @@ impl Source {
     }
 
     /// The generation's points whose keys come after `after`, oldest first.
-    pub async fn points(&self, generation: Uuid, after: Option<&str>) -> Result<Vec<PointName>, BucketError> {
+    pub async fn points(
+        &self,
+        generation: Uuid,
+        which: Points,
+        after: Option<&str>,
+    ) -> Result<Vec<PointName>, BucketError> {
         let (bucket, folder) = (self.open(None).await?, point_keys::points(generation));
         let (mut names, mut after) = (Vec::new(), after.map(str::to_owned));
         loop {
             let mut page = bucket.list_page(&folder, after.as_deref()).await?;
-            names.extend(PointName::all(page.iter().map(|object| object.key.as_str())));
+            let listed = PointName::all(page.iter().map(|object| object.key.as_str())).into_iter();
+            names.extend(listed.filter(|name| !name.is_partial || which == Points::AlsoPartial));
             if page.len() < PAGE_OBJECTS {
                 return Ok(names);
             }
@@ -95,10 +108,11 @@ impl Source {
     pub async fn choose_point(
         &self,
         lineage: &Lineage,
+        which: Points,
         as_of: Option<Timestamp>,
     ) -> Result<Option<FoundPoint>, BucketError> {
         for generation in lineage.generations() {
-            if let Some(name) = PointName::choose(&self.points(generation, None).await?, as_of) {
+            if let Some(name) = PointName::choose(&self.points(generation, which, None).await?, as_of) {
                 return Ok(Some(FoundPoint { generation, name }));
             }
         }
@@ -106,10 +120,15 @@ impl Source {
     }
 
     /// The newest point, if it is not the one with the `current` key.
-    pub async fn later_point(&self, lineage: &Lineage, current: &str) -> Result<Option<FoundPoint>, BucketError> {
+    pub async fn later_point(
+        &self,
+        lineage: &Lineage,
+        which: Points,
+        current: &str,
+    ) -> Result<Option<FoundPoint>, BucketError> {
         for generation in lineage.generations() {
             let after = Some(current).filter(|key| keys::generation_of(key) == Some(generation));
-            let name = PointName::choose(&self.points(generation, after).await?, None);
+            let name = PointName::choose(&self.points(generation, which, after).await?, None);
             if name.is_some() || after.is_some() {
                 return Ok(name.map(|name| FoundPoint { generation, name }));
             }

@@ -19,7 +19,7 @@ use klamm_types::{PartitionId, TopicId, TopicPartition, Uuid};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-pub(crate) use clusters::FoundPoint;
+pub(crate) use clusters::{FoundPoint, Points};
 pub(crate) use logs::{Inventory, Located};
 
 /// How many requests about single partitions or generations are in flight.

@@ -8,7 +8,7 @@ use klamm_client::IsolationLevel;
 use klamm_client::admin::Mirror;
 use klamm_metadata::Image;
 use klamm_metadata::mirror::{Link, Phase};
-use klamm_mirroring::omission::{left_behind, skipped};
+use klamm_mirroring::omission::{left_behind, skipped, unrestored};
 use klamm_mirroring::topics::is_followed;
 use klamm_types::{NodeId, PartitionId, TopicPartition};
 use tokio::time::timeout;
@@ -34,7 +34,8 @@ pub(super) async fn of_cluster(links: &Links, link: &Link) -> MirrorStatus {
         merge(&mut status, &image, other);
     }
     let topics = image.topics_of_mirror(&link.name);
-    let stored = topics.flat_map(|topic| left_behind(topic).into_iter().chain(skipped(&image, topic)));
+    let failed = if link.restores() { unrestored } else { left_behind };
+    let stored = topics.flat_map(|topic| failed(topic).into_iter().chain(skipped(&image, topic)));
     let (not_copied, warnings) = listed(stored.collect());
     status.not_copied.extend(not_copied);
     status.warnings.extend(warnings);

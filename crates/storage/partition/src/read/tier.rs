@@ -23,7 +23,17 @@ impl Reader<'_> {
         self.log.log_start_offset().max(self.replica.log_start().into())
     }
 
-    /// `None` if the log has the offset.
+    /// The end of the records that are read from the bucket. A reader who begins there stays there up to the recopy
+    /// offset, because the log may lack the tombstones for records that another replica has uploaded.
+    fn local_from(self) -> Offset {
+        let start = self.local_start();
+        match start > self.replica.log_start().into() && self.replica.continues_tier() {
+            true => start.max(self.replica.recopy_offset()),
+            false => start,
+        }
+    }
+
+    /// `None` if the log serves the offset.
     pub(super) fn tiered(
         self,
         partition: TopicPartition,
@@ -31,11 +41,12 @@ impl Reader<'_> {
         bytes_max: usize,
         isolation: Isolation,
     ) -> Result<Option<TieredRead>, ReadFailure> {
-        if from >= self.local_start() {
+        let local_from = self.local_from();
+        if from >= local_from {
             return Ok(None);
         }
         let query = Query {
-            offsets: from..self.local_start(),
+            offsets: from..local_from,
             bytes_max,
         };
         Ok(Some(TieredRead {

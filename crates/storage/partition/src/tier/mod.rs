@@ -42,6 +42,7 @@ pub fn log_view(
         local_start: log.log_start_offset(),
         last_stable_offset: replica.last_stable_offset(),
         high_watermark: replica.high_watermark().into(),
+        recopy_offset: replica.recopy_offset(),
         open_segment: log.open_segment_base(),
         tiered_end,
         segments,

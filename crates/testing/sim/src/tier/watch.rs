@@ -54,8 +54,12 @@ impl World {
                     format_args!("controller"),
                     format_args!("partition {partition} has {pointer:?}"),
                 );
+                let manifest = self.tiers.store.get(&pointer.manifest, None);
+                let manifest = manifest.and_then(|bytes| Manifest::decode(&bytes).ok());
+                self.counts.replaced_tiers += u64::from(manifest.is_some_and(|found| found.replaced_at.is_some()));
                 self.tiers.pointers.insert(partition, pointer);
                 self.hold(self.check_manifest(partition));
+                self.hold(self.check_tiered_deletions(partition));
             }
         }
     }
@@ -90,6 +94,17 @@ impl World {
         };
         let objects: Vec<_> = self.listed_objects(partition)?.iter().map(listed).collect();
         manifest_whole(range_of(pointer), &objects)
+    }
+
+    /// Replicas compact independently, but the bucket must have no record without its tombstone or marker.
+    fn check_tiered_deletions(&self, partition: usize) -> Result<(), Broken> {
+        let (records, pointer) = (&self.ledgers[partition].records, self.tiers.pointers.get(&partition));
+        match (records, pointer) {
+            (Some(records), Some(pointer)) if !self.has_lost_by_permission(partition) => {
+                records.check_deletions(&Vec::from_iter(self.tiered_batches(partition)?), range_of(pointer))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Checks both starts of a replica. Without a bucket, its disk must have every record that was not deleted.

@@ -20,7 +20,7 @@ use crate::config::is_internal_topic;
 use crate::decide::overlay::{Overlay, Refusal};
 use crate::decide::{access, configs, quotas};
 use crate::image::{Image, Resource};
-use crate::mirror::{LINK_TEXT_BYTES_MAX, Link, ORIGINS_MAX, Phase};
+use crate::mirror::{LINK_TEXT_BYTES_MAX, Link, OMISSION_KINDS, ORIGINS_MAX, Phase};
 use crate::quota::{Entity, Kind};
 
 /// Kafka's numbers for the resources of settings.
@@ -37,6 +37,7 @@ pub(super) fn check_new_link(image: &Image, link: &MirrorLink) -> Result<(), Ref
     if bucket.point.len().max(bucket.operator.len()) > LINK_TEXT_BYTES_MAX {
         return Err(invalid("The restore point's key or the user's name is too long."));
     }
+    check_kinds(&bucket.accepted_omissions)?;
     if link.copy_acls {
         return Err(invalid("An attached bucket brings no ACLs; only a restore does."));
     }
@@ -75,12 +76,34 @@ pub(super) fn check_not_restoring(link: &Link) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::PolicyViolation, text))
 }
 
-pub(super) fn accept_omissions(overlay: &mut Overlay, link: &Link) {
+pub(super) fn accept_omissions(overlay: &mut Overlay, link: &Link, kinds: &[String]) -> Result<(), Refusal> {
+    check_kinds(kinds)?;
+    if !link.restores() {
+        return Err(invalid("The mirror is not a restore."));
+    }
+    let is_accepted = |kind: &&str| link.accepts(kind) || kinds.iter().any(|new| new == kind);
+    let accepted: Vec<String> = OMISSION_KINDS
+        .into_iter()
+        .filter(is_accepted)
+        .map(str::to_owned)
+        .collect();
     edit_link(overlay, &link.name, |link| {
-        link.bucket
-            .iter_mut()
-            .for_each(|bucket| bucket.accepts_omissions = true);
+        if let Some(bucket) = &mut link.bucket {
+            bucket.accepted_omissions.clone_from(&accepted);
+        }
     });
+    Ok(())
+}
+
+fn check_kinds(kinds: &[String]) -> Result<(), Refusal> {
+    let is_known = |kind: &String| OMISSION_KINDS.contains(&kind.as_str());
+    match kinds.len() <= OMISSION_KINDS.len() && kinds.iter().all(is_known) {
+        true => Ok(()),
+        false => Err(invalid(format!(
+            "The kinds of omissions are {}.",
+            OMISSION_KINDS.join(", ")
+        ))),
+    }
 }
 
 pub(super) fn take_over(overlay: &mut Overlay, asked: &TakeOverOrigins) -> Result<(), Refusal> {
@@ -160,7 +183,7 @@ pub(super) fn take_step(overlay: &mut Overlay, link: &Link, step: &BucketStep) -
     // These records may lock the operator out, who must still be able to accept an omission.
     let mut trial = overlay.clone();
     let results = restore_all(&mut trial, &step.restored);
-    if bucket.accepts_omissions || results.iter().all(|result| result.error_code == 0) {
+    if link.accepts("acl") || results.iter().all(|result| result.error_code == 0) {
         *overlay = trial;
         edit_link(overlay, &link.name, |link| link.closed = true);
     }

@@ -41,12 +41,9 @@ fn change(overlay: &mut Overlay, request: &AlterMirrorRequest) -> Result<(), Ref
         ));
     }
     let link = find_link(overlay.image(), &request.name);
-    let is_restoring = link.as_ref().is_ok_and(|link| link.is_restoring());
     match change {
         Change::TakeOver(origins) => buckets::take_over(overlay, origins)?,
-        Change::PromoteAcceptingOmissions(topics) if is_restoring && topics.is_empty() => {
-            buckets::accept_omissions(overlay, &*link?);
-        }
+        Change::AcceptOmissions(asked) => buckets::accept_omissions(overlay, &*link?, &asked.kinds)?,
         Change::Create(asked) => create(overlay, &request.name, asked)?,
         Change::Alter(settings) => alter_settings(overlay, &*link?, settings)?,
         Change::SetPaused(true) => pause(overlay, &link?.name, PAUSED),

@@ -301,6 +301,17 @@ fn only_the_latest_round_commits_a_restore_point() {
     assert_eq!(update(&mut world, 1, point(1, 7_000)), "INVALID_UPDATE_VERSION");
     assert_eq!(update(&mut world, 2, point(2, 8_000)), "");
     assert_eq!(loss(&world), Some(2_000));
+    let partial = RestorePoint {
+        round: 3,
+        time_ms: 9_000,
+        key: "partial".to_owned(),
+        is_partial: true,
+        ..RestorePoint::default()
+    };
+    assert_eq!(update(&mut world, 2, Update::BeginRound(3)), "");
+    assert_eq!(update(&mut world, 2, Update::Commit(partial.clone())), "");
+    assert_eq!(world.image.last_restore_point(), Some(&partial));
+    assert_eq!(loss(&world), Some(2_000), "only a complete point limits the loss");
     assert_survives_a_snapshot(&world.image);
     world.run("recover");
     assert_eq!(update(&mut world, 2, point(2, 8_000)), "INVALID_UPDATE_VERSION");

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::{metadata as schema, uuid};
-use klamm_types::{DirectoryId, NodeId, PartitionId, TopicId, TopicPartition};
+use klamm_types::{DirectoryId, NodeId, Offset, PartitionId, TopicId, TopicPartition};
 
 use super::{Applied, Misfit};
 use crate::image::{DirectoryTarget, Generation, Image, PartitionState, TierPointer, TierPurge};
@@ -47,6 +47,10 @@ impl Image {
 
     fn apply_partition_tier(&mut self, message: &schema::PartitionTier) -> Applied {
         let key = self.existing_partition("PartitionTier", &message.topic_id, message.partition)?;
+        if message.disabled_end > self.disabled_tier_end(key).0 {
+            let ends = Arc::make_mut(&mut Arc::make_mut(&mut self.tiers).disabled_ends);
+            ends.insert(key, Offset(message.disabled_end));
+        }
         let topics = Arc::make_mut(&mut Arc::make_mut(&mut self.tiers).pointers);
         let pointers = Arc::make_mut(topics.entry(key.topic).or_default());
         match &message.pointer {
@@ -88,6 +92,9 @@ impl Image {
     pub(super) fn forget_storage(&mut self, topic: TopicId) {
         if self.tiers.pointers.contains_key(&topic) {
             Arc::make_mut(&mut Arc::make_mut(&mut self.tiers).pointers).remove(&topic);
+        }
+        if self.tiers.disabled_ends.keys().any(|key| key.topic == topic) {
+            Arc::make_mut(&mut Arc::make_mut(&mut self.tiers).disabled_ends).retain(|key, _| key.topic != topic);
         }
         if self.directory_targets.keys().any(|(key, _)| key.topic == topic) {
             Arc::make_mut(&mut self.directory_targets).retain(|(key, _), _| key.topic != topic);

@@ -172,13 +172,57 @@ fn offsets_that_are_in_neither_tier_are_deleted_only_if_the_bucket_is_known_to_b
 }
 
 #[test]
+fn a_gap_that_a_disabled_tier_has_left_moves_the_log_start() {
+    for (disabled_end, log_start) in [(109, 0), (110, 110)] {
+        let mut stage = tiered(tail(110, 120, &EPOCHS));
+        stage.view.tier = Some(Tier {
+            disabled_end: Offset(disabled_end),
+            ..tier(0, 100, 3)
+        });
+        stage.lead(5);
+        assert_eq!(starts(&stage), (log_start, 110));
+    }
+}
+
+#[test]
+fn a_log_that_lacks_tombstones_after_the_tiered_end_is_kept_and_copied_whole() {
+    let leading = || {
+        let mut stage = tiered(OpenedLog {
+            recopy_offset: Offset(110),
+            ..tail(0, 120, &EPOCHS)
+        });
+        stage.lead(5);
+        stage
+    };
+    let answer = |next, last_epoch| answer_in(leading().subscribe(2, 1, next, last_epoch));
+    assert!(matches!(answer(0, -1), SubscribeAnswer::Accepted { .. }));
+    assert!(matches!(answer(100, -1), SubscribeAnswer::OutOfRange { .. }));
+    assert!(matches!(answer(100, 3), SubscribeAnswer::Recopy { .. }));
+    assert!(matches!(answer(110, 3), SubscribeAnswer::Accepted { .. }));
+
+    let mut stage = leading();
+    assert_eq!(stage.replica.uploaded_end(), None);
+    stage.image(|view| view.tier = Some(tier(0, 110, 3)));
+    assert_eq!(stage.replica.uploaded_end(), Some(Offset(110)));
+    assert!(matches!(
+        answer_in(stage.subscribe(2, 1, 0, -1)),
+        SubscribeAnswer::Tiered(_)
+    ));
+}
+
+#[test]
 fn empty_and_overtaken_followers_begin_at_the_tiered_end() {
     let restart = SubscribeAnswer::Tiered(start(ProducerTable::new(Offset(100))));
     let diverged = SubscribeAnswer::Diverged {
         epoch: LeaderEpoch(1),
         end_offset: Offset(40),
     };
+    let older = SubscribeAnswer::OutOfRange {
+        log_start: LogStartOffset(0),
+        producers: ProducerTable::new(Offset(0)),
+    };
     for (next, last_epoch, expected) in [
+        (20, 0, &older),
         (0, -1, &restart),
         (100, -1, &restart),
         (79, 3, &restart),

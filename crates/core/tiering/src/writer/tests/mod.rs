@@ -431,3 +431,61 @@ fn random_faults_lose_nothing_and_leave_no_garbage() {
         assert!(world.objects().iter().all(|object| object.end > log_start));
     }
 }
+
+#[test]
+fn a_leader_that_lacks_tombstones_after_the_tiered_end_replaces_the_objects() {
+    let (mut world, _) = tiered(50);
+    let former = world.objects();
+    let mut hold = BackupHold {
+        keep_ms: 0,
+        newest_point: world.now().wall,
+    };
+    world.append(45);
+    (world.recopy_offset, world.open_transaction) = (Offset(93), Some(Offset(80)));
+    (world.limits.uploads_max, world.policy.backups) = (2, Some(hold));
+    world.policy.retention.bytes = Some(95 * batch_bytes());
+    let mut leader = world.elect();
+    world.run(&mut leader, SETTLE);
+    assert_eq!(
+        world.objects(),
+        former,
+        "the new objects have not reached the recopy offset"
+    );
+
+    world.open_transaction = None;
+    world.run(&mut leader, 1);
+    let objects = world.objects();
+    assert!(objects.iter().all(|object| !former.contains(object)));
+    assert_eq!((world.tier(), world.pointer.bytes), (0..95, 95 * batch_bytes()));
+    assert_eq!(world.manifest().unwrap().recopy_offset, Offset(93));
+
+    let mut leader = world.elect();
+    world.run(&mut leader, 10 * SETTLE);
+    assert_eq!(world.objects(), objects);
+    assert!(world.store.contains_key(&*former[0].address.key), "a point needs it");
+    hold.newest_point = world.now().wall;
+    world.policy.backups = Some(hold);
+    world.run(&mut leader, SETTLE);
+    assert_eq!(world.garbage(), [""; 0]);
+}
+
+#[test]
+fn a_replacement_survives_failures_and_a_moving_log_start() {
+    for (steps, log_start) in (0..30).flat_map(|steps| [(steps, 0), (steps, 25), (steps, 55), (steps, 90)]) {
+        let (mut world, _) = tiered(50);
+        let former = world.objects();
+        world.append(50);
+        world.recopy_offset = Offset(85);
+        let mut leader = world.elect();
+        world.run(&mut leader, 1);
+        world.tick(&mut leader);
+        (0..steps).for_each(|choice| _ = world.serve(&mut leader, choice));
+        (world.log_start, world.failing) = (Offset(log_start), Some("put data"));
+        world.tick(&mut leader);
+        while world.serve(&mut leader, 1) {}
+        world.failing = None;
+        world.run(&mut leader, SETTLE);
+        assert_eq!(world.tier(), log_start..100, "after {steps} steps");
+        assert!(world.objects().iter().all(|object| !former.contains(object)));
+    }
+}

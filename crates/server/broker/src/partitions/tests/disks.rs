@@ -1,5 +1,6 @@
 //! Brokers with three simulated disks: moves between them, and a disk that hangs, fills up or fails.
 
+use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
@@ -13,26 +14,44 @@ use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{self as schema};
 use klamm_types::{ErrorCode, NodeId, Offset, TopicPartition};
 use parking_lot::RwLock;
+use tokio::sync::watch;
 
 use super::harness::*;
 use crate::partitions::{LastStop, Stopped};
 use crate::space::Level;
+
+const IN_FLIGHT: usize = 4;
 
 /// A disk whose writes wait while somebody holds its gate.
 #[derive(Debug)]
 struct Gated<T> {
     inner: T,
     gate: Arc<RwLock<()>>,
+    /// Changes when a folder has moved or gone, and when the broker measures the free space.
+    used: watch::Sender<()>,
+}
+
+impl Gated<SimDisk> {
+    fn new(inner: SimDisk) -> Arc<Gated<SimDisk>> {
+        let (gate, used) = Default::default();
+        Arc::new(Gated { inner, gate, used })
+    }
+
+    fn announce<T>(&self, outcome: T) -> T {
+        self.used.send_replace(());
+        outcome
+    }
 }
 
 impl Disk for Gated<SimDisk> {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let (inner, gate) = (self.inner.open(path, mode)?, Arc::clone(&self.gate));
-        Ok(Arc::new(Gated { inner, gate }))
+        let used = self.used.clone();
+        Ok(Arc::new(Gated { inner, gate, used }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.inner.rename(from, to)
+        self.announce(self.inner.rename(from, to))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
@@ -44,7 +63,7 @@ impl Disk for Gated<SimDisk> {
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        self.inner.remove_dir(path)
+        self.announce(self.inner.remove_dir(path))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
@@ -60,7 +79,7 @@ impl Disk for Gated<SimDisk> {
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {
-        self.inner.space(path)
+        self.announce(self.inner.space(path))
     }
 }
 
@@ -98,11 +117,11 @@ impl DiskFile for Gated<Arc<dyn DiskFile>> {
 /// Broker 0 has the disks 1, 2 and 3, and the other two brokers have one each. Returns the disks 2 and 3.
 async fn cluster() -> (Cluster, [Arc<Gated<SimDisk>>; 2]) {
     let more = [2, 3].map(|_| {
-        let (inner, gate) = (SimDisk::new(), Arc::default());
+        let inner = SimDisk::new();
         inner.set_capacity(Some(100 << 20));
         inner.create_dir(Path::new("/data")).unwrap();
         inner.sync_dir(Path::new("/")).unwrap();
-        Arc::new(Gated { inner, gate })
+        Gated::new(inner)
     });
     let mut storage: Vec<_> = three_disks().iter().map(Storage::simulated).collect();
     storage[0].more_disks = more.iter().map(|disk| Arc::clone(disk) as Arc<dyn Disk>).collect();
@@ -167,13 +186,18 @@ async fn copy(cluster: &Cluster, at: TopicPartition, disk: u8) {
     while cluster.node(0).partitions.directory_commits().await.get(&at) != target.as_ref() {}
 }
 
-async fn until(condition: impl Fn() -> bool) {
-    let polling = async {
+/// Tests the condition whenever broker 0 has used the disk or has changed a role.
+async fn until(cluster: &Cluster, disk: &Gated<SimDisk>, condition: impl Fn() -> bool) {
+    let (mut used, mut roles) = (disk.used.subscribe(), cluster.node(0).partitions.roles_changed());
+    let waiting = async {
         while !condition() {
-            tokio::time::sleep(Duration::from_millis(2)).await;
+            tokio::select! {
+                changed = used.changed() => changed.unwrap(),
+                changed = roles.changed() => changed.unwrap(),
+            }
         }
     };
-    tokio::time::timeout(Duration::from_secs(60), polling).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(60), waiting).await.unwrap();
 }
 
 fn folders(disk: &dyn Disk) -> Vec<String> {
@@ -194,29 +218,31 @@ async fn batches_keep_their_order_while_a_leader_or_a_follower_changes_disks() {
             for disk in [3, 2, 3] {
                 copy(&cluster, at, disk).await;
                 cluster.change(|meta| assign(meta, at, disk)).await;
-                until(|| cluster.node(0).partitions.directory_of(at) == Some(directory_id(disk))).await;
+                until(&cluster, &third, || {
+                    cluster.node(0).partitions.directory_of(at) == Some(directory_id(disk))
+                })
+                .await;
             }
             moved.set(true);
         };
         let producing = async {
-            let mut tickets = Vec::new();
-            while !moved.get() {
-                let records = batch(&[&tickets.len().to_string()]);
-                tickets.push(leader.partitions.produce(request(at, records)).await);
-                tokio::time::sleep(Duration::from_millis(1)).await;
+            let (mut tickets, mut count) = (VecDeque::new(), 0_usize);
+            loop {
+                while !moved.get() && tickets.len() < IN_FLIGHT {
+                    let records = batch(&[&(count + tickets.len()).to_string()]);
+                    tickets.push_back(leader.partitions.produce(request(at, records)).await);
+                }
+                let Some(ticket) = tickets.pop_front() else { break count };
+                assert_eq!(ticket.wait().await.unwrap().base_offset, Offset(count as i64));
+                count += 1;
             }
-            tickets
         };
-        let ((), tickets) = cluster.govern(async { tokio::join!(moving, producing) }).await;
-        let count = tickets.len();
-        for (number, ticket) in (0..).zip(tickets) {
-            let produced = cluster.govern(ticket.wait()).await.unwrap();
-            assert_eq!(produced.base_offset, Offset(number));
-        }
+        let ((), count) = cluster.govern(async { tokio::join!(moving, producing) }).await;
         let expected: Vec<_> = (0..count).map(|number| number.to_string()).collect();
         assert_eq!(cluster.govern(read(cluster.node(0), at, count)).await, expected);
     }
-    until(|| folders(&*second).is_empty() && folders(&*third) == ["t1-0", "t2-0"]).await;
+    until(&cluster, &second, || folders(&*second).is_empty()).await;
+    until(&cluster, &third, || folders(&*third) == ["t1-0", "t2-0"]).await;
     cluster.stop().await;
 }
 
@@ -233,7 +259,7 @@ async fn appends_wait_until_the_outcome_of_a_commit_is_known() {
     assert!(futures_util::poll!(&mut held).is_pending());
     cluster.change(|meta| set_target(meta, at, None)).await;
     assert_eq!(held.await.unwrap().base_offset, Offset(1));
-    until(|| folders(&*third).is_empty()).await;
+    until(&cluster, &third, || folders(&*third).is_empty()).await;
     assert_eq!(
         (read(node, at, 2).await, folders(&*second)),
         (vec!["a".into(), "b".into()], vec!["t1-0".into()])
@@ -248,9 +274,9 @@ async fn after_a_power_cut_during_a_commit_the_metadata_choose_the_copy() {
         let at = create(&cluster, 1, &[0], 2).await;
         produce(cluster.node(0), at, "a").await.unwrap();
         copy(&cluster, at, 3).await;
-        let after = disks.map(|disk| Arc::new(SimDisk::from_state(disk.inner.state())));
+        let after = disks.map(|disk| Gated::new(SimDisk::from_state(disk.inner.state())));
         assert_eq!(cluster.take(0).stop().await, Stopped::Clean);
-        after.iter().for_each(|disk| disk.crash(&mut |_| 0));
+        after.iter().for_each(|disk| disk.inner.crash(&mut |_| 0));
         cluster.storage[0].more_disks = after.iter().map(|disk| Arc::clone(disk) as Arc<dyn Disk>).collect();
         set_target(&mut cluster.meta.lock(), at, None);
         assign(&mut cluster.meta.lock(), at, committed);
@@ -259,7 +285,8 @@ async fn after_a_power_cut_during_a_commit_the_metadata_choose_the_copy() {
         produce(cluster.node(0), at, "b").await.unwrap();
         assert_eq!(read(cluster.node(0), at, 2).await, ["a", "b"]);
         let (kept, other) = (&after[usize::from(committed == 3)], &after[usize::from(committed == 2)]);
-        until(|| folders(&**kept) == ["t1-0"] && folders(&**other).is_empty()).await;
+        until(&cluster, kept, || folders(&**kept) == ["t1-0"]).await;
+        until(&cluster, other, || folders(&**other).is_empty()).await;
         cluster.stop().await;
     }
 }
@@ -305,7 +332,7 @@ async fn a_disk_that_hangs_fills_up_and_fails_affects_only_its_own_partitions() 
     filler
         .allocate(second.space(Path::new("/data")).unwrap().available - 10_000)
         .unwrap();
-    until(|| level() == Some(Level::ReadOnly)).await;
+    until(&cluster, &second, || level() == Some(Level::ReadOnly)).await;
     others_work().await;
     assert_eq!(node.partitions.room().level, Level::Ample);
 
@@ -314,7 +341,7 @@ async fn a_disk_that_hangs_fills_up_and_fails_affects_only_its_own_partitions() 
         effect: Effect::Io,
         ..Fault::power_cut_after(0)
     });
-    until(|| node.partitions.role(sick).is_none()).await;
+    until(&cluster, &second, || node.partitions.role(sick).is_none()).await;
     assert!(node.partitions.directories()[1].failure.is_some());
     assert!(produce(node, sick, "lost").await.is_err());
     others_work().await;

@@ -108,6 +108,7 @@ function Summary({ topic }: { topic: Topic | undefined }): JSX.Element {
   if (topic === undefined || ends === undefined) return <p class="summary"> </p>;
   const starts = sum(topic.partitions.map(({ start }) => start));
   const size = sum(topic.partitions.map((partition) => partition.bytes));
+  const tiered = sum(topic.partitions.map(({ tieredBytes = null }) => tieredBytes));
   const offline = topic.partitions.filter(({ leader }) => leader === null).length;
   const moving = topic.partitions.filter(({ adding = [] }) => adding.length > 0).length;
   const outOfSync = topic.partitions.filter((partition) => partition.isr.length < replicationFactor(partition)).length;
@@ -121,7 +122,7 @@ function Summary({ topic }: { topic: Topic | undefined }): JSX.Element {
       )}
       <span>{plural(topic.partitions.length, "partition")}</span>
       <span>about {plural(String(BigInt(ends) - BigInt(starts)), "record")}{isPartial && " in the available partitions"}</span>
-      <span>{bytes(size)}</span>
+      <span>{tiered === "0" ? bytes(size) : `${bytes(size)} on disk, ${bytes(tiered)} in the bucket`}</span>
       {rate !== null && <span>{count(Math.round(rate))} records/s</span>}
       {moving > 0 && <Badge tone="plain">{count(moving)} moving</Badge>}
       <Health of={{ offline, outOfSync }} />

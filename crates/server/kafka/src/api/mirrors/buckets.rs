@@ -4,10 +4,10 @@ use klamm_broker::backend::{BucketChoice, MirrorPreview, MirrorScope, NotCopied,
 use klamm_metadata::Image;
 use klamm_metadata::access::Operation;
 use klamm_metadata::feature::SAFEGUARDS_LEVEL;
-use klamm_metadata::mirror::{Link, MirrorBucket};
+use klamm_metadata::mirror::{Link, MirrorBucket, OMISSION_KINDS};
 use klamm_metadata_records::id_bytes;
-use klamm_metadata_records::requests::TakeOverOrigins;
 use klamm_metadata_records::requests::alter_mirror_request::Change;
+use klamm_metadata_records::requests::{AcceptOmissions, TakeOverOrigins};
 use klamm_types::{ErrorCode, Timestamp, Uuid};
 use klamm_wire::ManageMirrorRequest;
 
@@ -38,6 +38,18 @@ pub(super) fn check(
     let invalid = |message: &str| Err(error(ErrorCode::InvalidRequest, message.to_owned()));
     let is_takeover = matches!(action, Action::CheckTakeover | Action::TakeOver);
     let names_source = matches!(action, Action::Create | Action::DryRun | Action::CheckConfig);
+    let kinds = &asked.accepted_kinds;
+    let kinds_max = if asked.source_kind == RESTORE {
+        OMISSION_KINDS.len()
+    } else {
+        0
+    };
+    if kinds.len() > kinds_max || !kinds.iter().all(|kind| OMISSION_KINDS.contains(kind)) {
+        return invalid(&format!(
+            "Only a restore accepts kinds of omissions: {}.",
+            OMISSION_KINDS.join(", ")
+        ));
+    }
     match asked.source_kind {
         CLUSTER if !is_takeover && asked.generation.is_empty() && asked.as_of_ms == -1 => return Ok(None),
         ATTACH | RESTORE if (names_source || is_takeover) && asked.as_of_ms >= -1 => {}
@@ -68,10 +80,14 @@ impl Call<'_> {
             generation: id_bytes(&choice.generation.unwrap_or(Uuid::ZERO).0),
             pinned: restores || choice.as_of.is_some(),
             restores,
-            accepts_omissions: restores && self.asked.accept_omissions,
+            accepted_omissions: self.accepted_kinds(),
             operator: operator.unwrap_or_default(),
             ..MirrorBucket::default()
         })
+    }
+
+    fn accepted_kinds(&self) -> Vec<String> {
+        self.asked.accepted_kinds.iter().map(|&kind| kind.to_owned()).collect()
     }
 
     /// A restore's dry run also works on a cluster that is in use, where it shows what a disaster would cost.
@@ -129,8 +145,9 @@ impl Call<'_> {
             );
             return Err(error(ErrorCode::DuplicateResource, message));
         }
-        let accepts = self.asked.accept_omissions && !link.closed;
-        Ok(accepts.then(|| Change::PromoteAcceptingOmissions(String::new())))
+        let kinds = self.accepted_kinds();
+        let accepts_more = !link.closed && !kinds.iter().all(|kind| link.accepts(kind));
+        Ok(accepts_more.then_some(Change::AcceptOmissions(AcceptOmissions { kinds })))
     }
 
     pub(super) async fn take_over(&self) -> Result<Outcome, RequestError> {

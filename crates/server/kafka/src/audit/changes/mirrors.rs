@@ -37,6 +37,7 @@ pub(super) fn manage_mirror(exchange: &Exchange) -> Changes {
             pattern => format!("excluding {}", short(pattern)),
         }),
         asked.accept_omissions.then(|| "accepting omissions".to_owned()),
+        given("accepting omissions of the kinds", &asked.accepted_kinds.join(",")),
         asked.copy_acls.then(|| "with ACLs".to_owned()),
         (asked.rate >= 0).then(|| format!("rate {}", asked.rate)),
     ];

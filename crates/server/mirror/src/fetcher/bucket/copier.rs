@@ -8,6 +8,7 @@ use klamm_broker::mirror_port::{MirrorPosition, SourceBatches, is_source_fault};
 use klamm_metadata::mirror::{MirroredPartition, Phase};
 use klamm_metadata_records::requests::MirrorPartitionReport;
 use klamm_mirroring::copier::Report;
+use klamm_mirroring::omission::Kind;
 use klamm_record::Batch;
 use klamm_restore_points::restore::log::{Break, SourceLog, with_skip};
 use klamm_tiering::ObjectEntry;
@@ -134,7 +135,8 @@ impl Copier {
         if self.done.as_ref() != Some(&located) {
             self.end = self.position().await?.log_end;
             let skipped_end = Offset(stored.skipped.map_or(0, |skip| skip.end_offset));
-            let accepts_loss = bucket.accepts_omissions || (topic.phase == Phase::Promoting && topic.accepts_omissions);
+            let accepts_loss =
+                link.accepts(Kind::Records.as_str()) || (topic.phase == Phase::Promoting && topic.accepts_omissions);
             let loaded = shared.source.log(&located, self.end.max(skipped_end)).await;
             drop(permit);
             let mut log = match (loaded, &located) {

@@ -4,10 +4,11 @@ use klamm_broker::backend::{BucketChoice, BucketSource, RequestError, Takeover};
 use klamm_metadata::Image;
 use klamm_metadata::mirror::Link;
 use klamm_metadata_records::id_bytes;
+use klamm_mirroring::omission::Kind;
 use klamm_restore_points::restore::lineage::Lineage;
 use klamm_types::{ErrorCode, Timestamp, Uuid};
 
-use crate::bucket::{BucketError, FoundPoint, Source, generation_of};
+use crate::bucket::{BucketError, FoundPoint, Points, Source, generation_of};
 use crate::fetcher::wall_clock;
 use crate::link::{Links, invalid};
 use crate::source::describe;
@@ -42,10 +43,14 @@ pub(in crate::link) async fn find(links: &Links, mut link: Link, choice: BucketC
         );
         return Err(invalid(message));
     }
-    let point = source.choose_point(&lineage, choice.as_of).await?;
+    let which = match link.accepts(Kind::Offline.as_str()) {
+        true => Points::AlsoPartial,
+        false => Points::Complete,
+    };
+    let point = source.choose_point(&lineage, which, choice.as_of).await?;
     link.source_cluster_id = match point {
         Some(point) => source.point(&point.key()).await?.cluster_id,
-        None if link.restores() || choice.as_of.is_some() => return Err(no_point(&source, &lineage).await?),
+        None if link.restores() || choice.as_of.is_some() => return Err(no_point(&source, &lineage, which).await?),
         None => lineage.newest().cluster_id.to_string(),
     };
     link.bootstrap_servers = source.url().to_string();
@@ -57,15 +62,25 @@ pub(in crate::link) async fn find(links: &Links, mut link: Link, choice: BucketC
     Ok(link)
 }
 
-async fn no_point(source: &Source, lineage: &Lineage) -> Result<RequestError, BucketError> {
+async fn no_point(source: &Source, lineage: &Lineage, which: Points) -> Result<RequestError, BucketError> {
     let mut oldest = None;
     for generation in lineage.generations() {
-        oldest = source.points(generation, None).await?.first().copied().or(oldest);
+        oldest = source
+            .points(generation, which, None)
+            .await?
+            .first()
+            .copied()
+            .or(oldest);
     }
     let message = match oldest {
         Some(oldest) => format!(
             "The bucket has no restore point that early. The oldest is as of {}.",
             oldest.until.utc()
+        ),
+        None if source.choose_point(lineage, Points::AlsoPartial, None).await?.is_some() => format!(
+            "The cluster in {} has only partial restore points, because a partition had no leader. A restore with \
+             --accept-omissions=offline uses them.",
+            source.url()
         ),
         None => format!(
             "The cluster in {} has no restore point, because its backups were off or never finished. `klamm bucket \
@@ -119,7 +134,7 @@ pub(in crate::link) async fn check_takeover(
         }
         .into());
     }
-    let newest = source.choose_point(&lineage, None).await?;
+    let newest = source.choose_point(&lineage, Points::AlsoPartial, None).await?;
     let mut cluster_id = lineage.newest().cluster_id.to_string();
     if let Some(newest) = newest {
         cluster_id = check_silent(&source, newest).await?;

@@ -29,7 +29,7 @@ pub(super) use self::preview::preview;
 use super::error::Error;
 use super::task::{TOPICS_PER_REQUEST, changed, promoted_topics, step, update};
 use super::{Findings, Links, markers};
-use crate::bucket::{Catalog, Source, generation_of, partitions_of};
+use crate::bucket::{Catalog, Points, Source, generation_of, partitions_of};
 use crate::fetcher::wall_clock;
 use crate::source::describe;
 
@@ -182,7 +182,10 @@ impl Task {
             return Ok(());
         };
         let lineage = self.source.lineage(&[], generation_of(&self.link)).await?;
-        let later = self.source.later_point(&lineage, &bucket.point).await?;
+        let later = self
+            .source
+            .later_point(&lineage, Points::Complete, &bucket.point)
+            .await?;
         // The source's next backup broker may have a slower clock.
         let Some(later) = later.filter(|later| later.name.time.0 >= bucket.point_time_ms) else {
             return Ok(());

@@ -18,7 +18,7 @@ use klamm_types::{Offset, TopicPartition, counted};
 
 use super::topics::{inheritable, lost_records, select, shape};
 use super::{groups, limit_of};
-use crate::bucket::{BucketError, CONCURRENCY, Catalog, Inventory, Source, generation_of, partitions_of};
+use crate::bucket::{BucketError, CONCURRENCY, Catalog, Inventory, Points, Source, generation_of, partitions_of};
 use crate::link::{Links, listed};
 use crate::source::describe;
 
@@ -84,6 +84,8 @@ pub(in crate::link) async fn preview(links: &Links, link: &Link) -> Result<Mirro
         let newer = later.iter().flat_map(|later| &later.topics);
         let newer = newer.filter(|(id, topic)| !point.topics.contains_key(id) && !is_internal_topic(&topic.name));
         omitted.extend(newer.map(|(_, topic)| Kind::Topic.warn(&topic.name, "it was created after the restore point")));
+        let is_usable = |later: &&Point| later.name.is_partial && !point.name.is_partial && link.restores();
+        omitted.extend(later.iter().filter(is_usable).map(partial_point));
     }
     match catalog.image.as_ref().filter(|_| link.restores()) {
         Some(theirs) => add_items(&mut preview, &mut omitted, theirs, &image),
@@ -98,12 +100,22 @@ pub(in crate::link) async fn preview(links: &Links, link: &Link) -> Result<Mirro
     Ok(preview)
 }
 
+fn partial_point(later: &Point) -> Omission {
+    let frozen = later.entries().filter(|(_, entry)| entry.frozen_at.is_some());
+    let reason = format!(
+        "the point of {} is newer, but lacks the latest records of {} without a leader; --accept-omissions=offline uses it",
+        later.name.time.utc(),
+        counted(frozen.count(), "partition")
+    );
+    Kind::Cluster.warn("partial restore point", reason)
+}
+
 async fn later_point(source: &Source, link: &Link) -> Result<Option<Point>, BucketError> {
     let Some(bucket) = link.bucket.as_ref().filter(|bucket| !bucket.point.is_empty()) else {
         return Ok(None);
     };
     let lineage = source.lineage(&[], generation_of(link)).await?;
-    let Some(later) = source.later_point(&lineage, &bucket.point).await? else {
+    let Some(later) = source.later_point(&lineage, Points::AlsoPartial, &bucket.point).await? else {
         return Ok(None);
     };
     match source.point(&later.key()).await {

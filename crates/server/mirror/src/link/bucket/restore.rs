@@ -7,7 +7,7 @@
 use klamm_metadata::mirror::Phase;
 use klamm_metadata_records::requests::mirror_topic_step::Step;
 use klamm_metadata_records::requests::{BucketStep, SealMirrorTopic, UpdateMirrorRequest};
-use klamm_mirroring::omission::{Kind, Omission, Weight};
+use klamm_mirroring::omission::{Kind, Omission, Weight, stops_restore, unrestored};
 use klamm_restore_points::restore::items::{Item, Items};
 use tokio::time::Instant;
 
@@ -71,7 +71,7 @@ impl Task {
 
     pub(super) async fn advance_restore(&mut self) -> Result<(), Error> {
         let outcome = match self.restore.retry_at {
-            Some(at) if Instant::now() < at && !self.accepts_omissions() => Ok(()),
+            Some(at) if Instant::now() < at && stops_restore(&self.link, &self.restore.late) => Ok(()),
             _ => self.finish().await,
         };
         self.findings.lock().omitted = [&self.omitted[..], &self.restore.late].concat();
@@ -83,19 +83,19 @@ impl Task {
         let (image, catalog) = (self.links.port.image(), self.catalog.clone().ok_or(Error::NotReady)?);
         let topics = Vec::from_iter(image.topics_of_mirror(&self.link.name).cloned());
         let copying = Vec::from_iter(topics.iter().filter(|topic| topic.follows_source()).cloned());
-        let has_failed = topics
-            .iter()
-            .any(|topic| topic.follows_source() && topic.failure().is_some());
+        let failed = Vec::from_iter(topics.iter().filter_map(|topic| unrestored(topic)));
         // A topic that was deleted for a new copy is absent until the next sync.
         let (selected, others) = super::topics::select(&image, &self.link, &catalog);
         let mut absent = selected.iter().map(|topic| &topic.listed.name);
         let is_explained = |name: &String| {
             self.omitted
                 .iter()
-                .any(|item| item.weight == Weight::Missing && item.name == *name)
+                .any(|item| item.weight == Weight::Missing && item.kind == Kind::Topic && item.name == *name)
         };
         if absent.any(|name| image.mirrored_topic_by_name(name).is_none() && !is_explained(name))
-            || ((has_missing(&self.omitted) || has_missing(&others) || has_failed) && !self.accepts_omissions())
+            || [&self.omitted, &others, &failed]
+                .iter()
+                .any(|omitted| stops_restore(&self.link, omitted))
         {
             return Ok(());
         }
@@ -104,13 +104,10 @@ impl Task {
                 return Ok(());
             }
             self.restore.late = self.commit_groups(&copying).await?;
-            if has_missing(&self.restore.late) && !self.accepts_omissions() {
+            if stops_restore(&self.link, &self.restore.late) {
                 self.restore.retry_at = Some(Instant::now() + RETRY_PAUSE * 2);
                 return Ok(());
             }
-            let failed = copying
-                .iter()
-                .filter_map(|topic| Some(Kind::Topic.missing(&*topic.name, topic.failure()?)));
             self.restore.late.extend(failed);
             tracing::info!(
                 topics = copying.len(),

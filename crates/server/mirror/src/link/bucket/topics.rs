@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use klamm_metadata::Image;
-use klamm_metadata::config::REMOTE_STORAGE_ENABLE;
+use klamm_metadata::config::{OFFSETS_TOPIC, REMOTE_STORAGE_ENABLE};
 use klamm_metadata::image::TierPointer;
 use klamm_metadata::mirror::{BucketOrigin, Link};
 use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::requests::mirror_topic_step::Step;
 use klamm_metadata_records::requests::{BucketStep, InheritedTier, NewMirrorTopic, UpdateMirrorRequest};
-use klamm_mirroring::omission::{Kind, Omission, Weight};
+use klamm_mirroring::omission::{Kind, Omission, Weight, stops_restore};
 use klamm_mirroring::presence::Presence;
 use klamm_mirroring::topics::{self, Discovery};
 use klamm_restore_points::restore::log::SourceLog;
-use klamm_restore_points::restore::topics::{Shape, SourceTopic};
+use klamm_restore_points::restore::topics::{Shape, SourceTopic, offline};
 use klamm_tiering::{Manifest, ObjectEntry, PartitionPrefix, TopicDescription};
 use klamm_types::{ErrorCode, LeaderEpoch, LogStartOffset, Moment, Offset, TopicId, TopicPartition, Uuid};
 
@@ -60,6 +60,8 @@ pub(super) fn select<'a>(image: &Image, link: &Link, catalog: &'a Catalog) -> (V
             .iter_mut()
             .filter(|item| item.kind == Kind::Topic && link.excluded.contains(&*item.name));
         deleted.for_each(|item| item.weight = Weight::Missing);
+        let is_chosen = |name: &str| name == OFFSETS_TOPIC || link.wants(name);
+        omitted.extend(catalog.point().into_iter().flat_map(|point| offline(point, is_chosen)));
     }
     let by_id: BTreeMap<_, _> = wanted.into_iter().map(|topic| (topic.listed.id, topic)).collect();
     (
@@ -122,7 +124,7 @@ impl Task {
                 replication_factor,
                 omitted: of_shape,
             } = shape(&image, &link, topic);
-            let is_blocked = of_shape.iter().any(|item| item.weight == Weight::Missing) && !self.accepts_omissions();
+            let is_blocked = stops_restore(&link, &of_shape);
             omitted.extend(of_shape);
             let source = topics::change(&image, &topic.listed, settings.clone());
             match image.mirrored_topic_by_name(&topic.listed.name) {
@@ -160,8 +162,9 @@ impl Task {
         Ok(())
     }
 
-    pub(super) fn accepts_omissions(&self) -> bool {
-        self.link.bucket.as_ref().is_some_and(|bucket| bucket.accepts_omissions)
+    /// An attached bucket only reports lost records.
+    fn stops_at_lost_records(&self) -> bool {
+        self.link.restores() && !self.link.accepts(Kind::Records.as_str())
     }
 
     async fn follow_deletions(&mut self, catalog: &Catalog) -> Result<(), Error> {
@@ -250,7 +253,7 @@ impl Task {
             origins.extend(heritage.origins);
             lost.extend(heritage.lost);
         }
-        if !lost.is_empty() && !self.accepts_omissions() && self.link.restores() {
+        if !lost.is_empty() && self.stops_at_lost_records() {
             return Ok(lost);
         }
         let origins = origins
@@ -306,7 +309,7 @@ impl Task {
             let url = object.address.bucket.as_deref().map(str::to_owned);
             heritage.origins.extend(object.address.generation().zip(url));
         }
-        if objects.is_empty() || (heritage.lost.is_some() && !self.accepts_omissions() && self.link.restores()) {
+        if objects.is_empty() || (heritage.lost.is_some() && self.stops_at_lost_records()) {
             return Ok(heritage);
         }
         let tier = self.links.port.tier().ok_or(Error::NotReady)?;

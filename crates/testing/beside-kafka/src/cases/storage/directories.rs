@@ -30,7 +30,14 @@ pub fn cases(cases: &mut Cases) {
         session.ask_as("no partition", version, &description(&topic.name, &[]))?;
         session.ask_as("an unknown topic", version, &description(&unknown, &[0]))?;
         let topics = Some(Vec::new());
-        session.ask_as("no topic", version, &DescribeLogDirsRequest { topics })
+        session.ask_as(
+            "no topic",
+            version,
+            &DescribeLogDirsRequest {
+                topics,
+                ..Default::default()
+            },
+        )
     });
     cases.of(ApiKey::AlterReplicaLogDirs).add_all(&[moves, wrong_moves]);
 }
@@ -109,6 +116,7 @@ fn description<'a>(topic: &'a str, partitions: &[i32]) -> DescribeLogDirsRequest
     let partitions = partitions.to_vec();
     DescribeLogDirsRequest {
         topics: Some(vec![DescribableLogDirTopic { topic, partitions }]),
+        ..Default::default()
     }
 }
 

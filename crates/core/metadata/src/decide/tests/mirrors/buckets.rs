@@ -115,7 +115,16 @@ fn a_restore_needs_an_empty_cluster_and_ends_only_when_it_is_complete() {
     };
     assert_eq!(world.bucket_step(finish()), Ok(vec![true, true, false]));
     assert_eq!(state(&world.image), (true, None));
-    world.operate(Change::PromoteAcceptingOmissions(String::new())).unwrap();
+    let accept = |kind: &str| {
+        Change::AcceptOmissions(r::AcceptOmissions {
+            kinds: vec![kind.to_owned()],
+        })
+    };
+    assert_eq!(world.operate(accept("everything")), Err(ErrorCode::InvalidRequest));
+    world.operate(accept("replicas")).unwrap();
+    world.bucket_step(finish()).unwrap();
+    assert_eq!(state(&world.image), (true, None));
+    world.operate(accept("acl")).unwrap();
     world.bucket_step(finish()).unwrap();
     assert_eq!(state(&world.image), (false, Some("4".to_owned())));
 }
