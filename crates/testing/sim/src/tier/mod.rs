@@ -18,7 +18,7 @@ pub use store::StoreCall;
 pub use writer::{AtTier, Uploader};
 
 use crate::metadata::{TOPIC, set_topic};
-use crate::plan::{Plan, Setup};
+use crate::plan::{Plan, Setup, Time};
 use crate::rng::Rng;
 use crate::world::World;
 use store::Store;
@@ -30,6 +30,8 @@ pub struct Tiers {
     pub store: Store,
     /// The newest committed pointer of each tiered partition, even if a quorum recovery has lost it.
     pointers: BTreeMap<usize, Arc<TierPointer>>,
+    /// The number of tiered reads, and when it last rose.
+    reads: (u64, Time),
 }
 
 impl Tiers {
@@ -38,6 +40,7 @@ impl Tiers {
             rng: Rng::new(plan.seed ^ plan.noise.rotate_left(16) ^ 0x71e2),
             store: Store::default(),
             pointers: BTreeMap::new(),
+            reads: (0, 0),
         }
     }
 }
@@ -70,6 +73,14 @@ impl World {
             format_args!("sets {REMOTE_STORAGE_ENABLE} to {is_on}"),
         );
         self.ask_as_operator(set_topic(TOPIC, REMOTE_STORAGE_ENABLE, &is_on.to_string()));
+    }
+
+    /// When a client last got records from the bucket, as far as the calls of this function show.
+    pub fn last_tiered_read(&mut self) -> Time {
+        if self.tiers.reads.0 != self.counts.tiered_reads {
+            self.tiers.reads = (self.counts.tiered_reads, self.now);
+        }
+        self.tiers.reads.1
     }
 
     /// Whether the bucket has records of a topic that recovered metadata do not call tiered.

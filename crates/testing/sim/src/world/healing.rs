@@ -15,6 +15,9 @@ use crate::plan::{MS, Time};
 
 /// The limit for healing. Simulated time costs nothing, so a run that needs longer is stuck.
 const HEALING_TIME_MAX: Time = 10_000 * MS;
+/// A long tier takes longer to read through a tiny cache. The limit grows to this time while such reads go on.
+const TIERED_HEALING_TIME_MAX: Time = 60_000 * MS;
+const TIERED_READ_PAUSE_MAX: Time = 2_000 * MS;
 
 /// How many bytes of the logs are compared at a time.
 const COMPARED_BYTES: usize = 4_000;
@@ -62,6 +65,8 @@ impl World {
             return self.settle_settings();
         }
         self.settle_settings();
+        let reading = (self.last_tiered_read() + TIERED_READ_PAUSE_MAX).saturating_sub(healed_at);
+        let limit = reading.clamp(HEALING_TIME_MAX, TIERED_HEALING_TIME_MAX);
         match self.what_is_missing() {
             None => {
                 for partition in 0..self.ledgers.len() {
@@ -76,8 +81,8 @@ impl World {
                 self.say(format_args!("world"), format_args!("the cluster has recovered"));
                 self.done = true;
             }
-            Some(missing) if self.now > healed_at + HEALING_TIME_MAX => {
-                self.hold(Err(progress(Duration::from_micros(HEALING_TIME_MAX), missing)));
+            Some(missing) if self.now > healed_at + limit => {
+                self.hold(Err(progress(Duration::from_micros(limit), missing)));
             }
             Some(_) => {}
         }
