@@ -27,11 +27,27 @@ class Case:
     size: int = 1024
     rate: int = 0
     linger: str = "5ms"
+    # A codec also makes the values look like JSON.
+    compression: str | None = None
+    producers: int = 1
+    # Consumer groups that read every record, for the load "tail".
+    groups: int = 0
+    # Whether all connections use TLS, and the clients log in with SCRAM.
+    is_secure: bool = False
     # Whether the case also runs on Kafka with fsync and on Klamm without fsync.
     compares_durability: bool = False
 
 
 THROUGHPUT, LATENCY, TRANSACTIONS, IDLE = Question
+PRODUCTION = [
+    Case("tls-6", "TLS and SCRAM, 1 KiB, 6 partitions", THROUGHPUT, is_secure=True),
+    Case("tls-tail", "TLS and SCRAM, end to end, 20,000/s", LATENCY, "tail", rate=20_000, is_secure=True),
+    Case("lz4", "lz4, 1 KiB of JSON", THROUGHPUT, compression="lz4"),
+    Case("zstd", "zstd, 1 KiB of JSON", THROUGHPUT, compression="zstd"),
+    Case("groups", "1 KiB, three groups reading", THROUGHPUT, "tail", groups=3),
+    Case("groups-20000", "end to end, 20,000/s, three groups", LATENCY, "tail", rate=20_000, groups=3),
+    Case("producers-200", "5,000/s from 200 producers", LATENCY, rate=5000, producers=200),
+]
 CASES = [
     Case("full-6", "1 KiB, 6 partitions", THROUGHPUT, compares_durability=True),
     Case("small-6", "100 B, 6 partitions", THROUGHPUT, size=100),
@@ -48,6 +64,7 @@ CASES = [
     Case("full-1000", "1 KiB, 1,000 partitions", THROUGHPUT, partitions=1000),
     Case("read", "consume from the page cache", THROUGHPUT, "read"),
     Case("behind", "consume, 10 s behind 40 MB/s", THROUGHPUT, "behind", rate=40_000, linger="50ms"),
+    *PRODUCTION,
     Case("idle", "no topics", IDLE, "idle", 0),
     Case("active-1000", "1,000 partitions, 1 record/s each", IDLE, partitions=1000, rate=1000),
     Case("idle-4000", "4,000 idle partitions", IDLE, "idle", 4000),
@@ -55,4 +72,5 @@ CASES = [
 ]
 SUITES = {question.value: [case for case in CASES if case.question is question] for question in Question}
 SUITES["records"] = SUITES["throughput"] + SUITES["latency"]
+SUITES["production"] = [case for case in CASES if case in PRODUCTION or case.load == "tail"]
 SUITES["franz"] = [case for case in CASES if case.load != PERF_TEST]

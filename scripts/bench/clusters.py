@@ -2,6 +2,7 @@
 import contextlib
 import json
 import os
+import secrets
 import shutil
 import subprocess
 import tempfile
@@ -10,7 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from bench.encrypted import Certificates, klamm_nodes
+from bench.encrypted import MECHANISM, Certificates, Login, Started, addresses, klamm_nodes
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 PEER = os.path.join(HERE, "..", "kafka-peer", "cluster")
@@ -31,6 +32,7 @@ class Cluster:
     folder: str
     # Set if the brokers use TLS.
     certificates: Certificates | None = None
+    login: Login | None = None
 
     def run(self, *arguments: str) -> Any:
         command = [self.klamm, "--output", "json", "--bootstrap", self.bootstrap, "--timeout", "120", *arguments]
@@ -74,33 +76,39 @@ class System:
         with tempfile.TemporaryDirectory() as folder:
             certificates = Certificates.make(self.klamm, folder) if self.tls else None
             start = self._start_klamm if self.program else self._start_kafka
-            with start(folder, certificates) as (bootstrap, pids):
-                cluster = Cluster(self.klamm, bootstrap, pids, folder, certificates)
+            with start(folder, certificates) as (bootstrap, pids, with_scram):
+                login = Login(with_scram, "bench", secrets.token_hex(16)) if with_scram else None
+                cluster = Cluster(self.klamm, bootstrap, pids, folder, certificates, login)
                 cluster.wait_for_brokers()
+                if login:
+                    user = ["--entity-type", "users", "--entity-name", login.user]
+                    credential = f"{MECHANISM}=[password={login.password}]"
+                    cluster.kafka_command("kafka-configs", "--alter", *user, "--add-config", credential)
                 if self.program and self.durability:
                     # For the log of the transactions, too.
                     cluster.run("config", "alter", "--cluster", f"klamm.durability={self.durability}")
                 yield cluster
 
     @contextlib.contextmanager
-    def _start_kafka(self, _: str, certificates: Certificates | None) -> Iterator[tuple[str, list[str]]]:
+    def _start_kafka(self, _: str, certificates: Certificates | None) -> Iterator[Started]:
         port = int(os.environ.get("KAFKA_PORT", "19092"))
         environment = {**os.environ, "KAFKA_HOME": KAFKA_HOME, "KAFKA_PORT": str(port)}
         settings = []
         if certificates:
             environment["KAFKA_PROTOCOL"], settings = "SSL", certificates.settings_of_kafka()
+            environment["KAFKA_SASL_PORT"] = str(port + 3)
         subprocess.run([PEER, "setup"], check=True, env=environment)
         try:
             subprocess.run([PEER, "start", *settings, *self.kafka_settings], check=True, env=environment)
             pids = [read(os.path.join(KAFKA_HOME, f"node{node}.pid")) for node in (1, 2, 3)]
-            yield ",".join(f"127.0.0.1:{port + node}" for node in range(3)), pids
+            yield addresses(range(port, port + 3)), pids, addresses(range(port + 3, port + 6)) if certificates else None
         finally:
             subprocess.run([PEER, "stop"], check=True, env=environment)
             for node in (1, 2, 3):
                 shutil.rmtree(os.path.join(KAFKA_HOME, f"data{node}"), ignore_errors=True)
 
     @contextlib.contextmanager
-    def _start_klamm(self, folder: str, certificates: Certificates | None) -> Iterator[tuple[str, list[str]]]:
+    def _start_klamm(self, folder: str, certificates: Certificates | None) -> Iterator[Started]:
         if certificates:
             with klamm_nodes(str(self.program), folder, certificates) as started:
                 yield started
@@ -111,7 +119,7 @@ class System:
                 assert dev.stdout
                 first = dev.stdout.readline().split()
                 assert len(first) > 1, f"{self.program} dev has not started a cluster"
-                yield first[1], [read(os.path.join(folder, f"node-{node}", "klamm.pid")) for node in (1, 2, 3)]
+                yield first[1], [read(os.path.join(folder, f"node-{node}", "klamm.pid")) for node in (1, 2, 3)], None
             finally:
                 dev.terminate()
                 dev.wait()

@@ -1,4 +1,4 @@
-"""Clusters whose connections all use TLS: those of clients, and those between brokers."""
+"""Clusters whose connections all use TLS: those of clients, and those between brokers. A second listener adds SCRAM."""
 import contextlib
 import json
 import os
@@ -6,12 +6,23 @@ import socket
 import subprocess
 import time
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 NODES = (1, 2, 3)
 # Seconds. Much longer than a start takes.
 PATIENCE = 60
+MECHANISM = "SCRAM-SHA-512"
+
+# The addresses for clients, the process ids, and the addresses for clients that log in.
+Started = tuple[str, list[str], str | None]
+
+
+@dataclass(frozen=True)
+class Login:
+    bootstrap: str
+    user: str
+    password: str
 
 
 @dataclass(frozen=True)
@@ -35,7 +46,11 @@ class Certificates:
     def settings_of_kafka(self) -> list[str]:
         """For every broker: here they share a certificate."""
         return [
-            "listener.security.protocol.map=SSL:SSL,CONTROLLER:SSL",
+            # SASL_PLAINTEXT is only the name that scripts/kafka-peer/cluster gives to the second listener.
+            "listener.security.protocol.map=SSL:SSL,CONTROLLER:SSL,SASL_PLAINTEXT:SASL_SSL",
+            f"sasl.enabled.mechanisms={MECHANISM}",
+            f"listener.name.sasl_plaintext.{MECHANISM.lower()}.sasl.jaas.config="
+            "org.apache.kafka.common.security.scram.ScramLoginModule required;",
             "ssl.keystore.type=PEM",
             f"ssl.keystore.location={self.nodes[0]}",
             "ssl.truststore.type=PEM",
@@ -46,10 +61,10 @@ class Certificates:
 
 
 @contextlib.contextmanager
-def klamm_nodes(program: str, folder: str, certificates: Certificates) -> Iterator[tuple[str, list[str]]]:
-    """Starts three nodes. Gives their addresses for clients, and their process ids."""
-    ports = free_ports(9)
-    kafka, grpc, http = ports[:3], ports[3:6], ports[6:]
+def klamm_nodes(program: str, folder: str, certificates: Certificates) -> Iterator[Started]:
+    """Starts three nodes."""
+    ports = free_ports(12)
+    kafka, grpc, http, scram = ports[:3], ports[3:6], ports[6:9], ports[9:]
     with contextlib.ExitStack() as running:
         pids = []
         for at, node in enumerate(NODES):
@@ -57,8 +72,8 @@ def klamm_nodes(program: str, folder: str, certificates: Certificates) -> Iterat
                 "node_id": node,
                 "data_dir": os.path.join(folder, f"node-{node}"),
                 "controllers": ",".join(f"{other}@127.0.0.1:{port}" for other, port in zip(NODES, grpc)),
-                "listeners": f"CLIENTS://127.0.0.1:{kafka[at]}",
-                "listener_security_protocol_map": "CLIENTS:SSL",
+                "listeners": f"CLIENTS://127.0.0.1:{kafka[at]},LOGIN://127.0.0.1:{scram[at]}",
+                "listener_security_protocol_map": "CLIENTS:SSL,LOGIN:SASL_SSL",
                 "ssl_keystore_location": certificates.nodes[at],
                 "grpc_bind": f"127.0.0.1:{grpc[at]}",
                 "grpc_tls": "required",
@@ -73,7 +88,11 @@ def klamm_nodes(program: str, folder: str, certificates: Certificates) -> Iterat
             pids.append(str(process.pid))
         for port in http:
             wait_until_ready(port)
-        yield ",".join(f"127.0.0.1:{port}" for port in kafka), pids
+        yield addresses(kafka), pids, addresses(scram)
+
+
+def addresses(ports: Iterable[int]) -> str:
+    return ",".join(f"127.0.0.1:{port}" for port in ports)
 
 
 def end(process: "subprocess.Popen[bytes]") -> None:

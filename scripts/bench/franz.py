@@ -9,6 +9,7 @@ from bench.cases import Case
 from bench.clusters import HERE, Cluster, Report
 
 WARM_UP_WINDOWS_MAX = 12
+KEYS = 100_000
 
 
 @functools.cache
@@ -24,8 +25,18 @@ def build() -> str:
 
 def measure(case: Case, cluster: Cluster, topic: str, window_seconds: float, seconds: float) -> Report:
     windows = WARM_UP_WINDOWS_MAX if window_seconds else 0
-    command = [build(), case.load, "-brokers", cluster.bootstrap, "-topic", topic, "-pids", ",".join(cluster.pids)]
+    login = cluster.login if case.is_secure else None
+    brokers = login.bootstrap if login else cluster.bootstrap
+    command = [build(), case.load, "-brokers", brokers, "-topic", topic, "-pids", ",".join(cluster.pids)]
     command += ["-bytes", str(case.size), "-rate", str(case.rate), "-linger", case.linger]
+    command += ["-producers", str(case.producers), "-groups", str(case.groups)]
+    if case.producers > 1:
+        # Without keys, all producers would visit the partitions in step.
+        command += ["-keys", str(KEYS)]
+    if case.compression:
+        command += ["-json", "-compression", case.compression]
+    if login:
+        command += ["-scram", f"{login.user}:{login.password}"]
     if cluster.certificates:
         command += ["-ca", cluster.certificates.authority]
     command += ["-warm-up", f"{window_seconds}s", "-warm-ups-max", str(windows), "-time", f"{seconds}s"]

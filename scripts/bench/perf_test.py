@@ -20,6 +20,7 @@ TIMEOUT_SECONDS = 300
 WINDOW_SECONDS = 5
 WINDOWS_MAX = 12
 IMPROVEMENT_MIN = 1.05
+STEADY_WINDOWS = 2
 
 
 @dataclass(frozen=True)
@@ -73,10 +74,13 @@ def _command(case: Case, cluster: Cluster, topic: str) -> list[str]:
 
 def _warm_up(counts: Iterator[int], cluster: Cluster) -> None:
     best_rate = best_efficiency = 0.0
+    steady = 0
     for _ in range(WINDOWS_MAX):
         window = _window(counts, cluster, WINDOW_SECONDS)
         rate, efficiency = window.records / window.seconds, window.records / window.cpu_seconds
-        if rate < best_rate * IMPROVEMENT_MIN and efficiency < best_efficiency * IMPROVEMENT_MIN:
+        has_improved = rate >= best_rate * IMPROVEMENT_MIN or efficiency >= best_efficiency * IMPROVEMENT_MIN
+        steady = 0 if has_improved else steady + 1
+        if steady == STEADY_WINDOWS:
             return
         best_rate, best_efficiency = max(rate, best_rate), max(efficiency, best_efficiency)
 

@@ -15,17 +15,26 @@ from pathlib import Path
 from bench import franz, machine, perf_test
 from bench.cases import CASES, PERF_TEST, Case, Question
 from bench.clusters import KAFKA_HOME, Cluster, Report, System
+from bench.encrypted import NODES
 
 # Kafka deletes each case's topics before the next case begins.
-KAFKA_SETTINGS = ("log.segment.delete.delay.ms=1000", "log.initial.task.delay.ms=1000")
+RETENTION_CHECK = "log.retention.check.interval.ms=1000"
+KAFKA_SETTINGS = ("log.segment.delete.delay.ms=1000", "log.initial.task.delay.ms=1000", RETENTION_CHECK)
+# Without retention, a fast case would write more than 30 GB. Segments of the default size would never expire.
+RETAINED_BYTES = 2 << 30
+SEGMENT_BYTES = 128 << 20
 TOPIC_PARTITIONS_MAX = 1000
 STEAL_PERCENT_MAX = 5
 DELETION_TIMEOUT_SECONDS = 300
 # Many small requests make the JVM compile the produce, replication, fetch and transaction paths.
-JIT_LOAD_SECONDS = {"tail-1000": 18, "transactions": 5, "full-6": 3}
+JIT_LOAD_SECONDS = {"tail-1000": 18, "transactions": 5, "full-6": 5}
+# These cases take further paths. They join the warm-up only if they are measured.
+OPTIONAL_JIT_LOAD_SECONDS = {"lz4": 2, "zstd": 2, "groups-20000": 3, "producers-200": 4}
 JIT_PERCENT_MAX = 10
-JIT_PASSES_MAX = 10
+JIT_PASSES_MAX = 15
 WINDOW_SECONDS = 3
+# Both systems get these settings.
+TOPIC_SETTINGS = ("min.insync.replicas=2",)
 
 Run = tuple[Case, System]
 Start = Callable[[], AbstractContextManager[Cluster]]
@@ -34,6 +43,8 @@ Start = Callable[[], AbstractContextManager[Cluster]]
 @dataclass
 class Round:
     seconds: float
+    # The length of one step of a case's warm-up.
+    window_seconds: float
     tries_max: int
     # The Kafka cluster for all cases with load. Every other run gets a new cluster.
     kafka: Cluster | None
@@ -61,38 +72,52 @@ class Round:
 
     def _measure(self, case: Case, system: System, cluster: Cluster) -> Report:
         is_kafka_with_fsync = not system.program and system.durability == "fsync"
-        topic = _create_topics(case, cluster, ["flush.messages=1"] if is_kafka_with_fsync else [])
+        settings = ["flush.messages=1"] if is_kafka_with_fsync else []
+        if case.question is Question.THROUGHPUT and case.load in ("produce", "tail"):
+            retention = f"retention.bytes={RETAINED_BYTES // case.partitions}"
+            settings += [retention, f"segment.bytes={SEGMENT_BYTES}", "file.delete.delay.ms=0"]
+            if system.program:
+                for node in NODES:
+                    broker = ["--entity-type", "brokers", "--entity-name", str(node)]
+                    cluster.kafka_command("kafka-configs", "--alter", *broker, "--add-config", RETENTION_CHECK)
+        topic = _create_topics(case, cluster, settings)
         # The previous case's writes and deletions must not reach the disk during this one.
         os.sync()
         steal, jit = machine.StealMeter(), machine.JitMeter(cluster.pids)
         if case.load == PERF_TEST:
             report = perf_test.measure(case, cluster, topic, self.seconds)
         else:
-            window = 15 + 3 * case.partitions // 1000 if case.question is Question.IDLE else WINDOW_SECONDS
+            window = 15 + 3 * case.partitions // 1000 if case.question is Question.IDLE else self.window_seconds
             report = franz.measure(case, cluster, topic, window, self.seconds)
         host = {"steal_percent": steal.percent(), "disk_megabytes_per_second": self.disk_megabytes_per_second}
         return {"case": case.name, "system": system.name, "jit_percent": jit.percent(), **host, **report}
 
 
-def warm_up(kafka: Cluster) -> None:
-    """Applies load until the JIT compilers calm down. On busy cores, the rate looks steady long before they do."""
-    with reused(kafka):
-        for _ in range(JIT_PASSES_MAX):
-            jit = machine.JitMeter(kafka.pids)
+def warm_up(kafka: Cluster, measured: list[Case]) -> None:
+    """Applies load until the rate stops rising and the JIT compilers calm down. On busy cores, the rate looks steady first."""
+    loads = {case.name: OPTIONAL_JIT_LOAD_SECONDS.get(case.name) for case in measured} | JIT_LOAD_SECONDS
+    best, steady = 0.0, 0
+    for _ in range(JIT_PASSES_MAX):
+        jit, reports = machine.JitMeter(kafka.pids), {}
+        with reused(kafka):
             for case in CASES:
-                if seconds := JIT_LOAD_SECONDS.get(case.name):
-                    franz.measure(case, kafka, _create_topics(case, kafka, []), 0, seconds)
-            percent = jit.percent()
-            print(f"warming up: the JIT compilers took {percent:.0f} % of Kafka's CPU time", file=sys.stderr)
-            if percent < JIT_PERCENT_MAX:
-                return
+                if seconds := loads.get(case.name):
+                    reports[case.name] = franz.measure(case, kafka, _create_topics(case, kafka, []), 0, seconds)
+        rate, percent = reports["full-6"]["megabytes_per_second"], jit.percent()
+        print(f"warming up: {rate:.0f} MB/s; the JIT compilers took {percent:.0f} % of Kafka's CPU time", file=sys.stderr)
+        steady = 0 if rate >= best * perf_test.IMPROVEMENT_MIN else steady + 1
+        best = max(best, rate)
+        if steady >= perf_test.STEADY_WINDOWS and percent < JIT_PERCENT_MAX:
+            return
+    print(f"warning: Kafka is still warming up after {JIT_PASSES_MAX} passes", file=sys.stderr)
 
 
 def _create_topics(case: Case, cluster: Cluster, settings: list[str]) -> str:
     """Returns the first topic, which gets the load."""
     prefix = f"bench-{uuid.uuid4().hex[:8]}"
     for first in range(0, case.partitions, TOPIC_PARTITIONS_MAX):
-        cluster.create_topic(f"{prefix}-{first}", min(TOPIC_PARTITIONS_MAX, case.partitions - first), *settings)
+        partitions = min(TOPIC_PARTITIONS_MAX, case.partitions - first)
+        cluster.create_topic(f"{prefix}-{first}", partitions, *TOPIC_SETTINGS, *settings)
     return f"{prefix}-0"
 
 

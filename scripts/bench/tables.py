@@ -26,11 +26,17 @@ def _latency(report: Report) -> dict[str, float]:
 
 
 def _disk_percent(report: Report) -> float | None:
-    written = REPLICAS * report["megabytes_per_second"]
+    written = REPLICAS * report["megabytes_per_second"] * report.get("compressed_share", 1)
     return None if report["case"] in ("read", "behind") else float(100 * written / report["disk_megabytes_per_second"])
 
 
-RATE: Columns = {"MB/s": lambda report: report["megabytes_per_second"]}
+def _rate(report: Report) -> float:
+    """Writes count only as far as the consumers keep up with them."""
+    written: float = report["megabytes_per_second"]
+    return min(written, float(report.get("delivered_megabytes_per_second", written)))
+
+
+RATE: Columns = {"MB/s": _rate}
 PERCENTILES: Columns = {
     "p50 ms": lambda report: _latency(report).get("p50"),
     "p99 ms": lambda report: _latency(report).get("p99"),
@@ -41,7 +47,7 @@ COMMITS: Columns = {"commits/s": lambda report: report.get("commits_per_second")
 STEAL: Columns = {"steal %": lambda report: report["steal_percent"]}
 COLUMNS: dict[Question, Columns] = {
     Question.THROUGHPUT: {**RATE, "% of disk": _disk_percent, **CPU, **MEMORY, **STEAL},
-    Question.LATENCY: {**PERCENTILES, **CPU, **MEMORY, **STEAL},
+    Question.LATENCY: {**PERCENTILES, **RATE, **CPU, **MEMORY, **STEAL},
     Question.TRANSACTIONS: {**COMMITS, **PERCENTILES, **RATE, **STEAL},
     Question.IDLE: {"% of a core": lambda report: statistics.mean(report["brokers"]["cpu_percent"]), **MEMORY},
 }

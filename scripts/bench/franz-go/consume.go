@@ -3,50 +3,85 @@ package main
 import (
 	"context"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-func (o options) consumer() (*kgo.Client, error) {
-	return o.client(kgo.ConsumeTopics(o.topic), kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()))
+func (o options) consumer(more ...kgo.Opt) (*kgo.Client, error) {
+	return o.client(append(more, kgo.ConsumeTopics(o.topic), kgo.ConsumeStartOffset(kgo.NewOffset().AtStart()))...)
 }
 
-// tail measures how old records are when a consumer gets them. The topic is new, so its start is its end, and the
+// member is the only member of a new group, and commits its offsets automatically. It returns with its partitions.
+func (o options) member(group int) (*kgo.Client, error) {
+	assigned := make(chan struct{})
+	notify := sync.OnceFunc(func() { close(assigned) })
+	client, err := o.consumer(
+		kgo.ConsumerGroup(fmt.Sprintf("%s-%d", o.topic, group)),
+		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, partitions map[string][]int32) {
+			if len(partitions) > 0 {
+				notify()
+			}
+		}),
+	)
+	if err != nil {
+		return nil, err
+	}
+	select {
+	case <-assigned:
+		return client, nil
+	case <-time.After(patience):
+		return nil, fmt.Errorf("a group got no partitions within %v", patience)
+	}
+}
+
+// follow counts the records of one consumer until the consumer is closed.
+func follow(ctx context.Context, client *kgo.Client, m *meter, received *atomic.Int64) error {
+	for {
+		fetches := client.PollFetches(ctx)
+		if fetches.IsClientClosed() {
+			return nil
+		}
+		if err := fetches.Err(); err != nil {
+			return err
+		}
+		m.count(func() {
+			fetches.EachRecord(func(record *kgo.Record) { m.received.add(sinceStamp(record.Value)) })
+		})
+		received.Add(int64(fetches.NumRecords()))
+	}
+}
+
+// tail measures how old records are when consumers get them. The topic is new, so its start is its end, and each
 // consumer must get every record.
 func tail(ctx context.Context, o options) (report, error) {
-	m := newMeter()
-	client, err := o.consumer()
-	if err != nil {
-		return report{}, err
-	}
-	defer client.Close()
+	m, consumers := newMeter(), max(o.groups, 1)
 	var received atomic.Int64
-	failed := make(chan error, 1)
-	go func() {
-		for {
-			fetches := client.PollFetches(ctx)
-			if fetches.IsClientClosed() {
-				return
-			}
-			if err := fetches.Err(); err != nil {
-				failed <- err
-				return
-			}
-			fetches.EachRecord(func(record *kgo.Record) {
-				m.count(func() { m.received.add(sinceStamp(record.Value)) })
-			})
-			received.Add(int64(fetches.NumRecords()))
+	failed := make(chan error, consumers)
+	for number := range consumers {
+		var client *kgo.Client
+		var err error
+		if o.groups > 0 {
+			client, err = o.member(number)
+		} else {
+			client, err = o.consumer()
 		}
-	}()
+		if err != nil {
+			return report{}, err
+		}
+		defer client.Close()
+		go func() { failed <- follow(ctx, client, m, &received) }()
+	}
 	result, count, err := produceMeasured(o, m)
-	for end := time.Now().Add(patience); err == nil && received.Load() < int64(count); {
+	due := int64(count * consumers)
+	for end := time.Now().Add(patience); err == nil && received.Load() < due; {
 		select {
 		case err = <-failed:
 		case <-time.After(10 * time.Millisecond):
 			if time.Now().After(end) {
-				err = fmt.Errorf("the consumer got %d of %d records", received.Load(), count)
+				err = fmt.Errorf("the consumers got %d of %d records", received.Load(), due)
 			}
 		}
 	}
@@ -71,7 +106,7 @@ func behind(ctx context.Context, o options) (report, error) {
 	if err != nil {
 		return report{}, err
 	}
-	defer p.client.Close()
+	defer p.close()
 	defer close(p.stop)
 	select {
 	case err := <-p.failed:

@@ -2,7 +2,7 @@
 // creates the topics and runs this program, which prints one JSON object.
 //
 //	franz-bench produce   one idempotent producer, acks=all, records spread over the partitions in turn
-//	franz-bench tail      the same, and a consumer that reads the records as they come; the topic must be new
+//	franz-bench tail      the same, and a consumer or some groups that read the records as they come; the topic must be new
 //	franz-bench read      fills the new topic with records and reads them from its start, again and again
 //	franz-bench behind    a consumer starts ten seconds after the producer, and reads that backlog while the writes continue
 //	franz-bench fill      only sends a number of records
@@ -26,30 +26,40 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
 // patience is how long the cluster may take for what should take no time, such as the first acknowledgement.
 const patience = 60 * time.Second
 
+var codecs = map[string]kgo.CompressionCodec{
+	"none": kgo.NoCompression(), "lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
+}
+
 type options struct {
-	brokers    string
-	topic      string
-	bytes      int
-	rate       float64
-	records    int
-	keys       int
-	linger     time.Duration
-	warmUp     time.Duration
-	warmUpsMax int
-	time       time.Duration
-	pids       []int
-	tls        *tls.Config
-	latencies  string
+	brokers     string
+	topic       string
+	bytes       int
+	rate        float64
+	records     int
+	keys        int
+	linger      time.Duration
+	warmUp      time.Duration
+	warmUpsMax  int
+	time        time.Duration
+	pids        []int
+	tls         *tls.Config
+	latencies   string
+	producers   int
+	groups      int
+	json        bool
+	compression kgo.CompressionCodec
+	login       scram.Auth
 }
 
 func parse(arguments []string) (options, error) {
 	var o options
-	var pids, ca string
+	var pids, ca, compression, login string
 	flags := flag.NewFlagSet("franz-bench", flag.ExitOnError)
 	flags.StringVar(&o.brokers, "brokers", "localhost:9092", "HOST:PORT of one or more brokers, separated by commas")
 	flags.StringVar(&o.topic, "topic", "franz-bench", "the topic, which must exist")
@@ -57,6 +67,11 @@ func parse(arguments []string) (options, error) {
 	flags.Float64Var(&o.rate, "rate", 0, "records per second; 0 is full speed")
 	flags.IntVar(&o.records, "records", 1_000_000, "for read and fill: how many records the topic gets")
 	flags.IntVar(&o.keys, "keys", 0, "each record gets one of so many keys, at random; 0 is no key")
+	flags.IntVar(&o.producers, "producers", 1, "how many producers share the records, each with its own connections")
+	flags.IntVar(&o.groups, "groups", 0, "for tail: how many consumer groups read every record; 0 is one consumer without a group")
+	flags.BoolVar(&o.json, "json", false, "values look like JSON instead of being zeros")
+	flags.StringVar(&compression, "compression", "none", "none, lz4 or zstd")
+	flags.StringVar(&login, "scram", "", "USER:PASSWORD for SCRAM-SHA-512")
 	flags.DurationVar(&o.linger, "linger", 5*time.Millisecond, "how long the producer waits for more records of a batch")
 	flags.DurationVar(&o.warmUp, "warm-up", 3*time.Second, "the time under load before the measurement")
 	flags.IntVar(&o.warmUpsMax, "warm-ups-max", 1, "repeats the warm-up until the cluster is steady, at most this many times")
@@ -84,7 +99,14 @@ func parse(arguments []string) (options, error) {
 			return o, fmt.Errorf("-ca: %s has no certificate", ca)
 		}
 	}
+	o.login.User, o.login.Pass, _ = strings.Cut(login, ":")
+	var known bool
+	o.compression, known = codecs[compression]
 	switch {
+	case !known:
+		return o, fmt.Errorf("-compression: %q is not none, lz4 or zstd", compression)
+	case o.producers < 1 || o.groups < 0:
+		return o, errors.New("-producers must be positive, and -groups must not be negative")
 	case flags.NArg() > 0:
 		return o, fmt.Errorf("unknown argument %q", flags.Arg(0))
 	case o.bytes < stampBytes:
@@ -99,6 +121,9 @@ func (o options) client(more ...kgo.Opt) (*kgo.Client, error) {
 	more = append(more, kgo.SeedBrokers(strings.Split(o.brokers, ",")...))
 	if o.tls != nil {
 		more = append(more, kgo.DialTLSConfig(o.tls))
+	}
+	if o.login.User != "" {
+		more = append(more, kgo.SASL(o.login.AsSha512Mechanism()))
 	}
 	return kgo.NewClient(more...)
 }

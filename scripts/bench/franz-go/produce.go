@@ -30,7 +30,10 @@ func sinceStamp(value []byte) time.Duration {
 // producer sends records until it is stopped, or has sent a number of them.
 type producer struct {
 	options
-	client *kgo.Client
+	// The clients take turns.
+	clients []*kgo.Client
+	// Without these, values are zeros.
+	values [][]byte
 	meter  *meter
 	// Acknowledged records are used again, so that the client's own work is small.
 	spare sync.Pool
@@ -47,30 +50,42 @@ func startProducer(o options, m *meter, records int) (*producer, error) {
 	if o.keys > 0 {
 		partitioner = kgo.StickyKeyPartitioner(nil)
 	}
-	client, err := o.client(
-		kgo.DefaultProduceTopic(o.topic),
-		kgo.RecordPartitioner(partitioner),
-		kgo.ProducerBatchCompression(kgo.NoCompression()),
-		kgo.ProducerLinger(o.linger),
-		kgo.WithHooks(m),
-	)
-	if err != nil {
-		return nil, err
-	}
 	p := &producer{
-		options: o, client: client, meter: m,
+		options: o, meter: m,
 		first: make(chan struct{}), failed: make(chan error, 1), stop: make(chan struct{}), sent: make(chan int, 1),
+	}
+	for range o.producers {
+		client, err := o.client(
+			kgo.DefaultProduceTopic(o.topic),
+			kgo.RecordPartitioner(partitioner),
+			kgo.ProducerBatchCompression(o.compression),
+			kgo.ProducerLinger(o.linger),
+			kgo.WithHooks(m),
+		)
+		if err != nil {
+			return nil, err
+		}
+		p.clients = append(p.clients, client)
+	}
+	if o.json {
+		p.values = jsonValues(o.bytes)
 	}
 	p.spare.New = func() any { return make([]byte, o.bytes) }
 	go p.send(records)
 	select {
 	case <-p.first:
 		return p, nil
-	case err = <-p.failed:
+	case err := <-p.failed:
+		return nil, err
 	case <-time.After(patience):
-		err = fmt.Errorf("no record was acknowledged within %v", patience)
+		return nil, fmt.Errorf("no record was acknowledged within %v", patience)
 	}
-	return nil, err
+}
+
+func (p *producer) close() {
+	for _, client := range p.clients {
+		client.Close()
+	}
 }
 
 func (p *producer) send(records int) {
@@ -87,12 +102,15 @@ func (p *producer) send(records int) {
 		default:
 		}
 		value := p.spare.Get().([]byte)
+		if p.json {
+			copy(value, p.values[count%len(p.values)])
+		}
 		stamp(value)
 		record := &kgo.Record{Value: value}
 		if p.keys > 0 {
 			record.Key = binary.BigEndian.AppendUint64(nil, uint64(rand.IntN(p.keys)))
 		}
-		p.client.Produce(context.Background(), record, p.acknowledged)
+		p.clients[count%len(p.clients)].Produce(context.Background(), record, p.acknowledged)
 	}
 	p.sent <- count
 }
@@ -120,12 +138,14 @@ func (p *producer) acknowledged(record *kgo.Record, err error) {
 
 // finish waits until all records are acknowledged, for as long as acknowledgements come, and tells how many there are.
 func (p *producer) finish() (int, error) {
-	defer p.client.Close()
+	defer p.close()
 	flushed := make(chan int, 1)
 	go func() {
 		count := <-p.sent
 		// Without a deadline it only ends when nothing is left.
-		_ = p.client.Flush(context.Background())
+		for _, client := range p.clients {
+			_ = client.Flush(context.Background())
+		}
 		flushed <- count
 	}()
 	for before := int64(-1); ; {

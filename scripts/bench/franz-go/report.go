@@ -13,16 +13,20 @@ import (
 )
 
 type report struct {
-	Seconds            float64  `json:"seconds"`
-	WarmUpSeconds      float64  `json:"warm_up_seconds,omitempty"`
-	CommitsPerSecond   float64  `json:"commits_per_second,omitempty"`
-	RecordsPerSecond   float64  `json:"records_per_second,omitempty"`
-	MegabytesPerSecond float64  `json:"megabytes_per_second,omitempty"`
-	Latency            *latency `json:"latency_ms,omitempty"`
-	EndToEnd           *latency `json:"end_to_end_ms,omitempty"`
-	Batches            int64    `json:"batches,omitempty"`
-	Requests           int64    `json:"requests,omitempty"`
-	Brokers            *usage   `json:"brokers,omitempty"`
+	Seconds            float64 `json:"seconds"`
+	WarmUpSeconds      float64 `json:"warm_up_seconds,omitempty"`
+	CommitsPerSecond   float64 `json:"commits_per_second,omitempty"`
+	RecordsPerSecond   float64 `json:"records_per_second,omitempty"`
+	MegabytesPerSecond float64 `json:"megabytes_per_second,omitempty"`
+	// DeliveredMegabytesPerSecond is the average of the consumers.
+	DeliveredMegabytesPerSecond float64 `json:"delivered_megabytes_per_second,omitempty"`
+	// CompressedShare is the size of the batches, as a share of their uncompressed size.
+	CompressedShare float64  `json:"compressed_share,omitempty"`
+	Latency         *latency `json:"latency_ms,omitempty"`
+	EndToEnd        *latency `json:"end_to_end_ms,omitempty"`
+	Batches         int64    `json:"batches,omitempty"`
+	Requests        int64    `json:"requests,omitempty"`
+	Brokers         *usage   `json:"brokers,omitempty"`
 }
 
 // latency is in milliseconds.
@@ -71,11 +75,12 @@ func (h *histogram) rank(share float64) float64 {
 
 // meter counts the acknowledgements and receipts that come while it is running.
 type meter struct {
-	mutex             sync.Mutex
-	running           bool
-	acknowledged      histogram
-	received          histogram
-	batches, requests int64
+	mutex                    sync.Mutex
+	running                  bool
+	acknowledged             histogram
+	received                 histogram
+	batches, requests        int64
+	compressed, uncompressed int64
 	// completed counts acknowledgements even while the meter is stopped.
 	completed atomic.Int64
 	// each gets a line for every acknowledgement, if it is set.
@@ -101,8 +106,12 @@ func (m *meter) run(running bool) {
 }
 
 // OnProduceBatchWritten is called by franz-go for each acknowledged batch.
-func (m *meter) OnProduceBatchWritten(kgo.BrokerMetadata, string, int32, kgo.ProduceBatchMetrics) {
-	m.count(func() { m.batches++ })
+func (m *meter) OnProduceBatchWritten(_ kgo.BrokerMetadata, _ string, _ int32, batch kgo.ProduceBatchMetrics) {
+	m.count(func() {
+		m.batches++
+		m.compressed += int64(batch.CompressedBytes)
+		m.uncompressed += int64(batch.UncompressedBytes)
+	})
 }
 
 // OnBrokerWrite is called by franz-go for each request; key 0 is Produce.
@@ -140,14 +149,16 @@ func (m *meter) measure(o options) (report, error) {
 	bytes := m.acknowledged.total * int64(o.bytes)
 	usage, err := before.until(bytes, m.batches)
 	return report{
-		Seconds:            seconds,
-		WarmUpSeconds:      began.Sub(started).Seconds(),
-		RecordsPerSecond:   float64(m.acknowledged.total) / seconds,
-		MegabytesPerSecond: float64(bytes) / seconds / 1e6,
-		Latency:            m.acknowledged.latency(),
-		EndToEnd:           m.received.latency(),
-		Batches:            m.batches,
-		Requests:           m.requests,
-		Brokers:            usage,
+		Seconds:                     seconds,
+		WarmUpSeconds:               began.Sub(started).Seconds(),
+		RecordsPerSecond:            float64(m.acknowledged.total) / seconds,
+		MegabytesPerSecond:          float64(bytes) / seconds / 1e6,
+		DeliveredMegabytesPerSecond: float64(m.received.total*int64(o.bytes)) / float64(max(o.groups, 1)) / seconds / 1e6,
+		CompressedShare:             float64(m.compressed) / float64(max(m.uncompressed, 1)),
+		Latency:                     m.acknowledged.latency(),
+		EndToEnd:                    m.received.latency(),
+		Batches:                     m.batches,
+		Requests:                    m.requests,
+		Brokers:                     usage,
 	}, err
 }

@@ -5,10 +5,14 @@ import "time"
 // improvementMin separates a cluster that is still warming up from noise.
 const improvementMin = 1.05
 
-// warmUp waits under load until a window beats no earlier one, either in its rate or in the records per second of the
+// steadyWindows must follow each other, because one slow window may be noise.
+const steadyWindows = 2
+
+// warmUp waits under load until the windows beat no earlier one, either in their rate or in the records per second of the
 // brokers' CPU time. At a fixed rate, only the CPU time shows that a JIT compiler is still at work.
 func (m *meter) warmUp(o options) error {
 	var bestRate, bestEfficiency float64
+	steady := 0
 	for range o.warmUpsMax {
 		before, err := watch(o.pids)
 		if err != nil {
@@ -25,7 +29,9 @@ func (m *meter) warmUp(o options) error {
 		if used != nil {
 			efficiency /= used.CPUSeconds
 		}
-		if rate < bestRate*improvementMin && efficiency < bestEfficiency*improvementMin {
+		if rate >= bestRate*improvementMin || efficiency >= bestEfficiency*improvementMin {
+			steady = 0
+		} else if steady++; steady == steadyWindows {
 			break
 		}
 		bestRate, bestEfficiency = max(rate, bestRate), max(efficiency, bestEfficiency)
