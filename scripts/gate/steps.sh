@@ -19,7 +19,7 @@ run_format() { cargo fmt --all --check; }
 step build 750
 run_build() { scripts/lib/cargo-test --no-run; }
 
-step lint 8 needs=clippy,build reads=clippy.toml,"$rust"
+step lint 3 needs=clippy,build reads=clippy.toml,"$rust"
 run_lint() {
   local messages
   messages=$(scripts/lib/cargo-test --no-run --message-format json)
@@ -33,10 +33,10 @@ run_lint() {
   cargo clippy --quiet "${released[@]}" -- -D warnings
 }
 
-step scripts 20 needs=venv,shellcheck reads=.
+step scripts 15 needs=venv,shellcheck reads=.
 run_scripts() { scripts/lint/run; }
 
-step gate 10 needs=venv reads=scripts/test,scripts/gate,tests/gate
+step gate 8 needs=venv reads=scripts/test,scripts/gate,tests/gate
 run_gate() { "$(tests/clients/environment lint)/bin/pytest" -q -p no:cacheprovider tests/gate; }
 
 step figures 2 needs=python reads=.
@@ -45,7 +45,7 @@ run_figures() { python3 tests/figures/test_figures.py; }
 step alerts 30 needs=promtool reads=deploy/prometheus by=prove
 run_alerts() { promtool test rules deploy/prometheus/alerts_test.yml; }
 
-step manifests 6 needs=venv reads=deploy,tests/kubernetes,"$rust"
+step manifests 4 needs=venv reads=deploy,tests/kubernetes,"$rust"
 run_manifests() { tests/kubernetes/run manifests; }
 
 # Uses the project as other projects do: as packages and by its git URL.
@@ -74,7 +74,7 @@ run_units() {
   fi
 }
 
-step docs 35 needs=build reads="$rust"
+step docs 32 needs=build reads="$rust"
 run_docs() {
   scripts/lib/cargo-test --doc --no-fail-fast
   [ -n "$quick" ] || RUSTDOCFLAGS="-D warnings" cargo doc --quiet --no-deps --workspace
@@ -92,10 +92,10 @@ run_seeds() {
 step planted 25 needs=build reads=crates/testing/sim
 run_planted() { KLAMM_QUICK=$quick scripts/lib/cargo-test --test planted -- --nocapture; }
 
-step clients 150 needs=venv,openssl,binaries wants=kcat reads="$python",docs/reference/compatibility.md,scripts/kafka-peer
+step clients 140 needs=venv,openssl,binaries wants=kcat reads="$python",docs/reference/compatibility.md,scripts/kafka-peer
 run_clients() { tests/clients/run "$tested/klamm" ${quick:+--quick}; }
 
-step applications 20 needs=venv,build wants=java reads="$python",tests/applications,docs/guide/applications.md,crates/client,scripts/kafka-peer
+step applications 18 needs=venv,build wants=java reads="$python",tests/applications,docs/guide/applications.md,crates/client,scripts/kafka-peer
 run_applications() {
   local languages=(python rust)
   [ -n "$(missing java)" ] || languages+=(java)
@@ -104,11 +104,11 @@ run_applications() {
 }
 
 # Data stored by released versions must open completely.
-step upgrade 20 needs=venv,binaries reads="$python",tests/upgrade
+step upgrade 18 needs=venv,binaries reads="$python",tests/upgrade
 run_upgrade() { tests/upgrade/run "$tested/klamm"; }
 
 if [ -n "${ACCEPTANCE:-}" ]; then
-  step acceptance 105 needs=venv,binaries reads="$python",scripts/acceptance,"$ACCEPTANCE"
+  step acceptance 100 needs=venv,binaries reads="$python",scripts/acceptance,"$ACCEPTANCE"
 fi
 run_acceptance() { BINARIES=$tested scripts/acceptance "$ACCEPTANCE"; }
 
@@ -149,7 +149,7 @@ run_image() { tests/containers/kafka/run "$tested/klamm" ${quick:+--quick}; }
 step manual 60 needs=venv,binaries reads=.
 run_manual() { tests/manual/run "$tested/klamm"; }
 
-step limits 12 needs=venv,binaries reads="$python",tests/limits
+step limits 10 needs=venv,binaries reads="$python",tests/limits
 run_limits() { tests/limits/run "$tested/klamm"; }
 
 step commands 16 needs=venv,binaries reads="$python",tests/kafka-commands

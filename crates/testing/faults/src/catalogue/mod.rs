@@ -106,7 +106,7 @@ pub const CHECKLIST: &[Entry] = &[
     entry(52, "a follower that serves a consumer is partitioned from the other nodes", "the consumer continues on the leader without an offset reset, and returns later"),
     entry(53, "a leader of a queue is killed or paused", "deliveries continue; no confirmed record returns, and none is skipped"),
     entry(54, "the coordinator of a share group is killed", "deliveries continue; confirmed acknowledgements survive"),
-    entry(55, "a queue consumer is killed while it holds records", "another member gets the records: at once if it shares the partition, otherwise after the session timeout"),
+    entry(55, "a queue consumer is killed while it holds records", "another member gets the records: at once if it shares the partition, otherwise after its next heartbeat"),
     entry(56, "the partitions of a queue move to another broker", "deliveries continue; no confirmed record returns, and none is skipped"),
     entry(57, "an EndTxn request is delayed into the producer's next transaction", "the request does not end that transaction, with either transaction protocol"),
     entry(58, "one of a broker's two disks dies", "its partitions get new leaders as after a kill; those on the other disk are untouched"),
