@@ -31,7 +31,10 @@ fn start_in_process() -> String {
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         runtime.block_on(async {
-            let cluster = klamm_testkit::Cluster::with_nodes(3).await.expect("the cluster starts");
+            // The process exits without removing the nodes' files, and nextest runs a process for each test.
+            let small_files = [("journal_bytes", "4194304"), ("disk_reserve_bytes", "0")];
+            let cluster = klamm_testkit::Cluster::with_settings(3, &small_files).await;
+            let cluster = cluster.expect("the cluster starts");
             tell.send(cluster.bootstrap().to_owned()).unwrap();
             // The cluster lives as long as the process.
             std::future::pending::<()>().await;

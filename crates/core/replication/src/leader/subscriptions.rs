@@ -61,13 +61,12 @@ impl Leader {
         }
         let answer = match compare(ctx.log, self.epoch, &subscribe, tiered_end) {
             accepted @ SubscribeAnswer::Accepted { .. } => peer.check_recopy(ctx, &subscribe).unwrap_or(accepted),
-            restart @ SubscribeAnswer::Tiered(_) => {
-                // The restarted log has leader epochs, so its subscription will not show that it is empty.
-                peer.recopy_offset = Some(Offset(0));
-                restart
-            }
             other => other,
         };
+        if let SubscribeAnswer::Tiered(_) = answer {
+            // The restarted log has leader epochs, so its subscription will not show that it is empty.
+            peer.recopy_offset = Some(Offset(0));
+        }
         if let SubscribeAnswer::Refused { .. } = answer {
             ctx.effects.push(Effect::Raise(Alarm::FollowerAheadOfMetadata {
                 follower: subscribe.follower,

@@ -100,10 +100,7 @@ impl Setup {
     /// A cluster without a bucket, whose brokers have one disk each.
     fn draw_cluster(seed: u64, options: &Options) -> Setup {
         let rng = &mut Rng::new(seed);
-        let durability = match rng.below(3) {
-            0 => Durability::Replicated,
-            _ => Durability::Fsync,
-        };
+        let durability = [Durability::Replicated, Durability::Fsync, Durability::Fsync][rng.below(3) as usize];
         let min_insync_replicas = if rng.below(5) == 0 { 1 } else { 2 };
         let allows = |change| change != Change::Durability || options.durability_changes == Switch::On;
         let changes: Vec<Change> = [
