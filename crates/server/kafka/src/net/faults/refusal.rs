@@ -293,6 +293,16 @@ mod tests {
     use super::*;
     use crate::FaultSubject;
 
+    /// The codes of an AddPartitionsToTxn response, which [`Errors`] does not count.
+    fn partition_errors(chunks: &[Bytes], version: i16) -> Vec<i16> {
+        let frame = Bytes::from(chunks.concat()).slice(LENGTH_BYTES..);
+        let mut reader = Reader::new(&frame);
+        wire::read_response_header(&mut reader, ApiKey::AddPartitionsToTxn, version).unwrap();
+        let response = wire::AddPartitionsToTxnResponse::decode(&mut reader, version).unwrap();
+        let partitions = &response.results_by_topic_v3_and_below[0].results_by_partition;
+        partitions.iter().map(|one| one.partition_error_code).collect()
+    }
+
     #[test]
     fn a_refusal_carries_its_error_in_every_version() {
         let (code, mut refusable) = (ErrorCode::RequestTimedOut, 0);
@@ -316,7 +326,17 @@ mod tests {
                     is_incremental_fetch: false,
                 };
                 match instead(&asked, code.code()) {
-                    Ok(Reply::Frame(_, errors)) => assert_eq!(errors.names().as_deref(), Some(code.name())),
+                    Ok(Reply::Frame(chunks, _)) if api.key == ApiKey::AddPartitionsToTxn => {
+                        assert_eq!(
+                            partition_errors(&chunks, version),
+                            [code.code(); 2],
+                            "version {version}"
+                        );
+                    }
+                    Ok(Reply::Frame(_, errors)) => {
+                        let names = errors.names();
+                        assert_eq!(names.as_deref(), Some(code.name()), "{} version {version}", api.key);
+                    }
                     Err(RequestError::NotServed(_)) => continue,
                     other => panic!("{} version {version}: {other:?}", api.key),
                 }
