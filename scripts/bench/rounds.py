@@ -94,7 +94,7 @@ class Round:
 
 
 def warm_up(kafka: Cluster, measured: list[Case]) -> None:
-    """Applies load until the rate stops rising and the JIT compilers calm down. On busy cores, the rate looks steady first."""
+    """Applies load until the rate stops rising and the JIT compilers calm down."""
     loads = {case.name: OPTIONAL_JIT_LOAD_SECONDS.get(case.name) for case in measured} | JIT_LOAD_SECONDS
     best, steady = 0.0, 0
     for _ in range(JIT_PASSES_MAX):
@@ -104,7 +104,7 @@ def warm_up(kafka: Cluster, measured: list[Case]) -> None:
                 if seconds := loads.get(case.name):
                     reports[case.name] = franz.measure(case, kafka, _create_topics(case, kafka, []), 0, seconds)
         rate, percent = reports["full-6"]["megabytes_per_second"], jit.percent()
-        print(f"warming up: {rate:.0f} MB/s; the JIT compilers took {percent:.0f} % of Kafka's CPU time", file=sys.stderr)
+        print(f"warming up: {rate:.0f} MB/s; JIT took {percent:.0f} % of Kafka's CPU time", file=sys.stderr)
         steady = 0 if rate >= best * perf_test.IMPROVEMENT_MIN else steady + 1
         best = max(best, rate)
         if steady >= perf_test.STEADY_WINDOWS and percent < JIT_PERCENT_MAX:
