@@ -18,7 +18,7 @@ SESSION_TIMEOUT_MS = 10_000
 def streams_home(version: str) -> Path:
     """Downloads a release of Kafka Streams with its tests."""
     home = Path(f"{JARS}-streams-{version}")
-    if not (home / f"lib/kafka-streams-{version}-test.jar").exists():
+    if not (home / f"lib/kafka-clients-{version}-test.jar").exists():
         maven = [
             "mvn",
             "--quiet",
@@ -45,7 +45,7 @@ class Application(contextlib.ExitStack):
     def __init__(self, cluster: Cluster, folder: Path, name: str, version: str, standbys: int) -> None:
         super().__init__()
         self.cluster, self.folder, self.name, self.home = cluster, folder, name, streams_home(version)
-        self.launched = 0
+        self.launched: list[Process] = []
         self.settings: dict[str, object] = {
             "bootstrap.servers": cluster.bootstrap,
             "application.id": name,
@@ -71,18 +71,21 @@ class Application(contextlib.ExitStack):
 
     def launch(self, number: int, program: str, arguments: list[str], settings: dict[str, object]) -> Process:
         """The program gets a file of settings as its first argument."""
-        self.launched += 1
-        file = self.folder / f"instance-{number}-run-{self.launched}.properties"
+        file = self.folder / f"instance-{number}-run-{len(self.launched)}.properties"
         settings = self.settings | {"state.dir": self.folder / f"state-{number}"} | settings
         if settings.get("group.protocol") == "classic":
             settings |= self.classic_settings
         file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
-        return self.enter_context(start([*jvm(self.home), program, str(file), *arguments], file.with_suffix(".out")))
+        command = [*jvm(self.home), program, str(file), *arguments]
+        self.launched.append(self.enter_context(start(command, file.with_suffix(".out"))))
+        return self.launched[-1]
 
     def wait_until_stable(self, kind: str, members: int) -> dict[str, Any]:
         group: dict[str, Any] = {}
 
         def is_stable() -> bool:
+            failed = [one.output.stem for one in self.launched if one.process.poll() == 1]
+            assert not failed, f"these programs have failed: {failed}"
             group.update(describe(self.cluster, self.name))
             return (group.get("type"), group.get("state"), len(group.get("members", []))) == (kind, "Stable", members)
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from confluent_kafka.admin import AdminClient, NewTopic
 from running import PATIENCE, Cluster, wait
 from share_workers import Process
-from streams_runner import Application
+from streams_runner import HERE, Application
 
 PROGRAM = "org.apache.kafka.streams.tests.StreamsSmokeTest"
 TOPICS = "data echo max min min-suppressed min-raw dif sum sws-raw sws-suppressed cnt avg tagg fk"
@@ -32,7 +32,7 @@ def check(klamm: str, folder: Path, version: str, protocol: str) -> str:
         settings: dict[str, object] = {"group.protocol": protocol, "num.stream.threads": 2, "commit.interval.ms": 1000}
         instances = {number: smoke.launch(number, PROGRAM, ["process"], settings) for number in INSTANCES}
         smoke.wait_until_stable(protocol, 2 * len(INSTANCES))
-        driver = smoke.launch(0, PROGRAM, ["run"], {})
+        driver = smoke.launch(0, str(HERE / "streams/SmokeDriver.java"), [], {})
         for number, count in zip(INSTANCES, KILLS, strict=True):
             wait(f"the driver has written {count} records", lambda count=count: produced(driver) >= count)
             instances[number].kill()
