@@ -118,8 +118,9 @@ def check_releases(klamm: str, folder: Path, version: str) -> str:
         counter.wait_for_all("ERROR")
         counter.stop_all()
         for number in (1, 2):
-            counter.launch(number, {"with.joins": True})
+            counter.launch(number, {"with.store": True})
         counter.check_queries()
+        assert "counter-texts-changelog" in str(describe(counter.application.cluster, "counter")["topology"])
         return f"one failure stops both instances, and the next release continues; {counter.verdict()}"
 
 

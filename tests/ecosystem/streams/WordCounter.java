@@ -24,7 +24,8 @@ import org.apache.kafka.streams.state.QueryableStoreTypes;
  * look up. Whenever its view changes, the program prints `view STATE WORD:OWNER:STANDBYS:COUNT...`, with ports for the
  * instances, and a count only for its own words.
  *
- * The setting `with.joins` adds joins with fixed partition counts, and `fail.on` names a word that stops all instances.
+ * The setting `with.store` adds a store, `with.joins` adds joins with fixed partition counts, and `fail.on` names a word
+ * that stops all instances.
  */
 public class WordCounter {
     public static void main(String[] arguments) throws Exception {
@@ -63,6 +64,9 @@ public class WordCounter {
         }).filter((key, word) -> word.startsWith("word"));
         KTable<String, Long> counts = words.groupBy((key, word) -> word, Grouped.as("by-word")).count(Materialized.as("counts"));
         counts.toStream().to("counts", Produced.valueSerde(Serdes.Long()));
+        if (settings.containsKey("with.store")) {
+            counts.mapValues(count -> count.toString(), Materialized.as("texts"));
+        }
         if (settings.containsKey("with.joins")) {
             addJoin(words, 3);
             KTable<String, String> seen = addJoin(words, 5);
