@@ -130,11 +130,11 @@ run_faults() {
 step tiering 30 needs=venv,weed,binaries reads="$python",tests/tiering
 run_tiering() { tests/tiering/run "$tested/klamm" ${quick:+--quick}; }
 
-step check 20 needs=venv,binaries reads="$python",tests/check,docs/examples
+step check 15 needs=venv,binaries reads="$python",tests/check,docs/examples
 run_check() { tests/check/run "$tested/klamm" ${quick:+--quick}; }
 
 # Installs the wheel and the npm package outside the checkout, and runs users' tests with them.
-step installed 25 needs=venv,npm,binaries reads="$python",tests/packages,deploy,docs,README.md,package.json,pyproject.toml
+step installed 18 needs=venv,npm,binaries reads="$python",tests/packages,deploy,docs,README.md,package.json,pyproject.toml
 run_installed() { tests/packages/installed "$tested/klamm" ${quick:+--quick}; }
 
 step containers 15 needs=venv,containers,binaries reads="$python",tests/containers,tests/kubernetes,deploy,scripts
@@ -146,13 +146,13 @@ run_containers() {
 step image 10 needs=venv,containers,busybox,nc,binaries reads="$python",tests/containers,deploy,scripts
 run_image() { tests/containers/kafka/run "$tested/klamm" ${quick:+--quick}; }
 
-step manual 60 needs=venv,binaries reads=.
+step manual 72 needs=venv,binaries reads=.
 run_manual() { tests/manual/run "$tested/klamm"; }
 
 step limits 10 needs=venv,binaries reads="$python",tests/limits
 run_limits() { tests/limits/run "$tested/klamm"; }
 
-step commands 16 needs=venv,binaries reads="$python",tests/kafka-commands
+step commands 18 needs=venv,binaries reads="$python",tests/kafka-commands
 run_commands() { tests/kafka-commands/run "$tested/klamm"; }
 
 step console 25 needs=npm,chromium,binaries reads=tests/console,tests/lib,crates/server/console/web

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use klamm_kafka::{Settings, advertised};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -95,6 +96,7 @@ async fn arrays_that_announce_more_than_there_is() {
     let front = front().await;
     let before = resident_bytes();
     for row in advertised::table() {
+        let mut requests = Vec::new();
         for version in row.served.min..=row.served.max {
             // 2^31 - 1, 2^31 as a negative number, and the same as unsigned varints.
             for count in [
@@ -108,10 +110,13 @@ async fn arrays_that_announce_more_than_there_is() {
                     body.extend_from_slice(&[0, 0, 0, 1, 0xff, 0xff]);
                     body.extend(std::iter::repeat_n(0, lead));
                     body.extend_from_slice(count);
-                    exchange(&front, &framed(&body)).await;
+                    requests.push(framed(&body));
                 }
             }
         }
+        // A request that happens to be valid may be held for seconds.
+        let exchanges = stream::iter(&requests).for_each_concurrent(32, |request| exchange(&front, request));
+        exchanges.await;
     }
     assert!(resident_bytes() < before + (32 << 20), "{before} {}", resident_bytes());
     assert_serves(&front).await;
