@@ -18,6 +18,8 @@ pytestmark = pytest.mark.skipif(not (shutil.which("java") and JARS.exists()), re
 def consume(cluster, count, isolation):
     """The numbers that Kafka's console consumer reads as a member of a new group."""
     java = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", f"{JARS}/*"]
+    # The configuration inside one of the jars would write a log file into the working directory.
+    java.append(f"-Dlog4j.configurationFile={JARS.parent}/log4j2.properties")
     options = {"bootstrap-server": cluster.bootstrap, "topic": "events", "isolation-level": isolation}
     options |= {"max-messages": count, "timeout-ms": TIMEOUT * 1000}
     command = [*java, "org.apache.kafka.tools.consumer.ConsoleConsumer", "--from-beginning"]
