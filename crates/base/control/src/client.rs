@@ -67,7 +67,7 @@ impl Control {
         access.map(Control::new).ok_or_else(not_running)
     }
 
-    /// False only if it is certain that no `klamm dev` runs in this directory.
+    /// Whether a `klamm dev` may be running in this directory. In case of doubt, the result is true.
     pub fn may_run_in(folder: &Path) -> bool {
         !File::open(folder.join(Access::FILE)).is_ok_and(|file| file.try_lock_shared().is_ok())
     }

@@ -119,7 +119,7 @@ impl Session<'_> {
         Ok(cleared.iter().any(|fault| fault.fired > 0))
     }
 
-    /// Injects a fault that fires once. `words` say that it has fired, and why it may not have.
+    /// Injects a fault that fires once. `hit` is the timeline's text, and `missed` explains a miss.
     async fn fail_once(
         &mut self,
         step: &Step,

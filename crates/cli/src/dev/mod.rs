@@ -1,7 +1,7 @@
 //! `klamm dev`: runs a cluster of several nodes on this machine, each in its own process, for trying out failures.
 //!
-//! It never restarts a node by itself, so that the effect of a failure stays visible. Everything that breaks or mends the
-//! cluster goes through `control`.
+//! The command never restarts a node by itself, so that the effect of a failure stays visible. Every fault and repair
+//! goes through `control`.
 //!
 //! ```text
 //!   commands, test packages ─ HTTP ─► control ─► nodes ─► signals, and orders on standard input ─► obey (in each node)

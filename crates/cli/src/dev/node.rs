@@ -210,7 +210,7 @@ async fn read_reports(
                 stage,
                 subject,
             }) => {
-                // The event is noted under the lock, so that whoever sees that the fault has fired also finds the event.
+                // The event is noted under the lock, so a caller that sees the fault as fired also finds the event.
                 let effect = shared.faults.with(|rules| {
                     let hit = rules.hit(stage, &subject)?;
                     shared.events.note(EventKind::Fault, &hit.text);

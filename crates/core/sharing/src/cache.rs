@@ -26,7 +26,7 @@ pub struct Opened(Vec<Content>);
 #[derive(Debug)]
 enum Content {
     Records(OpenBatch),
-    /// Its keys are unknown, so its records are unordered. Consumers get it as it is stored, and report the damage.
+    /// The keys are unknown, so the records are unordered. Consumers get the stored batch, and report the damage.
     Unreadable(Batch),
 }
 

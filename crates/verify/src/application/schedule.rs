@@ -31,7 +31,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// Every fault, starting with those that find the most bugs.
+    /// All faults. The faults that find the most bugs come first.
     pub const ALL: [Fault; 11] = [
         Fault::KillBeforeWrite,
         Fault::KillBeforeCommit,

@@ -47,7 +47,7 @@ impl CachedBlock {
         if headers(&bytes).try_fold((block.base, 0), follows) != Some((block.end, bytes.len())) {
             return Err(FormatError::Invalid {
                 kind: "block",
-                fault: "its batches do not have the offsets that the footer lists",
+                fault: "the batches do not have the offsets that the footer lists",
             });
         }
         let offsets = block.base..block.end;

@@ -152,7 +152,7 @@ impl Watched {
         }
     }
 
-    /// The leader never sees the failed batches, so it could not tell that a new producer's later batches overtake them.
+    /// The leader never sees a failed batch, and so would accept a new producer's later batches out of order.
     fn keep_order(&self) {
         let (mut refused, now) = (self.client.refused_batches.lock(), self.client.shared.now());
         for topic in &self.summary.topics {

@@ -1,4 +1,4 @@
-//! Reads from a request which topics, groups and transactions it names, and what a refusal must repeat.
+//! Extracts a request's topics, groups and transactional ids, and the fields that an error response must echo.
 
 use bytes::Bytes;
 use klamm_coordinator::Producer;
