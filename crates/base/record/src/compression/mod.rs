@@ -2,6 +2,7 @@
 //!
 //! Decompression never returns more bytes than the caller allows, whatever size the data claims to have.
 
+mod lz4;
 mod snappy;
 mod unpack;
 
@@ -152,7 +153,10 @@ fn zstd(block: &[u8], level: i32) -> Result<Vec<u8>, CodecFailure> {
 fn open_stream(codec: Compression, data: &[u8]) -> Result<Box<dyn Read + '_>, DecompressError> {
     Ok(match codec {
         Compression::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(data)),
-        Compression::Lz4 => Box::new(lz4_flex::frame::FrameDecoder::new(data)),
+        Compression::Lz4 => match lz4::LargeBlocks::open(data) {
+            Some(blocks) => Box::new(blocks),
+            None => Box::new(lz4_flex::frame::FrameDecoder::new(data)),
+        },
         _ => Box::new(zstd::stream::read::Decoder::with_buffer(data).map_err(|error| corrupt(codec, error))?),
     })
 }
