@@ -38,6 +38,7 @@ const ROOMS: &[&str] = &[
     "partitions/state/log_starts",
     "partitions/state/mailbox",
     "partitions/state/produce_trace",
+    "partitions/state/replies",
     "partitions/state/roles",
     "partitions/state/share_call",
     "partitions/state/shares",

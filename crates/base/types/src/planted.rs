@@ -81,6 +81,8 @@ bugs! {
     IgnoreJournal "ignore-journal";
     /// Log: a flush does not sync the segments that were closed since the last flush.
     FlushOpenSegmentOnly "flush-open-segment-only";
+    /// Log: a flush syncs the segment without first writing the deferred batches.
+    SyncWithoutDeferred "sync-without-deferred";
     /// Log: a flush does not sync the directory.
     FlushWithoutDirectory "flush-without-directory";
     /// Log: a flush syncs nothing.

@@ -65,6 +65,9 @@ pub(crate) struct Follower {
     log_start_asked: LogStartOffset,
     /// The offset for which this log began anew. It may lie inside the first batch.
     begins_for: LogStartOffset,
+    /// The tiered end at which this log began anew, and the leader epoch before it. The log itself forgets that epoch if
+    /// its log start is at the tiered end, and the leader would then order the same restart again and again.
+    tier_start: Option<(Offset, LeaderEpoch)>,
     /// No batch is appended until the stored recopy offset has reached this one.
     recopy_offset_min: Offset,
     /// The leader has accepted a subscription, so this log is a prefix of the leader's log.
@@ -95,6 +98,7 @@ impl Follower {
             leader_log_start: LogStartOffset(0),
             log_start_asked: LogStartOffset(0),
             begins_for: LogStartOffset(0),
+            tier_start: None,
             recopy_offset_min: Offset(0),
             has_matched: false,
         }
@@ -139,7 +143,7 @@ impl Follower {
             }
             SubscribeAnswer::Recopy { log_start, producers } => {
                 // The leader has all of these records that are still valid, so nothing is lost.
-                self.begins_for = log_start;
+                (self.begins_for, self.tier_start) = (log_start, None);
                 self.state = State::Cutting;
                 ctx.log.want_restart(log_start.into(), producers);
             }
@@ -350,12 +354,13 @@ impl Follower {
         self.appends_before = ctx.log.accepted;
         let throttle = self.throttle();
         Allowance::reset(&mut self.allowance, throttle, ctx.effects);
+        let tier_start = self.tier_start.filter(|&(at, _)| at == ctx.log.accepted);
         ctx.effects.push(Effect::SubscribeTo(effect::SubscribeTo {
             leader: self.leader,
             subscription: self.subscription,
             leader_epoch: self.epoch,
             next_offset: self.next_offset(ctx),
-            last_epoch: ctx.log.last_epoch(),
+            last_epoch: tier_start.map_or(ctx.log.last_epoch(), |(_, epoch)| epoch),
             credit_bytes: if throttle.is_some() { 0 } else { ctx.limits.credit_bytes },
         }));
     }
@@ -410,11 +415,12 @@ impl Follower {
             return self.wait(ctx);
         }
         (self.state, self.begins_for) = (State::Cutting, LogStartOffset(0));
+        self.tier_start = Some((start.offset(), start.epochs.before(start.offset())));
         ctx.log.want_restart_at_tier(start);
     }
 
     fn begin_cutting(&mut self, ctx: &mut Context<'_>, to: Offset) {
-        ctx.log.has_diverged = true;
+        (ctx.log.has_diverged, self.tier_start) = (true, None);
         let high_watermark = ctx.log.high_watermark;
         // An empty log that begins a little earlier loses nothing.
         if to < high_watermark.into() && !ctx.log.is_empty() {

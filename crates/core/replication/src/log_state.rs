@@ -93,6 +93,8 @@ pub(crate) struct LogState {
     pub flushing: Option<FlushId>,
     pub flushes_given: u64,
     flush_due: bool,
+    /// Written since the latest flush was started.
+    uncovered_bytes: u64,
     /// The end of the latest flush that was started.
     flushing_to: Offset,
     /// When the [`FlushLimits`] require the next flush.
@@ -135,6 +137,7 @@ impl LogState {
             flushing: None,
             flushes_given: 0,
             flush_due: false,
+            uncovered_bytes: 0,
             flushing_to: Offset(0),
             flush_at: None,
             mark: match opened.unflushed_mark {
@@ -191,6 +194,7 @@ impl LogState {
         }
         let done = self.pending.pop_front()?;
         self.written = done.next_offset;
+        self.uncovered_bytes += done.bytes;
         Some(done)
     }
 
@@ -229,6 +233,10 @@ impl LogState {
             (Durability::Replicated, UnflushedMark::Set | UnflushedMark::Untold) => Durability::Replicated,
             _ => Durability::Fsync,
         }
+    }
+
+    pub fn has_no_mark(&self) -> bool {
+        self.mark == UnflushedMark::Absent
     }
 
     /// The offset up to which this replica's own records count under the topic's durability.
@@ -281,7 +289,8 @@ impl LogState {
     }
 
     /// Requests a flush once the records that no flush covers yet have reached a limit.
-    pub fn check_flush_limits(&mut self, now: Moment, limits: FlushLimits) {
+    pub fn check_flush_limits(&mut self, now: Moment, limits: FlushLimits, bytes_max: u64) {
+        self.flush_due |= self.uncovered_bytes > bytes_max;
         let covered = self.flushing.map_or(self.flushed, |_| self.flushing_to);
         self.flush_at = limits.deadline(now, self.written.0 - covered.0, self.flush_at);
         self.flush_due |= self.flush_at.take_if(|at| *at <= now).is_some();
@@ -399,7 +408,7 @@ impl LogState {
                     self.flushes_given += 1;
                     let flush = FlushId(self.flushes_given);
                     self.flushing = Some(flush);
-                    (self.flushing_to, self.flush_at) = (self.written, None);
+                    (self.flushing_to, self.flush_at, self.uncovered_bytes) = (self.written, None, 0);
                     effects.push(Effect::Flush(effect::Flush {
                         flush,
                         up_to: self.written,

@@ -113,7 +113,8 @@ pub struct Limits {
     pub push_bytes_max: u64,
     /// How many bytes a follower lets its leader send beyond what it has written.
     pub credit_bytes: u64,
-    /// If a follower that catches up has more unflushed bytes than this, it grants credit only for flushed bytes.
+    /// A replica with more unflushed bytes starts a flush even if nobody waits for it, because a large sync would stall
+    /// appends. A follower that catches up then also grants credit only for flushed bytes.
     pub unflushed_bytes_max: u64,
     /// How far a leader may be ahead of its in-sync replicas before producers must wait.
     pub ahead_bytes_max: u64,

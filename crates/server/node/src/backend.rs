@@ -195,10 +195,10 @@ impl Metadata for NodeBackend {
 }
 
 impl Records for NodeBackend {
-    fn produce(&self, request: ProduceRequest) -> BoxFuture<'static, ProduceTicket> {
+    fn produce(&self, batches: Vec<ProduceRequest>) -> BoxFuture<'static, ProduceTicket> {
         let partitions = self.partitions.clone();
-        let handed = async move { partitions.produce(request).await };
-        handed.map(|ticket| async move { ticket.wait().await }.boxed()).boxed()
+        let handed = async move { partitions.produce_all(batches.into_iter()).await };
+        handed.map(|tickets| tickets.wait().boxed()).boxed()
     }
 
     fn fetch(&self, request: FetchRequest) -> BoxFuture<'static, Vec<FetchedPartition>> {

@@ -7,8 +7,13 @@ use std::ops::Range;
 
 use klamm_types::Offset;
 
+use crate::deferred::Caching;
 use crate::log::Log;
+use crate::tail::COPY_MAX;
 
+/// Larger writes through the page cache are no cheaper per byte.
+const CACHED_PIECE_BYTES: usize = 64 << 10;
+const UNCACHED_PIECE_BYTES: usize = 8 << 20;
 /// Pages are evicted in steps of this size, and at least this much stays cached for the consumers of a failover.
 const EVICTION_STEP_BYTES: u64 = 256 << 10;
 /// The kernel skips a large folio that straddles the end of a range, so consecutive ranges overlap.
@@ -38,8 +43,41 @@ impl Log {
             .extend_max(demand.unreplicated_from.map(|from| (from, demand.bytes_max)));
         self.tail.set_max(demand.bytes_max.min(self.config.tail_bytes_max));
         // A compacted log is read again by compaction, and by a coordinator that takes over.
-        self.evicts_pages =
-            demand.unreplicated_from.is_none() && !demand.has_consumers && self.config.compaction.is_none();
+        let is_read = demand.unreplicated_from.is_some() || demand.has_consumers || self.config.compaction.is_some();
+        self.writing.caching = if is_read { Caching::Cached } else { Caching::Uncached };
+        self.writing.share_bytes = demand.bytes_max;
+    }
+}
+
+/// How a log's batches get into its file.
+#[derive(Debug)]
+pub(crate) struct WritePolicy {
+    /// If nobody is expected to read the log, flushes bypass the page cache and evict the log's pages from it.
+    pub caching: Caching,
+    /// The log's share of the broker's memory.
+    share_bytes: usize,
+    pub may_defer: bool,
+}
+
+impl Default for WritePolicy {
+    fn default() -> WritePolicy {
+        WritePolicy {
+            caching: Caching::Cached,
+            share_bytes: usize::MAX,
+            may_defer: false,
+        }
+    }
+}
+
+impl WritePolicy {
+    /// How many bytes may wait to be written, including those of an append of `size` bytes.
+    pub fn deferred_bytes_max(&self, size: usize) -> usize {
+        match self.caching {
+            _ if !self.may_defer => 0,
+            // Only a flush can bypass the page cache, because such a write waits for the device.
+            Caching::Uncached if size > COPY_MAX => self.share_bytes.min(UNCACHED_PIECE_BYTES),
+            Caching::Uncached | Caching::Cached => self.share_bytes.min(CACHED_PIECE_BYTES),
+        }
     }
 }
 

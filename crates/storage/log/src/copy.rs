@@ -13,6 +13,7 @@ use std::sync::{Arc, Weak};
 use klamm_types::Offset;
 use klamm_types::planted::{Bug, is_planted};
 
+use crate::deferred::Caching;
 use crate::disk::{Disk, EntryKind, OpenMode};
 use crate::epochs::{EPOCHS_FILE, EpochsToSave, save_epochs};
 use crate::error::{ChangeError, DiskError};
@@ -147,6 +148,9 @@ impl LogCopy {
                 .map_or((0, false), |copied| (copied.bytes, copied.is_complete));
             if is_complete {
                 continue;
+            }
+            if let Some(files) = listed.files.upgrade() {
+                files.write_deferred(Caching::Cached)?;
             }
             let to = listed.size.min(from.saturating_add(bytes_max - total));
             if !self.copy_file(log, &names::path(&log.dir, base, names::LOG), Some(from..to))? {

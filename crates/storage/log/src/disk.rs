@@ -20,11 +20,16 @@ use std::sync::Arc;
 
 use klamm_types::Timestamp;
 
+pub(crate) mod buffer;
+mod direct;
 mod real;
 pub mod sim;
 
 pub use real::RealDisk;
 pub use sim::SimDisk;
+
+/// The alignment of direct writes, and the unit in which file systems allocate space.
+pub(crate) const BLOCK: usize = 4096;
 
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,6 +124,18 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// Writes all buffers, one after another, from `position` on, in one system call where the system allows.
     /// After an error any part may have been written. MUST NOT report `Interrupted`.
     fn write_at(&self, buffers: &[IoSlice<'_>], position: u64) -> io::Result<()>;
+
+    /// Like [`DiskFile::write_at`], for bytes that nobody is expected to read soon. Bypasses the page cache where the
+    /// system allows, and then waits for the device.
+    fn write_uncached(&self, buffers: &[IoSlice<'_>], position: u64) -> io::Result<()> {
+        self.write_at(buffers, position)
+    }
+
+    /// Reserves disk space, so that writing these bytes cannot fail on a full disk. The length stays as it is, and
+    /// [`DiskFile::set_size`] frees the space beyond it. `Unsupported` if the file system cannot promise this.
+    fn reserve(&self, _bytes: Range<u64>) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 
     /// Overwrites existing bytes; they are durable when this returns. In a file that was opened directly, the address,
     /// the length and the position MUST be multiples of 4096.

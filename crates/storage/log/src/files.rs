@@ -11,6 +11,7 @@ use std::sync::{Arc, Weak};
 use klamm_types::Offset;
 use parking_lot::Mutex;
 
+use crate::deferred::{Caching, Deferred};
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
 use crate::names;
@@ -46,6 +47,7 @@ pub(crate) struct SegmentFiles {
     /// Compaction has put another transaction index in place of the one that belongs to these files.
     index_replaced: AtomicBool,
     state: Mutex<State>,
+    pub deferred: Deferred,
 }
 
 #[derive(Debug, Default)]
@@ -65,6 +67,7 @@ impl SegmentFiles {
             base,
             index_replaced: AtomicBool::new(false),
             state: Mutex::default(),
+            deferred: Deferred::default(),
         })
     }
 
@@ -117,6 +120,13 @@ impl SegmentFiles {
         let file = self.disk.open(&path, mode).map_err(DiskError::at("opening", &path))?;
         state.handles[part as usize] = Some(file.clone());
         Ok(file)
+    }
+
+    /// Writes the deferred batches. MUST precede every read or copy of the open segment that may wait for the disk. A
+    /// read that may not wait treats them like bytes that are not in the page cache.
+    pub fn write_deferred(&self, caching: Caching) -> Result<(), DiskError> {
+        let written = self.deferred.write(caching);
+        written.map_err(disk_error("writing", self, Part::Log))
     }
 
     /// Closes the files that no job is using.

@@ -18,6 +18,7 @@ use klamm_types::planted::{Bug, is_planted};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::cache::pages_to_evict;
+use crate::deferred::Caching;
 use crate::disk::Disk;
 use crate::epochs::{EpochsToSave, save_epochs};
 use crate::error::{DiskError, Failure, FlushError};
@@ -165,6 +166,7 @@ pub struct FlushJob {
     disk: Arc<dyn Disk>,
     dir: Arc<Path>,
     parts: Vec<FlushPart>,
+    caching: Caching,
     epochs: Option<EpochsToSave>,
     to: Offset,
     /// Unflushed bytes below `to`.
@@ -228,6 +230,9 @@ impl FlushJob {
             if is_planted(Bug::FlushOpenSegmentOnly) && !matches!(part.kind, PartKind::Open) {
                 continue;
             }
+            if !is_planted(Bug::SyncWithoutDeferred) {
+                part.files.write_deferred(self.caching)?;
+            }
             sync_file(&part.files, Part::Log)?;
             syncs += 1;
             if let Some(bytes) = &part.evict
@@ -271,7 +276,8 @@ impl Log {
             .map_or(0, |clean| clean + 1);
         let part = |(index, segment): (usize, &Segment)| FlushPart {
             files: segment.files.clone(),
-            evict: pages_to_evict(segment.size, self.unflushed_bytes).filter(|_| self.evicts_pages),
+            evict: pages_to_evict(segment.size, self.unflushed_bytes)
+                .filter(|_| self.writing.caching == Caching::Uncached),
             kind: match index < open {
                 true => PartKind::Sealed {
                     indexes_durable: segment.indexes_durable.clone(),
@@ -285,6 +291,7 @@ impl Log {
             disk: self.disk.clone(),
             dir: self.dir.clone(),
             parts: self.segments.iter().enumerate().skip(first).map(part).collect(),
+            caching: self.writing.caching,
             epochs: behind.then(|| self.epochs_to_save()),
             to: self.log_end_offset(),
             bytes: self.unflushed_bytes,
@@ -319,6 +326,10 @@ impl Log {
     /// Gives up the log without a flush. Waits for a running flush job and cancels the others, because they find their
     /// files by path, and another log may get that path.
     pub fn abandon(self) {
+        // The directory may be set aside instead of deleted.
+        if let Err(error) = self.write_deferred() {
+            tracing::warn!(%error, "writing the last batches of a released log failed");
+        }
         let _guard = self.shared.lock_syncs();
         self.shared.next_generation();
     }

@@ -39,6 +39,7 @@ mod cache;
 mod compaction;
 mod config;
 mod copy;
+mod deferred;
 pub mod disk;
 mod epochs;
 mod error;

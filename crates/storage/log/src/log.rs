@@ -6,14 +6,13 @@
 //!
 //! ```text
 //!   log start                     flushed            log end
-//!       │  deleted below, or      │  on the disk     │  written to the file
+//!       │  deleted below, or      │  on the disk     │  appended
 //!       ▼  about to be            ▼  below here      ▼  below here
 //!   ────┼──────────┬──────────┬───┼───────────┬──────┤
 //!       │ segment  │ segment  │ segment       │ open segment
 //! ```
 
 use std::collections::VecDeque;
-use std::io::IoSlice;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -22,8 +21,10 @@ use klamm_types::{EpochStart, LeaderEpoch, Offset, Timestamp};
 use parking_lot::Mutex;
 
 use crate::aborted::AbortedIndex;
+use crate::cache::WritePolicy;
 use crate::compaction::recopy::RecopyOffset;
 use crate::config::LogConfig;
+use crate::deferred::{Allowance, Caching};
 use crate::disk::Disk;
 use crate::epochs::EpochCache;
 use crate::error::{AppendError, DiskError, Failure};
@@ -52,8 +53,7 @@ pub struct Log {
     /// Bytes appended since this log was opened and not flushed. Truncated bytes count until the next flush.
     pub(crate) unflushed_bytes: u64,
     pub(crate) tail: Tail,
-    /// Nobody is expected to read this log, so flushes evict its pages from the page cache.
-    pub(crate) evicts_pages: bool,
+    pub(crate) writing: WritePolicy,
     pub(crate) shared: Arc<Shared>,
     pub(crate) aborted: AbortedIndex,
     /// Transaction indexes are incomplete from here on.
@@ -145,12 +145,26 @@ impl Log {
         self.config = config;
     }
 
+    /// Allows or forbids later appends to keep their batches in memory, where a killed process loses them.
+    pub fn set_deferring(&mut self, may_defer: bool) {
+        self.writing.may_defer = may_defer;
+    }
+
+    /// Writes the batches that appends have kept in memory.
+    ///
+    /// # Errors
+    /// The disk failed. The batches stay in memory.
+    pub fn write_deferred(&self) -> Result<(), DiskError> {
+        self.active().files.write_deferred(Caching::Cached)
+    }
+
     /// Closes the files of an idle partition, which are opened again when needed, and drops its recent batches from
     /// memory. Files with unflushed bytes stay open, because a handle that is opened later may not report a lost write.
     pub fn release_files(&mut self) {
         self.tail.release();
         for segment in &self.segments {
             if segment.end <= self.flushed {
+                segment.end_reservation();
                 segment.files.release();
             }
         }
@@ -181,8 +195,8 @@ impl Log {
     /// Writes batches to the end of the log. `now` decides whether a segment without timestamps is too old, and for how
     /// long the batches stay in memory.
     ///
-    /// The batches must continue the log without gaps, and their leader epochs must not decrease. They are written, not
-    /// flushed.
+    /// The batches must continue the log without gaps, and their leader epochs must not decrease. They are not
+    /// flushed, and their write may be deferred (see [`Log::set_deferring`]).
     ///
     /// # Errors
     /// After [`AppendError::Write`] the log has failed, and [`Log::log_end_offset`] shows what it holds. Other errors
@@ -240,6 +254,8 @@ impl Log {
         if self.shared.failure() == Some(Failure::Write) {
             self.shared.mend();
         }
+        // A reservation would take the little space that there is.
+        self.writing.may_defer = false;
         let end = self.log_end_offset();
         let written = batches.iter().take_while(|batch| batch.base_offset() < end).count();
         let (written, missing) = batches.split_at(written);
@@ -300,6 +316,11 @@ impl Log {
 
     fn write(&mut self, batches: &[Batch], now: Timestamp) -> Result<(), AppendError> {
         let interval = self.config.index_interval_bytes;
+        let allowance = Allowance {
+            bytes_max: self.writing.deferred_bytes_max(batches.iter().map(Batch::size).sum()),
+            segment_bytes: self.config.segment_bytes,
+            now,
+        };
         let Log {
             segments,
             epochs,
@@ -307,7 +328,11 @@ impl Log {
             ..
         } = self;
         let active = segments.last_mut().expect("a log has a segment at any time");
-        write_batches(active, batches).map_err(|cause| {
+        let written = active.files.open(Part::Log).and_then(|file| {
+            let appended = active.files.deferred.append(&file, active.size, batches, allowance);
+            appended.map_err(disk_error("writing", &active.files, Part::Log))
+        });
+        written.map_err(|cause| {
             shared.fail(Failure::Write);
             AppendError::Write(cause)
         })?;
@@ -338,16 +363,4 @@ impl Log {
         self.snapshot_due = true;
         Ok(())
     }
-}
-
-fn write_batches(active: &Segment, batches: &[Batch]) -> Result<(), DiskError> {
-    let file = active.files.open(Part::Log)?;
-    let written = match batches {
-        [one] => file.write_at(&[IoSlice::new(one.bytes())], active.size),
-        many => {
-            let buffers: Vec<IoSlice<'_>> = many.iter().map(|batch| IoSlice::new(batch.bytes())).collect();
-            file.write_at(&buffers, active.size)
-        }
-    };
-    written.map_err(disk_error("writing", &active.files, Part::Log))
 }

@@ -21,6 +21,7 @@ use klamm_types::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
 
 use crate::aborted::{self, Scanned};
+use crate::cache::WritePolicy;
 use crate::config::LogConfig;
 use crate::disk::{Disk, read_small};
 use crate::epochs::{EPOCHS_FILE, EpochCache};
@@ -358,7 +359,7 @@ impl Opening {
             recopy,
             tiered_epochs,
             tail: Tail::new(self.config.tail_bytes_max),
-            evicts_pages: false,
+            writing: WritePolicy::default(),
             disk: self.disk,
             dir: self.dir,
             config: self.config,

@@ -9,6 +9,7 @@ use klamm_record::BatchHeader;
 use klamm_types::{Offset, Timestamp};
 
 use crate::config::LogConfig;
+use crate::deferred::Caching;
 use crate::disk::Disk;
 use crate::error::DiskError;
 use crate::files::{Part, SegmentFiles, disk_error};
@@ -172,8 +173,20 @@ impl Segment {
         Ok(())
     }
 
-    /// Completes both index files, at a roll or a clean stop. They are not durable yet.
+    /// Frees the disk space that is reserved beyond the end. No batch may be deferred.
+    pub fn end_reservation(&self) {
+        if self.files.deferred.end_reservation(self.size)
+            && let Some(file) = self.files.opened(Part::Log)
+            && let Err(error) = file.set_size(self.size)
+        {
+            tracing::debug!(%error, "freeing the reserved space of a segment failed");
+        }
+    }
+
+    /// Completes the batch file and both index files, at a roll or a clean stop. They are not durable yet.
     pub fn seal(&mut self) -> Result<(), DiskError> {
+        self.files.write_deferred(Caching::Cached)?;
+        self.end_reservation();
         self.add_time_entry();
         let file = self.files.create(Part::Index)?;
         let result = self.index.finish(&*file);
@@ -221,7 +234,10 @@ pub(crate) enum Hint {
 impl SegmentView {
     pub fn extent(&self, start: u64, wait: Wait) -> Result<Extent, ReadFault> {
         let file = match wait {
-            Wait::Allowed => self.files.open(Part::Log)?,
+            Wait::Allowed => {
+                self.files.write_deferred(Caching::Cached)?;
+                self.files.open(Part::Log)?
+            }
             Wait::Never => self.files.opened(Part::Log).ok_or(ScanError::WouldBlock)?,
         };
         Ok(Extent {

@@ -12,7 +12,7 @@ use klamm_record::{Batch, BatchHeader, split_first};
 use klamm_types::{Offset, Timestamp};
 
 /// Batches up to this size are copied.
-const COPY_MAX: usize = 16 << 10;
+pub(crate) const COPY_MAX: usize = 16 << 10;
 /// So many of the newest entries are searched one by one.
 const NEAR_END_ENTRIES: usize = 8;
 const BLOCK_MIN: usize = 4 << 10;

@@ -4,6 +4,7 @@
 mod basics;
 mod caching;
 mod compaction;
+mod deferring;
 mod disk_suite;
 mod faults;
 mod machine;

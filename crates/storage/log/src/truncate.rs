@@ -43,6 +43,7 @@ impl Log {
         if offset < start || offset > end {
             return Err(ChangeError::OutOfRange { offset, start, end });
         }
+        self.write_deferred()?;
         let number = self.segments.partition_point(|segment| segment.base <= offset).max(1) - 1;
         let segment = &self.segments[number];
         Ok((number, cut_place(&segment.view(&self.config), segment, offset)?))
@@ -267,6 +268,7 @@ fn walk_to_cut(view: &SegmentView, start: u64, offset: Offset) -> Result<Option<
 fn cut_segment(segment: &mut Segment, place: CutPlace) -> Result<(), DiskError> {
     let files = segment.files.clone();
     let log = files.open(Part::Log)?;
+    files.deferred.end_reservation(place.position);
     log.set_size(place.position)
         .map_err(disk_error("truncating", &files, Part::Log))?;
     log.sync_data().map_err(disk_error("syncing", &files, Part::Log))?;

@@ -120,10 +120,16 @@ fn a_mirror_can_be_tiered() {
     assert_eq!(outcomes(49..50, options)[0].violation, None);
 }
 
-/// A leader uploads a record, and the next leader has compacted that record and its tombstone away.
+/// In this seed, a leader has expired tombstones above the tiered end, and replaces the objects.
 #[test]
 fn tiering_a_formerly_compacted_topic_brings_no_deleted_key_back() {
-    let outcome = run(2410, Options::default(), Keep::Nothing);
+    let options = Options {
+        tiering: Some(Switch::On),
+        eager_compaction: Some(Switch::On),
+        mirroring: Some(Switch::Off),
+        ..Options::default()
+    };
+    let outcome = run(208, options, Keep::Nothing);
     assert_eq!(outcome.violation, None);
     assert!(outcome.counts.replaced_tiers > 0);
 }

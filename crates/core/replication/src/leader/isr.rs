@@ -76,14 +76,14 @@ impl Leader {
             return;
         }
         self.propose_after = None;
-        let wanted = self.wanted_isr(ctx);
         let uncertain = self.proposal.as_ref().is_some_and(|proposal| proposal.uncertain);
         // After an uncertain attempt even the committed ISR is requested again: whichever attempt the controller
         // applies, the others then have a stale partition epoch.
-        if wanted == self.view.isr && !uncertain {
+        if self.wanted_isr(ctx).eq(self.view.isr.iter().copied()) && !uncertain {
             self.proposal = None;
             return;
         }
+        let wanted: BTreeSet<NodeId> = self.wanted_isr(ctx).collect();
         *ctx.attempts += 1;
         let attempt = AlterAttempt(*ctx.attempts);
         let proposal = self.proposal.get_or_insert_default();
@@ -264,8 +264,9 @@ impl Leader {
         deadline
     }
 
-    fn wanted_isr(&self, ctx: &Context<'_>) -> BTreeSet<NodeId> {
-        let stays = |node: &NodeId| {
+    /// The members that stay, in ascending order, and then those that join.
+    fn wanted_isr(&self, ctx: &Context<'_>) -> impl Iterator<Item = NodeId> {
+        let stays = move |node: &NodeId| {
             let lost_data = self.peers.get(node).is_some_and(|peer| peer.lost_data);
             *node == ctx.me || !(self.late.contains(node) || lost_data)
         };
@@ -275,8 +276,8 @@ impl Leader {
             .replicas
             .iter()
             .copied()
-            .filter(|&node| self.may_join(ctx, node));
-        staying.chain(joining).collect()
+            .filter(move |&node| self.may_join(ctx, node));
+        staying.chain(joining)
     }
 
     /// A replica may join when its broker is active and it holds everything committed, all records from before this

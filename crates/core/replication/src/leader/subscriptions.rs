@@ -171,6 +171,14 @@ impl Leader {
         }
     }
 
+    /// Whether the push has sent an in-sync follower the rest of the log. That changes nothing but what to send next, so
+    /// the step can skip its other checks. Every batch causes such a step for each follower.
+    pub fn is_routine(&mut self, log: &LogState, pushed: &event::Pushed) -> bool {
+        let is_complete = pushed.next == log.written && self.view.isr.contains(&pushed.follower);
+        let subscription = self.subscription(pushed.follower, pushed.subscription);
+        is_complete && subscription.is_some_and(|one| one.sent < pushed.next && one.lane == Lane::InSync)
+    }
+
     /// Adds a grant to a follower's allowance. Returns false if the grant is stale.
     pub fn accept_grant(&mut self, grant: ThrottleGrant) -> bool {
         let subscription = self.subscription(grant.follower, grant.subscription);
@@ -196,7 +204,7 @@ impl Leader {
     }
 
     /// Sends each follower the next batches that its credit allows, or else a changed high watermark or log start.
-    pub(super) fn feed_followers(&mut self, ctx: &mut Context<'_>) {
+    pub fn feed_followers(&mut self, ctx: &mut Context<'_>) {
         let news = (ctx.log.high_watermark, ctx.log.log_start);
         let mut out_of_range = Vec::new();
         for (&follower, peer) in &mut self.peers {

@@ -161,9 +161,22 @@ impl Replica {
 
     /// Handles one event. The resulting actions are appended to `effects`.
     pub fn step(&mut self, now: Now, event: Event, effects: &mut Vec<Effect>) {
+        if let (Event::Pushed(pushed), RoleState::Leader(leader)) = (&event, &mut self.role)
+            && leader.is_routine(&self.log, pushed)
+        {
+            let ctx = &mut context!(self, now, effects);
+            leader.pushed(ctx, *pushed);
+            return leader.feed_followers(ctx);
+        }
         let before = self.role();
         let was_serving = self.fetches.len() > 0 && self.is_in_sync_follower();
+        let is_produce = matches!(&event, Event::Produce(one) if !one.timeout.is_zero());
+        let accepted = self.log.accepted;
         self.handle(now, event, effects);
+        if is_produce && self.log.accepted > accepted {
+            // Nothing follows from a new batch until it is written, and that is another step.
+            return;
+        }
         self.finish_step(now, effects);
         if was_serving && !self.is_in_sync_follower() {
             // The waiting consumers must return to the leader.
@@ -431,7 +444,8 @@ impl Replica {
             .as_ref()
             .filter(|_| !self.disk_failed)
             .map(|view| view.settings.flush_limits);
-        self.log.check_flush_limits(now.moment, limits.unwrap_or_default());
+        self.log
+            .check_flush_limits(now.moment, limits.unwrap_or_default(), self.limits.unflushed_bytes_max);
         if !self.disk_failed {
             let (need, lane) = (self.flush_need(), self.flush_lane());
             self.log.give_work(need, lane, effects);
@@ -459,29 +473,6 @@ impl Replica {
         match &self.role {
             RoleState::Follower(follower) => follower.flush_lane(&self.log, &self.limits),
             RoleState::Leader(_) | RoleState::None | RoleState::Stopped => Lane::InSync,
-        }
-    }
-
-    /// When the next [`Event::Tick`] is due; `None` if no timeout is pending. Call this after every step.
-    pub fn next_deadline(&self) -> Option<Moment> {
-        let of_role = match &self.role {
-            RoleState::Leader(leader) => leader.next_deadline(&self.log),
-            RoleState::Follower(follower) => follower.next_deadline(),
-            RoleState::None | RoleState::Stopped => self.report_at,
-        };
-        of_role.into_iter().chain(self.log.flush_at).min()
-    }
-
-    /// Checks the orderings that must hold between steps.
-    ///
-    /// # Errors
-    /// The first ordering that is violated, with the state in which it was found.
-    pub fn validate(&self) -> Result<(), String> {
-        self.log.validate()?;
-        match &self.role {
-            RoleState::Leader(leader) => leader.validate(self.me, &self.log),
-            RoleState::Follower(follower) => follower.validate(&self.log),
-            RoleState::None | RoleState::Stopped => Ok(()),
         }
     }
 }

@@ -2,7 +2,7 @@
 //! figures for metrics.
 
 use klamm_types::planted::{Bug, is_planted};
-use klamm_types::{BrokerEpoch, ErrorCode, HighWatermark, LeaderEpoch, LogStartOffset, NodeId, Offset};
+use klamm_types::{BrokerEpoch, ErrorCode, HighWatermark, LeaderEpoch, LogStartOffset, Moment, NodeId, Offset};
 
 use super::{Replica, RoleState};
 use crate::effect::Role;
@@ -21,7 +21,7 @@ pub struct LatestOffset {
 impl Replica {
     /// Adds the progress of the in-sync replicas to `totals`, and learns which of their brokers are congested. Call this
     /// after every step and before a tick.
-    pub fn share_progress(&mut self, now: klamm_types::Moment, totals: &mut crate::Throughputs) {
+    pub fn share_progress(&mut self, now: Moment, totals: &mut crate::Throughputs) {
         if let RoleState::Leader(leader) = &mut self.role {
             leader.share_progress(now, totals);
         }
@@ -33,6 +33,12 @@ impl Replica {
             RoleState::Leader(leader) => leader.has_room(),
             RoleState::Follower(_) | RoleState::None | RoleState::Stopped => true,
         }
+    }
+
+    /// Whether the shell may report an append as written while its batches are only in memory. Unflushed records count
+    /// only after [`crate::Effect::SetUnflushedMark`], so the shell MUST write such batches before it sets the mark.
+    pub fn may_defer_writes(&self) -> bool {
+        self.log.has_no_mark()
     }
 
     pub fn role(&self) -> Role {
@@ -258,6 +264,29 @@ impl Replica {
     /// This broker's registration, as the replica knows it.
     pub fn broker_epoch(&self) -> BrokerEpoch {
         self.broker_epoch
+    }
+
+    /// When the next [`crate::Event::Tick`] is due; `None` if no timeout is pending. Call this after every step.
+    pub fn next_deadline(&self) -> Option<Moment> {
+        let of_role = match &self.role {
+            RoleState::Leader(leader) => leader.next_deadline(&self.log),
+            RoleState::Follower(follower) => follower.next_deadline(),
+            RoleState::None | RoleState::Stopped => self.report_at,
+        };
+        of_role.into_iter().chain(self.log.flush_at).min()
+    }
+
+    /// Checks the orderings that must hold between steps.
+    ///
+    /// # Errors
+    /// The first ordering that is violated, with the state in which it was found.
+    pub fn validate(&self) -> Result<(), String> {
+        self.log.validate()?;
+        match &self.role {
+            RoleState::Leader(leader) => leader.validate(self.me, &self.log),
+            RoleState::Follower(follower) => follower.validate(&self.log),
+            RoleState::None | RoleState::Stopped => Ok(()),
+        }
     }
 }
 

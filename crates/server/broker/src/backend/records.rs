@@ -8,9 +8,9 @@ use crate::api::{
     PartitionError, ProduceError, ProduceRequest, Produced,
 };
 
-/// The outcome of one append. It resolves when the batch is acknowledged at the requested level, refused, or timed out.
-/// Dropping it does not cancel the append.
-pub type ProduceTicket = BoxFuture<'static, Result<Produced, ProduceError>>;
+/// The outcomes of a request's batches, in their order. It resolves when each batch is acknowledged at the requested
+/// level, refused, or timed out. Dropping it does not cancel the appends.
+pub type ProduceTicket = BoxFuture<'static, Vec<Result<Produced, ProduceError>>>;
 
 /// Appends, reads and deletes records, and looks up offsets.
 ///
@@ -20,12 +20,12 @@ pub type ProduceTicket = BoxFuture<'static, Result<Produced, ProduceError>>;
 ///        └────────────── ticket b ·········      the front end answers in its own order
 /// ```
 pub trait Records: Send + Sync {
-    /// Queues a batch. The outer future resolves when the batch is in the partition's queue; it waits while the queue
+    /// Queues batches. The outer future resolves when they are in their partitions' queues; it waits while a queue
     /// is full. If the outer futures of two batches for one partition are awaited one after the other, the batches MUST
     /// be appended in that order. The front end has checked only that the topic exists; the broker checks leadership,
     /// size, checksum, format, sequences and the in-sync replicas. The ticket MUST resolve within the request's timeout
     /// (REQUEST_TIMED_OUT) or when leadership is lost.
-    fn produce(&self, request: ProduceRequest) -> BoxFuture<'static, ProduceTicket>;
+    fn produce(&self, batches: Vec<ProduceRequest>) -> BoxFuture<'static, ProduceTicket>;
 
     /// Reads records. MUST return a result for every partition, in the order of the request. Waits up to `max_wait` for
     /// `min_bytes`, but not if a partition has an error or a diverging log, or the request names no partition. Dropping

@@ -59,7 +59,7 @@ pub use directories::DirectoryMoveStatus;
 pub use klamm_hosting::ImageSource;
 pub use klamm_partition::{LastStop, RecoveredReplica, RecoveryReport, chain, is_partition_name};
 pub use klamm_replication::AlterOutcome;
-pub use requests::produce::{CoordinatorTicket, Ticket};
+pub use requests::produce::{CoordinatorTicket, Ticket, Tickets};
 pub use start::{RecoveryReports, StartError};
 pub use state::command::AcceptedAt;
 pub use state::compaction_holds::CompactionHolds;

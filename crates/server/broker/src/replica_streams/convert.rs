@@ -42,9 +42,11 @@ pub enum MessageError {
 }
 
 /// Identifies a subscription in messages of either direction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubscriptionKey {
-    pub partition: TopicPartition,
+    /// In the form of the messages, so that a replica need not allocate it for each one.
+    pub topic_id: Bytes,
+    pub partition: PartitionId,
     pub number: SubscriptionNumber,
     pub leader_epoch: LeaderEpoch,
 }
@@ -56,7 +58,7 @@ pub struct Bounds {
     pub log_start: LogStartOffset,
 }
 
-fn topic_bytes(partition: TopicPartition) -> Bytes {
+pub fn topic_bytes(partition: TopicPartition) -> Bytes {
     Bytes::copy_from_slice(partition.topic.as_bytes())
 }
 
@@ -77,8 +79,8 @@ pub fn to_subscription(
     credit: u64,
 ) -> Subscription {
     Subscription {
-        topic_id: topic_bytes(key.partition),
-        partition: key.partition.partition.0,
+        topic_id: key.topic_id,
+        partition: key.partition.0,
         number: key.number.0,
         leader_epoch: key.leader_epoch.0,
         next_offset: next_offset.0,
@@ -101,8 +103,8 @@ pub fn from_subscription(message: &Subscription, follower: NodeId, broker_epoch:
 
 pub fn to_acknowledgement(key: SubscriptionKey, acknowledge: &AcknowledgeToLeader) -> Acknowledgement {
     Acknowledgement {
-        topic_id: topic_bytes(key.partition),
-        partition: key.partition.partition.0,
+        topic_id: key.topic_id,
+        partition: key.partition.0,
         number: key.number.0,
         leader_epoch: key.leader_epoch.0,
         written: acknowledge.written.0,
@@ -127,8 +129,8 @@ pub fn from_acknowledgement(message: &Acknowledgement, follower: NodeId, broker_
 
 pub fn to_unsubscription(key: SubscriptionKey) -> Unsubscription {
     Unsubscription {
-        topic_id: topic_bytes(key.partition),
-        partition: key.partition.partition.0,
+        topic_id: key.topic_id,
+        partition: key.partition.0,
         number: key.number.0,
         leader_epoch: key.leader_epoch.0,
     }
@@ -182,8 +184,8 @@ pub fn to_answer(key: SubscriptionKey, answer: &SubscribeAnswer) -> Subscription
         }),
     };
     SubscriptionAnswer {
-        topic_id: topic_bytes(key.partition),
-        partition: key.partition.partition.0,
+        topic_id: key.topic_id,
+        partition: key.partition.0,
         number: key.number.0,
         leader_epoch: key.leader_epoch.0,
         answer: Some(answer),
@@ -255,8 +257,8 @@ fn from_tiered(message: &Tiered) -> Result<TierStart, MessageError> {
 
 pub fn to_batches(key: SubscriptionKey, bounds: Bounds, from: Offset, batches: BatchBytes) -> PartitionBatches {
     PartitionBatches {
-        topic_id: topic_bytes(key.partition),
-        partition: key.partition.partition.0,
+        topic_id: key.topic_id,
+        partition: key.partition.0,
         number: key.number.0,
         leader_epoch: key.leader_epoch.0,
         high_watermark: bounds.high_watermark.0,
@@ -294,8 +296,8 @@ pub fn from_batches(
 
 pub fn to_high_watermark(key: SubscriptionKey, bounds: Bounds) -> HighWatermarkUpdate {
     HighWatermarkUpdate {
-        topic_id: topic_bytes(key.partition),
-        partition: key.partition.partition.0,
+        topic_id: key.topic_id,
+        partition: key.partition.0,
         number: key.number.0,
         leader_epoch: key.leader_epoch.0,
         high_watermark: bounds.high_watermark.0,

@@ -11,7 +11,8 @@ use http_body_util::BodyExt as _;
 use klamm_partition::chain;
 use klamm_proto::replica::v1::{FollowerMessage, LeaderMessage, leader_message};
 use klamm_replication::{Event, Lane};
-use klamm_transport::plain_cause;
+use klamm_transport::traffic::Traffic;
+use klamm_transport::{Dialer, plain_cause};
 use klamm_types::{NodeId, TopicPartition};
 use tonic::body::Body;
 use tonic::codec::{BufferSettings, EncodeBody};
@@ -25,7 +26,7 @@ use tower::ServiceExt as _;
 use super::answer_parts::AnswerJoiner;
 use super::convert::{self, MessageError};
 use super::framing::{self, Decoder};
-use super::links::LeaderLink;
+use super::links::{LeaderLink, Target};
 use super::outbox::SILENCE_MAX;
 use super::parts::Joiner;
 use super::{CLOSED, StreamHost, silent};
@@ -82,22 +83,39 @@ impl LinkError {
     }
 }
 
+/// A connection to the leader, on which nothing has been sent yet.
+type Connection = (Channel, Arc<Traffic>);
+
+/// Makes a connection for each stream.
+pub async fn connect(dialer: &Dialer, target: &Target) -> Result<(Connection, Connection), LinkError> {
+    let dial = || grpc::dial_data(dialer, target.leader, &target.address, CONNECT_TIMEOUT);
+    tokio::try_join!(dial(), dial()).map_err(|error| LinkError::Connect {
+        address: target.address.clone(),
+        cause: error.into(),
+    })
+}
+
 /// Runs both streams until either ends.
-pub async fn run(host: &Arc<impl StreamHost>, link: &Arc<LeaderLink>) -> Result<(), LinkError> {
-    let in_sync = carry(host, link, Lane::InSync);
-    let catch_up = carry(host, link, Lane::CatchUp);
+pub async fn run(
+    host: &Arc<impl StreamHost>,
+    link: &Arc<LeaderLink>,
+    connections: (Connection, Connection),
+) -> Result<(), LinkError> {
+    let in_sync = carry(host, link, Lane::InSync, connections.0);
+    let catch_up = carry(host, link, Lane::CatchUp, connections.1);
     tokio::try_join!(in_sync, catch_up).map(|_| ())
 }
 
-async fn carry(host: &Arc<impl StreamHost>, link: &Arc<LeaderLink>, lane: Lane) -> Result<(), LinkError> {
-    let address = &link.target.address;
-    let dialer = host.links().dialer();
-    let channel = grpc::dial_data(dialer, link.target.leader, address, CONNECT_TIMEOUT).await;
+async fn carry(
+    host: &Arc<impl StreamHost>,
+    link: &Arc<LeaderLink>,
+    lane: Lane,
+    (channel, traffic): Connection,
+) -> Result<(), LinkError> {
     let failed = |cause| LinkError::Connect {
-        address: address.clone(),
+        address: link.target.address.clone(),
         cause,
     };
-    let (channel, traffic) = channel.map_err(|error| failed(error.into()))?;
     let sending = stream::unfold(Arc::clone(link), move |link| async move {
         let message = link.outbox(lane).next().await?;
         Some((message, link))

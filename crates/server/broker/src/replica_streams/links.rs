@@ -1,13 +1,14 @@
 //! The follower's side of replica streams: one link, which is a pair of streams, to each broker that it follows.
 //!
-//! A link connects once. When that fails, or either stream ends, all subscriptions made over it are lost, and the
-//! replication core is told. The core's next subscription makes a new link. After a failed connection, the next link
-//! waits before it connects, longer each time. The core decides what to subscribe to.
+//! When either stream ends, all subscriptions made over the link are lost, and the replication core is told. The core's
+//! next subscription makes a new link. After a failed connection, the next attempt waits, longer each time. A link keeps
+//! its subscriptions for several attempts: if thousands of cores subscribed again for each one, they would delay the
+//! failover from a dead leader. The core decides what to subscribe to.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use klamm_proto::replica::v1::{Acknowledgement, Open, Subscription, Unsubscription};
 use klamm_replication::{Event, Lane, SubscriptionNumber};
@@ -16,7 +17,7 @@ use klamm_types::{BrokerEpoch, ClusterId, LeaderEpoch, NodeId, TopicPartition};
 use parking_lot::Mutex;
 
 use super::StreamHost;
-use super::convert::{SubscriptionKey, to_unsubscription};
+use super::convert::{SubscriptionKey, to_unsubscription, topic_bytes};
 use super::dial::{self, LinkError};
 use super::outbox::{Outbox, ToLeader};
 use crate::data_threads::DataThreads;
@@ -25,6 +26,8 @@ use crate::data_threads::DataThreads;
 const DIAL_PAUSE_MIN: Duration = Duration::from_millis(10);
 /// … to this.
 const DIAL_PAUSE_MAX: Duration = Duration::from_millis(200);
+/// A link that cannot connect ends after this time, because its target may be outdated.
+const DIAL_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The leader that a link connects to, and the identity that this broker uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -134,6 +137,10 @@ impl LeaderLink {
         self.state.lock().opened
     }
 
+    fn has_subscriptions(&self) -> bool {
+        !self.state.lock().subscriptions.is_empty()
+    }
+
     fn has_ended(&self) -> bool {
         self.state.lock().ended
     }
@@ -230,7 +237,8 @@ impl Links {
             let (leader, subscriptions) = (link.target.leader, link.state.lock().subscriptions.clone());
             for (partition, subscription) in subscriptions.into_iter().filter(|&(id, _)| is_ended(id)) {
                 let key = SubscriptionKey {
-                    partition,
+                    topic_id: topic_bytes(partition),
+                    partition: partition.partition,
                     number: subscription,
                     leader_epoch: LeaderEpoch::NONE,
                 };
@@ -246,6 +254,17 @@ impl Links {
         if let Some(slot) = self.slots.lock().by_leader.get_mut(&leader) {
             slot.failures = 0;
         }
+    }
+
+    /// Counts a failed attempt, and returns the pause before the link's next one. `None` if the link is not needed any
+    /// more, or if the broker's metadata have changed since the link's last attempt.
+    fn redial(&self, link: &LeaderLink, pause: Duration) -> Option<Duration> {
+        let mut slots = self.slots.lock();
+        let slot = slots.by_leader.get_mut(&link.target.leader)?;
+        (pause_after(slot.failures) == pause && link.has_subscriptions()).then(|| {
+            slot.failures = slot.failures.saturating_add(1);
+            pause_after(slot.failures)
+        })
     }
 
     fn dialled(&self, link: &Arc<LeaderLink>, outcome: &Result<(), LinkError>) {
@@ -270,12 +289,23 @@ fn pause_after(failures: u32) -> Duration {
     }
 }
 
-async fn run<H: StreamHost>(host: Arc<H>, link: Arc<LeaderLink>, pause: Duration) {
-    tokio::time::sleep(pause).await;
-    let outcome = dial::run(&host, &link).await;
-    if let Err(error) = &outcome {
-        log(&link.target, error, pause.is_zero());
-    }
+async fn run<H: StreamHost>(host: Arc<H>, link: Arc<LeaderLink>, mut pause: Duration) {
+    let began = Instant::now();
+    let outcome = loop {
+        tokio::time::sleep(pause).await;
+        let (outcome, next_pause) = match dial::connect(host.links().dialer(), &link.target).await {
+            Ok(connections) => (dial::run(&host, &link, connections).await, None),
+            Err(error) if began.elapsed() < DIAL_TIME_MAX => (Err(error), host.links().redial(&link, pause)),
+            Err(error) => (Err(error), None),
+        };
+        if let Err(error) = &outcome {
+            log(&link.target, error, pause.is_zero());
+        }
+        match next_pause {
+            Some(next) => pause = next,
+            None => break outcome,
+        }
+    };
     host.links().dialled(&link, &outcome);
     if outcome.is_err_and(|error| error.came_from_the_leader(link.was_opened())) && !link.has_ended() {
         host.suspect(link.target.leader, link.target.leader_broker_epoch);

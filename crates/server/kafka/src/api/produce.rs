@@ -53,12 +53,8 @@ const INTERNAL_WRITER: &str = "__admin_client";
 struct Part {
     index: i32,
     partition: Option<TopicPartition>,
-    outcome: Outcome,
-}
-
-enum Outcome {
-    Waiting(ProduceTicket),
-    Refused(ProduceError),
+    /// `None` if the batch was passed to the broker.
+    refusal: Option<ProduceError>,
 }
 
 /// One topic of the request. Its data is owned, because the response is written long after the request was read.
@@ -97,13 +93,14 @@ pub(crate) async fn start(client: Arc<Client>, mut request: Request) -> Result<S
     };
     let last = last_entries(&produce.topic_data);
     let mut topics = Vec::with_capacity(produce.topic_data.len());
+    let mut batches = Vec::with_capacity(last.len());
     for (topic_at, topic) in produce.topic_data.iter().enumerate() {
         let key = TopicKey::new(rules.version, BY_ID_FROM, topic.name, topic.topic_id);
         let found = key.find(&image, &access, Operation::Write).map(|found| &**found);
         let mut parts = Vec::with_capacity(topic.partition_data.len());
         for (at, data) in topic.partition_data.iter().enumerate() {
-            if last.get(&(topic.name, topic.topic_id.0, data.index)) == Some(&(topic_at, at)) {
-                parts.push(start_partition(&client, &rules, key, found, data).await);
+            if last.get(&(data.index, topic.topic_id.0, topic.name)) == Some(&(topic_at, at)) {
+                parts.push(start_partition(&client, &rules, (key, found), data, &mut batches));
             }
         }
         if !parts.is_empty() {
@@ -114,9 +111,15 @@ pub(crate) async fn start(client: Arc<Client>, mut request: Request) -> Result<S
             });
         }
     }
+    // The batches may have to wait for room, and most of them are copies.
+    drop((last, produce));
+    drop(body);
     request.release_body();
+    let ticket = client.records().produce(batches).await;
     let acks = rules.acks;
-    Ok(Started::InFlight(Box::pin(finish(client, request, acks, topics))))
+    Ok(Started::InFlight(Box::pin(finish(
+        client, request, acks, topics, ticket,
+    ))))
 }
 
 /// The fields of the request that apply to all its partitions.
@@ -155,11 +158,11 @@ fn refused_as_a_whole(produce: &ProduceRequest<'_>, access: &Access<'_>) -> Opti
 }
 
 /// If a partition is listed twice, only the last entry is appended.
-fn last_entries<'a>(topics: &[TopicProduceData<'a>]) -> BTreeMap<(&'a str, [u8; 16], i32), (usize, usize)> {
+fn last_entries<'a>(topics: &[TopicProduceData<'a>]) -> BTreeMap<(i32, [u8; 16], &'a str), (usize, usize)> {
     let mut last = BTreeMap::new();
     for (topic_at, topic) in topics.iter().enumerate() {
         for (at, data) in topic.partition_data.iter().enumerate() {
-            last.insert((topic.name, topic.topic_id.0, data.index), (topic_at, at));
+            last.insert((data.index, topic.topic_id.0, topic.name), (topic_at, at));
         }
     }
     last
@@ -174,34 +177,35 @@ fn acks(acks: i16) -> Option<Acks> {
     }
 }
 
-async fn start_partition(
+/// Adds the partition's batch to `batches`, unless the request alone shows that it must be refused.
+fn start_partition(
     client: &Client,
     rules: &Rules,
-    key: TopicKey<'_>,
-    topic: Result<&Topic, ErrorCode>,
+    (key, topic): (TopicKey<'_>, Result<&Topic, ErrorCode>),
     data: &PartitionProduceData,
+    batches: &mut Vec<api::ProduceRequest>,
 ) -> Part {
     let mut part = Part {
         index: data.index,
         partition: None,
-        outcome: Outcome::Refused(refusal(ErrorCode::None)),
+        refusal: None,
     };
     if let Some(error) = &rules.refused {
-        part.outcome = Outcome::Refused(error.clone().into());
+        part.refusal = Some(error.clone().into());
         return part;
     }
     let found = topic.and_then(|found| Ok((found, topics::partition(found, data.index)?)));
     let (found, partition) = match keep_order(client, key, found, data) {
         Ok(found) => found,
         Err(code) => {
-            part.outcome = Outcome::Refused(refusal(code));
+            part.refusal = Some(refusal(code));
             return part;
         }
     };
     part.partition = Some(partition);
     let internal = is_internal_topic(&found.name) && !rules.writes_internal;
     match checked(rules, internal, data.records.as_ref()) {
-        Err(error) => part.outcome = Outcome::Refused(error.into()),
+        Err(error) => part.refusal = Some(error.into()),
         Ok((records, acks)) => {
             let batch = api::ProduceRequest {
                 partition,
@@ -210,7 +214,7 @@ async fn start_partition(
                 timeout: rules.timeout,
                 transaction: rules.transaction.clone(),
             };
-            part.outcome = Outcome::Waiting(client.records().produce(batch).await);
+            batches.push(batch);
         }
     }
     part
@@ -307,27 +311,20 @@ fn refusal(code: ErrorCode) -> ProduceError {
 type Results = Vec<Vec<Result<Produced, ProduceError>>>;
 
 /// Waits for the acknowledgements and writes the response.
-async fn finish(client: Arc<Client>, request: Request, acks: Option<Acks>, mut topics: Vec<TopicPart>) -> Answer {
-    let mut results: Results = Vec::with_capacity(topics.len());
-    let mut tickets = Vec::new();
-    for topic in &mut topics {
-        for part in &mut topic.parts {
-            let refused = Outcome::Refused(refusal(ErrorCode::None));
-            tickets.push(match std::mem::replace(&mut part.outcome, refused) {
-                Outcome::Waiting(ticket) => ticket,
-                Outcome::Refused(error) => Box::pin(std::future::ready(Err(error))),
-            });
-        }
-    }
-    // The batches are already queued, so waiting for one ticket delays no other.
-    let mut outcomes = Vec::with_capacity(tickets.len());
-    for ticket in tickets {
-        outcomes.push(ticket.await);
-    }
-    let mut outcomes = outcomes.into_iter();
-    for topic in &topics {
-        results.push(outcomes.by_ref().take(topic.parts.len()).collect());
-    }
+async fn finish(
+    client: Arc<Client>,
+    request: Request,
+    acks: Option<Acks>,
+    mut topics: Vec<TopicPart>,
+    ticket: ProduceTicket,
+) -> Answer {
+    let mut outcomes = ticket.await.into_iter();
+    let mut result_of = |part: &mut Part| match part.refusal.take() {
+        Some(error) => Err(error),
+        None => outcomes.next().expect("the broker answers every batch"),
+    };
+    let of_topic = |topic: &mut TopicPart| topic.parts.iter_mut().map(&mut result_of).collect();
+    let results: Results = topics.iter_mut().map(of_topic).collect();
     if acks == Some(Acks::None) {
         // There is no response with acks=0; closing the connection is the only way to report a failure.
         let failed = results.iter().flatten().any(Result::is_err);

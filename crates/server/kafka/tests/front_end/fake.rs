@@ -74,7 +74,7 @@ pub struct State {
 }
 
 impl State {
-    fn append(&mut self, request: ProduceRequest) -> ProduceTicket {
+    fn append(&mut self, request: ProduceRequest) -> BoxFuture<'static, Result<Produced, ProduceError>> {
         let refused = self.errors.get(&request.partition).cloned();
         self.handed.push(request.clone());
         if let Some(error) = refused {
@@ -279,9 +279,11 @@ impl Metadata for FakeBackend {
 }
 
 impl Records for FakeBackend {
-    fn produce(&self, request: ProduceRequest) -> BoxFuture<'static, ProduceTicket> {
-        let ticket = self.0.with(|state| state.append(request));
-        std::future::ready(ticket).boxed()
+    fn produce(&self, batches: Vec<ProduceRequest>) -> BoxFuture<'static, ProduceTicket> {
+        let outcomes = batches
+            .into_iter()
+            .map(|batch| self.0.with(|state| state.append(batch)));
+        std::future::ready(futures_util::future::join_all(outcomes).boxed()).boxed()
     }
 
     fn fetch(&self, request: FetchRequest) -> BoxFuture<'static, Vec<FetchedPartition>> {

@@ -289,7 +289,7 @@ settings! {
     /// The size of each partition's cache of recent batches for consumers. Batches that followers still need may exceed it.
     tail_bytes_per_partition: usize = 1 << 20, "bytes", "65536 or more", |&bytes| bytes >= 65_536;
     /// The total size of the caches of recent batches. With many busy partitions each cache shrinks, but not below 128
-    /// KiB.
+    /// KiB. The same shares limit the batches that wait to be written to their segments.
     tail_bytes_max: usize = 128 << 20, "bytes", "1048576 or more", |&bytes| bytes >= 1 << 20;
     /// The bucket for tiered storage and backups, the same on all brokers. A folder must be shared by all brokers.
     bucket_url: Option<Url> = None, "", "s3://BUCKET/PREFIX or file:///PATH", |_| true;

@@ -7,14 +7,15 @@ use std::ops::Range;
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
 use klamm_types::Timestamp;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags, fadvise, fallocate, flock, statvfs};
 use rustix::io::{Errno, ReadWriteFlags};
 
-use super::{DirectoryEntry, Disk, DiskFile, EntryKind, OpenMode, Space};
+use super::{DirectoryEntry, Disk, DiskFile, EntryKind, OpenMode, Space, direct};
 
 /// How many buffers the system accepts in one call (IOV_MAX).
 const BUFFERS_MAX: usize = 1024;
@@ -38,6 +39,8 @@ impl Disk for RealDisk {
         Ok(Arc::new(RealFile {
             file: options.open(path)?,
             trusts_write_flags: true,
+            refuses_direct: AtomicBool::new(false),
+            keeps_reservations: OnceLock::new(),
         }))
     }
 
@@ -56,6 +59,8 @@ impl Disk for RealDisk {
         lock(&file, path)?;
         Ok(Arc::new(RealFile {
             trusts_write_flags: !is_on_fuse(&file),
+            refuses_direct: AtomicBool::new(false),
+            keeps_reservations: OnceLock::new(),
             file,
         }))
     }
@@ -152,6 +157,8 @@ struct RealFile {
     file: File,
     /// Whether a write with `RWF_DSYNC` is durable. Only [`Disk::open_direct`] checks the file system for that.
     trusts_write_flags: bool,
+    refuses_direct: AtomicBool,
+    keeps_reservations: OnceLock<bool>,
 }
 
 /// FUSE passes the flags of a direct write to its daemon instead of sending a sync, and virtiofsd ignores these flags.
@@ -159,6 +166,12 @@ fn is_on_fuse(file: &File) -> bool {
     const FUSE_SUPER_MAGIC: i128 = 0x6573_5546;
     // A file system that cannot be identified gets the safe treatment.
     !rustix::fs::fstatfs(file).is_ok_and(|system| i128::from(system.f_type) != FUSE_SUPER_MAGIC)
+}
+
+/// ZFS accepts a reservation without keeping the space, and Btrfs may need more space than it has reserved.
+fn keeps_reservations(file: &File) -> bool {
+    const COPY_ON_WRITE_MAGICS: [u32; 2] = [0x2fc1_2fc1, 0x9123_683e];
+    rustix::fs::fstatfs(file).is_ok_and(|system| !COPY_ON_WRITE_MAGICS.contains(&(system.f_type as u32)))
 }
 
 impl RealFile {
@@ -190,6 +203,36 @@ impl DiskFile for RealFile {
             position += size as u64;
         }
         Ok(())
+    }
+
+    fn write_uncached(&self, buffers: &[IoSlice<'_>], position: u64) -> io::Result<()> {
+        let size: u64 = buffers.iter().map(|buffer| buffer.len() as u64).sum();
+        if !self.refuses_direct.load(Ordering::Relaxed)
+            && let Some(blocks) = direct::blocks_in(position..position + size)
+        {
+            let written = direct::reopen(&self.file)
+                .map(|direct| direct::write((&self.file, &direct), buffers, position, blocks));
+            let refusal = match written {
+                // The device needs a larger alignment.
+                Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => error,
+                Ok(written) => return written,
+                Err(error) => error,
+            };
+            tracing::debug!(%refusal, "direct I/O is unavailable: writing a segment through the page cache");
+            self.refuses_direct.store(true, Ordering::Relaxed);
+        }
+        self.write_at(buffers, position)
+    }
+
+    fn reserve(&self, bytes: Range<u64>) -> io::Result<()> {
+        if !self.keeps_reservations.get_or_init(|| keeps_reservations(&self.file)) {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        let length = bytes.end - bytes.start;
+        match fallocate(&self.file, FallocateFlags::KEEP_SIZE, bytes.start, length) {
+            Err(Errno::OPNOTSUPP | Errno::NOSYS) => Err(io::ErrorKind::Unsupported.into()),
+            reserved => Ok(reserved?),
+        }
     }
 
     fn write_durably(&self, bytes: &[u8], position: u64) -> io::Result<()> {

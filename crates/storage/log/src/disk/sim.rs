@@ -282,9 +282,9 @@ impl SimFile {
 /// Changes a file and updates the used space.
 fn change(state: &mut SimState, id: NodeId, change: FileChange) -> io::Result<()> {
     let file = state.file_mut(id)?;
-    let before = file.bytes.len() as u64;
+    let before = file.space() as u64;
     file.change(change);
-    let after = file.bytes.len() as u64;
+    let after = file.space() as u64;
     state.used = (state.used + after).saturating_sub(before);
     Ok(())
 }
@@ -293,7 +293,7 @@ fn change(state: &mut SimState, id: NodeId, change: FileChange) -> io::Result<()
 fn room(state: &SimState, file: &FileNode, position: usize, size: usize) -> usize {
     let Some(capacity) = state.capacity else { return size };
     let free = usize::try_from(capacity.saturating_sub(state.used)).unwrap_or(usize::MAX);
-    let end_max = file.bytes.len().saturating_add(free);
+    let end_max = file.space().saturating_add(free);
     size.min(end_max.saturating_sub(position))
 }
 
@@ -310,7 +310,7 @@ impl DiskFile for SimFile {
         let mut bytes: Vec<u8> = buffers.iter().flat_map(|buffer| buffer.iter().copied()).collect();
         let position = index(position)?;
         let file = state.file(id)?;
-        let has_its_place = position.saturating_add(bytes.len()) <= file.bytes.len();
+        let has_its_place = position.saturating_add(bytes.len()) <= file.space();
         let is_full = |error: &io::Error| error.kind() == io::ErrorKind::StorageFull;
         if has_its_place && result.as_ref().is_err_and(is_full) {
             (keep, result) = (usize::MAX, Ok(()));
@@ -324,6 +324,21 @@ impl DiskFile for SimFile {
             change(&mut state, id, FileChange::Write { position, bytes })?;
         }
         result
+    }
+
+    fn reserve(&self, bytes: Range<u64>) -> io::Result<()> {
+        self.may_write()?;
+        let (id, end) = (self.alive()?, index(bytes.end)?);
+        let mut state = self.disk.state.lock();
+        let file = state.file(id)?;
+        let more = end.saturating_sub(file.space());
+        if state.will_be_full(&self.path) || room(&state, file, 0, end) < end {
+            return Err(enospc());
+        }
+        let file = state.file_mut(id)?;
+        file.reserved = file.reserved.max(end);
+        state.used += more as u64;
+        Ok(())
     }
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {

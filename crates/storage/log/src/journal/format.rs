@@ -16,10 +16,10 @@
 use klamm_record::crc32c;
 use klamm_types::{LeaderEpoch, PartitionId, TopicId, TopicPartition};
 
+pub(super) use crate::disk::BLOCK;
+
 /// The largest write that every device performs atomically.
 pub(super) const SECTOR: usize = 512;
-/// The alignment of direct writes.
-pub(super) const BLOCK: usize = 4096;
 pub(super) const ROUND_HEADER: usize = 24;
 pub(super) const PART_HEADER: usize = 28;
 

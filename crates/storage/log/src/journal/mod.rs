@@ -15,7 +15,6 @@
 //! [`Journal`] decides where a round goes and when the space is free. It writes nothing itself: a [`JournalWrite`] is
 //! given to a [`JournalRing`], or runs on any thread, one at a time.
 
-mod buffer;
 mod format;
 mod log;
 mod recovery;
@@ -32,8 +31,8 @@ use bytes::Bytes;
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{LeaderEpoch, Offset, TopicPartition};
 
-use self::buffer::Buffer;
 use self::format::{BLOCK, FileHeader, PART_HEADER, ROUND_HEADER, SECTOR, first_of, part_header, seal};
+use crate::disk::buffer::{self, Buffer};
 use crate::disk::{Disk, DiskFile, OpenMode, remove_if_present};
 use crate::error::DiskError;
 use crate::log::Log;

@@ -56,6 +56,22 @@ fn files_behave(disk: &dyn Disk, root: &Path) {
     file.write_at(&many, 1).unwrap();
     assert_eq!(file.size().unwrap(), 6001);
     assert_eq!(&content(&*file)[..5], b"habab");
+
+    // The pieces begin and end inside blocks and on their bounds, and one is larger than the buffer for direct I/O.
+    let mut expected = content(&*file);
+    for size in [10, 200_000, 1_000, 202589, 256 << 10, 5_000_000] {
+        let (position, bytes) = (
+            expected.len() as u64,
+            (0..size).map(|at| (at % 251) as u8).collect::<Vec<_>>(),
+        );
+        let reserved = file.reserve(position..position + 2 * size as u64);
+        assert!(reserved.is_ok() || kind(reserved) == ErrorKind::Unsupported);
+        assert_eq!(file.size().unwrap(), position);
+        let buffers: Vec<IoSlice<'_>> = bytes.chunks(70_001).map(IoSlice::new).collect();
+        file.write_uncached(&buffers, position).unwrap();
+        expected.extend(bytes);
+        assert!(content(&*reader) == expected, "{size}");
+    }
 }
 
 fn directories_behave(disk: &dyn Disk, root: &Path) {

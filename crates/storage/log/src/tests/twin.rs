@@ -232,6 +232,7 @@ impl World {
             base += records;
         }
         let mut aborted = aborted(&batches);
+        log.set_deferring(self.machine.below(4) > 0);
         let appended = log.append(&batches, NOW);
         // The batches may be found later even if the append failed.
         let reached = log.log_end_offset().0;

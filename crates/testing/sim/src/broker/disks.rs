@@ -29,6 +29,9 @@ impl World {
             self.hold(given);
         }
         let (wall, broker) = (self.wall(here.broker), here.broker);
+        // The third broker has a file system that cannot reserve space.
+        let may_defer = here.own.replica.may_defer_writes() && broker != 2;
+        here.own.log.set_deferring(may_defer);
         let appended = klamm_partition::append(&mut here.own.log, added, wall, |_| self.run_out_of_room(broker));
         self.files(here.replica_id()).written = here.own.log.log_end_offset();
         if self.plan.setup.eager_compaction && added.0.iter().any(Batch::is_filler) {

@@ -120,7 +120,7 @@ impl World {
             &self.brokers[here.broker].drives[here.own.drive].disk,
             &here.own.data.path.join(&*here.own.named.name),
         );
-        let Ok(entries) = disk.list(directory) else {
+        let (Ok(()), Ok(entries)) = (here.own.log.write_deferred(), disk.list(directory)) else {
             return here.own.log.size_bytes();
         };
         let segments = entries.iter().filter(|entry| entry.name.ends_with(".log"));

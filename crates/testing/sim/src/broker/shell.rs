@@ -78,7 +78,8 @@ impl World {
             }
             Effect::Throttle(throttle, message) => self.use_throttle(here, throttle, message),
             Effect::SetUnflushedMark => {
-                let set = UnflushedMark::set(here.own.log.disk().as_ref(), here.own.log.dir());
+                let log = &here.own.log;
+                let set = (log.write_deferred()).and_then(|()| UnflushedMark::set(log.disk().as_ref(), log.dir()));
                 return Some(set.map_or(Event::DiskFailed, |()| Event::UnflushedMarkSet));
             }
             Effect::RemoveUnflushedMark => {

@@ -2,14 +2,15 @@
 //! moved replicas leave nothing behind. The checks read the disks, so a missing log never counts as a copy.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use klamm_invariants::{Broken, copies_kept};
 use klamm_log::disk::read_small;
-use klamm_log::{Disk, PartitionMetadata, SimDisk};
+use klamm_log::{Disk, JournalContent, Log, LogConfig, PartitionMetadata, RecoveryHint, SimDisk};
 use klamm_metadata::Image;
 use klamm_metadata::image::PartitionState;
 use klamm_record::BatchHeader;
-use klamm_types::{NodeId, Offset};
+use klamm_types::{NodeId, Offset, TopicPartition};
 
 use super::World;
 use crate::broker::ReplicaId;
@@ -88,8 +89,37 @@ impl World {
     pub fn end_on_disk(&self, replica_id: ReplicaId) -> Option<Offset> {
         let (broker, ledger) = (&self.brokers[replica_id.broker], &self.ledgers[replica_id.partition]);
         let (disk, directory) = self.directory_on_disk(replica_id)?;
+        let end = self.end_in_segments(replica_id, disk, &directory);
+        if !self.plan.setup.journal || end >= Some(ledger.committed_end()) {
+            return end;
+        }
+        let from_journal = match broker.process {
+            Some(_) => (self.replayed(replica_id, disk, &directory))
+                .and_then(|copy| self.end_in_segments(replica_id, &copy, &directory)),
+            // After a power cut, only the journal has the newest batches until the broker starts.
+            None => Some(broker.flushed(replica_id.partition)),
+        };
+        end.max(from_journal)
+    }
+
+    /// A copy of the disk on which the journal has restored the log's deferred writes, as after a kill.
+    fn replayed(&self, replica_id: ReplicaId, disk: &SimDisk, directory: &Path) -> Option<SimDisk> {
+        let copy = SimDisk::from_state(disk.state());
+        copy.take_faults();
+        copy.set_capacity(None);
+        let topic = PartitionMetadata::read(&copy, directory).ok()??.topic_id;
+        let partition = self.controller.partition(replica_id.partition).number;
+        let journal = JournalContent::read(&copy, Path::new("/journal.0")).ok()??;
+        let (config, hint) = (LogConfig::default(), RecoveryHint::default());
+        let (mut log, _) = Log::open(Arc::new(copy.clone()), directory, config, hint).ok()?;
+        let restored = journal.restore(TopicPartition { topic, partition }, &mut log, self.true_wall(), &|| ());
+        restored.ok().map(|_| copy)
+    }
+
+    fn end_in_segments(&self, replica_id: ReplicaId, disk: &SimDisk, directory: &Path) -> Option<Offset> {
+        let ledger = &self.ledgers[replica_id.partition];
         let mut end = None;
-        for entry in disk.list(&directory).ok()? {
+        for entry in disk.list(directory).ok()? {
             let Some(base) = entry.name.strip_suffix(".log").and_then(|base| base.parse().ok()) else {
                 continue;
             };
@@ -106,9 +136,7 @@ impl World {
                 rest = behind;
             }
         }
-        // After a power cut, only the journal has the newest batches until the broker starts.
-        let awaits_replay = self.plan.setup.journal && broker.process.is_none();
-        end.max(awaits_replay.then(|| broker.flushed(replica_id.partition)))
+        end
     }
 
     /// Each disk of the broker that has a log of the partition, with the log's directory. Deleting or restoring a topic

@@ -138,7 +138,8 @@ impl Queue {
             .nodes()
             .nth(self.running_leader().await as usize - 1)
             .unwrap();
-        leader.backend().unwrap().produce(request).await.await.unwrap();
+        let mut outcomes = leader.backend().unwrap().produce(vec![request]).await.await;
+        outcomes.remove(0).unwrap();
     }
 
     pub async fn member(&self, id: &str) -> Member {

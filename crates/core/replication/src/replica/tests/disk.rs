@@ -129,6 +129,17 @@ fn a_replicated_topic_flushes_at_its_limits() {
     assert!(stage.pass_ticking(2).contains(&flush(1, 2)));
 }
 
+#[test]
+fn a_replicated_topic_is_flushed_before_a_sync_becomes_large() {
+    let mut stage = written_by_two();
+    stage.replica.limits.unflushed_bytes_max = plain(2).size() as u64 + 1;
+    stage.produce(2, plain(1), Acks::All);
+    assert!(stage.written(2).contains(&flush(1, 3)));
+    stage.flushed(1, 3);
+    stage.produce(3, plain(1), Acks::All);
+    assert!(!stage.written(3).contains(&flush(2, 4)));
+}
+
 /// The leader and broker 2 have written two records, which nobody has to flush.
 fn written_by_two() -> Stage {
     let mut stage = Stage::marked().leading_replicated();
@@ -179,9 +190,9 @@ fn a_stricter_level_takes_nothing_back_and_gives_time_to_flush() {
 #[test]
 fn without_its_mark_a_replica_counts_what_is_flushed_at_any_level() {
     let mut stage = Stage::with_log(0, 0).leading_replicated();
-    let effects = stage.produce(1, plain(1), Acks::All);
-    assert!(effects.contains(&Effect::SetUnflushedMark), "{effects:?}");
+    stage.produce(1, plain(1), Acks::All);
     let effects = stage.written(1);
+    assert!(effects.contains(&Effect::SetUnflushedMark), "{effects:?}");
     assert!(effects.contains(&flush(1, 1)), "{effects:?}");
     stage.pushed(2, 1, 1);
     stage.pushed(3, 1, 1);

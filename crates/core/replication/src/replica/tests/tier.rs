@@ -282,6 +282,22 @@ fn a_new_replica_knows_every_producer_and_epoch_of_the_bucket() {
 }
 
 #[test]
+fn a_follower_whose_log_start_is_the_tiered_end_restarts_only_once() {
+    let mut stage = tiered(OpenedLog {
+        log_start: LogStartOffset(100),
+        ..tail(100, 100, &[])
+    });
+    let (number, _, last_epoch) = subscribed(&stage.follow(2, 5));
+    assert_eq!(last_epoch, LeaderEpoch::NONE);
+    stage.step(answered(number, SubscribeAnswer::Tiered(start(producers_at_end()))));
+    let (_, next, last_epoch) = subscribed(&stage.step(restarted(producers_at_end())));
+    assert_eq!(
+        (next, last_epoch, starts(&stage)),
+        (Offset(100), LeaderEpoch(3), (100, 100))
+    );
+}
+
+#[test]
 fn a_follower_adopts_a_log_start_inside_its_first_batch_after_each_restart() {
     let mut stage = tiered(OpenedLog::default());
     stage.view.tier = Some(Tier::default());

@@ -49,7 +49,8 @@ pub(crate) fn answer(ctx: &Context, hosted: &mut Hosted, answer: AnswerSubscribe
 /// image.
 pub(crate) fn refuse_unknown(pair: &FollowerPair, partition: TopicPartition, subscribe: &Subscribe) {
     let key = SubscriptionKey {
-        partition,
+        topic_id: convert::topic_bytes(partition),
+        partition: partition.partition,
         number: subscribe.subscription,
         leader_epoch: subscribe.leader_epoch,
     };

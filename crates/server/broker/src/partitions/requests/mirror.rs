@@ -1,20 +1,21 @@
 //! A mirror's requests, in the caller's task. `MirrorPort` describes them.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use klamm_record::{Batch, Batches};
 use klamm_replication::{MirrorAction, MirrorPosition, SourceBatches, source_fault};
 use klamm_types::{ErrorCode, LeaderEpoch, Offset, ProducerId, TopicPartition};
-use tokio::sync::oneshot;
 
 use crate::api::{
     FetchPartition, FetchRequest, FetchedData, FollowerReads, Isolation, PartitionError, Produced, Sealed,
 };
 use crate::partitions::Partitions;
 use crate::partitions::state::command::{Command, MirrorCommand};
-use crate::partitions::state::health::Patience;
+use crate::partitions::state::health::{Patience, patiently};
+use crate::partitions::state::replies::Replies;
 
 impl Partitions {
     pub(crate) async fn mirror_position(&self, partition: TopicPartition) -> Result<MirrorPosition, PartitionError> {
@@ -122,16 +123,16 @@ impl Partitions {
         leader_epoch: LeaderEpoch,
         action: MirrorAction,
     ) -> Result<Produced, PartitionError> {
-        let (done, answer) = oneshot::channel();
+        let mut replies = Replies::with_capacity(1);
         let command = MirrorCommand {
             partition,
             leader_epoch,
             action,
-            done,
+            done: replies.add(),
         };
         self.shared.workers.send(partition, Command::Mirror(Box::new(command)));
-        let worker = self.shared.workers.owner(partition);
-        match self.shared.workers.reply(worker, Patience::Write, answer).await {
+        let health = self.shared.workers.health_of(partition).map(Arc::as_ref);
+        match patiently(health, Patience::Write, replies.take(0)).await.flatten() {
             Some(result) => result.map_err(|refused| explained(refused.error)),
             None => Err(self.shared.hosting.not_hosted(partition)),
         }

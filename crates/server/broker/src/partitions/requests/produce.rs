@@ -1,8 +1,9 @@
-//! Produce, in the caller's task: checks the batch, queues it for the partition's worker, and returns a ticket to wait
+//! Produce, in the caller's task: checks a request's batches, queues them for their workers, and returns a ticket to wait
 //! on.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use klamm_record::Batch;
 use klamm_replication::{Generation, Origin};
@@ -12,42 +13,66 @@ use tokio::sync::oneshot;
 use super::checking;
 use crate::api::{
     Acks, FollowerReads, Isolation, ListOffsetRequest, OffsetSpec, PartitionError, ProduceError, ProduceRequest,
-    Produced,
 };
 use crate::partitions::Partitions;
-use crate::partitions::state::command::{AcceptedAt, Command, ProduceCommand, ProduceReply};
+use crate::partitions::state::command::{AcceptedAt, ProduceCommand, ProduceReply};
 use crate::partitions::state::health::{Health, Patience, patiently};
-use crate::partitions::state::inbox::Admission;
 use crate::partitions::state::produce_trace::{self, ProduceTrace};
+use crate::partitions::state::replies::{Outcome, Replies, Reply};
+use crate::partitions::state::workers::Workers;
 use crate::partitions::topic::check;
 
-/// A produce request in progress. Dropping the ticket does not cancel the append.
+/// The batches of a request in progress. Dropping the tickets does not cancel the appends.
 #[derive(Debug)]
-pub struct Ticket(State);
-
-#[derive(Debug)]
-enum State {
-    Refused(Box<ProduceError>),
-    Waiting(Outcome, Box<PartitionError>, Option<Arc<Health>>),
+pub struct Tickets {
+    replies: Replies,
+    /// For each batch, the health of its data directory if the broker has several.
+    healths: Vec<Option<Arc<Health>>>,
 }
 
-type Outcome = oneshot::Receiver<Result<Produced, ProduceError>>;
-
-impl Ticket {
-    /// Waits for the result.
-    pub async fn wait(self) -> Result<Produced, ProduceError> {
-        match self.0 {
-            State::Refused(error) => Err(*error),
-            // No answer means that the partition is no longer hosted here, its disk hangs, or the broker is stopping.
-            State::Waiting(answer, otherwise, health) => {
-                let answer = patiently(health.as_deref(), Patience::Write, answer).await;
-                answer.and_then(Result::ok).unwrap_or_else(|| Err((*otherwise).into()))
-            }
+impl Tickets {
+    fn with_capacity(batches: usize) -> Tickets {
+        Tickets {
+            replies: Replies::with_capacity(batches),
+            healths: Vec::with_capacity(batches),
         }
     }
 
-    fn refused(error: PartitionError) -> Ticket {
-        Ticket(State::Refused(Box::new(error.into())))
+    fn add(&mut self, workers: &Workers, partition: TopicPartition) -> Reply {
+        self.healths.push(workers.health_of(partition).cloned());
+        self.replies.add()
+    }
+
+    /// Waits for all results, and returns them in the order of the batches.
+    pub async fn wait(mut self) -> Vec<Outcome> {
+        let mut outcomes = Vec::with_capacity(self.healths.len());
+        for index in 0..self.healths.len() {
+            outcomes.push(self.outcome(index).await);
+        }
+        outcomes
+    }
+
+    async fn outcome(&mut self, index: usize) -> Outcome {
+        let outcome = patiently(
+            self.healths[index].as_deref(),
+            Patience::Write,
+            self.replies.take(index),
+        )
+        .await;
+        // No answer means that the partition is no longer hosted here, its disk hangs, or the broker is stopping.
+        let unanswered = || Err(PartitionError::from(ErrorCode::NotLeaderOrFollower).into());
+        outcome.flatten().unwrap_or_else(unanswered)
+    }
+}
+
+/// A single batch in progress.
+#[derive(Debug)]
+pub struct Ticket(Tickets);
+
+impl Ticket {
+    /// Waits for the result.
+    pub async fn wait(mut self) -> Outcome {
+        self.0.outcome(0).await
     }
 }
 
@@ -61,10 +86,7 @@ pub struct CoordinatorTicket {
 impl CoordinatorTicket {
     /// The offsets given to the batch; `None` if it was refused. The ticket then holds the error.
     pub async fn accepted(&mut self) -> Option<AcceptedAt> {
-        let health = match &self.ticket.0 {
-            State::Waiting(_, _, health) => health.as_deref(),
-            State::Refused(_) => None,
-        };
+        let health = self.ticket.0.healths[0].as_deref();
         patiently(health, Patience::Write, &mut self.accepted).await?.ok()
     }
 
@@ -78,18 +100,48 @@ impl CoordinatorTicket {
 const COORDINATOR_BATCH_BYTES_MAX: usize = 64 << 20;
 
 impl Partitions {
-    /// Checks a batch and queues it for its partition. When this returns, the batch is in the queue, so batches sent
-    /// one after another are appended in that order. Waits while the queue is full.
+    /// Checks batches and queues them for their partitions. When this returns, they are in the queues, so batches sent
+    /// one after another are appended in that order. Waits while a queue is full.
+    pub async fn produce_all(&self, requests: impl ExactSizeIterator<Item = ProduceRequest>) -> Tickets {
+        let workers = &self.shared.workers;
+        let mut tickets = Tickets::with_capacity(requests.len());
+        let mut checked = Vec::with_capacity(requests.len());
+        for request in requests {
+            let reply = tickets.add(workers, request.partition);
+            let mut checking = pin!(self.check(request, reply));
+            let command = poll_fn(|context| {
+                let command = checking.as_mut().poll(context);
+                if command.is_pending() {
+                    // The earlier batches must not wait: they may hold the room that this batch needs.
+                    workers.send_batches(std::mem::take(&mut checked));
+                }
+                command
+            })
+            .await;
+            checked.extend(command);
+        }
+        workers.send_batches(checked);
+        tickets
+    }
+
+    /// Like [`Partitions::produce_all`], for one batch.
     pub async fn produce(&self, request: ProduceRequest) -> Ticket {
+        Ticket(self.produce_all(std::iter::once(request)).await)
+    }
+
+    /// Checks a client's batch, and waits for room in its worker's queue. Returns `None` after sending a refusal.
+    async fn check(&self, request: ProduceRequest, done: Reply) -> Option<ProduceCommand> {
         let partition = request.partition;
         let mut steps = ProduceTrace::begin();
         let Some(settings) = self.shared.hosting.topic_settings(partition.topic) else {
-            return self.refuse(self.shared.hosting.not_hosted(partition));
+            return self.refuse(done, self.shared.hosting.not_hosted(partition));
         };
         let accepted = match checking::accept(&self.shared.checks, &request.records, settings.produce).await {
             Ok(accepted) => accepted,
-            Err(error) if check::is_one_batch(request.records) => return self.refuse_batch(partition, error).await,
-            Err(error) => return self.refuse(error),
+            Err(error) if check::is_one_batch(request.records) => {
+                return self.refuse(done, self.explain(partition, error).await);
+            }
+            Err(error) => return self.refuse(done, error),
         };
         let is_transactional = accepted.batch.header().attributes.is_transactional();
         let (origin, transactional_id) = match request.transaction.filter(|_| is_transactional) {
@@ -102,10 +154,9 @@ impl Partitions {
         produce_trace::done(&mut steps, "checks");
         let workers = &self.shared.workers;
         let Ok(admission) = workers.admit_produced(partition, accepted.batch.size()).await else {
-            return self.refuse(self.shared.hosting.not_hosted(partition));
+            return self.refuse(done, self.shared.hosting.not_hosted(partition));
         };
-        let (done, answer) = oneshot::channel();
-        let command = ProduceCommand {
+        Some(ProduceCommand {
             partition,
             batch: accepted.batch,
             acks: request.acks,
@@ -116,83 +167,70 @@ impl Partitions {
             reply: ProduceReply { accepted: None, done },
             steps,
             admission,
-        };
-        self.enqueue(partition, command, answer)
+        })
     }
 
     /// Appends a coordinator's batch, if this broker still leads the partition in `leader_epoch`.
     pub async fn append_as_coordinator(&self, request: ProduceRequest, leader_epoch: LeaderEpoch) -> CoordinatorTicket {
-        let partition = request.partition;
-        let (accepted_sender, accepted) = oneshot::channel();
-        let batch = match Batch::parse(request.records) {
-            Ok(batch) => batch,
+        let (sender, accepted) = oneshot::channel();
+        let origin = Origin::Coordinator { leader_epoch };
+        let ticket = self.append_own(request, origin, Some(sender)).await;
+        CoordinatorTicket { accepted, ticket }
+    }
+
+    /// Appends the marker that ends a transaction, if this broker leads the partition.
+    pub async fn append_marker(&self, request: ProduceRequest, generation: Generation) -> Ticket {
+        let origin = Origin::Marker {
+            generation,
+            leader_epoch: None,
+        };
+        self.append_own(request, origin, None).await
+    }
+
+    /// Appends a batch that no client has sent.
+    async fn append_own(
+        &self,
+        request: ProduceRequest,
+        origin: Origin,
+        accepted: Option<oneshot::Sender<AcceptedAt>>,
+    ) -> Ticket {
+        let (partition, workers) = (request.partition, &self.shared.workers);
+        let mut tickets = Tickets::with_capacity(1);
+        let done = tickets.add(workers, partition);
+        let command = match Batch::parse(request.records) {
             Err(error) => {
                 let error = PartitionError {
                     message: Some(error.to_string()),
                     ..PartitionError::from(ErrorCode::InvalidRecord)
                 };
-                return CoordinatorTicket {
-                    accepted,
-                    ticket: self.refuse(error),
-                };
+                self.refuse(done, error)
             }
+            Ok(batch) if batch.size() > COORDINATOR_BATCH_BYTES_MAX => {
+                self.refuse(done, PartitionError::from(ErrorCode::MessageTooLarge))
+            }
+            Ok(batch) => match workers.admit(partition, batch.size(), Patience::Write).await {
+                Err(_) => self.refuse(done, self.shared.hosting.not_hosted(partition)),
+                Ok(admission) => Some(ProduceCommand {
+                    partition,
+                    batch,
+                    acks: Acks::All,
+                    timeout: request.timeout,
+                    origin,
+                    transactional_id: None,
+                    log_append_time: Timestamp::NONE,
+                    reply: ProduceReply { accepted, done },
+                    steps: None,
+                    admission,
+                }),
+            },
         };
-        if batch.size() > COORDINATOR_BATCH_BYTES_MAX {
-            let ticket = self.refuse(ErrorCode::MessageTooLarge.into());
-            return CoordinatorTicket { accepted, ticket };
-        }
-        let Ok(admission) = self
-            .shared
-            .workers
-            .admit(partition, batch.size(), Patience::Write)
-            .await
-        else {
-            let ticket = self.refuse(self.shared.hosting.not_hosted(partition));
-            return CoordinatorTicket { accepted, ticket };
-        };
-        let origin = Origin::Coordinator { leader_epoch };
-        let (mut command, answer) = of_broker(partition, request.timeout, origin, (batch, admission));
-        command.reply.accepted = Some(accepted_sender);
-        CoordinatorTicket {
-            accepted,
-            ticket: self.enqueue(partition, command, answer),
-        }
+        workers.send_batches(Vec::from_iter(command));
+        Ticket(tickets)
     }
 
-    /// Appends the marker that ends a transaction, if this broker leads the partition.
-    pub async fn append_marker(&self, request: ProduceRequest, generation: Generation) -> Ticket {
-        let partition = request.partition;
-        let Ok(batch) = Batch::parse(request.records) else {
-            return self.refuse(ErrorCode::InvalidRecord.into());
-        };
-        let Ok(admission) = self
-            .shared
-            .workers
-            .admit(partition, batch.size(), Patience::Write)
-            .await
-        else {
-            return self.refuse(self.shared.hosting.not_hosted(partition));
-        };
-        let origin = Origin::Marker {
-            generation,
-            leader_epoch: None,
-        };
-        let (command, answer) = of_broker(partition, request.timeout, origin, (batch, admission));
-        self.enqueue(partition, command, answer)
-    }
-
-    fn enqueue(&self, partition: TopicPartition, command: ProduceCommand, answer: Outcome) -> Ticket {
-        let otherwise = PartitionError::from(ErrorCode::NotLeaderOrFollower);
-        if !self.shared.workers.send(partition, Command::Produce(Box::new(command))) {
-            return self.refuse(otherwise);
-        }
-        let health = self.shared.workers.health_of(partition).cloned();
-        Ticket(State::Waiting(answer, Box::new(otherwise), health))
-    }
-
-    /// Refuses an invalid batch. If this broker does not lead the partition, the client gets that error instead: it
-    /// would give up on an invalid batch, but it retries at the right leader.
-    async fn refuse_batch(&self, partition: TopicPartition, error: PartitionError) -> Ticket {
+    /// The refusal of an invalid batch. If this broker does not lead the partition, the client gets that error instead:
+    /// it would give up on an invalid batch, but it retries at the right leader.
+    async fn explain(&self, partition: TopicPartition, error: PartitionError) -> ProduceError {
         let start = ListOffsetRequest {
             partition,
             current_leader_epoch: LeaderEpoch::NONE,
@@ -202,44 +240,21 @@ impl Partitions {
         };
         let start = match self.list_offset(start).await {
             Ok(listed) => listed.offset,
-            Err(elsewhere) => return self.refuse(elsewhere),
+            Err(elsewhere) => return elsewhere.into(),
         };
-        self.shared.metrics.produce_errors.add(1);
         let log_start_offset = match error.code {
             ErrorCode::InvalidRecord | ErrorCode::InvalidTimestamp => LogStartOffset(start.0),
             _ => LogStartOffset(-1),
         };
-        Ticket(State::Refused(Box::new(ProduceError {
+        ProduceError {
             log_start_offset,
             ..ProduceError::from(error)
-        })))
+        }
     }
 
-    fn refuse(&self, error: PartitionError) -> Ticket {
+    fn refuse(&self, done: Reply, error: impl Into<ProduceError>) -> Option<ProduceCommand> {
         self.shared.metrics.produce_errors.add(1);
-        Ticket::refused(error)
+        done.send(Err(error.into()));
+        None
     }
-}
-
-/// A batch that no client has sent.
-fn of_broker(
-    partition: TopicPartition,
-    timeout: Duration,
-    origin: Origin,
-    (batch, admission): (Batch, Admission),
-) -> (ProduceCommand, Outcome) {
-    let (done, answer) = oneshot::channel();
-    let command = ProduceCommand {
-        partition,
-        batch,
-        acks: Acks::All,
-        timeout,
-        origin,
-        transactional_id: None,
-        log_append_time: Timestamp::NONE,
-        reply: ProduceReply { accepted: None, done },
-        steps: None,
-        admission,
-    };
-    (command, answer)
 }

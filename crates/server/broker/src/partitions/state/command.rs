@@ -16,11 +16,12 @@ use tokio::sync::oneshot;
 
 use crate::api::{
     ActiveProducer, DeleteRecordsRequest, EpochEnd, EpochEndRequest, ListOffsetRequest, ListedOffset, PartitionError,
-    PartitionStatus, ProduceError, Produced,
+    PartitionStatus,
 };
 use crate::partitions::state::fetches::Fetch;
 use crate::partitions::state::inbox::Admission;
 use crate::partitions::state::produce_trace::ProduceTrace;
+use crate::partitions::state::replies::Reply;
 use crate::partitions::state::shares::ShareCommand;
 use crate::replica_streams::followers::FollowerPair;
 
@@ -75,7 +76,7 @@ pub(crate) enum Command {
     LogReturned(Box<LogReturned>),
     /// Events from replica streams, and answers to the partitions' requests.
     Events(Box<Events>),
-    Produce(Box<ProduceCommand>),
+    Produce(Vec<ProduceCommand>),
     Mirror(Box<MirrorCommand>),
     MirrorPosition {
         partition: TopicPartition,
@@ -200,7 +201,7 @@ pub(crate) struct ProduceCommand {
 pub(crate) struct ProduceReply {
     /// For coordinators: gets the batch's offsets as soon as they are assigned.
     pub accepted: Option<oneshot::Sender<AcceptedAt>>,
-    pub done: oneshot::Sender<Result<Produced, ProduceError>>,
+    pub done: Reply,
 }
 
 /// The offsets given to a coordinator's batch.
@@ -215,7 +216,7 @@ pub(crate) struct MirrorCommand {
     pub partition: TopicPartition,
     pub leader_epoch: LeaderEpoch,
     pub action: MirrorAction,
-    pub done: oneshot::Sender<Result<Produced, ProduceError>>,
+    pub done: Reply,
 }
 
 pub(crate) struct ListOffsetCommand {

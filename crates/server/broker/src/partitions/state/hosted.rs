@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use foldhash::HashMap;
 use klamm_hosting::NamedPartition;
 use klamm_log::{DiskError, Log, LogConfig};
@@ -21,7 +22,7 @@ use crate::partitions::state::command::{
     Command, DeleteRecordsReply, MirrorCommand, ProduceCommand, ProduceReply, Release,
 };
 use crate::partitions::state::produce_trace::ProduceTrace;
-use crate::replica_streams::convert::SubscriptionKey;
+use crate::replica_streams::convert::{SubscriptionKey, topic_bytes};
 use crate::replica_streams::followers::FollowerPair;
 use crate::replica_streams::links::LeaderLink;
 
@@ -80,8 +81,9 @@ pub(crate) struct Waiting {
 }
 
 /// Batches from a producer, a mirror or the leader.
+#[allow(clippy::large_enum_variant, reason = "a box would cost an allocation for each batch")]
 pub(crate) enum Incoming {
-    Produced(Box<ProduceCommand>),
+    Produced(ProduceCommand),
     Mirrored(Box<MirrorCommand>),
     Replicated(ReplicaBatches),
 }
@@ -101,6 +103,7 @@ impl Incoming {
 
 pub(crate) struct Hosted {
     pub id: TopicPartition,
+    topic_id: Bytes,
     /// The name of the directory, for messages. Files are reached through the log.
     pub name: Arc<str>,
     pub replica: Replica,
@@ -174,6 +177,7 @@ impl Hosted {
     pub fn new(partition: NamedPartition, replica: Replica, log_config: LogConfig) -> Hosted {
         Hosted {
             id: partition.id,
+            topic_id: topic_bytes(partition.id),
             name: partition.name,
             replica,
             backlog: VecDeque::new(),
@@ -205,7 +209,8 @@ impl Hosted {
     /// Names a subscription to this partition in messages.
     pub fn key(&self, number: SubscriptionNumber, leader_epoch: LeaderEpoch) -> SubscriptionKey {
         SubscriptionKey {
-            partition: self.id,
+            topic_id: self.topic_id.clone(),
+            partition: self.id.partition,
             number,
             leader_epoch,
         }

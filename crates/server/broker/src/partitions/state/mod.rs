@@ -11,6 +11,7 @@ pub(crate) mod inbox;
 pub(crate) mod log_starts;
 pub(crate) mod mailbox;
 pub(crate) mod produce_trace;
+pub(crate) mod replies;
 pub(crate) mod roles;
 pub(crate) mod share_call;
 pub(crate) mod shares;

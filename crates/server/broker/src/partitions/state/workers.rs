@@ -15,7 +15,7 @@ use parking_lot::RwLock;
 use tokio::sync::oneshot;
 
 use crate::api::PartitionStatus;
-use crate::partitions::state::command::{Command, Events};
+use crate::partitions::state::command::{Command, Events, ProduceCommand};
 use crate::partitions::state::health::{Health, Patience, patiently};
 use crate::partitions::state::inbox::{Admission, Closed, Inbox};
 use crate::replica_streams::followers::FollowerPair;
@@ -60,7 +60,10 @@ impl Workers {
     }
 
     pub fn owner_within_directory(&self, partition: TopicPartition) -> usize {
-        (hash_of(partition) % self.per_directory as u64) as usize
+        match self.per_directory {
+            1 => 0,
+            workers => (hash_of(partition) % workers as u64) as usize,
+        }
     }
 
     /// The number of a replica's data directory. With several directories, `None` if the replica is not hosted.
@@ -168,6 +171,17 @@ impl Workers {
         let routes = self.routes.as_ref().map(RwLock::read);
         let inbox = &self.inboxes[self.owner_by(routes.as_deref(), partition)];
         inbox.push(command).is_ok()
+    }
+
+    /// Sends each worker one command with its batches, in order.
+    pub fn send_batches(&self, mut batches: Vec<ProduceCommand>) {
+        let routes = self.routes.as_ref().map(RwLock::read);
+        let owner = |batch: &ProduceCommand| self.owner_by(routes.as_deref(), batch.partition);
+        while let Some(worker) = batches.first().map(owner) {
+            let others = batches.extract_if(.., |batch| owner(batch) != worker).collect();
+            // If the worker has ended, the dropped replies tell the caller.
+            let _ = self.inboxes[worker].push(Command::Produce(std::mem::replace(&mut batches, others)));
+        }
     }
 
     /// Sends a command to each worker that has not ended.

@@ -63,7 +63,10 @@ async fn a_follower_whose_flush_fails_stops_and_is_taken_out() {
 async fn a_leader_whose_write_fails_acknowledges_nothing() {
     let (cluster, disks) = cluster().await;
     disks[0].inject(Fault::next(Operation::Write, "orders-0", Effect::Io));
-    let refused = produce(cluster.node(0), ORDERS, "b").await.unwrap_err();
+    // The write of a small batch may be deferred, and then fails like a flush.
+    let refused = produce(cluster.node(0), ORDERS, &"b".repeat(100_000))
+        .await
+        .unwrap_err();
     assert_eq!(refused.error.code, ErrorCode::KafkaStorageError);
     cluster.change(|meta| meta.change(ORDERS, Some(1), &[1, 2])).await;
     led(cluster.node(1), ORDERS).await;

@@ -82,6 +82,24 @@ async fn after_the_flush_a_power_cut_takes_nothing_and_nothing_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_that_count_before_a_flush_are_in_the_file() {
+    let disks = three_disks();
+    let cluster = Cluster::simulated_without_checkpoints(&disks).await;
+    cluster.create_orders(&[]).await;
+    let written = |disk: &Arc<SimDisk>| disk.file_size(&Path::new("/data").join(SEGMENT));
+    for _ in 0..20 {
+        produce(cluster.node(0), ORDERS, "a").await.unwrap();
+    }
+    cluster
+        .change(|meta| meta.set_config("orders", "klamm.durability", "replicated"))
+        .await;
+    let records = produce_until_marked(&cluster, &disks, true).await;
+    let bytes = records as u64 * batch(&["a"]).len() as u64;
+    assert_eq!(disks.iter().map(written).collect::<Vec<_>>(), [Some(bytes); 3]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mark_that_the_disk_refuses_stops_the_replica() {
     let (cluster, disks) = replicated().await;
     disks[1].inject(Fault::next(Operation::Open, "orders-0/unflushed", Effect::Io));

@@ -75,8 +75,8 @@ fn perform(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, effect: Effect
             flush,
             lane,
         }),
-        Effect::SetUnflushedMark => unflushed::change(ctx, hosted, log, unflushed::Change::Set),
-        Effect::RemoveUnflushedMark => unflushed::change(ctx, hosted, log, unflushed::Change::Remove),
+        Effect::SetUnflushedMark => return unflushed::set(ctx, hosted, log),
+        Effect::RemoveUnflushedMark => unflushed::remove(ctx, hosted, log),
         Effect::Truncate { to } => hosted.cut = Some(Cut::To(to)),
         Effect::RestartLog { at, producers } => hosted.cut = Some(Cut::RestartAt(at, producers)),
         Effect::RestartAtTier(start) => hosted.cut = Some(Cut::RestartAtTier(start)),
@@ -185,8 +185,7 @@ fn complete_produce(ctx: &Context, hosted: &mut Hosted, request: RequestId, resu
             })
         }
     };
-    // The client may have disconnected.
-    let _ = pending.reply.done.send(answer);
+    pending.reply.done.send(answer);
 }
 
 fn alter_partition(ctx: &Context, hosted: &Hosted, alter: AlterPartition) -> Option<Event> {

@@ -113,7 +113,11 @@ impl Worker {
 fn take_commands(queue: &mut VecDeque<Command>, partition: TopicPartition, taken: &mut VecDeque<Command>) {
     for mut command in std::mem::take(queue) {
         let is_own = match &mut command {
-            Command::Produce(produce) => produce.partition == partition,
+            Command::Produce(mixed) => {
+                let own = mixed.extract_if(.., |produce| produce.partition == partition);
+                taken.extend(own.map(|produce| Command::Produce(vec![produce])));
+                false
+            }
             Command::View(view) => view.partition == partition,
             Command::DeleteRecords(deletion) => deletion.request.partition == partition,
             Command::Rename(named) => named.id == partition,

@@ -194,10 +194,7 @@ impl Worker {
             Command::Release(release) => self.release(release),
             Command::LogReturned(returned) => self.log_returned(*returned),
             Command::Events(events) => self.events(*events),
-            Command::Produce(produce) => match produce.origin {
-                Origin::Client | Origin::Transaction(_) => self.receive(produce.partition, Incoming::Produced(produce)),
-                Origin::Marker { .. } | Origin::Coordinator { .. } => self.produce(produce),
-            },
+            Command::Produce(batches) => batches.into_iter().for_each(|produce| self.receive_produced(produce)),
             Command::Mirror(command) => self.receive(command.partition, Incoming::Mirrored(command)),
             Command::MirrorPosition { partition, reply } => {
                 let _ = reply.send(self.mirror_position(partition));
@@ -351,7 +348,14 @@ impl Worker {
         }
     }
 
-    fn produce(&mut self, produce: Box<ProduceCommand>) {
+    fn receive_produced(&mut self, produce: ProduceCommand) {
+        match produce.origin {
+            Origin::Client | Origin::Transaction(_) => self.receive(produce.partition, Incoming::Produced(produce)),
+            Origin::Marker { .. } | Origin::Coordinator { .. } => self.produce(produce),
+        }
+    }
+
+    fn produce(&mut self, produce: ProduceCommand) {
         let partition = produce.partition;
         match self.slots.get_mut(&partition) {
             Some(Slot::Ready(hosted, log)) => {
@@ -366,7 +370,7 @@ impl Worker {
                     steps,
                     admission,
                     ..
-                } = *produce;
+                } = produce;
                 let metrics = &self.ctx.shared.metrics;
                 metrics.produced_batches.add(1);
                 metrics.produced_bytes.add(batch.size() as u64);
@@ -402,12 +406,12 @@ impl Worker {
                 drop(admission);
             }
             Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
-                waiting.commands.push_back(Command::Produce(produce));
+                waiting.commands.push_back(Command::Produce(vec![produce]));
             }
             None => {
                 self.ctx.shared.metrics.produce_errors.add(1);
                 let error = self.ctx.shared.hosting.not_hosted(partition);
-                let _ = produce.reply.done.send(Err(error.into()));
+                produce.reply.done.send(Err(error.into()));
             }
         }
     }

@@ -10,6 +10,7 @@ use klamm_replication::{Access, AppendId, Event};
 
 use crate::partitions::state::context::Context;
 use crate::partitions::state::hosted::Hosted;
+use crate::space::Level;
 
 /// After a write, local producers count as active for at least half of this time.
 const ACTIVITY_SPAN: Duration = Duration::from_secs(10);
@@ -22,6 +23,8 @@ pub(crate) fn append(
     added: (&[Batch], &[AbortedTransaction]),
 ) -> Event {
     let space = &ctx.directory.space;
+    // Deferred writes reserve more space than they need.
+    log.set_deferring(hosted.replica.may_defer_writes() && space.level() == Level::Ample);
     let appended = klamm_partition::append(log, added, ctx.now.wall, |error| {
         let error = chain(error);
         tracing::error!(

@@ -15,7 +15,7 @@ use crate::partitions::state::hosted::Hosted;
 
 /// What to do with the mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
+enum Change {
     Set,
     Remove,
 }
@@ -36,9 +36,23 @@ impl Change {
     }
 }
 
+/// Once the mark is set, appended records count, so they must survive the death of this process.
+pub(crate) fn set(ctx: &Context, hosted: &Hosted, log: &Log) -> Option<Event> {
+    if let Err(error) = log.write_deferred() {
+        tracing::error!(partition = &*hosted.name, error = chain(&error), "appending failed");
+        return Some(Event::DiskFailed);
+    }
+    change(ctx, hosted, log, Change::Set);
+    None
+}
+
+pub(crate) fn remove(ctx: &Context, hosted: &Hosted, log: &Log) {
+    change(ctx, hosted, log, Change::Remove);
+}
+
 /// Changes the mark on a background thread. The core has at most one change per partition in progress, which bounds the
 /// number of jobs.
-pub(crate) fn change(ctx: &Context, hosted: &Hosted, log: &Log, change: Change) {
+fn change(ctx: &Context, hosted: &Hosted, log: &Log, change: Change) {
     let (disk, dir) = (Arc::clone(log.disk()), log.dir().to_owned());
     let (inbox, gate) = (ctx.inbox(), Arc::clone(&hosted.mark_gate));
     let (partition, name) = (hosted.id, Arc::clone(&hosted.name));

@@ -99,6 +99,13 @@ pub(super) fn enospc() -> io::Error {
 }
 
 impl SimState {
+    /// Whether a planned fault will fail a write to this file for lack of space.
+    pub(super) fn will_be_full(&self, path: &Path) -> bool {
+        let is_full =
+            |fault: &Fault| matches!(fault.effect, Effect::Full { .. }) && fault.matches(Operation::Write, path);
+        self.faults.iter().any(is_full)
+    }
+
     /// Counts an operation and determines whether a fault affects it.
     pub(super) fn begin(&mut self, operation: Operation, path: &Path) -> io::Result<Verdict> {
         if self.powered_off {

@@ -50,6 +50,8 @@ pub(super) struct FileNode {
     /// The changes since the last sync, in order.
     pub pending: Vec<FileChange>,
     pub handles: u32,
+    /// The file has disk space up to this position, even if it is shorter.
+    pub reserved: usize,
     /// What was last dropped from the page cache.
     pub dropped: Range<u64>,
 }
@@ -84,8 +86,16 @@ impl FileChange {
 }
 
 impl FileNode {
+    /// The disk space that the file takes.
+    pub fn space(&self) -> usize {
+        self.bytes.len().max(self.reserved)
+    }
+
     /// Changes the visible content and records the change for the next sync.
     pub fn change(&mut self, change: FileChange) {
+        if let FileChange::Size(_) = change {
+            self.reserved = 0;
+        }
         change.apply(&mut self.bytes);
         self.pending.push(change);
     }
@@ -266,7 +276,7 @@ impl SimState {
     /// Frees the space of a file without a name, even if it is still open. A real disk waits until it is closed.
     fn release(&mut self, id: Option<NodeId>) {
         if let Some(Node::File(file)) = id.and_then(|id| self.nodes.get(&id)) {
-            self.used = self.used.saturating_sub(file.bytes.len() as u64);
+            self.used = self.used.saturating_sub(file.space() as u64);
         }
     }
 
@@ -330,7 +340,7 @@ impl SimState {
             }
         }
         let files = named.into_iter().filter_map(|id| self.file(id).ok());
-        files.map(|file| file.bytes.len() as u64).sum()
+        files.map(|file| file.space() as u64).sum()
     }
 
     pub(super) fn close_handles(&mut self) {

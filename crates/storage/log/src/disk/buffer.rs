@@ -2,14 +2,14 @@
 
 use memmap2::{Advice, MmapMut};
 
-use super::format::BLOCK;
+use super::BLOCK;
 
 /// Larger buffers ask for huge pages: a virtual disk writes contiguous memory about twice as fast as scattered pages.
-pub(super) const SMALL_BYTES_MAX: usize = 256 << 10;
-const HUGE_PAGE_BYTES: usize = 2 << 20;
+pub(crate) const SMALL_BYTES_MAX: usize = 256 << 10;
+pub(super) const HUGE_PAGE_BYTES: usize = 2 << 20;
 
 #[derive(Debug, Default)]
-pub(super) enum Buffer {
+pub(crate) enum Buffer {
     #[default]
     Empty,
     Heap {

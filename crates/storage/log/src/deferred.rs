@@ -1,0 +1,221 @@
+//! Deferred writes: batches that belong to the open segment, but are not in its file yet.
+//!
+//! A write call costs about as much for one small batch as for dozens. If only flushed records count, nobody relies on an
+//! unflushed batch being in the file: a killed process then loses what a power cut would lose, and the journal restores
+//! it. So a busy log collects its batches and writes them in large pieces, at the latest when the file is synced or read.
+//!
+//! A batch is deferred only if its disk space is reserved. A full disk therefore still fails the append, which can be
+//! repeated, and never the flush, which cannot.
+
+use std::io::{self, IoSlice};
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use klamm_record::Batch;
+use klamm_types::Timestamp;
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::disk::{BLOCK, DiskFile};
+use crate::tail::COPY_MAX;
+
+/// A log is busy if its appends are less than this far apart, and a busy log defers a batch for at most this long.
+const DELAY_MAX_MS: i64 = 1_000;
+/// The blocks into which small batches are copied grow to this size.
+const BLOCK_BYTES_MAX: usize = 2 * COPY_MAX;
+/// A reservation reaches beyond the segment's end by at most its size divided by this.
+const RESERVATION_DIVISOR: u64 = 8;
+/// In a large segment, it reaches at least this far, so that reservations are much rarer than writes.
+const RESERVATION_BYTES_MIN: u64 = 1 << 20;
+
+/// Whether a write should go through the page cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Caching {
+    Cached,
+    Uncached,
+}
+
+/// The limits of one append.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Allowance {
+    /// How many bytes may wait; 0 writes the batches at once.
+    pub bytes_max: usize,
+    /// No space is reserved beyond this position.
+    pub segment_bytes: u64,
+    pub now: Timestamp,
+}
+
+/// The deferred writes of one segment. The log adds batches, and any thread may write them.
+#[derive(Debug, Default)]
+pub(crate) struct Deferred {
+    /// Held during a write, which keeps the writes in order. Taken before `queue`.
+    writing: Mutex<()>,
+    /// Never held while the disk is used.
+    queue: Mutex<Queue>,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    waiting: Option<Box<Waiting>>,
+    /// The file has disk space up to this position.
+    reserved: u64,
+    /// How far a reservation reaches beyond the segment's end.
+    step: u64,
+    /// The file system cannot reserve space.
+    is_unsupported: bool,
+    appended_at: Option<Timestamp>,
+}
+
+/// Consecutive batches.
+#[derive(Debug)]
+struct Waiting {
+    /// The handle, because the path may belong to another segment by the time of a late write.
+    file: Arc<dyn DiskFile>,
+    position: u64,
+    since: Timestamp,
+    chunks: Vec<Bytes>,
+    /// The newest small batches, which follow `chunks`.
+    block: BytesMut,
+    bytes: usize,
+}
+
+impl Waiting {
+    fn push(&mut self, batch: &Bytes) {
+        self.bytes += batch.len();
+        let is_small = batch.len() <= COPY_MAX;
+        if !is_small || self.block.capacity() - self.block.len() < batch.len() {
+            self.close_block();
+        }
+        if !is_small {
+            return self.chunks.push(batch.clone());
+        }
+        if self.block.capacity() < batch.len() {
+            self.block = BytesMut::with_capacity((4 * self.bytes).min(BLOCK_BYTES_MAX));
+        }
+        self.block.extend_from_slice(batch);
+    }
+
+    fn close_block(&mut self) {
+        if !self.block.is_empty() {
+            self.chunks.push(self.block.split().freeze());
+        }
+    }
+
+    fn write(&mut self, caching: Caching) -> io::Result<()> {
+        self.close_block();
+        let buffers: Vec<IoSlice<'_>> = self.chunks.iter().map(|chunk| IoSlice::new(chunk)).collect();
+        match caching {
+            Caching::Cached => self.file.write_at(&buffers, self.position),
+            Caching::Uncached => self.file.write_uncached(&buffers, self.position),
+        }
+    }
+}
+
+fn is_recent(time: Timestamp, now: Timestamp) -> bool {
+    (0..DELAY_MAX_MS).contains(&now.0.saturating_sub(time.0))
+}
+
+impl Deferred {
+    /// Writes or defers batches at `position`, the end of the segment. After an error, they are not deferred, and any
+    /// part of them may be in the file.
+    pub fn append(
+        &self,
+        file: &Arc<dyn DiskFile>,
+        position: u64,
+        batches: &[Batch],
+        allowance: Allowance,
+    ) -> io::Result<()> {
+        let Allowance { bytes_max, now, .. } = allowance;
+        let size: usize = batches.iter().map(Batch::size).sum();
+        let mut queue = self.queue.lock();
+        let is_busy = queue.appended_at.replace(now).is_some_and(|last| is_recent(last, now));
+        let is_due = |waiting: &Waiting| waiting.bytes + size > bytes_max || !is_recent(waiting.since, now);
+        let is_due = queue.waiting.as_deref().is_some_and(is_due);
+        let may_defer = is_busy && size <= bytes_max && !queue.is_unsupported;
+        let end = position + size as u64;
+        queue.step = (end / RESERVATION_DIVISOR)
+            .min((2 * bytes_max as u64).max(RESERVATION_BYTES_MIN))
+            .min(allowance.segment_bytes.saturating_sub(end));
+        let is_reserved = end <= queue.reserved;
+        drop(queue);
+        if !(may_defer && (is_reserved || self.reserve(file.as_ref(), position, end))) {
+            self.write(Caching::Cached)?;
+            return write_batches(file.as_ref(), batches, position);
+        }
+        // The caller must not wait for a flush that is writing. The leader's window bounds what arrives meanwhile.
+        if is_due && let Some(writing) = self.writing.try_lock() {
+            self.write_locked(&writing, Caching::Cached)?;
+        }
+        let mut queue = self.queue.lock();
+        let waiting = queue.waiting.get_or_insert_with(|| {
+            Box::new(Waiting {
+                file: Arc::clone(file),
+                position,
+                since: now,
+                chunks: Vec::new(),
+                block: BytesMut::new(),
+                bytes: 0,
+            })
+        });
+        batches.iter().for_each(|batch| waiting.push(batch.bytes()));
+        Ok(())
+    }
+
+    /// Reserves the space from `start` to one step beyond `end`. Returns whether that succeeded.
+    fn reserve(&self, file: &dyn DiskFile, start: u64, end: u64) -> bool {
+        let to = (end + self.queue.lock().step).next_multiple_of(BLOCK as u64);
+        let result = file.reserve(start..to);
+        let mut queue = self.queue.lock();
+        match &result {
+            Ok(()) => queue.reserved = queue.reserved.max(to),
+            // The caller writes at once instead, and learns from that write whether the disk is full or has failed.
+            Err(error) => queue.is_unsupported = error.kind() == io::ErrorKind::Unsupported,
+        }
+        result.is_ok()
+    }
+
+    /// Writes the deferred batches. When this returns, the file has all batches that were appended before the call.
+    /// After an error, the batches stay deferred.
+    pub fn write(&self, caching: Caching) -> io::Result<()> {
+        self.write_locked(&self.writing.lock(), caching)
+    }
+
+    fn write_locked(&self, _writing: &MutexGuard<'_, ()>, caching: Caching) -> io::Result<()> {
+        let mut queue = self.queue.lock();
+        let Some(mut waiting) = queue.waiting.take() else {
+            return Ok(());
+        };
+        let end = waiting.position + waiting.bytes as u64;
+        let runs_low = queue.reserved < end + queue.step / 2;
+        drop(queue);
+        if caching == Caching::Uncached && runs_low {
+            // An append that had to reserve space would wait until the following write has left the device.
+            self.reserve(waiting.file.as_ref(), end, end);
+        }
+        waiting.write(caching).inspect_err(|_| {
+            let mut queue = self.queue.lock();
+            if let Some(later) = queue.waiting.take() {
+                waiting.chunks.extend(later.chunks);
+                (waiting.block, waiting.bytes) = (later.block, waiting.bytes + later.bytes);
+            }
+            queue.waiting = Some(waiting);
+        })
+    }
+
+    /// Forgets the reservation, and returns whether it reached beyond the last block of a segment of `size` bytes.
+    /// Truncating the file frees that space. No batch may be deferred.
+    pub fn end_reservation(&self, size: u64) -> bool {
+        // A job that is writing may extend the reservation.
+        let _writing = self.writing.lock();
+        std::mem::take(&mut self.queue.lock().reserved) > size.next_multiple_of(BLOCK as u64)
+    }
+}
+
+fn write_batches(file: &dyn DiskFile, batches: &[Batch], position: u64) -> io::Result<()> {
+    match batches {
+        [one] => file.write_at(&[IoSlice::new(one.bytes())], position),
+        many => {
+            let buffers: Vec<IoSlice<'_>> = many.iter().map(|batch| IoSlice::new(batch.bytes())).collect();
+            file.write_at(&buffers, position)
+        }
+    }
+}
