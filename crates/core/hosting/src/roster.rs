@@ -188,9 +188,7 @@ impl Roster {
         self.compare_each(&mut pass, others);
         if changes_views_of_brokers(&delta) || (rates.leader, rates.follower) != (old_rates.leader, old_rates.follower)
         {
-            for topic in image.topics().values() {
-                self.compare_topic(&mut pass, topic);
-            }
+            self.compare_unchanged(&mut pass, &before);
         }
         Changes {
             configured,
@@ -318,6 +316,18 @@ impl Roster {
     fn compare_topic(&mut self, pass: &mut Pass<'_>, topic: &Topic) {
         for (state, number) in topic.partitions.iter().zip(0..) {
             self.compare(pass, topic, PartitionId(number), state);
+        }
+    }
+
+    /// Compares all partitions except those whose state has changed, which the pass has compared already.
+    fn compare_unchanged(&mut self, pass: &mut Pass<'_>, before: &Image) {
+        for topic in pass.image.topics().values() {
+            let old = before.topic(topic.id);
+            for (state, number) in topic.partitions.iter().zip((0..).map(PartitionId)) {
+                if old.and_then(|old| old.partition(number)).is_none_or(|old| old == state) {
+                    self.compare(pass, topic, number, state);
+                }
+            }
         }
     }
 
