@@ -197,7 +197,8 @@ impl<'a> Steps<'a> {
     async fn fill(&mut self, fill: fn(&SmallDisk) -> anyhow::Result<()>) -> anyhow::Result<()> {
         self.strike().await?;
         let mut victims = self.victims.iter();
-        victims.try_for_each(|victim| fill(self.testbed.small_disk(*victim)?))
+        // Filling takes up to half a second. The load shares this runtime, and its pause would count as a write gap.
+        tokio::task::block_in_place(|| victims.try_for_each(|victim| fill(self.testbed.small_disk(*victim)?)))
     }
 
     async fn break_disks(&mut self, trouble: Trouble) -> anyhow::Result<()> {
