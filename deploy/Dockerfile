@@ -6,15 +6,19 @@
 ARG RUST=1.95
 FROM rust:${RUST}-bookworm AS files
 RUN apt-get update && apt-get install -y --no-install-recommends musl-tools ca-certificates \
- && rustup target add "$(uname -m)-unknown-linux-musl"
+ && rustup target add "$(uname -m)-unknown-linux-musl" && rustup component add llvm-tools
 WORKDIR /source
 COPY . .
 # The commit that `klamm --version` shows: the build context has no git history.
 ARG KLAMM_COMMIT
-RUN cargo build --release --locked --target "$(uname -m)-unknown-linux-musl" --package klamm \
+# `release` builds a slower program in a fraction of the time.
+ARG PROFILE=fastest
+RUN triple=$(uname -m)-unknown-linux-musl \
+ && if [ "$PROFILE" = fastest ]; then scripts/lib/build-fastest "$triple"; \
+    else cargo build --profile "$PROFILE" --locked --target "$triple" --package klamm; fi \
  && mkdir -p /image/folders/var/lib/klamm /image/folders/tmp \
  && chmod 1777 /image/folders/tmp \
- && strip --output-file /image/klamm "target/$(uname -m)-unknown-linux-musl/release/klamm" \
+ && strip --output-file /image/klamm "target/$triple/$PROFILE/klamm" \
  && cp /etc/ssl/certs/ca-certificates.crt /image/ca-certificates.crt
 
 FROM scratch AS minimal

@@ -11,6 +11,8 @@ x-node: &node
   build:
     context: ..
     dockerfile: deploy/Dockerfile
+    args:
+      PROFILE: release
   restart: unless-stopped
   # SIGTERM moves leaders to other nodes and closes the logs; it takes far less.
   stop_grace_period: 60s

@@ -12,6 +12,8 @@ x-node: &node
   build:
     context: ..
     dockerfile: deploy/Dockerfile
+    args:
+      PROFILE: release
   restart: unless-stopped
   # SIGTERM moves leaders to other nodes and closes the logs; it takes far less.
   stop_grace_period: 60s
@@ -37,6 +39,8 @@ services:
     build:
       context: ..
       dockerfile: deploy/Dockerfile
+      args:
+        PROFILE: release
     command:
       - security
       - init
