@@ -203,7 +203,11 @@ impl Disk {
             Ok(()) => mounted.session.join().context("stopping the file system"),
             Err(Errno::BUSY) => {
                 warn!(at = %self.at.display(), "unmounted although files are open");
-                unmount(&self.at, UnmountFlags::DETACH).context("unmounting")
+                // Force ends the connection. Otherwise, if this process exited while one of its threads used such a
+                // file, that thread would wait for its reply forever. A user namespace may not permit force.
+                unmount(&self.at, UnmountFlags::DETACH | UnmountFlags::FORCE)
+                    .or_else(|_| unmount(&self.at, UnmountFlags::DETACH))
+                    .context("unmounting")
             }
             Err(error) => Err(error).context("unmounting"),
         }
