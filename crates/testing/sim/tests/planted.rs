@@ -104,9 +104,9 @@ const LATE_SEEDS: [(Bug, u64); 8] = [
     (Bug::TrustLostPageCache, 115),
     (Bug::TrustPageCache, 52),
     (Bug::AcceptLateCopy, 30),
-    (Bug::PromoteAtZeroLag, 50),
-    (Bug::TrustDeposedShareLeader, 39),
-    (Bug::DeliverWithoutLease, 75),
+    (Bug::PromoteAtZeroLag, 70),
+    (Bug::TrustDeposedShareLeader, 116),
+    (Bug::DeliverWithoutLease, 78),
 ];
 const THREADS: usize = 2;
 
