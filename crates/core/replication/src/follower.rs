@@ -65,8 +65,8 @@ pub(crate) struct Follower {
     log_start_asked: LogStartOffset,
     /// The offset for which this log began anew. It may lie inside the first batch.
     begins_for: LogStartOffset,
-    /// The tiered end at which this log began anew, and the leader epoch before it. The log itself forgets that epoch if
-    /// its log start is at the tiered end, and the leader would then order the same restart again and again.
+    /// The offset at which this log restarted from the tier, and the leader epoch of the preceding record. A log whose log
+    /// start is that offset has no epochs, so without this value the leader would order the same restart forever.
     tier_start: Option<(Offset, LeaderEpoch)>,
     /// No batch is appended until the stored recopy offset has reached this one.
     recopy_offset_min: Offset,

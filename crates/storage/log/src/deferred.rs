@@ -24,7 +24,7 @@ const DELAY_MAX_MS: i64 = 1_000;
 const BLOCK_BYTES_MAX: usize = 2 * COPY_MAX;
 /// A reservation reaches beyond the segment's end by at most its size divided by this.
 const RESERVATION_DIVISOR: u64 = 8;
-/// In a large segment, it reaches at least this far, so that reservations are much rarer than writes.
+/// A large segment reserves at least this many bytes ahead, so that reservations are much rarer than writes.
 const RESERVATION_BYTES_MIN: u64 = 1 << 20;
 
 /// Whether a write should go through the page cache.
@@ -141,7 +141,7 @@ impl Deferred {
             self.write(Caching::Cached)?;
             return write_batches(file.as_ref(), batches, position);
         }
-        // The caller must not wait for a flush that is writing. The leader's window bounds what arrives meanwhile.
+        // The caller must not wait for a flush that is writing. Until that write ends, the batches may exceed the limit.
         if is_due && let Some(writing) = self.writing.try_lock() {
             self.write_locked(&writing, Caching::Cached)?;
         }

@@ -264,7 +264,7 @@ impl Leader {
         deadline
     }
 
-    /// The members that stay, in ascending order, and then those that join.
+    /// The ISR members that stay, in ascending order, followed by the replicas that may join.
     fn wanted_isr(&self, ctx: &Context<'_>) -> impl Iterator<Item = NodeId> {
         let stays = move |node: &NodeId| {
             let lost_data = self.peers.get(node).is_some_and(|peer| peer.lost_data);

@@ -174,7 +174,7 @@ impl Replica {
         let accepted = self.log.accepted;
         self.handle(now, event, effects);
         if is_produce && self.log.accepted > accepted {
-            // Nothing follows from a new batch until it is written, and that is another step.
+            // The step for `AppendWritten` does the remaining work, because an unwritten batch changes nothing else.
             return;
         }
         self.finish_step(now, effects);

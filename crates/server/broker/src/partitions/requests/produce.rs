@@ -228,8 +228,8 @@ impl Partitions {
         Ticket(tickets)
     }
 
-    /// The refusal of an invalid batch. If this broker does not lead the partition, the client gets that error instead:
-    /// it would give up on an invalid batch, but it retries at the right leader.
+    /// The refusal of an invalid batch. If this broker does not lead the partition, the refusal names the leadership
+    /// error instead: a client gives up on an invalid batch, but retries a leadership error at the right leader.
     async fn explain(&self, partition: TopicPartition, error: PartitionError) -> ProduceError {
         let start = ListOffsetRequest {
             partition,
