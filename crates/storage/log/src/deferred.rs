@@ -22,6 +22,10 @@ use crate::tail::COPY_MAX;
 const DELAY_MAX_MS: i64 = 1_000;
 /// The blocks into which small batches are copied grow to this size.
 const BLOCK_BYTES_MAX: usize = 2 * COPY_MAX;
+/// While a flush is writing, the deferred batches may exceed their limit up to this factor. Then an append waits.
+const EXCESS_FACTOR: usize = 4;
+/// No append waits below this size, because small batches have a low limit but may follow large ones.
+const EXCESS_BYTES_MIN: usize = 8 << 20;
 /// A reservation reaches beyond the segment's end by at most its size divided by this.
 const RESERVATION_DIVISOR: u64 = 8;
 /// A large segment reserves at least this many bytes ahead, so that reservations are much rarer than writes.
@@ -130,6 +134,8 @@ impl Deferred {
         let is_busy = queue.appended_at.replace(now).is_some_and(|last| is_recent(last, now));
         let is_due = |waiting: &Waiting| waiting.bytes + size > bytes_max || !is_recent(waiting.since, now);
         let is_due = queue.waiting.as_deref().is_some_and(is_due);
+        let waiting_bytes = queue.waiting.as_ref().map_or(0, |waiting| waiting.bytes);
+        let must_wait = waiting_bytes + size > (EXCESS_FACTOR * bytes_max).max(EXCESS_BYTES_MIN);
         let may_defer = is_busy && size <= bytes_max && !queue.is_unsupported;
         let end = position + size as u64;
         queue.step = (end / RESERVATION_DIVISOR)
@@ -141,8 +147,10 @@ impl Deferred {
             self.write(Caching::Cached)?;
             return write_batches(file.as_ref(), batches, position);
         }
-        // The caller must not wait for a flush that is writing. Until that write ends, the batches may exceed the limit.
-        if is_due && let Some(writing) = self.writing.try_lock() {
+        // The caller waits for a flush that is writing only if a slow disk would otherwise fill the memory.
+        if must_wait {
+            self.write(Caching::Cached)?;
+        } else if is_due && let Some(writing) = self.writing.try_lock() {
             self.write_locked(&writing, Caching::Cached)?;
         }
         let mut queue = self.queue.lock();
