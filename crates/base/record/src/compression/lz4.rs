@@ -4,11 +4,13 @@
 //! the data. It takes only valid headers of independent blocks, and leaves all other frames to the library.
 
 use std::hash::Hasher as _;
-use std::io::{self, Read};
+use std::io::{self, Read as _, Write as _};
 
 use lz4_flex::block::{DecompressError, decompress_into};
 use lz4_flex::frame::Error;
 use twox_hash::XxHash32;
+
+use super::window::Window;
 
 const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 /// The flags of format version 1 with independent blocks.
@@ -17,18 +19,14 @@ const BLOCK_CHECKSUMS: u8 = 0x10;
 const CONTENT_CHECKSUM: u8 = 0x04;
 /// The bit of a block's length that marks uncompressed data.
 const UNCOMPRESSED: u32 = 1 << 31;
-/// The buffer starts at this multiple of a block's compressed size, and grows by this factor.
-const GROWTH: usize = 6;
+/// The buffer starts at this multiple of a block's compressed size, and doubles until the block fits.
+const FIRST_RATIO: usize = 4;
 
 pub(super) struct LargeBlocks<'a> {
     rest: &'a [u8],
     flags: u8,
     block_bytes_max: usize,
     content: XxHash32,
-    /// The current block is `buffer[..end]`, and has been read up to `at`.
-    buffer: Vec<u8>,
-    at: usize,
-    end: usize,
 }
 
 impl<'a> LargeBlocks<'a> {
@@ -42,9 +40,6 @@ impl<'a> LargeBlocks<'a> {
             flags,
             block_bytes_max: 1 << (8 + 2 * (size >> 4)),
             content: XxHash32::with_seed(0),
-            buffer: Vec::new(),
-            at: 0,
-            end: 0,
         })
     }
 
@@ -54,15 +49,15 @@ impl<'a> LargeBlocks<'a> {
         Ok(u32::from_le_bytes(bytes))
     }
 
-    /// The block is empty at the end of the frame. Like the library, this accepts a frame without an end mark.
-    fn next_block(&mut self) -> io::Result<()> {
-        (self.at, self.end) = (0, 0);
-        let Ok(length) = self.number() else { return Ok(()) };
+    /// Adds the next block to the window, and returns its size, which is 0 at the end of the frame. Like the library, this
+    /// accepts a frame without an end mark.
+    pub fn next(&mut self, window: &mut Window) -> io::Result<usize> {
+        let Ok(length) = self.number() else { return Ok(0) };
         let has_checksum = self.flags & CONTENT_CHECKSUM != 0;
         if length == 0 {
             let is_intact = !has_checksum || self.number()? == self.content.finish_32();
             self.rest = &[];
-            return is_intact.then_some(()).ok_or(Error::ContentChecksumError.into());
+            return is_intact.then_some(0).ok_or(Error::ContentChecksumError.into());
         }
         let size = (length & !UNCOMPRESSED) as usize;
         if size > self.block_bytes_max {
@@ -72,54 +67,56 @@ impl<'a> LargeBlocks<'a> {
         if self.flags & BLOCK_CHECKSUMS != 0 && self.number()? != XxHash32::oneshot(0, block) {
             return Err(Error::BlockChecksumError.into());
         }
-        self.end = match length & UNCOMPRESSED {
-            0 => self.decompress(block).map_err(Error::DecompressionError)?,
-            _ => {
-                block.clone_into(&mut self.buffer);
-                size
-            }
+        let count = match length & UNCOMPRESSED {
+            0 => self.decompress(block, window).map_err(Error::DecompressionError)?,
+            _ => window.add(size, |mut into| into.write(block))?,
         };
         if has_checksum {
-            self.content.write(&self.buffer[..self.end]);
+            self.content.write(&window[window.len() - count..]);
         }
-        Ok(())
+        Ok(count)
     }
 
-    fn decompress(&mut self, block: &[u8]) -> Result<usize, DecompressError> {
-        let mut size = (GROWTH * block.len()).max(self.buffer.len()).max(1);
+    fn decompress(&self, block: &[u8], window: &mut Window) -> Result<usize, DecompressError> {
+        let mut size = (FIRST_RATIO * block.len()).max(window.room()).max(1);
         loop {
-            self.buffer.resize(size.min(self.block_bytes_max), 0);
-            match decompress_into(block, &mut self.buffer) {
-                Err(DecompressError::OutputTooSmall { .. }) if size < self.block_bytes_max => size *= GROWTH,
+            match window.add(size.min(self.block_bytes_max), |into| decompress_into(block, into)) {
+                Err(DecompressError::OutputTooSmall { .. }) if size < self.block_bytes_max => size *= 2,
                 other => return other,
             }
         }
     }
 }
 
-impl Read for LargeBlocks<'_> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        if self.at == self.end {
-            self.next_block()?;
-        }
-        let count = (&self.buffer[self.at..self.end]).read(into)?;
-        self.at += count;
-        Ok(count)
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::io::Write as _;
-
     use lz4_flex::frame::{BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
     use proptest::prelude::*;
 
     use super::*;
 
-    fn read(mut reader: impl Read) -> Option<Vec<u8>> {
+    fn read(frame: &[u8]) -> Option<Vec<u8>> {
+        crate::decompress(crate::Compression::Lz4, frame, usize::MAX).ok()
+    }
+
+    fn read_with_library(frame: &[u8]) -> Option<Vec<u8>> {
         let mut bytes = Vec::new();
-        reader.read_to_end(&mut bytes).ok().map(|_| bytes)
+        FrameDecoder::new(frame).read_to_end(&mut bytes).ok().map(|_| bytes)
+    }
+
+    #[test]
+    fn a_match_cannot_reach_what_earlier_data_left_in_the_window() {
+        let header = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x70, 0x73];
+        let mut window = Window::new();
+        window.add(100, |mut into| into.write(&[7; 100])).unwrap();
+        window.truncate(50);
+        // One literal, a match at this distance, and a last literal.
+        for (distance, is_valid) in [(0, false), (2, false), (1, true)] {
+            let frame = [&header[..], &[6, 0, 0, 0, 0x10, b'a', distance, 0, 0x10, b'b']].concat();
+            let mut blocks = LargeBlocks::open(&frame).unwrap();
+            assert_eq!(blocks.next(&mut window).is_ok(), is_valid);
+        }
+        assert_eq!(window[50..], *b"aaaaab");
     }
 
     proptest! {
@@ -137,14 +134,13 @@ mod tests {
             let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
             encoder.write_all(&content).unwrap();
             let frame = encoder.finish().unwrap();
-            prop_assert!(read(LargeBlocks::open(&frame).unwrap()) == Some(content));
+            prop_assert!(LargeBlocks::open(&frame).is_some());
+            prop_assert!(read(&frame) == Some(content));
 
             let mut flipped = frame.clone();
             *place.get_mut(&mut flipped) ^= 0x21;
             for damaged in [&flipped[..], &frame[..place.index(frame.len())]] {
-                if let Some(reader) = LargeBlocks::open(damaged) {
-                    prop_assert!(read(reader) == read(FrameDecoder::new(damaged)));
-                }
+                prop_assert!(read(damaged) == read_with_library(damaged));
             }
         }
     }

@@ -5,15 +5,14 @@
 mod lz4;
 mod snappy;
 mod unpack;
+mod window;
+mod zstd;
 
 pub(crate) use unpack::Unpacked;
 
-use std::io::{Read, Write};
+use std::io::Write;
 
 use crate::error::{CodecFailure, DecompressError};
-
-/// The largest buffer that is reserved before any data is decompressed.
-const FIRST_RESERVE: usize = 64 * 1024;
 
 /// The compression of a batch's records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -117,8 +116,7 @@ pub fn decompress(codec: Compression, data: &[u8], size_max: usize) -> Result<Ve
     match codec {
         Compression::None if data.len() > size_max => Err(DecompressError::TooLarge { codec, size_max }),
         Compression::None => Ok(data.to_vec()),
-        Compression::Snappy => snappy::decompress(data, size_max),
-        Compression::Gzip | Compression::Lz4 | Compression::Zstd => decompress_stream(codec, data, size_max),
+        _ => Unpacked::open(codec, data, size_max)?.into_vec(),
     }
 }
 
@@ -145,36 +143,12 @@ fn lz4(block: &[u8]) -> Result<Vec<u8>, CodecFailure> {
 }
 
 fn zstd(block: &[u8], level: i32) -> Result<Vec<u8>, CodecFailure> {
-    zstd::bulk::compress(block, level).map_err(failure)
-}
-
-/// Opens a reader for the decompressed data of gzip, lz4 or zstd, whose libraries read streams. Zstd decoders reserve
-/// memory for the frame's window, at most 128 MiB, but touch only as much as they decompress.
-fn open_stream(codec: Compression, data: &[u8]) -> Result<Box<dyn Read + '_>, DecompressError> {
-    Ok(match codec {
-        Compression::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(data)),
-        Compression::Lz4 => match lz4::LargeBlocks::open(data) {
-            Some(blocks) => Box::new(blocks),
-            None => Box::new(lz4_flex::frame::FrameDecoder::new(data)),
-        },
-        _ => Box::new(zstd::stream::read::Decoder::with_buffer(data).map_err(|error| corrupt(codec, error))?),
-    })
+    ::zstd::bulk::compress(block, level).map_err(failure)
 }
 
 fn corrupt(codec: Compression, error: impl std::fmt::Display) -> DecompressError {
     DecompressError::Corrupt {
         codec,
         cause: failure(error),
-    }
-}
-
-fn decompress_stream(codec: Compression, data: &[u8], size_max: usize) -> Result<Vec<u8>, DecompressError> {
-    let mut out = Vec::with_capacity(data.len().saturating_mul(2).min(FIRST_RESERVE).min(size_max));
-    // One byte more than allowed, to detect data that is too large.
-    let mut reader = open_stream(codec, data)?.take((size_max as u64).saturating_add(1));
-    match reader.read_to_end(&mut out) {
-        Ok(_) if out.len() > size_max => Err(DecompressError::TooLarge { codec, size_max }),
-        Ok(_) => Ok(out),
-        Err(error) => Err(corrupt(codec, error)),
     }
 }

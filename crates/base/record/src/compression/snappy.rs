@@ -4,6 +4,7 @@
 //! big-endian length and raw snappy data. Klamm reads both formats and writes the framing, because every client can
 //! read it.
 
+use super::window::Window;
 use super::{Compression, failure};
 use crate::error::{CodecFailure, DecompressError};
 
@@ -26,12 +27,6 @@ pub(super) fn compress(block: &[u8]) -> Result<Vec<u8>, CodecFailure> {
         out.extend_from_slice(&(compressed.len() as i32).to_be_bytes());
         out.extend_from_slice(&compressed);
     }
-    Ok(out)
-}
-
-pub(super) fn decompress(data: &[u8], size_max: usize) -> Result<Vec<u8>, DecompressError> {
-    let (mut chunks, mut out) = (Chunks::open(data)?, Vec::new());
-    while chunks.next(size_max - out.len(), size_max, &mut out)? {}
     Ok(out)
 }
 
@@ -60,7 +55,7 @@ impl<'a> Chunks<'a> {
 
     /// Decompresses the next chunk into `out`, at most `room` bytes. Returns false if there is none. `size_max` is the
     /// limit for all chunks together and appears only in the error.
-    pub fn next(&mut self, room: usize, size_max: usize, out: &mut Vec<u8>) -> Result<bool, DecompressError> {
+    pub fn next(&mut self, room: usize, size_max: usize, out: &mut Window) -> Result<bool, DecompressError> {
         if self.has_ended || (self.is_framed && self.rest.is_empty()) {
             return Ok(false);
         }
@@ -82,12 +77,8 @@ impl<'a> Chunks<'a> {
         if announced > chunk.len().saturating_mul(EXPANSION_MAX) {
             return Err(corrupt("the claimed size is too large for the data"));
         }
-        let start = out.len();
-        out.resize(start + announced, 0);
-        let written = snap::raw::Decoder::new()
-            .decompress(chunk, &mut out[start..])
+        out.add(announced, |into| snap::raw::Decoder::new().decompress(chunk, into))
             .map_err(corrupt)?;
-        out.truncate(start + written);
         Ok(true)
     }
 

@@ -1,11 +1,12 @@
 //! Reads compressed records piece by piece, so that only a small part of them is in memory.
 //!
-//! The exception is snappy, whose chunks can only be decompressed as a whole. A chunk is limited by the total size
-//! limit and by 32 times its compressed size.
+//! A piece has at most 4 MiB. The exception is snappy, whose chunks can only be decompressed as a whole. A chunk is
+//! limited by the total size limit and by 32 times its compressed size.
 
 use std::io::Read;
 
-use super::{Compression, corrupt, open_stream, snappy};
+use super::window::Window;
+use super::{Compression, corrupt, lz4, snappy, zstd};
 use crate::error::{DecompressError, RecordError};
 use crate::varint::Source;
 
@@ -18,11 +19,10 @@ pub(crate) struct Unpacked<'a> {
     codec: Compression,
     pieces: Pieces<'a>,
     /// The bytes decompressed last. Those before `at` have been consumed.
-    window: Vec<u8>,
+    window: Window,
     at: usize,
     /// The number of bytes before the window.
     passed: usize,
-    piece_size: usize,
     size_max: usize,
     has_ended: bool,
     fault: Option<DecompressError>,
@@ -30,6 +30,7 @@ pub(crate) struct Unpacked<'a> {
 
 enum Pieces<'a> {
     Stream(Box<dyn Read + 'a>),
+    Blocks(lz4::LargeBlocks<'a>),
     Chunks(snappy::Chunks<'a>),
 }
 
@@ -41,16 +42,20 @@ impl<'a> Unpacked<'a> {
     pub fn open(codec: Compression, data: &'a [u8], size_max: usize) -> Result<Unpacked<'a>, DecompressError> {
         let pieces = match codec {
             Compression::Snappy => Pieces::Chunks(snappy::Chunks::open(data)?),
-            _ => Pieces::Stream(open_stream(codec, data)?),
+            Compression::None => Pieces::Stream(Box::new(data)),
+            Compression::Gzip => Pieces::Stream(Box::new(flate2::bufread::MultiGzDecoder::new(data))),
+            Compression::Lz4 => match lz4::LargeBlocks::open(data) {
+                Some(blocks) => Pieces::Blocks(blocks),
+                None => Pieces::Stream(Box::new(lz4_flex::frame::FrameDecoder::new(data))),
+            },
+            Compression::Zstd => Pieces::Stream(Box::new(zstd::open(data))),
         };
         Ok(Unpacked {
             codec,
             pieces,
-            window: Vec::new(),
+            window: Window::new(),
             at: 0,
             passed: 0,
-            // Small batches get a small window.
-            piece_size: data.len().saturating_mul(4).clamp(512, PIECE_SIZE),
             size_max,
             has_ended: false,
             fault: None,
@@ -62,10 +67,21 @@ impl<'a> Unpacked<'a> {
         self.fault
     }
 
+    /// Decompresses all of the data.
+    pub fn into_vec(mut self) -> Result<Vec<u8>, DecompressError> {
+        let mut bytes = Vec::new();
+        while self.next_piece()? {
+            bytes.extend_from_slice(&self.window);
+            self.passed = bytes.len();
+            self.window.truncate(0);
+        }
+        Ok(bytes)
+    }
+
     /// Drops consumed bytes and decompresses until `count` bytes are available or the data ends.
     #[cold]
     fn fill(&mut self, count: usize) {
-        self.window.drain(..self.at);
+        self.window.remove_first(self.at);
         self.passed += self.at;
         self.at = 0;
         while self.window.len() < count && !self.has_ended {
@@ -83,16 +99,15 @@ impl<'a> Unpacked<'a> {
     fn next_piece(&mut self) -> Result<bool, DecompressError> {
         let (codec, size_max) = (self.codec, self.size_max);
         let room = size_max - self.passed - self.window.len();
-        let reader = match &mut self.pieces {
-            Pieces::Chunks(chunks) => return chunks.next(room, size_max, &mut self.window),
-            Pieces::Stream(reader) => reader,
-        };
         let start = self.window.len();
-        // Asks for one byte more than allowed, to detect data that is too large.
-        self.window
-            .resize(start + self.piece_size.min(room.saturating_add(1)), 0);
-        let read = reader.read(&mut self.window[start..]);
-        self.window.truncate(start + *read.as_ref().unwrap_or(&0));
+        let read = match &mut self.pieces {
+            Pieces::Chunks(chunks) => return chunks.next(room, size_max, &mut self.window),
+            Pieces::Blocks(blocks) => blocks.next(&mut self.window),
+            // Asks for one byte more than allowed, to detect data that is too large.
+            Pieces::Stream(reader) => self
+                .window
+                .add(room.saturating_add(1).min(PIECE_SIZE), |into| reader.read(into)),
+        };
         match read {
             Ok(count) if count > room => {
                 self.window.truncate(start + room);
