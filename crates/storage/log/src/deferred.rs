@@ -227,3 +227,42 @@ fn write_batches(file: &dyn DiskFile, batches: &[Batch], position: u64) -> io::R
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::tests::batch;
+    use crate::{Disk as _, OpenMode, SimDisk};
+
+    #[test]
+    fn an_append_waits_for_a_flush_that_is_writing_only_beyond_the_excess() {
+        let file = SimDisk::new().open(Path::new("/segment"), OpenMode::New).unwrap();
+        let (deferred, batches) = (Deferred::default(), [batch(0, 1, 1, 500_000)]);
+        let allowance = Allowance {
+            bytes_max: 1 << 20,
+            segment_bytes: 1 << 30,
+            now: Timestamp(0),
+        };
+        let size = batches[0].size();
+        let append = |number: usize| deferred.append(&file, (number * size) as u64, &batches, allowance);
+        let fitting = EXCESS_BYTES_MIN / size;
+        append(0).unwrap();
+        let writing = deferred.writing.lock();
+        (1..=fitting).try_for_each(append).unwrap();
+        assert_eq!(file.size().unwrap(), size as u64);
+        deferred.queue.lock().step = 0;
+        std::thread::scope(|scope| {
+            let beyond = scope.spawn(|| append(fitting + 1).map(|()| file.size().unwrap()));
+            // An append sets the step when it decides whether to wait.
+            while deferred.queue.lock().step == 0 {
+                std::thread::yield_now();
+            }
+            // An append that does not wait gets the time to pass. One that waits is unaffected.
+            std::thread::sleep(std::time::Duration::from_millis(20));
+            drop(writing);
+            assert_eq!(beyond.join().unwrap().unwrap(), ((fitting + 1) * size) as u64);
+        });
+    }
+}

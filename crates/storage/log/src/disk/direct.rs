@@ -9,8 +9,10 @@ use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::fs::OFlags;
+use rustix::io::Errno;
 
 use super::BLOCK;
 use super::buffer::{Buffer, HUGE_PAGE_BYTES};
@@ -22,8 +24,45 @@ thread_local! {
     static BUFFER: RefCell<Buffer> = RefCell::default();
 }
 
+/// Remembers whether the file system has refused direct I/O for one file.
+#[derive(Debug, Default)]
+pub(super) struct Writer {
+    is_refused: AtomicBool,
+}
+
+impl Writer {
+    /// Returns false if the caller must write all of the buffers through the page cache instead.
+    pub fn write(
+        &self,
+        file: &File,
+        buffers: &[IoSlice<'_>],
+        position: u64,
+        reopen: impl FnOnce(&File) -> io::Result<File>,
+    ) -> io::Result<bool> {
+        let size: u64 = buffers.iter().map(|buffer| buffer.len() as u64).sum();
+        let blocks = blocks_in(position..position + size);
+        let Some(blocks) = blocks.filter(|_| !self.is_refused.load(Ordering::Relaxed)) else {
+            return Ok(false);
+        };
+        let refusal = match reopen(file).map(|direct| write((file, &direct), buffers, position, blocks)) {
+            // The device needs a larger alignment.
+            Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => error,
+            Ok(written) => return written.map(|()| true),
+            Err(error) if is_shortage(&error) => return Ok(false),
+            Err(error) => error,
+        };
+        tracing::debug!(%refusal, "direct I/O is unavailable: writing a segment through the page cache");
+        self.is_refused.store(true, Ordering::Relaxed);
+        Ok(false)
+    }
+}
+
+fn is_shortage(error: &io::Error) -> bool {
+    Errno::from_io_error(error).is_some_and(|errno| [Errno::MFILE, Errno::NFILE, Errno::NOMEM].contains(&errno))
+}
+
 /// The whole blocks within `bytes`, if they are worth a direct write.
-pub(super) fn blocks_in(bytes: Range<u64>) -> Option<Range<u64>> {
+fn blocks_in(bytes: Range<u64>) -> Option<Range<u64>> {
     let blocks = bytes.start.next_multiple_of(BLOCK as u64)..bytes.end - bytes.end % BLOCK as u64;
     (blocks.end.saturating_sub(blocks.start) >= BYTES_MIN).then_some(blocks)
 }
@@ -37,7 +76,7 @@ pub(super) fn reopen(file: &File) -> io::Result<File> {
 }
 
 /// Writes the buffers at `position`: the bytes in `blocks` to `direct`, and the others to `cached`.
-pub(super) fn write(
+fn write(
     (cached, direct): (&File, &File),
     buffers: &[IoSlice<'_>],
     mut position: u64,
@@ -67,5 +106,24 @@ fn fill(mut piece: &mut [u8], buffers: &[IoSlice<'_>]) {
             return piece.copy_from_slice(&buffer[..piece.len()]);
         };
         part.copy_from_slice(buffer);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_ends_direct_writes_but_a_shortage_or_a_failed_write_does_not() {
+        let (file, writer) = (tempfile::tempfile().unwrap(), Writer::default());
+        let bytes = vec![7; 2 * BYTES_MIN as usize];
+        let write = |reopened: io::Result<File>| writer.write(&file, &[IoSlice::new(&bytes)], 100, |_| reopened);
+        assert!(!write(Err(Errno::MFILE.into())).unwrap());
+        let full = write(File::options().write(true).open("/dev/full"));
+        assert_eq!(full.unwrap_err().kind(), io::ErrorKind::StorageFull);
+        assert!(write(file.try_clone()).unwrap());
+        assert_eq!(file.metadata().unwrap().len(), 100 + bytes.len() as u64);
+        assert!(!write(Err(Errno::INVAL.into())).unwrap());
+        assert!(!write(file.try_clone()).unwrap());
     }
 }

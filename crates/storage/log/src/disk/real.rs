@@ -7,7 +7,6 @@ use std::ops::Range;
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -39,7 +38,7 @@ impl Disk for RealDisk {
         Ok(Arc::new(RealFile {
             file: options.open(path)?,
             trusts_write_flags: true,
-            refuses_direct: AtomicBool::new(false),
+            direct_writer: direct::Writer::default(),
             keeps_reservations: OnceLock::new(),
         }))
     }
@@ -59,7 +58,7 @@ impl Disk for RealDisk {
         lock(&file, path)?;
         Ok(Arc::new(RealFile {
             trusts_write_flags: !is_on_fuse(&file),
-            refuses_direct: AtomicBool::new(false),
+            direct_writer: direct::Writer::default(),
             keeps_reservations: OnceLock::new(),
             file,
         }))
@@ -157,7 +156,7 @@ struct RealFile {
     file: File,
     /// Whether a write with `RWF_DSYNC` is durable. Only [`Disk::open_direct`] checks the file system for that.
     trusts_write_flags: bool,
-    refuses_direct: AtomicBool,
+    direct_writer: direct::Writer,
     keeps_reservations: OnceLock<bool>,
 }
 
@@ -206,20 +205,11 @@ impl DiskFile for RealFile {
     }
 
     fn write_uncached(&self, buffers: &[IoSlice<'_>], position: u64) -> io::Result<()> {
-        let size: u64 = buffers.iter().map(|buffer| buffer.len() as u64).sum();
-        if !self.refuses_direct.load(Ordering::Relaxed)
-            && let Some(blocks) = direct::blocks_in(position..position + size)
+        if self
+            .direct_writer
+            .write(&self.file, buffers, position, direct::reopen)?
         {
-            let written = direct::reopen(&self.file)
-                .map(|direct| direct::write((&self.file, &direct), buffers, position, blocks));
-            let refusal = match written {
-                // The device needs a larger alignment.
-                Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => error,
-                Ok(written) => return written,
-                Err(error) => error,
-            };
-            tracing::debug!(%refusal, "direct I/O is unavailable: writing a segment through the page cache");
-            self.refuses_direct.store(true, Ordering::Relaxed);
+            return Ok(());
         }
         self.write_at(buffers, position)
     }
