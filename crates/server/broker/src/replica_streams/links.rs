@@ -337,3 +337,82 @@ fn lose(host: &impl StreamHost, link: &LeaderLink) {
     let events = lost.map(|(partition, subscription)| (partition, Event::StreamLost { leader, subscription }));
     host.tell(events.collect());
 }
+
+#[cfg(test)]
+mod tests {
+    use klamm_types::{PartitionId, TopicId};
+    use tokio::net::TcpSocket;
+    use tokio::sync::mpsc;
+
+    use super::super::Identity;
+    use super::super::followers::{FollowerPair, Followers};
+    use super::*;
+
+    const LEADER: NodeId = NodeId(1);
+
+    struct Host(Links, mpsc::UnboundedSender<Vec<(TopicPartition, Event)>>);
+
+    impl StreamHost for Host {
+        fn identity(&self) -> Option<Identity> {
+            None
+        }
+
+        fn followers(&self) -> &Followers {
+            unreachable!("nobody follows this broker")
+        }
+
+        fn links(&self) -> &Links {
+            &self.0
+        }
+
+        fn tell(&self, events: Vec<(TopicPartition, Event)>) {
+            self.1.send(events).unwrap();
+        }
+
+        async fn tell_admitted(&self, _: Vec<(TopicPartition, Event)>, _: &Arc<FollowerPair>, _: usize) {}
+
+        fn suspect(&self, _: NodeId, _: BrokerEpoch) {
+            panic!("a failed connection is no reason for suspicion");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_link_redials_for_a_limited_time_while_it_has_subscriptions_and_its_leader_is_unchanged() {
+        // A port that is bound but does not listen refuses connections.
+        let port = TcpSocket::new_v4().unwrap();
+        port.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let target = Target {
+            leader: LEADER,
+            leader_broker_epoch: BrokerEpoch(1),
+            address: port.local_addr().unwrap().to_string(),
+            cluster: ClusterId::from_u128(1),
+            node: NodeId(2),
+            broker_epoch: BrokerEpoch(2),
+        };
+        let (sender, mut told) = mpsc::unbounded_channel();
+        let host = Arc::new(Host(Links::new(DataThreads::current(), 0, Dialer::default()), sender));
+        let failures = || host.0.slots.lock().by_leader[&LEADER].failures;
+        let subscribe = || {
+            let (topic, partition) = (TopicId::from_u128(1), PartitionId(0));
+            let link = host.0.link(&target, &host).unwrap();
+            assert!(link.subscribe(
+                TopicPartition { topic, partition },
+                SubscriptionNumber(7),
+                Subscription::default()
+            ));
+        };
+
+        host.0.link(&target, &host).unwrap();
+        assert_eq!((told.recv().await.unwrap().len(), failures()), (0, 1));
+
+        subscribe();
+        host.0.forget_failures(LEADER);
+        assert_eq!((told.recv().await.unwrap().len(), failures()), (1, 1));
+
+        let began = Instant::now();
+        subscribe();
+        let lost = told.recv().await.unwrap();
+        assert!(matches!(lost[..], [(_, Event::StreamLost { leader: LEADER, .. })]));
+        assert!(began.elapsed() >= DIAL_TIME_MAX && failures() > 2);
+    }
+}

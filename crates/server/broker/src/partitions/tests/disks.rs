@@ -1,118 +1,24 @@
 //! Brokers with three simulated disks: moves between them, and a disk that hangs, fills up or fails.
 
 use std::collections::VecDeque;
-use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_log::disk::sim::{Effect, Fault};
-use klamm_log::{DirectoryEntry, Disk, DiskFile, OpenMode, SimDisk, Space};
+use klamm_log::{Disk, OpenMode, SimDisk};
 use klamm_metadata::feature::{METADATA_LEVEL, METADATA_LEVEL_MAX};
 use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::metadata::metadata_record::Record;
 use klamm_metadata_records::metadata::{self as schema};
 use klamm_types::{ErrorCode, NodeId, Offset, TopicPartition};
-use parking_lot::RwLock;
-use tokio::sync::watch;
 
+use super::gated::Gated;
 use super::harness::*;
 use crate::partitions::{LastStop, Stopped};
 use crate::space::Level;
 
 const IN_FLIGHT: usize = 4;
-
-/// A disk whose writes wait while somebody holds its gate.
-#[derive(Debug)]
-struct Gated<T> {
-    inner: T,
-    gate: Arc<RwLock<()>>,
-    /// Changes when a folder has moved or gone, and when the broker measures the free space.
-    used: watch::Sender<()>,
-}
-
-impl Gated<SimDisk> {
-    fn new(inner: SimDisk) -> Arc<Gated<SimDisk>> {
-        let (gate, used) = Default::default();
-        Arc::new(Gated { inner, gate, used })
-    }
-
-    fn announce<T>(&self, outcome: T) -> T {
-        self.used.send_replace(());
-        outcome
-    }
-}
-
-impl Disk for Gated<SimDisk> {
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let (inner, gate) = (self.inner.open(path, mode)?, Arc::clone(&self.gate));
-        let used = self.used.clone();
-        Ok(Arc::new(Gated { inner, gate, used }))
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.announce(self.inner.rename(from, to))
-    }
-
-    fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.inner.remove_file(path)
-    }
-
-    fn is_sole_name(&self, path: &Path) -> io::Result<bool> {
-        self.inner.is_sole_name(path)
-    }
-
-    fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        self.announce(self.inner.remove_dir(path))
-    }
-
-    fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.inner.create_dir(path)
-    }
-
-    fn list(&self, path: &Path) -> io::Result<Vec<DirectoryEntry>> {
-        self.inner.list(path)
-    }
-
-    fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.inner.sync_dir(path)
-    }
-
-    fn space(&self, path: &Path) -> io::Result<Space> {
-        self.announce(self.inner.space(path))
-    }
-}
-
-impl DiskFile for Gated<Arc<dyn DiskFile>> {
-    fn write_at(&self, buffers: &[IoSlice<'_>], position: u64) -> io::Result<()> {
-        drop(self.gate.read());
-        self.inner.write_at(buffers, position)
-    }
-
-    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        self.inner.read_at(buffer, position)
-    }
-
-    fn read_at_nowait(&self, buffer: &mut [u8], position: u64) -> io::Result<Option<usize>> {
-        self.inner.read_at_nowait(buffer, position)
-    }
-
-    fn size(&self) -> io::Result<u64> {
-        self.inner.size()
-    }
-
-    fn set_size(&self, size: u64) -> io::Result<()> {
-        self.inner.set_size(size)
-    }
-
-    fn allocate(&self, size: u64) -> io::Result<()> {
-        self.inner.allocate(size)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        self.inner.sync_data()
-    }
-}
 
 /// Broker 0 has the disks 1, 2 and 3, and the other two brokers have one each. Returns the disks 2 and 3.
 async fn cluster() -> (Cluster, [Arc<Gated<SimDisk>>; 2]) {

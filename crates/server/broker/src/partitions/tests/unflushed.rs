@@ -2,11 +2,13 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use klamm_log::disk::sim::{Effect, Fault, Operation};
-use klamm_log::{SimDisk, UnflushedMark};
+use klamm_log::{Disk as _, SimDisk, UnflushedMark};
 use klamm_types::Offset;
 
+use super::gated::Gated;
 use super::harness::*;
 use crate::api::PartitionRole;
 use crate::partitions::LastStop;
@@ -82,20 +84,34 @@ async fn after_the_flush_a_power_cut_takes_nothing_and_nothing_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[allow(clippy::await_holding_lock, reason = "the held gate is the slow disk")]
 async fn records_that_count_before_a_flush_are_in_the_file() {
-    let disks = three_disks();
-    let cluster = Cluster::simulated_without_checkpoints(&disks).await;
-    cluster.create_orders(&[]).await;
-    let written = |disk: &Arc<SimDisk>| disk.file_size(&Path::new("/data").join(SEGMENT));
-    for _ in 0..20 {
-        produce(cluster.node(0), ORDERS, "a").await.unwrap();
+    let disk = Gated::new(SimDisk::new());
+    let storage = Storage {
+        disk: Arc::<Gated<_>>::clone(&disk),
+        checkpoint_interval: Duration::from_secs(3600),
+        ..Storage::simulated(&Arc::default())
+    };
+    disk.create_dir(&storage.path).unwrap();
+    let cluster = Cluster::on(vec![storage]).await;
+    cluster.change(|meta| meta.create_topic(1, "orders", &[0], &[])).await;
+    let node = cluster.node(0);
+    led(node, ORDERS).await;
+    produce(node, ORDERS, "a").await.unwrap();
+    let written = || disk.inner.file_size(&Path::new("/data").join(SEGMENT)).unwrap() / batch(&["a"]).len() as u64;
+
+    let (hang, mut used) = (disk.sync_gate.write(), disk.used.subscribe());
+    let _in_the_hung_flush = node.partitions.produce(request(ORDERS, batch(&["b"]))).await;
+    while written() < 2 {
+        used.changed().await.unwrap();
     }
+    let deferred = node.partitions.produce(request(ORDERS, batch(&["c"]))).await;
     cluster
         .change(|meta| meta.set_config("orders", "klamm.durability", "replicated"))
         .await;
-    let records = produce_until_marked(&cluster, &disks, true).await;
-    let bytes = records as u64 * batch(&["a"]).len() as u64;
-    assert_eq!(disks.iter().map(written).collect::<Vec<_>>(), [Some(bytes); 3]);
+    deferred.wait().await.unwrap();
+    assert_eq!(written(), 3);
+    drop(hang);
     cluster.stop().await;
 }
 
