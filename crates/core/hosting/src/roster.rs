@@ -25,7 +25,7 @@ use klamm_types::{BrokerEpoch, DirectoryId, NodeId, PartitionId, TopicId, TopicP
 use crate::directories::{RenameOutcome, directory_name};
 use crate::directory_move::Placement;
 use crate::rates::{Rates, ThrottleRules};
-use crate::view::{access_of, replication_settings, tier_of, view_of};
+use crate::view::{RecentViews, access_of, replication_settings, tier_of, view_of};
 use disks::Disks;
 
 pub use disks::{FoundLog, Switched};
@@ -61,7 +61,7 @@ struct Entry {
     /// The name that the directory should have.
     name: Arc<str>,
     /// `None` for a recovered replica before the first image.
-    view: Option<PartitionView>,
+    view: Option<Arc<PartitionView>>,
     configured_at: u64,
     is_deferred: bool,
     /// These two count only on a broker with several data directories.
@@ -87,6 +87,7 @@ struct Pass<'a> {
     image: &'a Image,
     is_first: bool,
     changes: Changes,
+    views: RecentViews,
 }
 
 impl<'a> Pass<'a> {
@@ -96,6 +97,7 @@ impl<'a> Pass<'a> {
             image,
             is_first,
             changes,
+            views: RecentViews::default(),
         }
     }
 }
@@ -241,7 +243,7 @@ impl Roster {
         let claimed = self.disks.names(entry.directory).claim(id, &entry.name);
         let name = claimed.or_else(|| skips_wait.then(|| Arc::clone(&entry.name)))?;
         entry.is_deferred = false;
-        Some(Order::Host(NamedPartition { id, name }, Box::new(entry.view.clone()?)))
+        Some(Order::Host(NamedPartition { id, name }, entry.view.clone()?))
     }
 
     /// Ends all roles, but leaves the logs alone until the broker has registered again. Restored metadata may not list
@@ -252,9 +254,9 @@ impl Roster {
         let mut changes = Changes::default();
         for (&id, entry) in &mut self.replicas {
             let Some(view) = &mut entry.view else { continue };
-            view.brokers.remove(&self.node);
+            Arc::make_mut(view).brokers.remove(&self.node);
             if !entry.is_deferred {
-                changes.orders.push(Order::Update(id, Box::new(view.clone())));
+                changes.orders.push(Order::Update(id, Arc::clone(view)));
             }
         }
         changes
@@ -374,14 +376,15 @@ impl Roster {
         };
         let entry = self.replicas.get_mut(&id);
         if view.leader == Some(self.node) {
-            let before = entry.as_ref().and_then(|entry| entry.view.as_ref());
+            let before = entry.as_ref().and_then(|entry| entry.view.as_deref());
             pass.changes.counts.add(before, &view);
         }
         match entry {
-            Some(entry) if entry.view.as_ref() == Some(&view) && entry.configured_at == configured.at => {}
+            Some(entry) if entry.view.as_deref() == Some(&view) && entry.configured_at == configured.at => {}
             Some(entry) => {
+                let view = pass.views.share(view);
                 if !entry.is_deferred {
-                    pass.changes.orders.push(Order::Update(id, Box::new(view.clone())));
+                    pass.changes.orders.push(Order::Update(id, Arc::clone(&view)));
                 }
                 entry.view = Some(view);
                 if std::mem::replace(&mut entry.configured_at, configured.at) != configured.at {
@@ -391,7 +394,7 @@ impl Roster {
             }
             None => {
                 let entry = Entry {
-                    view: Some(view),
+                    view: Some(pass.views.share(view)),
                     configured_at: configured.at,
                     is_deferred: true,
                     ..Entry::new(directory_name(&topic.name, number).into())

@@ -1,6 +1,6 @@
 //! A partition's metadata in the form that the replication core uses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +10,25 @@ use klamm_metadata::image::PartitionState;
 use klamm_metadata::mirror::Phase;
 use klamm_replication::{Access, BrokerState, BrokerView, FlushLimits, PartitionView, Settings, Tier};
 use klamm_types::TopicPartition;
+
+/// Covers the orders in which a few brokers can hold a partition's replicas.
+const RECENT_VIEWS_MAX: usize = 16;
+
+/// Lets partitions with equal views share one. That saves memory, and most of the cache misses of a failover.
+#[derive(Debug, Default)]
+pub(crate) struct RecentViews(VecDeque<Arc<PartitionView>>);
+
+impl RecentViews {
+    pub fn share(&mut self, view: PartitionView) -> Arc<PartitionView> {
+        if let Some(equal) = self.0.iter().find(|recent| ***recent == view) {
+            return Arc::clone(equal);
+        }
+        let view = Arc::new(view);
+        self.0.truncate(RECENT_VIEWS_MAX - 1);
+        self.0.push_front(Arc::clone(&view));
+        view
+    }
+}
 
 /// The replication settings of a topic with this configuration.
 pub fn replication_settings(image: &Image, topic: &TopicConfig) -> Settings {

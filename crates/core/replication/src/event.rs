@@ -5,6 +5,7 @@
 //! * The leader gets [`Event::Pushed`] before the pushed message can reach the follower's queue.
 //! * Batches have already been checked (bounds, checksum). The replica checks only their place in the log.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_record::Batch;
@@ -361,7 +362,7 @@ pub fn no_coordinator(attempt: VerificationAttempt) -> Event {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A newer metadata image. Also sent once after opening. Images never go back.
-    MetadataChanged(Box<PartitionView>),
+    MetadataChanged(Arc<PartitionView>),
     /// This broker was registered, perhaps again. The replica takes no role until a metadata image shows this epoch.
     /// The registration reported the unflushed mark found when the log was opened, and that report is stored durably.
     Registered {

@@ -31,7 +31,8 @@ const USAGE_INTERVAL_WITH_PLAN: Duration = Duration::from_millis(500);
 const USAGE_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// A broker with more replicas reports less often.
 const REPLICAS_PER_INTERVAL: usize = 2000;
-/// The wait after a controller failover or a registration, which lets the leader elections finish first.
+/// The wait after a controller failover or a registration, which lets the leader elections finish first. It grows with
+/// the number of replicas, like the interval.
 const SETTLE_TIME: Duration = Duration::from_millis(100);
 /// The time that purged topics get to leave the disk before more topics are purged.
 const PURGE_PAUSE: Duration = Duration::from_secs(2);
@@ -159,16 +160,17 @@ impl DiskReports {
             } else {
                 USAGE_INTERVAL
             };
+            let mut factor = 1;
             if let Some(epoch) = occasion.registration {
                 self.complete_registration(epoch, bucket_url.as_ref()).await;
                 let usage = self.usage(epoch).await;
-                let factor = u32::try_from(1 + usage.replicas.len() / REPLICAS_PER_INTERVAL).unwrap_or(u32::MAX);
+                factor = u32::try_from(1 + usage.replicas.len() / REPLICAS_PER_INTERVAL).unwrap_or(u32::MAX);
                 interval = interval.saturating_mul(factor).min(USAGE_INTERVAL_MAX);
                 self.submit(Request::ReportUsage(usage)).await;
             }
             let changed = async { images.wait_for(|_| self.occasion() != occasion).await.map(drop) };
             match timeout(interval, changed).await {
-                Ok(Ok(())) => sleep(SETTLE_TIME).await,
+                Ok(Ok(())) => sleep(SETTLE_TIME.saturating_mul(factor)).await,
                 Ok(Err(_)) => return,
                 Err(_) => {}
             }

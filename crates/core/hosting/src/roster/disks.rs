@@ -178,7 +178,7 @@ impl Roster {
         }
         if let Some((log, view)) = chosen.and_then(|log| Some((log, entry.view.clone()?))) {
             (entry.directory, entry.is_deferred) = (log.directory, false);
-            pass.changes.orders.push(Order::Adopt(log.partition, Box::new(view)));
+            pass.changes.orders.push(Order::Adopt(log.partition, view));
         }
         self.replicas.insert(id, entry);
         pass.changes.orders.extend(self.take_name(id));

@@ -40,15 +40,15 @@ pub enum Disposal {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Order {
     /// Create an empty log in [`Roster::directory_of`], and start a replica with this view.
-    Host(NamedPartition, Box<PartitionView>),
+    Host(NamedPartition, Arc<PartitionView>),
     /// Start a replica with the log that recovery found in [`Roster::directory_of`].
-    Adopt(NamedPartition, Box<PartitionView>),
+    Adopt(NamedPartition, Arc<PartitionView>),
     /// Rename the folder of a log that recovery found and no replica uses. The shell MUST then call [`Roster::released`].
     Discard(DirectoryId, NamedPartition, Disposal),
     /// The replica's move to another data directory has begun, changed or ended.
     Place(TopicPartition, Placement),
     /// The partition's state or its topic's settings have changed.
-    Update(TopicPartition, Box<PartitionView>),
+    Update(TopicPartition, Arc<PartitionView>),
     /// Give the directory this name while the replica keeps running. The shell MUST then call [`Roster::renamed`].
     Rename(NamedPartition),
     /// Stop the replica and rename its directory. The shell MUST then call [`Roster::released`], even if the log was

@@ -7,6 +7,7 @@
 //! allocation. When there are too many, the oldest are dropped. The first one left then holds the state before the
 //! next.
 
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use klamm_metadata_records::Message;
@@ -20,6 +21,7 @@ use crate::image::{PartitionState, Reassignment};
 pub(super) const PARTITION_ENTRIES_MAX: usize = 2 * HALF - 1;
 /// The number of entries in half of a ring.
 const HALF: usize = 12;
+const USUAL_ENTRY_BYTES_MAX: usize = 64;
 
 /// One change of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,11 +95,13 @@ impl History {
         }
         entry.possible_loss = changed.possible_loss;
         let rings = Arc::make_mut(self.partitions.entry(topic).or_default());
-        let ring = rings.entry(partition).or_insert_with(|| Ring::new(&pack(changed.old)));
-        let (longer, dropped) = ring.with(&entry);
-        *ring = longer;
-        for entry in dropped {
-            self.texts.release(entry.text);
+        match rings.entry(partition) {
+            Entry::Vacant(place) => _ = place.insert(Ring::new(&pack(changed.old), &entry)),
+            Entry::Occupied(ring) => {
+                for dropped in ring.into_mut().push(&entry) {
+                    self.texts.release(dropped.text);
+                }
+            }
         }
     }
 
@@ -185,25 +189,22 @@ pub(super) struct Ring {
 }
 
 impl Ring {
-    fn new(before: &Packed) -> Ring {
+    fn new(before: &Packed, change: &Packed) -> Ring {
         Ring {
             older: Arc::default(),
-            newer: append(&[], before),
+            newer: append(&[], &[before, change]),
         }
     }
 
-    /// The ring with one more entry, and the entries that were dropped for it.
-    fn with(&self, entry: &Packed) -> (Ring, Vec<Packed>) {
+    /// Adds an entry, and returns the entries that were dropped for it.
+    fn push(&mut self, entry: &Packed) -> Vec<Packed> {
         if frames(&self.newer).count() < HALF {
-            let older = Arc::clone(&self.older);
-            let newer = append(&self.newer, entry);
-            return (Ring { older, newer }, Vec::new());
+            self.newer = append(&self.newer, &[entry]);
+            return Vec::new();
         }
-        let ring = Ring {
-            older: Arc::clone(&self.newer),
-            newer: append(&[], entry),
-        };
-        (ring, decode(&self.older).collect())
+        let dropped = decode(&self.older).collect();
+        self.older = std::mem::replace(&mut self.newer, append(&[], &[entry]));
+        dropped
     }
 
     pub fn entries(&self) -> Vec<Packed> {
@@ -230,10 +231,14 @@ impl Ring {
     }
 }
 
-fn append(bytes: &[u8], entry: &Packed) -> Arc<[u8]> {
-    let mut longer = Vec::with_capacity(bytes.len() + entry.encoded_len() + 2);
+fn append(bytes: &[u8], entries: &[&Packed]) -> Arc<[u8]> {
+    let mut longer = Vec::with_capacity(bytes.len() + entries.len() * USUAL_ENTRY_BYTES_MAX);
     longer.extend_from_slice(bytes);
-    longer.extend_from_slice(&entry.encode_length_delimited_to_vec());
+    for entry in entries {
+        entry
+            .encode_length_delimited(&mut longer)
+            .expect("a vector grows as needed");
+    }
     Arc::from(longer)
 }
 

@@ -18,6 +18,7 @@ mod verification;
 mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use klamm_invariants::Held;
 use klamm_record::TxnResult;
@@ -49,7 +50,7 @@ pub(crate) struct Leader {
     /// The log end when the epoch began. Earlier leaders wrote everything below it.
     pub epoch_start: Offset,
     /// The committed state, as the newest image shows it.
-    view: PartitionView,
+    view: Arc<PartitionView>,
     proposal: Option<Proposal>,
     /// No proposal before this moment, because the last one was refused or changed nothing.
     propose_after: Option<Moment>,
@@ -74,7 +75,7 @@ pub(crate) struct Leader {
 
 impl Leader {
     /// Starts to lead as `view` says. No append or truncation may be pending.
-    pub fn new(ctx: &mut Context<'_>, view: PartitionView, outcomes: BTreeMap<ProducerId, TxnResult>) -> Leader {
+    pub fn new(ctx: &mut Context<'_>, view: Arc<PartitionView>, outcomes: BTreeMap<ProducerId, TxnResult>) -> Leader {
         let now = ctx.now.moment;
         let epoch_start = ctx.log.accepted;
         ctx.log.epochs.assign(view.leader_epoch, epoch_start);
@@ -115,7 +116,7 @@ impl Leader {
     }
 
     /// Applies a newer image with the same leader and leader epoch.
-    pub fn view_changed(&mut self, ctx: &mut Context<'_>, view: PartitionView) {
+    pub fn view_changed(&mut self, ctx: &mut Context<'_>, view: Arc<PartitionView>) {
         let now = ctx.now.moment;
         if view.partition_epoch > self.view.partition_epoch {
             // Requests based on the older partition epoch are either in this image or can never be applied.

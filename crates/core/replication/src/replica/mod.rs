@@ -23,6 +23,7 @@ mod roles;
 mod tests;
 mod tier;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_types::planted::{Bug, is_planted};
@@ -63,7 +64,7 @@ pub struct Replica {
     limits: Limits,
     /// This process's registration. The replica takes no role until a metadata image shows it.
     broker_epoch: BrokerEpoch,
-    view: Option<PartitionView>,
+    view: Option<Arc<PartitionView>>,
     log: LogState,
     role: RoleState,
     /// The newest leader epoch seen in the metadata or in a message from another broker.
@@ -193,7 +194,7 @@ impl Replica {
 
     fn handle(&mut self, now: Now, event: Event, effects: &mut Vec<Effect>) {
         match event {
-            Event::MetadataChanged(view) => self.metadata_changed(now, *view, effects),
+            Event::MetadataChanged(view) => self.metadata_changed(now, view, effects),
             Event::Registered { broker_epoch } => {
                 self.broker_epoch = self.broker_epoch.max(broker_epoch);
                 self.log.mark_told();
@@ -267,7 +268,7 @@ impl Replica {
         }
     }
 
-    fn metadata_changed(&mut self, now: Now, view: PartitionView, effects: &mut Vec<Effect>) {
+    fn metadata_changed(&mut self, now: Now, view: Arc<PartitionView>, effects: &mut Vec<Effect>) {
         // A quorum recovery raises the leader epoch, but the partition epoch may go back.
         if let Some(known) = &self.view
             && (view.leader_epoch, view.partition_epoch) < (known.leader_epoch, known.partition_epoch)
@@ -281,7 +282,7 @@ impl Replica {
             && view.leader == Some(self.me)
             && view.leader_epoch == leader.epoch
         {
-            leader.view_changed(&mut context!(self, now, effects), view.clone());
+            leader.view_changed(&mut context!(self, now, effects), Arc::clone(&view));
         }
         let is_renewed = self.is_renewed_by(&view);
         self.view = Some(view);
@@ -421,7 +422,7 @@ impl Replica {
         self.answer_parked(now, effects);
         let only_flushed_count =
             |view: &PartitionView| self.log.effective(view.settings.durability) == Durability::Fsync;
-        let flush_follows = self.view.as_ref().is_some_and(only_flushed_count) && self.flush_lane() == Lane::InSync;
+        let flush_follows = self.view.as_deref().is_some_and(only_flushed_count) && self.flush_lane() == Lane::InSync;
         match &mut self.role {
             RoleState::Leader(leader) => {
                 let mut ctx = context!(self, now, effects);

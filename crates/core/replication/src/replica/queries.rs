@@ -52,7 +52,7 @@ impl Replica {
 
     /// The newest metadata image of the partition.
     pub fn partition_view(&self) -> Option<&PartitionView> {
-        self.view.as_ref()
+        self.view.as_deref()
     }
 
     /// The leader that the newest image names, for hints to clients.

@@ -15,7 +15,7 @@ impl Replica {
         let is_next = matches!(&self.role, RoleState::Leader(leader) if leader.epoch.next() == leader_epoch);
         let is_moving =
             |view: &PartitionView| view.replicas.len() > view.replication_factor || view.is_changing_directory;
-        if !(is_next && self.view.as_ref().is_some_and(is_moving)) {
+        if !(is_next && self.view.as_deref().is_some_and(is_moving)) {
             self.heard_of(leader_epoch);
         }
     }

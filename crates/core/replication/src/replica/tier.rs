@@ -98,7 +98,7 @@ impl Replica {
         // A mirror gets the markers from its source.
         let writes_markers = |view: &PartitionView| matches!(view.access, Access::Writable | Access::Sealing { .. });
         let lacks_markers = !tier.is_empty()
-            && self.view.as_ref().is_some_and(writes_markers)
+            && self.view.as_deref().is_some_and(writes_markers)
             && self.log.producers.open_below(tier.end).next().is_some();
         let contradicts = self.log.contradicts(&tier);
         if !contradicts && !lacks_markers {

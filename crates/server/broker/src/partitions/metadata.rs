@@ -60,7 +60,7 @@ pub(crate) fn send_all(shared: &Shared, assigned: &mut Assigned, orders: Vec<Ord
 
 fn send(shared: &Shared, assigned: &mut Assigned, order: Order, applying: Option<Applying>) {
     let id = order.partition();
-    let change = |view: Box<PartitionView>, applying| {
+    let change = |view: Arc<PartitionView>, applying| {
         let settings = shared.hosting.topic_settings(id.topic);
         let settings = settings.expect("the roster reports a topic as configured before it hosts a replica");
         Box::new(ViewChange {

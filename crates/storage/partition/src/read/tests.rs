@@ -91,7 +91,7 @@ impl Leader {
             epoch: BrokerEpoch(1),
             state: BrokerState::Active,
         };
-        leader.feed(Event::MetadataChanged(Box::new(PartitionView {
+        leader.feed(Event::MetadataChanged(Arc::new(PartitionView {
             replicas: nodes.to_vec(),
             replication_factor: nodes.len(),
             isr: nodes.into(),

@@ -277,9 +277,9 @@ impl World {
         self.tell_process(broker, at, job);
     }
 
-    pub(super) fn update_view(&mut self, here: &mut Here<'_>, mut view: Box<PartitionView>) {
+    pub(super) fn update_view(&mut self, here: &mut Here<'_>, mut view: Arc<PartitionView>) {
         if here.own.held.is_none() {
-            view.settings.lag_time_max = self.plan.setup.lag_time_max;
+            Arc::make_mut(&mut view).settings.lag_time_max = self.plan.setup.lag_time_max;
             let config = klamm_partition::log_config_for(self.topic_config(here), view.access);
             here.own.log.set_config(config);
             here.own.view = Some((*view).clone());
@@ -287,7 +287,7 @@ impl World {
         self.feed(here, Event::MetadataChanged(view));
     }
 
-    fn adopt(&mut self, place: (usize, usize), process: &mut Process, named: NamedPartition, view: Box<PartitionView>) {
+    fn adopt(&mut self, place: (usize, usize), process: &mut Process, named: NamedPartition, view: Arc<PartitionView>) {
         let (broker, partition) = (place.0, self.controller.number_of(named.id));
         let Some(opened) = process.host.found.remove(&(place.1, named.id)) else {
             return;

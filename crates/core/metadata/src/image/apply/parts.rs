@@ -11,6 +11,13 @@ use super::{Applied, Misfit};
 use crate::image::Image;
 use crate::record;
 
+/// A [`MetadataBatch`] whose records are decoded one at a time. Decoded, they take several times as much memory.
+#[derive(Message)]
+struct EncodedBatch {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    records: Vec<Bytes>,
+}
+
 /// Splits a batch into entries with at most `bytes_max` of its encoded bytes each.
 pub(crate) fn split_batch(batch: &MetadataBatch, bytes_max: usize) -> Vec<MetadataBatch> {
     let mut rest = Bytes::from(batch.encode_to_vec());
@@ -48,9 +55,12 @@ impl Image {
             return Ok(());
         }
         let data: Vec<Bytes> = self.parts.drain(..).map(|part| part.data).collect();
-        let batch = MetadataBatch::decode(data.concat().as_slice()).ok();
-        let batch = batch.filter(|batch| !batch.records.iter().any(is_part));
-        let batch = batch.ok_or_else(|| misfit("completes a malformed batch"))?;
-        batch.records.iter().try_for_each(|record| self.apply_record(record))
+        let malformed = || misfit("completes a malformed batch");
+        let batch = EncodedBatch::decode(Bytes::from(data.concat())).map_err(|_| malformed())?;
+        batch.records.iter().try_for_each(|encoded| {
+            // A slice makes the record copy its bytes, so that the image does not keep the whole batch alive.
+            let record = MetadataRecord::decode(&encoded[..]).ok();
+            self.apply_record(&record.filter(|record| !is_part(record)).ok_or_else(malformed)?)
+        })
     }
 }

@@ -1,5 +1,7 @@
 //! The in-sync replicas: joining, leaving, uncertain proposals, and comparing logs.
 
+use std::sync::Arc;
+
 use klamm_types::{
     BrokerEpoch, ErrorCode, HighWatermark, LeaderEpoch, LogStartOffset, NodeId, Offset, PartitionEpoch, Timestamp,
 };
@@ -455,7 +457,7 @@ fn a_proposed_member_is_not_throttled() {
         is_incoming_move: false,
     };
     stage.view.throttles.insert(NodeId(3), throttle);
-    stage.step(Event::MetadataChanged(Box::new(stage.view.clone())));
+    stage.step(Event::MetadataChanged(Arc::new(stage.view.clone())));
     stage.produce(1, plain(1), Acks::All);
     let effects = stage.written(1);
     let is_push = |effect: &Effect| matches!(effect, Effect::Push(push) if push.follower == NodeId(3));

@@ -1,5 +1,6 @@
 //! A leader: appending, waiting, answering, stepping down.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_types::{ErrorCode, HighWatermark, LeaderEpoch, LogStartOffset, NodeId, Offset, Timestamp};
@@ -306,7 +307,7 @@ fn a_recovered_quorum_may_have_an_older_partition_epoch() {
     stage.follow(2, 6);
     view.leader_epoch = leader_epoch;
     assert!(view.partition_epoch < stage.view.partition_epoch);
-    stage.step(Event::MetadataChanged(Box::new(view)));
+    stage.step(Event::MetadataChanged(Arc::new(view)));
     assert_eq!(stage.replica.role(), Role::Leader { leader_epoch });
 }
 

@@ -156,7 +156,7 @@ impl Stage {
     pub fn image(&mut self, change: impl FnOnce(&mut PartitionView)) -> Vec<Effect> {
         self.view.partition_epoch = PartitionEpoch(self.view.partition_epoch.0 + 1);
         change(&mut self.view);
-        let view = Box::new(self.view.clone());
+        let view = self.view.clone().into();
         self.step(Event::MetadataChanged(view))
     }
 

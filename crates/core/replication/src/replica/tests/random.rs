@@ -1,5 +1,7 @@
 //! Random events in any order: nothing panics, every ordering holds, and the high watermark never decreases by itself.
 
+use std::sync::Arc;
+
 use klamm_record::TxnResult;
 use klamm_types::{BrokerEpoch, HighWatermark, LeaderEpoch, LogStartOffset, NodeId, Offset, PartitionEpoch};
 use proptest::prelude::*;
@@ -113,7 +115,7 @@ fn event(stage: &mut Stage, (kind, first, second, third, fourth): Seeds) -> Even
             stage.view.leader = [None, Some(NodeId(1)), Some(NodeId(2))][usize::from(first % 3)];
             stage.view.leader_epoch = LeaderEpoch(stage.view.leader_epoch.0 + 1);
             stage.view.partition_epoch = stage.view.partition_epoch.next();
-            Event::MetadataChanged(Box::new(stage.view.clone()))
+            Event::MetadataChanged(Arc::new(stage.view.clone()))
         }
         1 => {
             stage.view.partition_epoch = PartitionEpoch(stage.view.partition_epoch.0 + 1);
@@ -122,7 +124,7 @@ fn event(stage: &mut Stage, (kind, first, second, third, fourth): Seeds) -> Even
                 0 => Durability::Fsync,
                 _ => Durability::Replicated,
             };
-            Event::MetadataChanged(Box::new(stage.view.clone()))
+            Event::MetadataChanged(Arc::new(stage.view.clone()))
         }
         2 => Event::Subscribe(Subscribe {
             follower,

@@ -181,5 +181,7 @@ pub(crate) fn statuses(slots: &Slots) -> Vec<PartitionStatus> {
         Slot::Cutting(hosted, _) => Some(hosted.status(None)),
         Slot::Opening(_) => None,
     };
-    slots.values().filter_map(status).collect()
+    let mut statuses = Vec::with_capacity(slots.len());
+    statuses.extend(slots.values().filter_map(status));
+    statuses
 }

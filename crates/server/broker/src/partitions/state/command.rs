@@ -155,7 +155,7 @@ pub(crate) struct HostedLog {
 
 pub(crate) struct ViewChange {
     pub partition: TopicPartition,
-    pub view: Box<PartitionView>,
+    pub view: Arc<PartitionView>,
     pub log_config: LogConfig,
     #[allow(dead_code, reason = "dropping it is the signal")]
     pub applying: Option<Applying>,

@@ -202,9 +202,12 @@ impl Workers {
     pub async fn statuses(&self, patience: Patience) -> Vec<PartitionStatus> {
         let mut statuses = Vec::new();
         for directory in 0..self.healths.len().max(1) {
-            statuses.extend(self.statuses_in(directory, patience).await.unwrap_or_default());
+            statuses = joined(
+                statuses,
+                self.unsorted_statuses(directory, patience).await.unwrap_or_default(),
+            );
         }
-        statuses.sort_by_key(|status| status.partition);
+        statuses.sort_by_cached_key(|status| status.partition);
         // A replica that has just moved may have been listed by both directories.
         statuses.dedup_by_key(|status| status.partition);
         statuses
@@ -212,6 +215,12 @@ impl Workers {
 
     /// `None` if a worker of the directory has ended or does not respond.
     pub async fn statuses_in(&self, directory: usize, patience: Patience) -> Option<Vec<PartitionStatus>> {
+        let mut statuses = self.unsorted_statuses(directory, patience).await?;
+        statuses.sort_by_cached_key(|status| status.partition);
+        Some(statuses)
+    }
+
+    async fn unsorted_statuses(&self, directory: usize, patience: Patience) -> Option<Vec<PartitionStatus>> {
         let mut asked = Vec::new();
         for worker in self.numbers_in(directory) {
             let (reply, answer) = oneshot::channel();
@@ -222,9 +231,8 @@ impl Workers {
         }
         let mut statuses = Vec::new();
         for (worker, answer) in asked {
-            statuses.extend(self.reply(worker, patience, answer).await?);
+            statuses = joined(statuses, self.reply(worker, patience, answer).await?);
         }
-        statuses.sort_by_cached_key(|status| status.partition);
         Some(statuses)
     }
 
@@ -291,4 +299,13 @@ impl Pulse {
             since => Some(Moment(since)),
         }
     }
+}
+
+/// Copies nothing if the first list is empty.
+fn joined<T>(mut first: Vec<T>, second: Vec<T>) -> Vec<T> {
+    if first.is_empty() {
+        return second;
+    }
+    first.extend(second);
+    first
 }

@@ -1,6 +1,7 @@
 //! Reads of a leader whose older records are only in the bucket, compared with a twin that has them all on its disk.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use klamm_log::TimestampOffset;
 use klamm_record::{BatchBuilder, BatchOptions};
@@ -59,7 +60,7 @@ impl Tiered {
     fn change_tier(&mut self, change: impl FnOnce(&mut Tier)) {
         let mut view = self.leader.replica.partition_view().unwrap().clone();
         change(view.tier.get_or_insert_default());
-        self.leader.feed(Event::MetadataChanged(Box::new(view)));
+        self.leader.feed(Event::MetadataChanged(Arc::new(view)));
     }
 
     fn drop_uploaded_segments(mut self) -> Tiered {
