@@ -126,3 +126,26 @@ pub fn view_of(image: &Image, state: &PartitionState, settings: Settings) -> Par
         },
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_equal_and_recent_views_are_shared() {
+        let mut views = RecentViews::default();
+        let mut share = |replication_factor| {
+            views.share(PartitionView {
+                replication_factor,
+                ..PartitionView::default()
+            })
+        };
+        let first = share(0);
+        for other in 1..RECENT_VIEWS_MAX {
+            assert_eq!(share(other).replication_factor, other);
+        }
+        assert!(Arc::ptr_eq(&first, &share(0)));
+        share(RECENT_VIEWS_MAX);
+        assert!(!Arc::ptr_eq(&first, &share(0)));
+    }
+}

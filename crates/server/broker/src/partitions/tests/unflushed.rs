@@ -106,6 +106,8 @@ async fn records_that_count_before_a_flush_are_in_the_file() {
         used.changed().await.unwrap();
     }
     let deferred = node.partitions.produce(request(ORDERS, batch(&["c"]))).await;
+    while node.partitions.statuses().await[0].log_end_offset < Offset(3) {}
+    assert_eq!(written(), 2);
     cluster
         .change(|meta| meta.set_config("orders", "klamm.durability", "replicated"))
         .await;
