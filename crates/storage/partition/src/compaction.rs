@@ -11,7 +11,8 @@ use crate::chain;
 /// Prepares a compaction run, if the topic is compacted and a run is worthwhile.
 pub fn start_compaction(replica: &Replica, log: &Log, now: Now) -> Option<CompactionJob> {
     let retention = Duration::from_millis(log.config().compaction.as_ref()?.delete_retention_ms.unsigned_abs());
-    if replica.tier().is_some() {
+    // A replica without metadata may be tiered, too.
+    if replica.partition_view()?.tier.is_some() {
         return None;
     }
     // Nobody knows yet whether the records of an open transaction are committed.

@@ -120,7 +120,7 @@ fn a_mirror_can_be_tiered() {
     assert_eq!(outcomes(49..50, options)[0].violation, None);
 }
 
-/// In this seed, a leader has expired tombstones above the tiered end, and replaces the objects.
+/// In this seed, a leader has expired tombstones above the tiered end. A key returns unless the leader replaces the objects.
 #[test]
 fn tiering_a_formerly_compacted_topic_brings_no_deleted_key_back() {
     let options = Options {
@@ -129,7 +129,7 @@ fn tiering_a_formerly_compacted_topic_brings_no_deleted_key_back() {
         mirroring: Some(Switch::Off),
         ..Options::default()
     };
-    let outcome = run(208, options, Keep::Nothing);
+    let outcome = run(63, options, Keep::Nothing);
     assert_eq!(outcome.violation, None);
     assert!(outcome.counts.replaced_tiers > 0);
 }
