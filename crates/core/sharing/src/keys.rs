@@ -22,6 +22,8 @@ pub(crate) struct Keys {
     finishing: VecDeque<(Range<Offset>, Change)>,
     /// Where such offsets begin if their keys are unknown. Any later record might have one of those keys.
     fences: VecDeque<(Offset, Change)>,
+    /// Compacted records that wait for their dead letters. Their keys are unknown, so they act as fences too. In order.
+    pub keyless: Vec<Range<Offset>>,
 }
 
 impl Keys {
@@ -83,12 +85,13 @@ impl Keys {
     }
 
     pub fn is_fenced(&self) -> bool {
-        !self.fences.is_empty()
+        !self.fences.is_empty() || !self.keyless.is_empty()
     }
 
     /// No record from this offset on may be delivered yet.
     pub fn limit(&self) -> Offset {
-        self.fences.iter().fold(self.scanned, |limit, (at, _)| limit.min(*at))
+        let known_end = self.keyless.first().map_or(self.scanned, |offsets| offsets.start);
+        self.fences.iter().fold(known_end, |limit, (at, _)| limit.min(*at))
     }
 
     /// The key with the most records, if any key has several.

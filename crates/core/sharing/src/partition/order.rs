@@ -109,6 +109,8 @@ impl SharePartition {
         for (offsets, change) in self.store.finished.drain(..) {
             keys.finish(offsets, change);
         }
+        let is_unfinished = |offsets: &Range<Offset>| self.window.first_unfinished(offsets.start) < offsets.end;
+        keys.keyless.retain(is_unfinished);
         let mut first_records = keys.settle(match is_planted(Bug::UnblockBeforeStored) {
             true => Change(u64::MAX),
             false => self.store.committed,
@@ -192,8 +194,7 @@ impl SharePartition {
             };
             let end = entry.offsets.end.min(self.visible_end());
             for (offset, key) in entry.keys(keys.scanned..end) {
-                self.skip(keys.scanned..offset);
-                keys.scanned = offset;
+                self.scan_gap(keys, offset);
                 let has_room = offset < self.window.end() || self.tally.room(&self.settings) > 0;
                 if !has_room || !demand.wants_more(self.tally.held_back) {
                     return;
@@ -201,8 +202,21 @@ impl SharePartition {
                 self.admit(keys, (offset, key), demand);
                 keys.scanned = plus(offset, 1u32);
             }
-            self.skip(keys.scanned..end);
-            keys.scanned = end;
+            self.scan_gap(keys, end);
+        }
+    }
+
+    /// Passes the offsets below `end`, which have no records.
+    fn scan_gap(&mut self, keys: &mut Keys, end: Offset) {
+        let gap = std::mem::replace(&mut keys.scanned, end)..end;
+        if gap.is_empty() {
+            return;
+        }
+        self.skip(gap.clone());
+        let spans = self.window.overlapping(&gap);
+        for span in spans.filter(|span| matches!(span.state, State::Archiving { .. })) {
+            keys.keyless
+                .push(span.offsets.start.max(gap.start)..span.offsets.end.min(end));
         }
     }
 

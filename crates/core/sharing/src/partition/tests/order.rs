@@ -83,6 +83,13 @@ fn a_key_waits_for_its_dead_letter_also_under_a_new_leader() {
     assert_eq!(leader.take_all("x"), NONE);
     assert_eq!(leader.loaded_successor().take_all("x"), [2]);
 
+    // This leader cannot read the key, so every later record waits.
+    let mut compacted = leader.loaded_successor();
+    compacted.compact_away(0, 0);
+    assert_eq!(compacted.take_all("x"), NONE);
+    compacted.step(Event::DeadLettersWritten(vec![offsets(0..1)]));
+    assert_eq!(compacted.take_all("x"), [1, 2]);
+
     // This leader finishes the record before it has read the key.
     let mut leader = leader.loaded_successor();
     leader.step(Event::DeadLettersWritten(vec![offsets(0..1)]));
