@@ -120,18 +120,27 @@ fn a_mirror_can_be_tiered() {
     assert_eq!(outcomes(49..50, options)[0].violation, None);
 }
 
-/// In this seed, a leader has expired tombstones above the tiered end. A key returns unless the leader replaces the objects.
+/// In this plan, a new leader has expired tombstones above the tiered end.
 #[test]
-fn tiering_a_formerly_compacted_topic_brings_no_deleted_key_back() {
+fn a_leader_replaces_the_objects_of_a_formerly_compacted_topic() {
+    let outcome = run_plan(include_str!("replaced-objects.plan").parse().unwrap(), Keep::Nothing);
+    assert_eq!(outcome.violation, None);
+    assert!(outcome.counts.replaced_tiers > 0);
+}
+
+/// In seed 433, a tiered replica restarts and waits for its metadata. In seed 873, a new leader lacks a record that
+/// waits for its dead letter.
+#[test]
+fn compaction_revives_no_deleted_key_and_keeps_key_order() {
     let options = Options {
         tiering: Some(Switch::On),
         eager_compaction: Some(Switch::On),
         mirroring: Some(Switch::Off),
         ..Options::default()
     };
-    let outcome = run(63, options, Keep::Nothing);
-    assert_eq!(outcome.violation, None);
-    assert!(outcome.counts.replaced_tiers > 0);
+    for seed in [433, 873] {
+        assert_eq!(run(seed, options, Keep::Nothing).violation, None, "seed {seed}");
+    }
 }
 
 #[test]
