@@ -14,7 +14,7 @@ use klamm_types::TopicPartition;
 /// Covers the orders in which a few brokers can hold a partition's replicas.
 const RECENT_VIEWS_MAX: usize = 16;
 
-/// Lets partitions with equal views share one. That saves memory, and most of the cache misses of a failover.
+/// Lets partitions with equal views share one. That saves memory, and allocations during a failover.
 #[derive(Debug, Default)]
 pub(crate) struct RecentViews(VecDeque<Arc<PartitionView>>);
 
