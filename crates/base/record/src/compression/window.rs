@@ -1,4 +1,4 @@
-//! The buffer into which records are decompressed. The thread keeps it for the next batch, which then need not zero it.
+//! The buffer for decompressed records. Each thread reuses its buffer, which avoids zeroing memory for every batch.
 
 use std::cell::Cell;
 use std::ops::Deref;
