@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use klamm_trust::{Servers, Trust};
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use tokio_rustls::rustls::client::{ResolvesClientCert, Resumption};
 use tokio_rustls::rustls::crypto::{
@@ -11,7 +12,7 @@ use tokio_rustls::rustls::crypto::{
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::sign::CertifiedKey;
-use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
 /// Whether the server answered the first TLS message in another protocol.
 pub(crate) fn is_other_protocol(error: &io::Error) -> bool {
@@ -21,30 +22,27 @@ pub(crate) fn is_other_protocol(error: &io::Error) -> bool {
 
 /// Trusts the system's CAs, and presents no certificate.
 pub(crate) async fn with_system_authorities() -> io::Result<Arc<ClientConfig>> {
-    let found = tokio::task::spawn_blocking(rustls_native_certs::load_native_certs).await?;
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(found.certs);
-    if roots.is_empty() {
-        return Err(io::Error::other("the system has no CA certificates"));
-    }
-    trusting(roots)
+    let trust = tokio::task::spawn_blocking(|| Trust::of_system(&provider())).await?;
+    trusting(trust.ok_or_else(|| io::Error::other("the system has no CA certificates"))?)
 }
 
-/// Trusts only the CAs in PEM text, and presents no certificate.
+/// Trusts only the certificates in PEM text, and presents no certificate.
 pub(crate) fn with_authorities(pem: &[u8]) -> io::Result<Arc<ClientConfig>> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem).map_while(Result::ok));
-    if roots.is_empty() {
-        return Err(io::Error::other("the text holds no PEM certificate"));
-    }
-    trusting(roots)
+    let certificates = CertificateDer::pem_slice_iter(pem).map_while(Result::ok).collect();
+    let trust = Trust::of_bundle(certificates, &provider());
+    trusting(trust.ok_or_else(|| io::Error::other("the text holds no PEM certificate"))?)
 }
 
-fn trusting(roots: RootCertStore) -> io::Result<Arc<ClientConfig>> {
+fn trusting(trust: Trust) -> io::Result<Arc<ClientConfig>> {
+    let servers = Servers {
+        trust,
+        checks_name: true,
+    };
     let config = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
-        .with_root_certificates(roots)
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(servers))
         .with_no_client_auth();
     Ok(Arc::new(config))
 }
@@ -126,5 +124,42 @@ impl ServerCertVerifier for AnyCertificate {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.0.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, KeyUsagePurpose};
+    use tokio_rustls::rustls::ServerConfig;
+    use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+    use super::*;
+
+    type Holder = CertifiedIssuer<'static, KeyPair>;
+
+    async fn accepts(trusted: &Holder, server: &Holder) -> bool {
+        let key = server.key().serialize_der().try_into().unwrap();
+        let config = ServerConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(vec![server.der().clone()], key);
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let connector = TlsConnector::from(with_authorities(trusted.pem().as_bytes()).unwrap());
+        let connecting = connector.connect("store.test".try_into().unwrap(), near);
+        let accepting = TlsAcceptor::from(Arc::new(config.unwrap())).accept(far);
+        tokio::join!(connecting, accepting).0.is_ok()
+    }
+
+    #[tokio::test]
+    async fn a_self_signed_store_is_accepted_but_vouches_for_no_other_server() {
+        let plain = CertificateParams::new(["store.test".to_owned()]).unwrap();
+        let mut marked = plain.clone();
+        marked.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        marked.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        let store = Holder::self_signed(marked, KeyPair::generate().unwrap()).unwrap();
+        let other = Holder::signed_by(plain, KeyPair::generate().unwrap(), &store).unwrap();
+        assert!(accepts(&store, &store).await);
+        assert!(!accepts(&store, &other).await);
     }
 }

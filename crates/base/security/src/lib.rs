@@ -14,17 +14,14 @@ mod read_ahead;
 pub mod sasl;
 mod secret;
 mod store;
-mod subject;
 pub mod tls;
 mod unsupported;
-mod verify;
-mod warning;
 
 pub use certificates::{CachedChain, Certificates, Expiry};
+pub use klamm_trust::{print_warnings_with, warn_once};
 pub use mapping::{MappingError, PrincipalMapping, UnmappedSubject};
 pub use principal::{Principal, PrincipalError};
 pub use protocol::{SecurityProtocol, UnknownProtocol};
 pub use read_ahead::ReadAhead;
 pub use secret::Secret;
 pub use unsupported::UnsupportedCertificate;
-pub use warning::{print_warnings_with, warn_once};

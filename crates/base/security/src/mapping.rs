@@ -5,11 +5,11 @@ mod rule;
 use std::fmt;
 use std::str::FromStr;
 
+use klamm_trust::java_name;
 use rustls::pki_types::CertificateDer;
 use x509_cert::der::Decode;
 
 use crate::Principal;
-use crate::subject::java_name;
 use rule::Rule;
 
 const DEFAULT: &str = "DEFAULT";

@@ -1,24 +1,24 @@
 //! The certificates by which the nodes of a cluster know each other.
 //!
 //! Each has the URI `klamm:node:ID` among its subject alternative names. A certificate without it is not that of a node,
-//! whoever has signed it. The TLS library's strict rules apply, without the exceptions that clients and listeners have.
+//! whoever has signed it. Nodes refuse the outdated forms of certificates that clients and listeners accept.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
+use klamm_trust::{Clients, Servers, Trust};
+use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::server::NoServerSessionStorage;
 use rustls::version::TLS13;
-use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion};
+use rustls::{CertificateError, ClientConfig, ServerConfig, SupportedProtocolVersion};
 use x509_cert::der::Decode;
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 
 use crate::certificates::Stores;
-use crate::store::{identity, trusted};
-use crate::tls::{StoreOptions, TlsError, provider};
+use crate::store::identity;
+use crate::tls::{StoreOptions, TlsError, provider, trust};
 use crate::{Certificates, UnsupportedCertificate};
 
 const URI_BEGIN: &str = "klamm:node:";
@@ -87,18 +87,13 @@ impl Certificates<NodeTlsConfig> {
 struct Contents {
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
-    roots: Arc<RootCertStore>,
+    trust: Trust,
 }
 
 fn read(files: &NodeFiles) -> Result<Contents, TlsError> {
     let (chain, key) = identity(&files.keystore, &files.options)?;
-    let mut roots = RootCertStore::empty();
-    for certificate in trusted(&files.truststore, &files.options)? {
-        let added = roots.add(certificate);
-        added.map_err(|error| TlsError::Authority(files.truststore.clone(), error))?;
-    }
-    let roots = Arc::new(roots);
-    Ok(Contents { chain, key, roots })
+    let trust = trust(&files.truststore, &files.options, &provider())?.refusing_outdated();
+    Ok(Contents { chain, key, trust })
 }
 
 /// Looks at this node's certificate as the others will, with the CAs that this node trusts: a node is a client and a
@@ -113,12 +108,8 @@ fn check(files: &NodeFiles, contents: &Contents) -> Result<(), TlsError> {
         let uri = node_uri(files.node);
         return Err(TlsError::NotOfNode { path, uri });
     };
-    let roots = Arc::clone(&contents.roots);
-    let (now, algorithms) = (UnixTime::now(), provider().signature_verification_algorithms.all);
-    let as_server = ParsedCertificate::try_from(own)
-        .and_then(|own| verify_server_cert_signed_by_trust_anchor(&own, &roots, between, now, algorithms));
-    let as_client = client_verifier(files, roots)?.verify_client_cert(own, between, now);
-    as_server.and(as_client.map(drop)).map_err(|error| match error {
+    let verified = contents.trust.verify_both_roles(own, between, UnixTime::now());
+    verified.map_err(|error| match error {
         rustls::Error::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
             TlsError::Expired(path)
         }
@@ -132,11 +123,6 @@ fn check(files: &NodeFiles, contents: &Contents) -> Result<(), TlsError> {
     })
 }
 
-fn client_verifier(files: &NodeFiles, roots: Arc<RootCertStore>) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider()).build();
-    verifier.map_err(|error| TlsError::Verifier(files.truststore.clone(), error))
-}
-
 /// The configuration, whatever the certificate says.
 ///
 /// # Errors
@@ -146,18 +132,27 @@ pub fn config(files: &NodeFiles) -> Result<NodeTlsConfig, TlsError> {
 }
 
 fn make(files: &NodeFiles, contents: Contents) -> Result<NodeTlsConfig, TlsError> {
-    let Contents { chain, key, roots } = contents;
+    let Contents { chain, key, trust } = contents;
+    let clients = Clients {
+        trust: trust.clone(),
+        requires_certificate: true,
+    };
+    let servers = Servers {
+        trust,
+        checks_name: true,
+    };
     let unusable = |error| TlsError::Unusable(files.keystore.clone(), error);
     let mut server = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(VERSIONS)
         .map_err(TlsError::Library)?
-        .with_client_cert_verifier(client_verifier(files, Arc::clone(&roots))?)
+        .with_client_cert_verifier(Arc::new(clients))
         .with_single_cert(chain.clone(), key.clone_key())
         .map_err(unusable)?;
     let mut client = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(VERSIONS)
         .map_err(TlsError::Library)?
-        .with_root_certificates(roots)
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(servers))
         .with_client_auth_cert(chain, key)
         .map_err(unusable)?;
     // No session is resumed: that would save no round trip, and certificates are not checked again then.
@@ -173,8 +168,8 @@ fn make(files: &NodeFiles, contents: Contents) -> Result<NodeTlsConfig, TlsError
 #[cfg(test)]
 mod tests {
     use rcgen::{
-        BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, SanType,
-        date_time_ymd,
+        BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
+        KeyUsagePurpose, SanType, date_time_ymd,
     };
 
     use super::*;
@@ -215,16 +210,21 @@ mod tests {
         params
     }
 
+    const OWN: &str = "klamm:node:2";
+
+    fn files_in(folder: &std::path::Path) -> NodeFiles {
+        NodeFiles {
+            node: 2,
+            keystore: folder.join("node.pem"),
+            truststore: folder.join("ca.pem"),
+            options: Default::default(),
+        }
+    }
+
     #[test]
     fn a_node_refuses_a_certificate_that_the_others_would_refuse() {
-        const OWN: &str = "klamm:node:2";
         let folder = tempfile::tempdir().unwrap();
-        let files = NodeFiles {
-            node: 2,
-            keystore: folder.path().join("node.pem"),
-            truststore: folder.path().join("ca.pem"),
-            options: Default::default(),
-        };
+        let files = files_in(folder.path());
         let key = || KeyPair::generate().unwrap();
         let ca: Authority = CertifiedIssuer::self_signed(authority("ca"), key()).unwrap();
         let other: Authority = CertifiedIssuer::self_signed(authority("another"), key()).unwrap();
@@ -279,5 +279,29 @@ mod tests {
         let text = std::fs::read_to_string(&files.keystore).unwrap() + &between.pem();
         std::fs::write(&files.keystore, text).unwrap();
         assert_eq!(refusal(), None);
+    }
+
+    #[test]
+    fn a_node_needs_a_signer_that_may_sign_or_its_own_entry_in_the_truststore() {
+        let folder = tempfile::tempdir().unwrap();
+        let files = files_in(folder.path());
+        let key = || KeyPair::generate().unwrap();
+        let ca: Authority = CertifiedIssuer::self_signed(authority("ca"), key()).unwrap();
+        let mut no_signer = authority("no signer");
+        no_signer.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        let no_signer: Authority = CertifiedIssuer::signed_by(no_signer, key(), &ca).unwrap();
+        let pinned: Authority = CertifiedIssuer::self_signed(params(&[OWN]), key()).unwrap();
+        std::fs::write(&files.truststore, ca.pem() + &pinned.pem()).unwrap();
+        for issuer in [&no_signer, &pinned] {
+            let key = key();
+            let own = params(&[OWN]).signed_by(&key, issuer).unwrap();
+            std::fs::write(&files.keystore, key.serialize_pem() + &own.pem() + &issuer.pem()).unwrap();
+            assert!(matches!(
+                Certificates::of_node(files.clone()),
+                Err(TlsError::Refused(..))
+            ));
+        }
+        std::fs::write(&files.keystore, pinned.key().serialize_pem() + &pinned.pem()).unwrap();
+        assert!(Certificates::of_node(files).is_ok());
     }
 }

@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::RootCertStore;
+use klamm_trust::{Clients, Servers, Trust};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::CertificateDer;
 use rustls::server::VerifierBuilderError;
@@ -15,7 +15,6 @@ use crate::UnsupportedCertificate;
 pub use crate::ciphers::{CipherError, Ciphers};
 use crate::store::{self, FILE_BYTES_MAX};
 pub use crate::store::{StoreError, StoreOptions};
-use crate::verify::{self, Clients, Servers, Trust};
 
 /// Whether a server asks its clients for a certificate; the words are Kafka's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -84,6 +83,7 @@ pub enum TlsError {
     Authority(PathBuf, #[source] rustls::Error),
     #[error("the private key and the certificate in {0} can't be used")]
     Unusable(PathBuf, #[source] rustls::Error),
+    /// Never returned. The client library exposes this enum, so the variant stays.
     #[error("client certificates can't be verified with the CAs in {0}")]
     Verifier(PathBuf, #[source] VerifierBuilderError),
     #[error("clients are asked for certificates, but no truststore says which CAs may sign them")]
@@ -134,7 +134,7 @@ pub fn client_config(files: &ClientFiles) -> Result<Arc<rustls::ClientConfig>, T
     let servers = Servers {
         trust: match &files.truststore {
             Some(path) => trust(path, &files.options, &provider)?,
-            None => Trust::of_authorities(system_authorities()?, &provider),
+            None => Trust::of_system(&provider).ok_or(TlsError::NoSystemAuthorities)?,
         },
         checks_name: files.checks_name,
     };
@@ -173,22 +173,12 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 
 fn identity(path: &Path, options: &StoreOptions, provider: &CryptoProvider) -> Result<Arc<SingleCertAndKey>, TlsError> {
     let (chain, key) = store::identity(path, options)?;
-    verify::identity(chain, key, provider).map_err(|error| TlsError::Unusable(path.to_owned(), error))
+    klamm_trust::identity(chain, key, provider).map_err(|error| TlsError::Unusable(path.to_owned(), error))
 }
 
-fn trust(path: &Path, options: &StoreOptions, provider: &CryptoProvider) -> Result<Trust, TlsError> {
+pub(crate) fn trust(path: &Path, options: &StoreOptions, provider: &CryptoProvider) -> Result<Trust, TlsError> {
     let trust = Trust::of_store(store::trusted(path, options)?, provider);
     trust.map_err(|error| TlsError::Authority(path.to_owned(), error))
-}
-
-fn system_authorities() -> Result<RootCertStore, TlsError> {
-    let mut roots = RootCertStore::empty();
-    // Systems often carry a few certificates that are too old to be read.
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    match roots.is_empty() {
-        true => Err(TlsError::NoSystemAuthorities),
-        false => Ok(roots),
-    }
 }
 
 #[cfg(test)]

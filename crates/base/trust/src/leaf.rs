@@ -2,67 +2,58 @@
 
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
+use webpki::{ExtendedKeyUsageValidator, KeyPurposeId, KeyPurposeIdIter};
 use x509_cert::der::oid::ObjectIdentifier;
+use x509_cert::der::oid::db::rfc5280::{ANY_EXTENDED_KEY_USAGE, ID_KP_CLIENT_AUTH, ID_KP_SERVER_AUTH};
 use x509_cert::der::{self, Decode};
 use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectAltName};
-use x509_cert::{Certificate, TbsCertificate, Version};
+use x509_cert::ext::pkix::{ExtendedKeyUsage, SubjectAltName};
+use x509_cert::{Certificate, TbsCertificate};
 
 use crate::subject;
 
-const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
+#[expect(deprecated, reason = "only the library can construct its successor")]
+pub(crate) const WRONG_PURPOSE: webpki::Error = webpki::Error::RequiredEkuNotFound;
+pub(crate) const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
 
 /// The side of a connection that a certificate identifies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Role {
+pub(crate) enum Role {
     Server,
     Client,
 }
 
 impl Role {
-    pub fn usage(self) -> webpki::KeyUsage {
+    /// The extended key usages that allow this role.
+    fn purposes(self) -> [ObjectIdentifier; 2] {
         match self {
-            Role::Server => webpki::KeyUsage::server_auth(),
-            Role::Client => webpki::KeyUsage::client_auth(),
-        }
-    }
-
-    fn purpose(self) -> ObjectIdentifier {
-        match self {
-            Role::Server => const { ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.1") },
-            Role::Client => const { ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.2") },
+            Role::Server => [ID_KP_SERVER_AUTH, ANY_EXTENDED_KEY_USAGE],
+            Role::Client => [ID_KP_CLIENT_AUTH, ANY_EXTENDED_KEY_USAGE],
         }
     }
 }
 
-pub(super) struct Parsed(pub TbsCertificate);
+impl ExtendedKeyUsageValidator for Role {
+    fn validate(&self, listed: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
+        let listed = listed.collect::<Result<Vec<_>, _>>()?;
+        let is_listed = |purpose: &ObjectIdentifier| listed.contains(&KeyPurposeId::new(purpose.as_bytes()));
+        let is_allowed = listed.is_empty() || self.purposes().iter().any(is_listed);
+        is_allowed.then_some(()).ok_or(WRONG_PURPOSE)
+    }
+}
+
+pub(crate) struct Parsed(pub TbsCertificate);
 
 impl Parsed {
     pub fn new(certificate: &[u8]) -> der::Result<Parsed> {
         Ok(Parsed(Certificate::from_der(certificate)?.tbs_certificate))
     }
 
-    pub fn subject(&self) -> String {
-        subject::java_name(&self.0.subject).unwrap_or_default()
-    }
-
-    pub fn is_old(&self) -> bool {
-        self.0.version != Version::V3
-    }
-
-    pub fn is_marked_as_ca(&self) -> bool {
-        matches!(self.0.get::<BasicConstraints>(), Ok(Some((_, constraints))) if constraints.ca)
-    }
-
-    /// Version 1 has no way to mark a CA, so only a root counts as one.
-    pub fn is_old_root(&self) -> bool {
-        self.is_old() && self.0.subject == self.0.issuer
-    }
-
-    /// Whether the certificate may vouch for others if a truststore holds it.
-    pub fn is_authority(&self) -> bool {
-        // Some CAs allow a path length beyond the 255 that the parser takes.
-        self.is_old_root() || self.is_marked_as_ca() || self.0.get::<BasicConstraints>().is_err()
+    /// The subject's attributes of one type, the most specific last. `None` stands for a value that is not text.
+    pub fn attributes(&self, id: ObjectIdentifier) -> impl Iterator<Item = Option<String>> {
+        let all = self.0.subject.0.iter().flat_map(|part| part.0.iter());
+        all.filter(move |attribute| attribute.oid == id)
+            .map(|attribute| subject::text(&attribute.value))
     }
 
     /// Whether the common name stands for this DNS name. As in Java, only the last common name counts, and only if no
@@ -72,13 +63,11 @@ impl Parsed {
             return false;
         };
         let mut names = names.iter().flat_map(|(_, names)| &names.0);
-        let mut attributes = self.0.subject.0.iter().flat_map(|part| part.0.iter());
-        let common = attributes.rfind(|attribute| attribute.oid == COMMON_NAME);
-        let common = common.and_then(|attribute| subject::text(&attribute.value));
+        let common = self.attributes(COMMON_NAME).last().flatten();
         !names.any(|name| matches!(name, GeneralName::DnsName(_))) && common.is_some_and(|name| matches(&name, host))
     }
 
-    /// Checks the certificate's own limits: its period of validity, and the uses of its key.
+    /// Checks the validity and the extended key usage, which the library does only for a certificate in a chain.
     pub fn check(&self, role: Role, now: UnixTime) -> Result<(), CertificateError> {
         let (time, validity) = (now, &self.0.validity);
         let [not_before, not_after] =
@@ -89,14 +78,11 @@ impl Parsed {
         if time > not_after {
             return Err(CertificateError::ExpiredContext { time, not_after });
         }
-        let (Ok(usage), Ok(purposes)) = (self.0.get::<KeyUsage>(), self.0.get::<ExtendedKeyUsage>()) else {
+        let Ok(listed) = self.0.get::<ExtendedKeyUsage>() else {
             return Err(CertificateError::BadEncoding);
         };
-        let may_sign = usage.is_none_or(|(_, usage)| usage.digital_signature());
-        match may_sign && purposes.is_none_or(|(_, purposes)| purposes.0.contains(&role.purpose())) {
-            true => Ok(()),
-            false => Err(CertificateError::InvalidPurpose),
-        }
+        let is_allowed = listed.is_none_or(|(_, listed)| role.purposes().iter().any(|one| listed.0.contains(one)));
+        is_allowed.then_some(()).ok_or(CertificateError::InvalidPurpose)
     }
 }
 

@@ -5,7 +5,7 @@ use x509_cert::der::{Any, Encode, Tag, Tagged};
 use x509_cert::name::Name;
 
 /// The subject in Java's variant of RFC 2253.
-pub(crate) fn java_name(subject: &Name) -> Option<String> {
+pub fn java_name(subject: &Name) -> Option<String> {
     let mut parts = Vec::new();
     for part in subject.0.iter().rev() {
         let attributes: Option<Vec<String>> = part.0.iter().map(attribute).collect();

@@ -1,18 +1,24 @@
 //! Real handshakes with each kind of certificate, in both roles and both TLS versions.
 
+mod beside_java;
+
 use rcgen::{
     BasicConstraints, CertificateParams, CustomExtension, DnType, ExtendedKeyUsagePurpose, GeneralSubtree, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, NameConstraints, SanType, SigningKey, date_time_ymd,
 };
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
-use x509_cert::der::Decode;
 use x509_cert::der::asn1::BitString;
+use x509_cert::der::{Decode, Encode};
 use x509_cert::{Certificate, Version};
 
 use super::*;
-use crate::tls::provider;
 
 const HOST: &str = "kafka-1.example.com";
+
+#[expect(deprecated, reason = "the product uses this provider too")]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
 
 /// A certificate with its key and its issuers.
 struct Holder {
@@ -47,14 +53,16 @@ fn issue(version: Version, params: CertificateParams, issuer: Option<&Holder>) -
     let key = KeyPair::generate().unwrap();
     let (issuer_params, issuer_key) = issuer.map_or((&params, &key), |issuer| (&issuer.params, &issuer.key));
     let signed = params.signed_by(&key, &Issuer::from_params(issuer_params, issuer_key));
-    let mut certificate = Certificate::from_der(signed.unwrap().der()).unwrap();
+    let mut der = signed.unwrap().der().clone();
     if version == Version::V1 {
+        let mut certificate = Certificate::from_der(&der).unwrap();
         certificate.tbs_certificate.version = version;
         certificate.tbs_certificate.extensions = None;
         let signature = issuer_key.sign(&certificate.tbs_certificate.to_der().unwrap());
         certificate.signature = BitString::from_bytes(&signature.unwrap()).unwrap();
+        der = certificate.to_der().unwrap().into();
     }
-    let mut chain = vec![certificate.to_der().unwrap().into()];
+    let mut chain = vec![der];
     chain.extend(issuer.iter().flat_map(|issuer| issuer.chain.clone()));
     Holder { params, key, chain }
 }
@@ -222,7 +230,7 @@ fn key_usage_and_critical_extensions_are_checked() {
             with(ca(HOST), |params| {
                 params.key_usages = vec![KeyUsagePurpose::KeyCertSign]
             }),
-            "InvalidPurpose",
+            "lacks digitalSignature",
         ),
         (
             with(ca(HOST), |params| params.custom_extensions = vec![unknown]),
@@ -246,7 +254,13 @@ fn only_a_ca_vouches_for_others() {
     let too_deep = v3(ca("too deep"), Some(&v3(last, Some(&root))));
     let (old, leaf) = (v1(named("alice"), Some(&root)), v3(named("alice"), Some(&root)));
     let self_signed = v3(named("alice"), None);
+    let no_signer = with(ca(HOST), |own| own.key_usages = vec![KeyUsagePurpose::DigitalSignature]);
+    let no_signer = v3(no_signer, Some(&root));
+    assert_outcome(&no_signer, &root, "accepted");
+    assert_outcome(&no_signer, &no_signer, "accepted");
     for (issuer, trusted, expected) in [
+        (&no_signer, &root, "lacks keyCertSign"),
+        (&no_signer, &no_signer, "UnknownIssuer"),
         (&old, &root, "UnsupportedCertVersion"),
         (&leaf, &root, "EndEntityUsedAsCa"),
         (&too_deep, &root, "PathLenConstraintViolated"),

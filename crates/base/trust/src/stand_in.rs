@@ -16,7 +16,7 @@ use x509_cert::ext::pkix::{BasicConstraints, SubjectAltName};
 use x509_cert::{Certificate, Version};
 
 #[derive(Debug)]
-pub(super) struct StandIn {
+pub(crate) struct StandIn {
     pub der: CertificateDer<'static>,
     /// The signed part of the stand-in.
     replacement: Vec<u8>,
