@@ -190,6 +190,11 @@ pub fn write_cache(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()>
     replace(disk, path, bytes, Durability::Written)
 }
 
+/// Like [`write_cache`], but a power cut leaves the old bytes or the new ones.
+pub(crate) fn write_synced_cache(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    replace(disk, path, bytes, Durability::Flushed)
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Durability {
     Written,

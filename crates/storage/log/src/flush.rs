@@ -24,6 +24,7 @@ use crate::epochs::{EpochsToSave, save_epochs};
 use crate::error::{DiskError, Failure, FlushError};
 use crate::files::{Part, SegmentFiles, disk_error};
 use crate::log::Log;
+use crate::resume;
 use crate::segment::Segment;
 
 /// The generation and the end offset of the last flush job that synced a log.
@@ -45,6 +46,8 @@ pub(crate) struct Shared {
     dir_dirty: AtomicBool,
     /// The version of the epochs in the file.
     epochs_saved: AtomicU64,
+    /// Held while the file of the resume point changes. Taken after `syncing`.
+    pub resume_point: Mutex<Option<resume::Stored>>,
 }
 
 /// Where the next log begins to count.
@@ -59,6 +62,7 @@ impl Shared {
             layout: AtomicU64::new(0),
             dir_dirty: AtomicBool::new(false),
             epochs_saved: AtomicU64::new(0),
+            resume_point: Mutex::default(),
         }
     }
 
@@ -92,7 +96,9 @@ impl Shared {
         self.generation.load(Ordering::Acquire)
     }
 
+    /// Waits for a job that is storing a resume point.
     pub fn next_generation(&self) {
+        let _guard = self.resume_point.lock();
         self.generation.fetch_add(1, Ordering::AcqRel);
         self.next_layout();
     }

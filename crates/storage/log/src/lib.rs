@@ -52,6 +52,7 @@ mod log;
 mod names;
 mod read;
 mod recovery;
+mod resume;
 mod retention;
 mod salvage;
 mod scan;
@@ -82,6 +83,7 @@ pub use journal::{
 pub use log::{Appended, Log};
 pub use read::{ColdRead, Read};
 pub use recovery::{Cut, Rebuilt, Recovery, RecoveryHint};
+pub use resume::{ResumeError, ResumeJob};
 pub use retention::{RemoveJob, Retired};
 pub use salvage::{SegmentFile, segment_files};
 pub use small_files::{

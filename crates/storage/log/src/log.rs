@@ -30,6 +30,7 @@ use crate::epochs::EpochCache;
 use crate::error::{AppendError, DiskError, Failure};
 use crate::files::{Part, SegmentFiles, disk_error};
 use crate::flush::Shared;
+use crate::resume;
 use crate::retention::Removed;
 use crate::segment::Segment;
 use crate::tail::Tail;
@@ -61,6 +62,7 @@ pub struct Log {
     /// Offsets of the producer snapshots on the disk, rising.
     pub(crate) snapshots: Vec<Offset>,
     pub(crate) snapshot_due: bool,
+    pub(crate) resume: resume::Newest,
     /// The log is compacted below this offset, as far as this process knows: no key has an older record there.
     pub(crate) compacted_to: Offset,
     pub(crate) recopy: RecopyOffset,

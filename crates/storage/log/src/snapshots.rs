@@ -156,9 +156,13 @@ impl Log {
                 break;
             }
         }
-        let from = newest
+        let mut from = newest
             .as_ref()
             .map_or(self.segments[0].base, |snapshot| snapshot.offset);
+        if let Some(resumed) = self.resumed_producers(from, at)? {
+            from = resumed.offset;
+            newest = Some(resumed);
+        }
         Ok((newest, self.replay(from)))
     }
 

@@ -76,6 +76,7 @@ impl Log {
 
     /// Truncates a segment and removes those after it.
     fn cut(&mut self, keep: usize, place: CutPlace) -> Result<(), DiskError> {
+        self.forget_resume_point_above(place.end)?;
         if place.end < self.compacted_to {
             progress::remove(&*self.disk, &self.dir)?;
         }
@@ -140,6 +141,7 @@ impl Log {
     }
 
     fn start_again(&mut self, offset: Offset) -> Result<(), DiskError> {
+        self.forget_resume_point_above(Offset::NONE)?;
         progress::remove(&*self.disk, &self.dir)?;
         self.remove_tiered_epochs()?;
         self.tail.clear();
@@ -180,6 +182,7 @@ impl Log {
             self.active_mut().seal()?;
         }
         let _guard = shared.lock_syncs();
+        shared.next_generation();
         for segment in &self.segments {
             if segment.end > self.flushed || !segment.are_indexes_durable() {
                 sync_all(segment).inspect_err(|_| shared.fail(Failure::Flush))?;

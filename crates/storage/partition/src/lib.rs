@@ -49,7 +49,7 @@ pub use read::{
 pub use recovery::{Recovered, RecoveredReplica, Recovery, RecoveryReport, Scan};
 pub use retention::{Expired, delete_expired, log_config_for};
 pub use step::{Shell, step, without_room};
-pub use write::{advance_log_start, append, keep_producers};
+pub use write::{advance_log_start, append, keep_producers, prepare_resume_point};
 
 /// An error with all its causes, as one line of text.
 pub fn chain(error: &dyn std::error::Error) -> String {

@@ -15,6 +15,7 @@ mod backup;
 mod directories;
 mod metadata;
 mod read;
+mod recovery_progress;
 mod replicate;
 mod requests;
 mod share;

@@ -11,7 +11,6 @@ use klamm_partition::{DataDir, DirectoryError, JournalLayout, LastStop, Opened, 
 use klamm_types::DirectoryId;
 use parking_lot::{Mutex, RwLock};
 
-use super::Partitions;
 use super::state::command::{Command, HostedLog};
 use super::state::config::{DirectoryConfig, PartitionsConfig};
 use super::state::directory::{Directory, DirectoryStatus};
@@ -28,6 +27,7 @@ use super::upkeep::housekeeping::keep_house;
 use super::upkeep::{disk_health, isr_log, moves, stalls};
 use super::worker::Worker;
 use super::write::journals;
+use super::{Partitions, recovery_progress};
 use crate::clock::{Clock, wall};
 use crate::metrics::Metrics;
 use crate::pace::turns::Turns;
@@ -295,6 +295,7 @@ fn open_logs(
         directory.remove_leftover(path);
     }
     let (sender, receiver) = mpsc::channel();
+    let total = scan.partitions.len();
     for partition in scan.partitions {
         let (sender, recovery) = (sender.clone(), recovery.clone());
         let (shared, here) = (Arc::clone(shared), Arc::clone(directory));
@@ -306,7 +307,7 @@ fn open_logs(
         });
     }
     drop(sender);
-    Ok(receiver.iter().collect())
+    Ok(recovery_progress::collect(&receiver, total, &directory.data.path))
 }
 
 fn open_log(shared: &Shared, directory: &Directory, recovery: &Recovery, partition: &NamedPartition) -> Opened {

@@ -50,6 +50,9 @@ impl Shell for Step<'_, '_> {
     }
 }
 
+/// The simulated segments have a few thousand bytes.
+const RESUME_GAIN_MIN: u64 = 1_000;
+
 impl World {
     /// Passes an event to the replica, and then all events that follow from it immediately.
     pub fn feed(&mut self, here: &mut Here<'_>, event: Event) {
@@ -58,6 +61,12 @@ impl World {
         }
         klamm_partition::step(&mut Step { world: self, here }, event, &mut Vec::new());
         klamm_partition::keep_producers(&mut here.own.log, &here.own.named.name, here.own.replica.producers());
+        klamm_partition::prepare_resume_point(&mut here.own.log, here.own.replica.producers(), RESUME_GAIN_MIN);
+        if let Some(job) = here.own.log.take_resume_job()
+            && job.run().is_err_and(|error| error.has_failed_log())
+        {
+            return self.feed(here, Event::DiskFailed);
+        }
         self.check_replica(here);
         self.set_tick(here);
         self.wake_share_partition(here);

@@ -17,6 +17,8 @@ use crate::partitions::state::inbox::Inbox;
 const BACKGROUND_OPEN_MAX: usize = 65_536;
 /// Limit on logs queued for compaction. The others are checked again a little later.
 const COMPACTIONS_OPEN_MAX: usize = 64;
+/// Limit on resume points that wait to be stored.
+const RESUME_POINTS_OPEN_MAX: usize = 256;
 
 /// A flush, ready to be run by any thread.
 pub(crate) struct Flushing {
@@ -39,6 +41,7 @@ pub(crate) struct Threads {
     pub removals: DiskThreads,
     /// One thread, because compaction is never urgent and its memory is then limited to that of one run.
     pub compactions: DiskThreads,
+    pub resume_points: DiskThreads,
     pub background_pace: Mutex<BackgroundPace>,
     /// Set when the broker stops or the directory fails: compaction and removals end early.
     pub ending: AtomicBool,
@@ -54,6 +57,7 @@ impl Threads {
             background: pool("klamm-background", config.background_threads, BACKGROUND_OPEN_MAX)?,
             removals: pool("klamm-removal", 1, usize::MAX)?,
             compactions: pool("klamm-compaction", 1, COMPACTIONS_OPEN_MAX)?,
+            resume_points: pool("klamm-resume", 1, RESUME_POINTS_OPEN_MAX)?,
             background_pace: Mutex::new(BackgroundPace::new(config.compaction_bytes_per_second)),
             ending: AtomicBool::new(false),
         })

@@ -14,6 +14,7 @@ impl Worker {
         self.shares.evict(&mut self.slots, &mut self.ctx);
         self.ctx.flusher.sync_overdue(self.ctx.now.moment, &self.slots);
         let touched = self.ctx.take_touched();
+        self.prepare_resume_points(&touched);
         for partition in std::mem::replace(&mut self.cooling, touched.clone()) {
             if let Some(Slot::Ready(hosted, log)) = self.slots.get_mut(&partition)
                 && !hosted.touched

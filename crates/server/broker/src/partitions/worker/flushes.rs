@@ -3,7 +3,7 @@
 use klamm_log::Journal;
 use klamm_partition::{DiskResult, FlushTask};
 
-use super::Worker;
+use super::{Worker, resume_points};
 use crate::partitions::state::hosted::Slot;
 use crate::partitions::write::{flush, ring};
 
@@ -52,6 +52,7 @@ impl Worker {
             }
             // The recovery point has advanced.
             self.ctx.touch(hosted);
+            resume_points::store(&self.ctx, hosted, log);
         }
         self.run_flush_tasks();
     }

@@ -14,6 +14,7 @@ mod flushes;
 mod handover;
 mod hosting;
 mod mirror;
+mod resume_points;
 pub(super) mod retiring;
 
 use std::collections::VecDeque;
@@ -55,6 +56,7 @@ pub(crate) struct Worker {
     stopped: Option<Applying>,
     /// Partitions touched before the last checkpoint. If they were not touched since, the next one closes their files.
     cooling: Vec<TopicPartition>,
+    awaiting_resume_point: Vec<TopicPartition>,
     /// Partitions that could not be opened.
     broken: Vec<TopicPartition>,
     /// How many more bytes of the current commands may skip the backlog.
@@ -72,6 +74,7 @@ impl Worker {
             stopping: false,
             stopped: None,
             cooling: Vec::new(),
+            awaiting_resume_point: Vec::new(),
             broken: Vec::new(),
             direct_bytes: 0,
         }
