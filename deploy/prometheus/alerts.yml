@@ -94,6 +94,13 @@ groups:
         annotations:
           summary: Retention and compaction are suspended after a quorum recovery
           description: Check the topics' settings, then set klamm.recovery.hold to false.
+      - alert: KlammClockSkew
+        expr: klamm_clock_expiry_paused == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "No majority confirms the clock of {{ $labels.instance }}"
+          description: The node neither compacts nor deletes anything for its age. klamm doctor shows the clock skew.
       - alert: KlammDiskLow
         expr: klamm_broker_disk_level{level="low"} == 1
         for: 1m

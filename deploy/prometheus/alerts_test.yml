@@ -318,6 +318,19 @@ tests:
             exp_annotations:
               summary: Retention and compaction are suspended after a quorum recovery
               description: Check the topics' settings, then set klamm.recovery.hold to false.
+  - name: KlammClockSkew fires only when the condition lasts
+    interval: 1m
+    input_series:
+      - {series: 'klamm_clock_expiry_paused{instance="a"}', values: '1x60'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: KlammClockSkew}
+      - eval_time: 40m
+        alertname: KlammClockSkew
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: No majority confirms the clock of a
+              description: The node neither compacts nor deletes anything for its age. klamm doctor shows the clock skew.
   - name: KlammPlanPaused fires only when the condition lasts
     interval: 1m
     input_series:

@@ -14,6 +14,7 @@ pub mod probe;
 mod tcp;
 pub mod tls;
 pub mod traffic;
+mod wall_clock;
 
 pub use channel::{BadAddress, plain_cause};
 pub use dialer::Dialer;
@@ -22,3 +23,4 @@ pub use log_interval::is_due;
 pub use network::{Network, Socket};
 pub use ports::reserve_port;
 pub use tcp::{Tcp, tcp};
+pub use wall_clock::{WallClock, WallTime, system_time};

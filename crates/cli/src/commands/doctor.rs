@@ -1,8 +1,9 @@
 //! `klamm doctor`: checks step by step what a client would meet when connecting from this machine, and then the
-//! cluster's disks, bucket, partitions, backups, queues and mirrors.
+//! cluster's disks, bucket, clocks, partitions, backups, queues and mirrors.
 //!
 //! The most common problem is that brokers advertise an address that clients cannot reach.
 
+mod clocks;
 mod storage;
 
 use std::error::Error;
@@ -102,6 +103,7 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
     let live = cluster.brokers.iter().filter(|broker| !broker.fenced);
     let buckets = join_all(live.map(|broker| storage::check_bucket(&admin, broker.id))).await;
     findings.extend(buckets.into_iter().flatten());
+    findings.extend(clocks::check(&admin, &cluster.brokers).await);
     findings.push(check_controller(&admin).await);
     findings.push(check_partitions(&admin).await);
     match admin.find_problems().await {

@@ -31,6 +31,7 @@ macro_rules! states {
 mod access;
 mod backups;
 mod batches;
+mod clocks;
 mod cluster;
 mod configs;
 mod deleted_topics;
@@ -66,6 +67,7 @@ pub use access::{AccessRule, AccessRuleFilter, CLUSTER_NAME, Operation, PatternT
 pub use backups::{BackupStatus, NewestRestorePoint, RestorePoint};
 #[doc(hidden)]
 pub use batches::FetchedBatches;
+pub use clocks::NodeClock;
 pub use cluster::{
     ApiVersions, ClusterBroker, ClusterDescription, LogDirDescription, LogDirReplica, QuorumDescription, QuorumNode,
     QuorumReplica, Voter,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use klamm_metadata::core::Settings;
 use klamm_trace::Tracer;
-use klamm_transport::{Dialer, NodeIdentity};
+use klamm_transport::{Dialer, NodeIdentity, WallClock};
 use klamm_types::NodeId;
 
 /// Upper limit for the batches in which entries are removed from the log.
@@ -28,6 +28,7 @@ pub struct ControllerConfig {
     pub timing: Timing,
     /// The limits of the metadata core. The quorum fills in the cluster id.
     pub settings: Settings,
+    pub wall_clock: WallClock,
     pub tracer: Tracer,
     /// Connects to other nodes.
     pub dialer: Dialer,

@@ -11,6 +11,7 @@
 
 mod backend;
 mod backup;
+mod clocks;
 mod cluster_name;
 pub mod config;
 mod controller_requests;
@@ -124,6 +125,7 @@ pub struct Node {
     tracer: Tracer,
     tls: NodeTls,
     inside: inside::Inside,
+    clocks: Arc<clocks::Clocks>,
     reachability: Arc<reachability::Reachability>,
     shared_metrics: shared_metrics::MetricsService,
 }

@@ -123,6 +123,7 @@ pub fn definitions() -> Vec<&'static Definition> {
         .chain(coordinator::Metrics::DEFINITIONS);
     DEFINITIONS
         .iter()
+        .chain(crate::clocks::DEFINITIONS)
         .chain(share_group_metrics::DEFINITIONS)
         .chain(storage_metrics::DEFINITIONS)
         .copied()
@@ -146,6 +147,7 @@ impl Node {
         let refused = self.tls.refused().map(Value::Count);
         families.extend(refused.map(|count| Family::single(&GRPC_REFUSED, count)));
         families.extend(self.quorum().await);
+        families.extend(self.clocks.families());
         let of_broker = self.broker.as_ref().map(|broker| broker.partitions.room());
         let found = of_broker.or_else(|| self.space.as_ref().map(|space| space.room()));
         families.extend(found.iter().flat_map(room));

@@ -14,9 +14,9 @@ use klamm_metadata::Image;
 use klamm_metadata_records::id_bytes;
 use klamm_proto::reachability::v1::reachability_client::ReachabilityClient;
 use klamm_proto::reachability::v1::reachability_server::{self, ReachabilityServer};
-use klamm_proto::reachability::v1::{CallBackReply, CallBackRequest};
+use klamm_proto::reachability::v1::{CallBackReply, CallBackRequest, ReadClockReply, ReadClockRequest};
 use klamm_transport::probe::{Expected, LOCATE_TIMEOUT, is_located, locate};
-use klamm_transport::{Dialer, NodeIdentity, names};
+use klamm_transport::{Dialer, NodeIdentity, names, system_time};
 use klamm_types::{Incarnation, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -125,6 +125,14 @@ impl Reachability {
         reason
     }
 
+    fn check_addressee(&self, node: i32) -> Result<(), Status> {
+        let own = self.identity.node_id();
+        if node != own.0 {
+            return Err(Status::failed_precondition(format!("this is node {own}")));
+        }
+        Ok(())
+    }
+
     /// The other live brokers and configured controllers.
     fn peers(&self, image: &Image) -> BTreeMap<NodeId, String> {
         let mut peers = self.controllers.clone();
@@ -173,10 +181,8 @@ impl Progress {
 #[tonic::async_trait]
 impl reachability_server::Reachability for Reachability {
     async fn call_back(&self, request: Request<CallBackRequest>) -> Result<Response<CallBackReply>, Status> {
-        let (request, own) = (request.into_inner(), self.identity.node_id());
-        if request.peer_id != own.0 {
-            return Err(Status::failed_precondition(format!("this is node {own}")));
-        }
+        let request = request.into_inner();
+        self.check_addressee(request.peer_id)?;
         let Some(incarnation) = Incarnation::from_slice(&request.incarnation) else {
             return Err(Status::invalid_argument("the incarnation must have 16 bytes"));
         };
@@ -186,6 +192,13 @@ impl reachability_server::Reachability for Reachability {
         let node = NodeId(request.node_id);
         let reached = locate(&self.dialer, &request.address, Expected { cluster, node }, incarnation).await;
         Ok(Response::new(CallBackReply { reached }))
+    }
+
+    async fn read_clock(&self, request: Request<ReadClockRequest>) -> Result<Response<ReadClockReply>, Status> {
+        self.check_addressee(request.get_ref().peer_id)?;
+        Ok(Response::new(ReadClockReply {
+            time_ms: system_time().0,
+        }))
     }
 }
 

@@ -35,6 +35,7 @@ use tokio::sync::{oneshot, watch};
 use tonic::service::Routes;
 
 use super::backend::NodeBackend;
+use super::clocks::Clocks;
 use super::copy::MetadataCopy;
 use super::images;
 use super::inside::Inside;
@@ -77,6 +78,7 @@ struct Starting {
     tracer: Tracer,
     tls: NodeTls,
     reachability: Arc<Reachability>,
+    clocks: Arc<Clocks>,
     buckets: Buckets,
 }
 
@@ -136,6 +138,7 @@ async fn start(
         buckets: config.broker_buckets()?,
         tracer: tracer(&config, &runtimes.control)?,
         reachability: Reachability::new(&config, identity.clone(), tls.dialer()),
+        clocks: Clocks::new(&config, tls.dialer()),
         tls,
         config,
         listeners,
@@ -209,6 +212,7 @@ impl Starting {
             published: following.published.clone(),
             coordinators,
         };
+        tokio::spawn(Arc::clone(&self.clocks).run(client, parts.published.clone(), stop_grpc.subscribe()));
         let (copy, setup) = (self.keep_copy(&following.published), self.set_up(&parts));
         let broker = opened.map(|(partitions, report)| self.start_broker(partitions, &report, directories, parts));
         Ok(Node {
@@ -231,6 +235,7 @@ impl Starting {
             inside: Inside::new(front_end, self.tls.dialer(), &self.config.roles),
             tls: self.tls,
             reachability: self.reachability,
+            clocks: self.clocks,
             shared_metrics,
         })
     }
@@ -289,7 +294,13 @@ impl Starting {
             control_runtime: self.runtimes.control.clone(),
             data_threads: self.runtimes.data.clone(),
             dialer: self.tls.dialer(),
-            tier: Tier::new(self.config.tier_config(), self.buckets.clone()).map_err(StartError::BucketThreads)?,
+            wall_clock: self.clocks.wall.clone(),
+            tier: Tier::new(
+                self.config.tier_config(),
+                self.buckets.clone(),
+                self.clocks.wall.clone(),
+            )
+            .map_err(StartError::BucketThreads)?,
         };
         let (online, offline) = (directories.for_partitions(), directories.offline.clone());
         let started = move || Partitions::start(config, &online, offline);
@@ -346,6 +357,7 @@ impl Starting {
             voters: self.controller_addresses(),
             own_address: self.config.grpc_address(),
             was_registered: self.was_registered,
+            wall_clock: self.clocks.wall.clone(),
             timing: Timing::with_leader_timeout(Duration::from_millis(self.config.controller_quorum_fetch_timeout_ms)),
             settings: klamm_metadata::core::Settings {
                 first_level: self.first_level,
@@ -423,6 +435,7 @@ impl Starting {
         tokio::spawn(suspects::carry(partitions.clone(), parts.client.clone()));
         let backend = NodeBackend {
             mirrors: Default::default(),
+            clocks: Arc::clone(&self.clocks),
             identity: self.identity.clone(),
             cluster_name: self.cluster_name.clone(),
             config: self.config.clone(),

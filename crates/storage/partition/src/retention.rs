@@ -1,7 +1,7 @@
 //! Deletes the segments that a topic's retention no longer keeps, and those below the log start.
 //!
-//! Every replica decides for itself, by its own clock and its own segments. A follower also adopts its leader's log
-//! start. In a tiered partition, only the leader's uploader moves the log start, and each replica applies only the
+//! Every replica decides for itself, by its own segments and a clock that the majority confirms. A follower also adopts
+//! its leader's log start. In a tiered partition, only the leader's uploader moves the log start, and each replica applies only the
 //! local retention.
 
 use klamm_log::{Log, LogConfig, Pressure, RemoveJob, Uploaded};

@@ -38,7 +38,7 @@ use klamm_metadata_records::requests::controller_request::Request;
 pub use backups::note_backups;
 pub use brokers::{Fence, fence, unfence};
 pub use cluster::{Elected, Ended, announce, bootstrap, record_first_level};
-pub use deleted::purge_expired;
+pub use deleted::{purge_expired, purge_surplus};
 pub use elections::{Balance, balance_leaders};
 pub use overlay::Overlay;
 pub(crate) use overlay::mix;

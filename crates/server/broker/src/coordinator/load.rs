@@ -51,10 +51,11 @@ pub(super) enum LoadError {
 impl Source {
     /// The time, and random bits, for a decision.
     pub fn at(&self) -> At {
-        let now = self.partitions.clock().now();
+        let wall = self.partitions.clock().wall();
         At {
-            moment: now.moment,
-            wall: now.wall,
+            moment: self.partitions.clock().moment(),
+            wall: wall.time,
+            pauses_expiry: wall.pauses_expiry,
             draw: rand::random(),
         }
     }

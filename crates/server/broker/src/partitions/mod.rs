@@ -228,8 +228,8 @@ impl Partitions {
     }
 
     /// The clock that the partitions use.
-    pub(crate) fn clock(&self) -> Clock {
-        self.shared.clock
+    pub(crate) fn clock(&self) -> &Clock {
+        &self.shared.clock
     }
 
     /// Whether a worker has been at one command for so long, such as a write that the disk holds up.

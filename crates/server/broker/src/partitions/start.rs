@@ -28,7 +28,7 @@ use super::upkeep::{disk_health, isr_log, moves, stalls};
 use super::worker::Worker;
 use super::write::journals;
 use super::{Partitions, recovery_progress};
-use crate::clock::{Clock, wall};
+use crate::clock::Clock;
 use crate::metrics::Metrics;
 use crate::pace::turns::Turns;
 use crate::replica_streams::Streams;
@@ -99,10 +99,10 @@ fn make_shared(
     given: &[DirectoryConfig],
     mut unopened: Vec<DirectoryStatus>,
 ) -> Result<Shared, StartError> {
-    let (clock, count) = (Clock::new(), given.len() + unopened.len());
+    let (clock, count) = (Clock::new(config.wall_clock.clone()), given.len() + unopened.len());
     let mut directories: Vec<Arc<Directory>> = Vec::new();
     for given in given {
-        match open_directory(&config, given, directories.len(), (clock, Health::new(count))) {
+        match open_directory(&config, given, directories.len(), (clock.clone(), Health::new(count))) {
             Ok(directory) => directories.push(Arc::new(directory)),
             Err(error) if directories.is_empty() => return Err(error),
             Err(error) => unopened.push(DirectoryStatus::offline(
@@ -322,7 +322,7 @@ fn open_log(shared: &Shared, directory: &Directory, recovery: &Recovery, partiti
             tracing::error!(error = chain(&error), "releasing the reserved disk space failed");
         }
     };
-    let (mut log, mut state) = recovery.open(partition, config, wall(), &make_room)?;
+    let (mut log, mut state) = recovery.open(partition, config, shared.clock.wall().time, &make_room)?;
     if shared.has_several_directories() {
         log.flush()?;
         log.release_files();

@@ -283,9 +283,15 @@ impl Shell {
     }
 
     fn now(&self) -> Now {
+        let wall = self
+            .node
+            .config
+            .wall_clock
+            .check(Timestamp(now_millis()), std::time::Instant::now());
         Now {
             moment: Moment(u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX)),
-            timestamp: Timestamp(now_millis()),
+            timestamp: wall.time,
+            pauses_expiry: wall.pauses_expiry,
             random: crate::system::random_number(),
         }
     }

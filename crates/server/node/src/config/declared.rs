@@ -356,6 +356,8 @@ settings! {
     max_incremental_fetch_session_cache_slots: usize = 1_000, "sessions", "0 or more", |_| true;
     /// How often logs are checked for segments past their retention.
     retention_check_interval_ms: u64 = 300_000, "ms", "100 or more", |&ms| ms >= 100;
+    /// A node whose clock differs more from the majority's deletes nothing for its age.
+    clock_skew_ms_max: u64 = 30_000, "ms", "2000 or more", |&ms| ms >= 2_000;
     /// How often the recovery point and the other checkpoints are written.
     checkpoint_interval_ms: u64 = 3_000, "ms", "50 or more", |&ms| ms >= 50;
     /// The initial partition count of `__consumer_offsets`.

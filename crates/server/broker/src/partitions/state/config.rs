@@ -7,7 +7,7 @@ use std::time::Duration;
 use klamm_log::Disk;
 use klamm_partition::LastStop;
 use klamm_replication::Limits;
-use klamm_transport::Dialer;
+use klamm_transport::{Dialer, WallClock};
 use klamm_types::{DirectoryId, NodeId};
 use tokio::runtime::Handle;
 
@@ -62,6 +62,7 @@ pub struct PartitionsConfig {
     pub data_threads: DataThreads,
     /// Connects to other brokers.
     pub dialer: Dialer,
+    pub wall_clock: WallClock,
     /// `None` without a bucket.
     pub tier: Option<Tier>,
 }

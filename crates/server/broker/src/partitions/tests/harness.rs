@@ -206,6 +206,7 @@ impl Node {
             retention_interval: Duration::from_secs(3600),
             space: SpaceConfig::SMALL,
             limits: Limits::default(),
+            wall_clock: klamm_transport::WallClock::unchecked(),
             control_runtime: Handle::current(),
             data_threads: DataThreads::new(Handle::current(), vec![Handle::current(); storage.data_threads - 1]),
             dialer: Dialer::default(),

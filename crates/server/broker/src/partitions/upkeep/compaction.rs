@@ -28,6 +28,10 @@ const OUT_OF_SPACE_WAIT: Duration = Duration::from_secs(600);
 
 /// Starts compacting the logs that are worth it.
 pub(crate) fn compact(slots: &mut Slots, ctx: &mut Context) {
+    // A run both sets and applies the expiry times of tombstones.
+    if ctx.shared.clock.wall().pauses_expiry {
+        return;
+    }
     let now = ctx.shared.clock.now();
     for partition in compacted_partitions(&ctx.shared) {
         let Some(Slot::Ready(hosted, log)) = slots.get_mut(&partition) else {

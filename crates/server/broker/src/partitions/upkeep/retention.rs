@@ -29,7 +29,7 @@ pub(crate) fn retain(slots: &mut Slots, ctx: &mut Context, partition: TopicParti
         log,
         &hosted.name,
         &hosted.replica,
-        ctx.shared.clock.now().wall,
+        ctx.shared.clock.wall().for_expiry(),
         pressure,
     )?;
     if expired.has_more {

@@ -13,7 +13,6 @@ use klamm_replication::{Event, OpenedLog, Replica};
 use klamm_types::TopicPartition;
 
 use super::{Worker, retiring};
-use crate::clock::wall;
 use crate::partitions::state::command::{Applying, Command, Host, HostedLog, LogReturned, Release};
 use crate::partitions::state::directory::{DirectoryJob, Retiring};
 use crate::partitions::state::hosted::{Hosted, Slot, Waiting};
@@ -34,8 +33,9 @@ impl Worker {
         waiting.commands.push_back(Command::View(view));
         self.slots.insert(partition.id, Slot::Opening(waiting));
         let (data, inbox) = (Arc::clone(&self.ctx.directory.data), self.ctx.inbox());
+        let now = self.ctx.now.wall;
         self.ctx.directory.threads.background.submit_owed(move || {
-            let opened = data.create(&partition, config, wall());
+            let opened = data.create(&partition, config, now);
             let _ = inbox.push(Command::Hosted(Box::new(HostedLog { partition, opened })));
         });
     }
@@ -116,9 +116,10 @@ impl Worker {
         let protection = Protection::of(&hosted.replica, clean_since, marks.read_only);
         let (data, inbox, named) = (Arc::clone(&self.ctx.directory.data), self.ctx.inbox(), hosted.named());
         self.slots.insert(partition, Slot::Cutting(hosted, Waiting::default()));
+        let now = self.ctx.now.wall;
         self.ctx.directory.threads.background.submit_owed(move || {
             let mut log = *log;
-            let outcome = data.cut(&named, &mut log, order, protection, wall());
+            let outcome = data.cut(&named, &mut log, order, protection, now);
             let _ = inbox.push(Command::LogReturned(Box::new(LogReturned {
                 partition,
                 log,
