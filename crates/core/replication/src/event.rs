@@ -230,6 +230,12 @@ pub struct ReplicaBatches {
     pub log_start: LogStartOffset,
 }
 
+impl ReplicaBatches {
+    pub fn size(&self) -> usize {
+        self.batches.iter().map(Batch::size).sum()
+    }
+}
+
 /// Why a push failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PushFailure {

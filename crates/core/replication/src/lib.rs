@@ -12,6 +12,7 @@
 //! the disk).
 
 mod catch_up;
+mod credit;
 pub mod effect;
 mod epochs;
 pub mod event;

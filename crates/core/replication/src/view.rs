@@ -111,7 +111,7 @@ impl PartitionView {
 pub struct Limits {
     /// Bytes of batches in one push, unless one batch is larger.
     pub push_bytes_max: u64,
-    /// How many bytes a follower lets its leader send beyond what it has written.
+    /// How many bytes a follower lets its leader send beyond what it has written, on a local network.
     pub credit_bytes: u64,
     /// A replica with more unflushed bytes starts a flush even if nobody waits for it, because a large sync would stall
     /// appends. A follower that catches up then also grants credit only for flushed bytes.

@@ -21,10 +21,14 @@ pub async fn dial_data(
     node: NodeId,
     address: &str,
     timeout: Duration,
+    window_bytes: usize,
 ) -> Result<(Channel, Arc<Traffic>), Error> {
     let traffic = Arc::new(Traffic::default());
     let connector = dialer.connector(node, tcp(timeout), DATA_PREFACE, Arc::clone(&traffic));
-    let endpoint = endpoint(address, timeout)?;
+    let window = u32::try_from(window_bytes).unwrap_or(WINDOW_BYTES);
+    let endpoint = endpoint(address, timeout)?
+        .initial_stream_window_size(window)
+        .initial_connection_window_size(window);
     Ok((endpoint.connect_with_connector(connector).await?, traffic))
 }
 

@@ -117,7 +117,7 @@ fn make_shared(
     }
     let ids: Vec<DirectoryId> = directories.iter().map(|directory| directory.id).collect();
     let healths = directories.iter().map(|directory| Arc::clone(&directory.health));
-    let (workers, inbox_bytes_max) = (config.data_threads.count(), config.inbox_bytes_max);
+    let workers = config.data_threads.count();
     let (roster, healths) = match count {
         1 => (Roster::new(config.node), Vec::new()),
         _ => (Roster::with_directories(config.node, &ids), healths.collect()),
@@ -131,7 +131,7 @@ fn make_shared(
         moves: Default::default(),
         producers_active_until: 0.into(),
         hosting: Hosting::new(roster),
-        workers: Workers::new(workers, healths, inbox_bytes_max),
+        workers: Workers::new(&config, healths),
         checks: Checks::start(workers).map_err(StartError::Threads)?,
         streams: Streams {
             identity: RwLock::default(),

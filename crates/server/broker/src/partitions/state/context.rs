@@ -18,6 +18,7 @@ use crate::partitions::state::fetches::WaitingFetches;
 use crate::partitions::state::hosted::Hosted;
 use crate::partitions::state::inbox::Inbox;
 use crate::partitions::state::shared::Shared;
+use crate::partitions::state::waiting_pushes::WaitingPushes;
 
 /// Deadlines are rounded up to this, so that several of them share one tick.
 const TICK_GRAIN: Duration = Duration::from_millis(5);
@@ -44,6 +45,7 @@ pub(crate) struct Context {
     /// `None` if a thread writes the journal.
     pub ring: Option<WorkerRing>,
     pub fetches: WaitingFetches,
+    pub waiting_pushes: WaitingPushes,
     /// The partitions that have changed since their share-partitions last looked.
     pub share_news: BTreeSet<TopicPartition>,
     pub broker_epoch: BrokerEpoch,
@@ -69,6 +71,7 @@ impl Context {
             flusher: Flusher::new(syncs::Limits::default()),
             ring: None,
             fetches: WaitingFetches::default(),
+            waiting_pushes: WaitingPushes::default(),
             share_news: BTreeSet::new(),
             broker_epoch: BrokerEpoch::NONE,
             turns: VecDeque::new(),

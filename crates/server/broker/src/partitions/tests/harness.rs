@@ -201,7 +201,7 @@ impl Node {
             inbox_bytes_max: 16 << 20,
             tail_bytes_max: 1 << 20,
             tails_bytes_max: 128 << 20,
-            replica_bytes_max: 64 << 20,
+            replica_bytes_max: 4 << 20,
             checkpoint_interval: storage.checkpoint_interval,
             retention_interval: Duration::from_secs(3600),
             space: SpaceConfig::SMALL,

@@ -14,6 +14,7 @@ mod flushes;
 mod handover;
 mod hosting;
 mod mirror;
+mod pushes;
 mod resume_points;
 pub(super) mod retiring;
 
@@ -26,11 +27,9 @@ use klamm_replication::{Event, Origin};
 use klamm_types::{BrokerEpoch, TopicPartition};
 
 use crate::partitions::read::offsets;
-use crate::partitions::replicate::{push, subscriptions};
+use crate::partitions::replicate::subscriptions;
 use crate::partitions::share::SharePartitions;
-use crate::partitions::state::command::{
-    Applying, Command, DeleteRecordsCommand, Events, ProduceCommand, PushReadOutcome, ViewChange,
-};
+use crate::partitions::state::command::{Applying, Command, DeleteRecordsCommand, Events, ProduceCommand, ViewChange};
 use crate::partitions::state::context::Context;
 use crate::partitions::state::directory::Directory;
 use crate::partitions::state::hosted::{Incoming, PendingProduce, Slot, Slots};
@@ -215,7 +214,8 @@ impl Worker {
             Command::Flushed(result) => self.flushed(*result),
             Command::Journal(journal) => self.use_journal(*journal),
             Command::RingReady => self.ring_ready(),
-            Command::PushRead(outcome) => self.push_read(*outcome),
+            Command::Push(pending) => self.continue_push(*pending),
+            Command::StreamHasRoom(stream) => self.stream_has_room(&stream),
             Command::Statuses { reply } => {
                 let _ = reply.send(offsets::statuses(&self.slots));
             }
@@ -283,7 +283,10 @@ impl Worker {
         for (partition, event) in events.events.drain(..) {
             let Some(pair) = &pair else {
                 match event {
-                    Event::ReplicaBatches(batches) => self.receive(partition, Incoming::Replicated(batches)),
+                    Event::ReplicaBatches(batches) => {
+                        let _admission = events.admission.as_mut().and_then(|all| all.split(batches.size()));
+                        self.receive(partition, Incoming::Replicated { batches, _admission });
+                    }
                     event => self.feed(partition, event),
                 }
                 continue;
@@ -433,27 +436,6 @@ impl Worker {
                 let error = self.ctx.shared.hosting.not_hosted(partition);
                 let _ = command.reply.send(Err(error));
             }
-        }
-    }
-
-    fn push_read(&mut self, outcome: PushReadOutcome) {
-        match self.slots.get_mut(&outcome.partition) {
-            Some(Slot::Ready(hosted, _)) => {
-                let event = push::finish(&self.ctx, hosted, outcome.push, outcome.result);
-                self.feed(outcome.partition, event);
-            }
-            Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
-                waiting.commands.push_back(Command::PushRead(Box::new(outcome)));
-            }
-            // The replica has moved to another data directory, and its core still waits for the read.
-            None if self.ctx.shared.workers.owner(outcome.partition) != self.ctx.index => {
-                let partition = outcome.partition;
-                self.ctx
-                    .shared
-                    .workers
-                    .send(partition, Command::PushRead(Box::new(outcome)));
-            }
-            None => {}
         }
     }
 }
