@@ -95,10 +95,11 @@ impl Timing {
             api_channel_size: Some(1_024),
             notification_channel_size: Some(4_096),
             state_machine_channel_size: Some(256),
+            enable_tick: false,
             enable_pre_vote: Some(true),
             // A leader that restarts has to be elected again.
             enable_leader_restore: Some(false),
-            backoff: "20ms 40ms 80ms ...200ms".into(),
+            backoff: Some("20ms 40ms 80ms ...200ms".into()),
             ..openraft::Config::default()
         }
     }

@@ -20,8 +20,8 @@ use klamm_types::{ClusterId, NodeId};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
@@ -137,8 +137,8 @@ impl Peer {
         let message = convert::append_to_wire(&probe, self.envelope.clone());
         let mut client = self.client()?;
         let reply = while_moving(&self.traffic, APPEND_SILENCE_MAX, client.append_entries(message)).await?;
-        let reply = convert::append_reply_from_wire(reply).map_err(malformed)?;
-        Ok(matches!(reply, AppendEntriesResponse::Success))
+        let reply = convert::append_reply_from_wire(reply, &probe).map_err(malformed)?;
+        Ok(reply == Ok(last))
     }
 }
 
@@ -191,10 +191,10 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Answer<AppendEntriesResponse<Types>> {
+    ) -> Answer<AppendResult<Types>> {
         let message = convert::append_to_wire(&rpc, self.envelope.clone());
         if message.encoded_len() >= PROBE_BYTES_MIN && self.already_has(&rpc).await? {
-            let reply = AppendEntriesResponse::Success;
+            let reply = Ok(rpc.last_log_id());
             self.promises.appended(self.envelope.to_raft_id, &rpc, &reply);
             return Ok(reply);
         }
@@ -203,7 +203,7 @@ impl RaftNetworkV2<Types> for Peer {
             true => within(option.soft_ttl(), client.append_entries(message)).await?,
             false => while_moving(&self.traffic, APPEND_SILENCE_MAX, client.append_entries(message)).await?,
         };
-        let reply = convert::append_reply_from_wire(reply).map_err(malformed)?;
+        let reply = convert::append_reply_from_wire(reply, &rpc).map_err(malformed)?;
         self.promises.appended(self.envelope.to_raft_id, &rpc, &reply);
         Ok(reply)
     }
@@ -351,12 +351,8 @@ impl Promises {
         );
     }
 
-    pub fn appended(&self, store: RaftId, request: &AppendEntriesRequest<Types>, reply: &AppendEntriesResponse<Types>) {
-        let last = match reply {
-            AppendEntriesResponse::Success => request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id),
-            AppendEntriesResponse::PartialSuccess(matching) => *matching,
-            AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => return,
-        };
+    pub fn appended(&self, store: RaftId, request: &AppendEntriesRequest<Types>, reply: &AppendResult<Types>) {
+        let &Ok(last) = reply else { return };
         self.note(
             store,
             Promise {

@@ -274,7 +274,7 @@ async fn remove(running: &Running, change: VoterChange) -> Result<(), VotersErro
 pub async fn forget_observer(running: &Running, node: NodeId) -> Result<(), VotersError> {
     let (_turn, membership) = turn(running).await?;
     let is_meant = |id: &RaftId| membership.get_node(id).is_some_and(|member| member.node_id == node);
-    let lost = membership.learner_ids().filter(is_meant).collect();
+    let lost = membership.non_write_voter_ids().filter(is_meant).collect();
     perform(running, Step::Forget { lost }).await
 }
 
@@ -335,7 +335,7 @@ fn lost_learners(membership: &Membership, answering: &BTreeSet<RaftId>) -> BTree
             .nodes()
             .any(|(other, member)| *other > id && Some(member.node_id) == node)
     };
-    let silent = membership.learner_ids().filter(|id| !answering.contains(id));
+    let silent = membership.non_write_voter_ids().filter(|id| !answering.contains(id));
     silent.filter(|id| has_later_store(*id)).collect()
 }
 
