@@ -41,6 +41,8 @@ klamm_broker::definitions! {
     SPANS_DROPPED = "trace_spans_dropped": Counter, "spans", [];
     /// Inter-node connections and requests rejected for lack of a node certificate, or over the limit. TLS only.
     GRPC_REFUSED = "grpc_connections_refused": Counter, "connections", [];
+    /// The last measured round trip to another node. Deadlines between nodes grow with it.
+    ROUND_TRIP = "grpc_round_trip_seconds": Gauge, "seconds", ["peer"];
     /// 1 on the active controller, 0 on the others.
     ACTIVE = "quorum_active_controller": Gauge, "", [];
     /// The Raft term, reported by the active controller.
@@ -146,6 +148,7 @@ impl Node {
         }
         let refused = self.tls.refused().map(Value::Count);
         families.extend(refused.map(|count| Family::single(&GRPC_REFUSED, count)));
+        families.push(round_trips(&self.inside.dialer));
         families.extend(self.quorum().await);
         families.extend(self.clocks.families());
         let of_broker = self.broker.as_ref().map(|broker| broker.partitions.room());
@@ -230,6 +233,14 @@ fn with(definition: &'static Definition, values: impl IntoIterator<Item = (Strin
     let mut family = Family::new(definition);
     for (label, value) in values {
         family.push(vec![label], Value::Gauge(value as f64));
+    }
+    family
+}
+
+fn round_trips(dialer: &klamm_transport::Dialer) -> Family {
+    let mut family = Family::new(&ROUND_TRIP);
+    for (peer, round_trip) in dialer.round_trips().all() {
+        family.push(vec![peer.to_string()], Value::Gauge(round_trip.as_secs_f64()));
     }
     family
 }

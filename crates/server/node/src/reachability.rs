@@ -67,6 +67,7 @@ impl Reachability {
     }
 
     /// Resolves the peers' names and locates each new broker process ahead of time, so that a failover needs no lookup.
+    /// Also keeps the round trips to the peers measured.
     pub async fn track_peers(self: Arc<Self>, published: PublishedImage, mut stop: watch::Receiver<bool>) {
         let (mut images, mut ticks) = (published.watch(), interval(REFRESH_INTERVAL));
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -85,6 +86,9 @@ impl Reachability {
                 }
             }
             let image = published.image();
+            for (node, address) in self.peers(&image) {
+                self.dialer.track(node, &address);
+            }
             let Some(cluster) = image.cluster_id() else { continue };
             for (&node, broker) in image.brokers().iter().filter(|(_, broker)| !broker.fenced) {
                 let incarnation = broker.incarnation;
@@ -144,14 +148,15 @@ impl Reachability {
 
     /// Whether the peer reaches this node; `None` if the peer does not answer.
     async fn ask(&self, peer: NodeId, address: &str) -> Option<bool> {
-        let mut client = ReachabilityClient::new(self.dialer.lazy(peer, address).ok()?);
+        let mut client = ReachabilityClient::new(self.dialer.kept(peer, address).ok()?);
         let request = CallBackRequest {
             peer_id: peer.0,
             node_id: self.identity.node_id().0,
             incarnation: id_bytes(self.identity.incarnation().as_bytes()),
             address: self.address.clone(),
         };
-        match timeout(ANSWER_MAX, client.call_back(request)).await.ok()? {
+        let limit = ANSWER_MAX + self.dialer.round_trips().allowance(peer) * 2;
+        match timeout(limit, client.call_back(request)).await.ok()? {
             Ok(reply) => Some(reply.get_ref().reached),
             // An older version cannot call back, and must not block its own upgrade.
             Err(status) => (status.code() == Code::Unimplemented).then_some(true),

@@ -95,6 +95,7 @@ pub struct NodeTls {
     /// Where nodes with certificates were met.
     nodes: Arc<NodeAddresses>,
     refused: Arc<AtomicU64>,
+    dialer: Dialer,
 }
 
 impl NodeTls {
@@ -106,21 +107,21 @@ impl NodeTls {
         if mode == GrpcTls::Off {
             return Ok(NodeTls::default());
         }
-        Ok(NodeTls {
+        let certificates = Arc::new(NodeCertificates::of_node(files)?);
+        let mut tls = NodeTls {
             mode,
-            certificates: Some(Arc::new(NodeCertificates::of_node(files)?)),
+            certificates: Some(Arc::clone(&certificates)),
             ..NodeTls::default()
-        })
+        };
+        if mode >= GrpcTls::Used {
+            tls.dialer = Dialer::with(certificates, Arc::clone(&tls.nodes));
+        }
+        Ok(tls)
     }
 
-    /// How this node connects to others.
+    /// How this node connects to others. All its parts share the kept connections and the measured round trips.
     pub fn dialer(&self) -> Dialer {
-        match &self.certificates {
-            Some(certificates) if self.mode >= GrpcTls::Used => {
-                Dialer::with(Arc::clone(certificates), Arc::clone(&self.nodes))
-            }
-            _ => Dialer::default(),
-        }
+        self.dialer.clone()
     }
 
     /// When the certificates in use expire.

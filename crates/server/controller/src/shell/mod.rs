@@ -163,6 +163,8 @@ impl Shell {
                 },
                 _ = tick.tick(), if self.leadership.needs_ticks() => {
                     self.look_at_quorum().await?;
+                    let brokers = self.core.image().brokers().keys();
+                    self.core.set_allowances(brokers.map(|&broker| (broker, node.allowance(broker))).collect());
                     self.step(Event::Tick).await?;
                 }
             }
