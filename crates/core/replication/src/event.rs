@@ -133,7 +133,7 @@ pub struct Produce {
     pub acks: Acks,
     pub timeout: Duration,
     pub origin: Origin,
-    /// The disk has no room for the batch at the moment.
+    /// The disk has no room for the batch at the moment, or the memory has no room for its producer.
     pub disk_full: bool,
 }
 

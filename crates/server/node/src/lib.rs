@@ -24,6 +24,7 @@ mod health;
 mod images;
 mod inside;
 pub mod lifecycle;
+pub mod machine;
 mod membership;
 mod metrics;
 pub mod programs;
@@ -116,6 +117,7 @@ pub struct Node {
     setup: watch::Receiver<setup::Progress>,
     clients: watch::Sender<Clients>,
     data_threads: DataThreads,
+    budgets: machine::Budgets,
     stop_grpc: watch::Sender<bool>,
     /// Set on a node without the controller role.
     copy: Option<MetadataCopy>,
@@ -146,6 +148,10 @@ const HAND_OVER_PAUSE: Duration = Duration::from_millis(100);
 const GOODBYE_MAX: Duration = Duration::from_secs(3);
 
 impl Node {
+    pub fn budgets(&self) -> &machine::Budgets {
+        &self.budgets
+    }
+
     /// The interface for a front end; `None` without the broker role.
     pub fn backend(&self) -> Option<Arc<dyn Backend>> {
         self.broker

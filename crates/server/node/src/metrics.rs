@@ -128,6 +128,7 @@ pub fn definitions() -> Vec<&'static Definition> {
         .chain(crate::clocks::DEFINITIONS)
         .chain(share_group_metrics::DEFINITIONS)
         .chain(storage_metrics::DEFINITIONS)
+        .chain(crate::machine::metrics::DEFINITIONS)
         .copied()
         .chain(counted)
         .chain(klamm_broker::tier::definitions())
@@ -141,6 +142,7 @@ impl Node {
         let mut families = vec![with(&NODE, [(env!("CARGO_PKG_VERSION").to_owned(), 1)])];
         families.extend(metadata(&image, *self.committed.borrow()));
         families.extend(storage_metrics::of_cluster(&image));
+        families.extend(crate::machine::metrics::families(&self.budgets));
         if self.tracer.is_on() {
             let counts = self.tracer.counts();
             families.push(Family::single(&SPANS_SENT, Value::Count(counts.sent)));

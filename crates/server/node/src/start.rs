@@ -15,7 +15,7 @@ use klamm_broker::partitions::{Partitions, PartitionsConfig, RecoveryReports};
 use klamm_broker::producer_ids::ProducerIds;
 use klamm_broker::published_image::PublishedImage;
 use klamm_broker::services::data_routes;
-use klamm_broker::space::{self, Marks, Space, SpaceConfig};
+use klamm_broker::space::{self, Space};
 use klamm_broker::tier::Tier;
 use klamm_bucket::Buckets;
 use klamm_controller::{Controller, ControllerClient, ControllerConfig, Timing};
@@ -196,6 +196,7 @@ impl Starting {
                 .as_ref()
                 .map(|(partitions, _)| data_routes(partitions, coordinators.clone())),
             kafka: front_end.clone(),
+            pending_connections_max: self.config.budgets().pending_connections,
             data_threads: self.runtimes.data.clone(),
             tls: self.tls.clone(),
         };
@@ -227,6 +228,7 @@ impl Starting {
             setup,
             clients: watch::Sender::new(Clients::Served),
             data_threads: self.runtimes.data.clone(),
+            budgets: self.config.budgets(),
             stop_grpc,
             copy,
             space,
@@ -273,23 +275,25 @@ impl Starting {
     ) -> Result<(Partitions, RecoveryReports), StartError> {
         let boot_id = self.boot_id.clone();
         directories.update(move |one| one.mark_running(&boot_id)).await?;
+        let budgets = self.config.budgets();
         let config = PartitionsConfig {
             node: NodeId(self.config.node_id),
             directory_hang_timeout: Duration::from_millis(self.config.data_dir_hang_timeout_ms),
-            flush_threads: self.config.flush_threads,
+            flush_threads: budgets.flush_threads,
             journal_bytes: self.config.journal_bytes,
             redirects_consumers: self.config.replica_selector_class.is_some(),
             catch_up_disk_percent: self.config.catch_up_disk_percent,
             catch_up_bytes_per_second: self.config.catch_up_bytes_per_second_max,
             compaction_bytes_per_second: self.config.compaction_bytes_per_second_max,
-            background_threads: self.config.background_threads,
-            inbox_bytes_max: self.config.partition_queue_bytes_max,
-            replica_bytes_max: self.config.replica_queue_bytes_max,
+            background_threads: budgets.background_threads,
+            inbox_bytes_max: budgets.queue_bytes,
+            replica_bytes_max: budgets.replica_bytes,
             tail_bytes_max: self.config.tail_bytes_per_partition,
-            tails_bytes_max: self.config.tail_bytes_max,
+            tails_bytes_max: budgets.tail_bytes,
+            capacity: budgets.partitions,
             checkpoint_interval: Duration::from_millis(self.config.checkpoint_interval_ms),
             retention_interval: Duration::from_millis(self.config.retention_check_interval_ms),
-            space: self.space_config(),
+            space: self.config.space_config(),
             limits: Limits::default(),
             control_runtime: self.runtimes.control.clone(),
             data_threads: self.runtimes.data.clone(),
@@ -302,26 +306,16 @@ impl Starting {
             )
             .map_err(StartError::BucketThreads)?,
         };
-        let (online, offline) = (directories.for_partitions(), directories.offline.clone());
+        let online = directories.for_partitions(budgets.log_files);
+        let offline = directories.offline.clone();
         let started = move || Partitions::start(config, &online, offline);
         let started = tokio::task::spawn_blocking(started).await;
         Ok(started.map_err(StartError::Thread)??)
     }
 
-    fn space_config(&self) -> SpaceConfig {
-        SpaceConfig {
-            marks: Marks {
-                low: self.config.disk_low_bytes,
-                full: self.config.disk_full_bytes,
-                read_only: self.config.disk_read_only_bytes,
-            },
-            reserve_bytes: self.config.disk_reserve_bytes,
-        }
-    }
-
     /// Watches the disk of a controller without a broker beside it. Otherwise, the broker's partitions do this.
     fn watch_disk(&self) -> Result<Arc<Space>, StartError> {
-        let space = Space::open(Arc::new(RealDisk), &self.config.data_dir, self.space_config());
+        let space = Space::open(Arc::new(RealDisk), &self.config.data_dir, self.config.space_config());
         let space = Arc::new(space.map_err(StartError::Space)?);
         space::keep(&space).map_err(StartError::Space)?;
         Ok(space)

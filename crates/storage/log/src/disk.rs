@@ -22,9 +22,11 @@ use klamm_types::Timestamp;
 
 pub(crate) mod buffer;
 mod direct;
+mod pool;
 mod real;
 pub mod sim;
 
+pub use pool::PooledDisk;
 pub use real::RealDisk;
 pub use sim::SimDisk;
 

@@ -13,6 +13,7 @@
 //! A role never changes directly into another one. It passes through `None`, so that the old role has ended, and
 //! pending appends and truncations have finished, before the new role begins.
 
+mod expiry;
 mod mirroring;
 mod parked;
 mod queries;

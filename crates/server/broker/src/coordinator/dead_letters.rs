@@ -201,6 +201,7 @@ async fn read(inner: &Inner, partition: TopicPartition, first: Offset) -> Result
         isolation,
         followers,
         nearby: Vec::new(),
+        memory: Default::default(),
     };
     let mut data = FetchedData::default();
     for _ in 0..DOWNLOAD_FETCHES_MAX {

@@ -162,6 +162,7 @@ impl Source {
             isolation: Isolation::ReadUncommitted,
             followers: FollowerReads::Refused,
             nearby: Vec::new(),
+            memory: Default::default(),
         };
         let fetched = self.partitions.fetch(request).await.pop();
         let result = fetched.map_or_else(|| Err(ErrorCode::UnknownServerError.into()), |fetched| fetched.result);

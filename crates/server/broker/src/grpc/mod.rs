@@ -46,6 +46,7 @@ use kafka::FrontEnd;
 
 use crate::closing::OrderlyStream;
 use crate::data_threads::DataThreads;
+use crate::lobby::Lobby;
 
 const DATA_PREFACE: &[u8; 6] = b"KDATA\n";
 /// Accepted connections that may wait for their server.
@@ -72,6 +73,8 @@ pub struct Services {
     pub kafka: FrontEnd,
     pub data_threads: DataThreads,
     pub tls: NodeTls,
+    /// Connections that have not sent a request yet.
+    pub pending_connections_max: usize,
 }
 
 /// Whether nodes use TLS with each other. In this order, each step works with nodes that are one step behind or ahead.
@@ -152,6 +155,7 @@ pub fn serve(listener: TcpListener, services: Services, stop: watch::Receiver<bo
             threads: services.data_threads,
         };
         let acceptor = Arc::new(Acceptor::new(servers, services.tls));
+        let mut lobby = Lobby::new(services.pending_connections_max);
         let mut stop = stop;
         loop {
             let accepted = tokio::select! {
@@ -161,7 +165,8 @@ pub fn serve(listener: TcpListener, services: Services, stop: watch::Receiver<bo
             match accepted {
                 Ok((stream, peer)) => {
                     klamm_transport::cut::connected().await;
-                    tokio::spawn(Arc::clone(&acceptor).sort(stream, peer));
+                    let seat = lobby.enter().await;
+                    tokio::spawn(Arc::clone(&acceptor).sort(stream, peer, seat));
                 }
                 // Most likely the process is out of file descriptors: give it time to close some.
                 Err(error) => {

@@ -8,6 +8,12 @@ crate::metrics! {
     produced_bytes: Counter, "bytes";
     /// Failed produce requests, counted once per partition.
     produce_errors: Counter, "requests";
+    /// Idempotent producers that this broker remembers, counted once per replica.
+    producers: Gauge, "producers";
+    /// Producers forgotten before their expiry, because `producer_memory_bytes_max` was used up.
+    producers_evicted: Counter, "producers";
+    /// Batches of new producers that were refused, because `producer_memory_bytes_max` was used up.
+    producers_refused: Counter, "batches";
     /// Bytes appended to logs, as leader and as follower.
     appended_bytes: Counter, "bytes";
     /// Write calls that appended batches.

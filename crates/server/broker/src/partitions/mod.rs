@@ -64,7 +64,7 @@ pub use requests::produce::{CoordinatorTicket, Ticket, Tickets};
 pub use start::{RecoveryReports, StartError};
 pub use state::command::AcceptedAt;
 pub use state::compaction_holds::CompactionHolds;
-pub use state::config::{DirectoryConfig, PartitionsConfig};
+pub use state::config::{Capacity, DirectoryConfig, PartitionsConfig};
 pub use state::directory::DirectoryStatus;
 pub use state::shared::Shared;
 pub use state::shares::{DeadLetterCall, ShareStatus, ShareStoreCall, ShareStoreId};

@@ -79,6 +79,7 @@ pub(crate) async fn answer(client: &Client, request: &Request) -> Answer {
             isolation: limits.isolation,
             followers: follower_reads(request.version, fetch.rack_id),
             nearby: brokers::in_rack(client, fetch.rack_id),
+            memory: client.response_memory.clone(),
         })
         .await;
     let mut fetched = fetched.into_iter();
@@ -185,11 +186,15 @@ fn limits(client: &Client, fetch: &FetchRequest<'_>) -> Option<Limits> {
     let max_wait = Duration::from_millis(u64::try_from(fetch.max_wait_ms).unwrap_or(0));
     let quota_bytes = client.account.get().and_then(|account| account.fetch_bytes_max());
     let quota_bytes = quota_bytes.unwrap_or(usize::MAX);
+    let min_bytes_max = client.shared.responses.min_bytes_max().min(settings.fetch_bytes_max);
     Some(Limits {
         isolation,
         // A longer wait could look like an idle connection.
         max_wait: max_wait.min(client.idle_max / 2),
-        min_bytes: usize::try_from(fetch.min_bytes).unwrap_or(0).min(quota_bytes),
+        min_bytes: usize::try_from(fetch.min_bytes)
+            .unwrap_or(0)
+            .min(min_bytes_max)
+            .min(quota_bytes),
         max_bytes: usize::try_from(fetch.max_bytes)
             .unwrap_or(0)
             .min(settings.fetch_bytes_max)

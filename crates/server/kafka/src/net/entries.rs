@@ -5,9 +5,8 @@
 //! other, and requests with few entries never use it.
 
 use bytes::Bytes;
+use klamm_broker::memory::{Budget, Exhausted, Hold};
 use parking_lot::Mutex;
-
-use super::memory::{Budget, Exhausted, Hold};
 
 /// A request with at most this many entries needs no reservation.
 const FREE_ENTRIES: usize = 1024;

@@ -27,20 +27,7 @@ pub struct RealDisk;
 
 impl Disk for RealDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let mut options = OpenOptions::new();
-        options.read(true);
-        match mode {
-            OpenMode::Read => &mut options,
-            OpenMode::Write => options.write(true),
-            OpenMode::Create => options.write(true).create(true).truncate(false),
-            OpenMode::New => options.write(true).create_new(true),
-        };
-        Ok(Arc::new(RealFile {
-            file: options.open(path)?,
-            trusts_write_flags: true,
-            direct_writer: direct::Writer::default(),
-            keeps_reservations: OnceLock::new(),
-        }))
+        Ok(Arc::new(RealFile::open(path, mode)?))
     }
 
     fn open_direct(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
@@ -152,8 +139,8 @@ fn lock(file: &File, path: &Path) -> io::Result<()> {
 }
 
 #[derive(Debug)]
-struct RealFile {
-    file: File,
+pub(super) struct RealFile {
+    pub file: File,
     /// Whether a write with `RWF_DSYNC` is durable. Only [`Disk::open_direct`] checks the file system for that.
     trusts_write_flags: bool,
     direct_writer: direct::Writer,
@@ -174,6 +161,23 @@ fn keeps_reservations(file: &File) -> bool {
 }
 
 impl RealFile {
+    pub fn open(path: &Path, mode: OpenMode) -> io::Result<RealFile> {
+        let mut options = OpenOptions::new();
+        options.read(true);
+        match mode {
+            OpenMode::Read => &mut options,
+            OpenMode::Write => options.write(true),
+            OpenMode::Create => options.write(true).create(true).truncate(false),
+            OpenMode::New => options.write(true).create_new(true),
+        };
+        Ok(RealFile {
+            file: options.open(path)?,
+            trusts_write_flags: true,
+            direct_writer: direct::Writer::default(),
+            keeps_reservations: OnceLock::new(),
+        })
+    }
+
     /// Writes the rest after the kernel took only `written` bytes of the buffers, which is rare.
     fn write_rest(&self, buffers: &[IoSlice<'_>], mut skip: usize, mut position: u64) -> io::Result<()> {
         for buffer in buffers {

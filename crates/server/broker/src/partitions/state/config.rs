@@ -26,6 +26,22 @@ pub struct DirectoryConfig {
     pub file_system: u64,
 }
 
+/// Limits that follow from the size of the machine. Sizes are totals for the broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Capacity {
+    /// With many busy partitions, their tails may exceed `tails_bytes_max` up to this size.
+    pub small_tails_bytes: usize,
+    pub producer_bytes: usize,
+    /// For the batches of share-partitions with key order.
+    pub share_cache_bytes: usize,
+    /// For the keys of compaction runs.
+    pub compaction_bytes: usize,
+    /// Per data directory.
+    pub sync_threads: usize,
+    /// Per data directory.
+    pub compaction_threads: usize,
+}
+
 /// The configuration of one broker's data path.
 #[derive(Clone, Debug)]
 pub struct PartitionsConfig {
@@ -56,6 +72,7 @@ pub struct PartitionsConfig {
     pub checkpoint_interval: Duration,
     pub retention_interval: Duration,
     pub space: SpaceConfig,
+    pub capacity: Capacity,
     pub limits: Limits,
     /// For what must go on while a disk holds up the data threads.
     pub control_runtime: Handle,

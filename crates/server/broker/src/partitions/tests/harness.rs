@@ -202,6 +202,7 @@ impl Node {
             tail_bytes_max: 1 << 20,
             tails_bytes_max: 128 << 20,
             replica_bytes_max: 4 << 20,
+            capacity: super::storage::CAPACITY,
             checkpoint_interval: storage.checkpoint_interval,
             retention_interval: Duration::from_secs(3600),
             space: SpaceConfig::SMALL,
@@ -228,6 +229,7 @@ impl Node {
         let (shutdown, stopping) = watch::channel(false);
         let coordinators = Started::default();
         let services = grpc::Services {
+            pending_connections_max: 256,
             open: Routes::default(),
             control: Routes::default(),
             data: Some(

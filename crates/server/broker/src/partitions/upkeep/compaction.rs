@@ -41,7 +41,8 @@ pub(crate) fn compact(slots: &mut Slots, ctx: &mut Context) {
             Compaction::Resting => true,
             Compaction::UnderWay => false,
             Compaction::OutOfSpace { space_bytes, retry_at } => {
-                ctx.now.moment >= retry_at || usable_space(&ctx.directory) > space_bytes.saturating_add(space_bytes / 8)
+                ctx.now.moment >= retry_at
+                    || usable_space(&ctx.shared, &ctx.directory) > space_bytes.saturating_add(space_bytes / 8)
             }
         };
         if may_start
@@ -93,7 +94,9 @@ fn begin(ctx: &Context, partition: TopicPartition, job: CompactionJob) -> bool {
     let (shared, directory, inbox) = (Arc::clone(&ctx.shared), Arc::clone(&ctx.directory), ctx.inbox());
     let submitted = ctx.directory.threads.compactions.submit(move || {
         let pauses = Pauses::new(&shared, &directory);
-        let result = job.within(usable_space(&directory)).run(&|bytes| {
+        let capacity = shared.config.capacity;
+        let job = job.with_memory(capacity.compaction_bytes / capacity.compaction_threads / shared.directories.len());
+        let result = job.within(usable_space(&shared, &directory)).run(&|bytes| {
             pauses.after(bytes);
             // The new files are removed when a run is stopped.
             !directory.threads.ending.load(Ordering::Relaxed) && directory.space.level() < Level::ReadOnly
@@ -105,12 +108,13 @@ fn begin(ctx: &Context, partition: TopicPartition, job: CompactionJob) -> bool {
 }
 
 /// The disk space that a run may use now.
-fn usable_space(directory: &Directory) -> u64 {
+fn usable_space(shared: &Shared, directory: &Directory) -> u64 {
     let room = directory.space.room();
     // The housekeeper's last measurement does not include the files of the previous run.
     let measured = directory.data.disk.space(&directory.data.path);
     room.marks
         .for_compaction(measured.map_or(room.available, |space| space.available))
+        / shared.config.capacity.compaction_threads as u64
 }
 
 /// Pauses a run between its pieces.
@@ -173,7 +177,10 @@ fn exchange(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, done: Compact
             None
         }
         Ok(Exchanged::Wholly(outcome)) if outcome.is_out_of_space && outcome.segments == 0 => {
-            let (space_bytes, retry_at) = (usable_space(&ctx.directory), ctx.now.moment + OUT_OF_SPACE_WAIT);
+            let (space_bytes, retry_at) = (
+                usable_space(&ctx.shared, &ctx.directory),
+                ctx.now.moment + OUT_OF_SPACE_WAIT,
+            );
             hosted.compaction = Compaction::OutOfSpace { space_bytes, retry_at };
             ctx.shared.metrics.compaction_failures.add(1);
             tracing::warn!(

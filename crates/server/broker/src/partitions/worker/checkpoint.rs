@@ -11,6 +11,7 @@ impl Worker {
     /// advance. Closes the files of partitions that were not touched since the last call.
     pub(super) fn checkpoint(&mut self, _applying: Applying) {
         self.report_broken();
+        self.producers.sweep(&mut self.slots, &self.ctx);
         self.shares.evict(&mut self.slots, &mut self.ctx);
         self.ctx.flusher.sync_overdue(self.ctx.now.moment, &self.slots);
         let touched = self.ctx.take_touched();

@@ -14,6 +14,7 @@ mod flushes;
 mod handover;
 mod hosting;
 mod mirror;
+mod producers;
 mod pushes;
 mod resume_points;
 pub(super) mod retiring;
@@ -48,6 +49,7 @@ pub(crate) struct Worker {
     slots: Slots,
     ctx: Context,
     shares: SharePartitions,
+    producers: producers::Producers,
     moves: directory_moves::Moves,
     /// `Stop` was received: logs are being closed, or a background thread still has them.
     stopping: bool,
@@ -67,6 +69,7 @@ impl Worker {
         let ctx = Context::new(shared, directory, index);
         Worker {
             slots: Slots::default(),
+            producers: producers::Producers::new(&ctx),
             ctx,
             shares: SharePartitions::default(),
             moves: Default::default(),
@@ -89,7 +92,7 @@ impl Worker {
             let deadline = self.ctx.next_deadline().into_iter().chain(others).min();
             self.ctx.rest();
             // `take_all` waits only if nothing has arrived meanwhile. The thread's other tasks have their turn anyway.
-            let has_backlog = !self.ctx.turns.is_empty();
+            let has_backlog = !self.ctx.turns.is_empty() || self.has_work(&commands);
             if has_backlog || !inbox.is_empty() {
                 tokio::task::yield_now().await;
             }
@@ -126,12 +129,16 @@ impl Worker {
         self.ctx.directory.health.has_failed()
     }
 
-    /// Handles the commands, and the fetches whose waits have ended.
+    /// Handles the commands, and then fetches for at most one more round.
     async fn work_off(&mut self, commands: &mut VecDeque<Command>) {
         while self.has_work(commands) && !self.has_failed() {
+            let is_last = commands.is_empty();
             self.round(commands);
             self.start_flushes();
             self.shares.follow_replicas(&mut self.slots, &mut self.ctx);
+            if is_last {
+                return;
+            }
             if self.has_work(commands) {
                 self.ctx.rest();
                 tokio::task::yield_now().await;
@@ -148,12 +155,14 @@ impl Worker {
         self.ctx.begin();
         let end = self.ctx.now.moment + ROUND_TIME_MAX;
         for _ in 0..ROUND_MAX {
-            // Woken fetches come last, so that one reply carries the records of all these commands.
-            let woken = || self.ctx.fetches.next_ready().map(Command::Fetch);
-            let Some(command) = commands.pop_front().or_else(woken) else {
+            // Fetches come last, so that they delay no write, and one reply carries the records of all these commands.
+            if let Some(command) = commands.pop_front() {
+                self.handle(command);
+            } else if let Some(fetch) = self.ctx.fetches.next_ready() {
+                self.fetch(fetch);
+            } else {
                 return;
-            };
-            self.handle(command);
+            }
             self.ctx.begin();
             if self.ctx.now.moment >= end {
                 return;
@@ -201,7 +210,7 @@ impl Worker {
             Command::MirrorPosition { partition, reply } => {
                 let _ = reply.send(self.mirror_position(partition));
             }
-            Command::Fetch(fetch) => self.fetch(fetch),
+            Command::Fetch(fetch) => self.ctx.fetches.enqueue(fetch),
             Command::EndWait(request) => self.ctx.fetches.end(request),
             Command::Downloaded(partition) => self.downloaded(partition),
             Command::Share(command) => self.shares.handle(&mut self.slots, &mut self.ctx, *command),
@@ -382,7 +391,9 @@ impl Worker {
                 metrics.produced_bytes.add(batch.size() as u64);
                 let level = self.ctx.directory.space.level();
                 let disk_full = match origin {
-                    Origin::Client | Origin::Transaction(_) => level >= Level::Full,
+                    Origin::Client | Origin::Transaction(_) => {
+                        level >= Level::Full || !self.producers.admit(&self.ctx, &hosted.replica, &batch)
+                    }
                     Origin::Marker { .. } | Origin::Coordinator { .. } => level >= Level::ReadOnly,
                 };
                 let request = self.ctx.next_request();

@@ -13,6 +13,8 @@ use crate::partitions::state::shared::Shared;
 
 /// A journal may use this part of the disk at most.
 const DISK_SHARE: u64 = 64;
+/// The same for all journals of a directory.
+const TOTAL_DISK_SHARE: u64 = 16;
 const BYTES_MIN: u64 = 1 << 20;
 
 /// How many journals a directory has in this run.
@@ -27,7 +29,8 @@ pub(crate) fn count(shared: &Shared, directory: &Directory) -> usize {
 pub(crate) fn prepare(shared: &Arc<Shared>, directory: &Arc<Directory>, journal: UsableJournal) {
     let UsableJournal { worker, path, content } = journal;
     let room = directory.space.room();
-    let bytes = shared.config.journal_bytes.min(room.capacity / DISK_SHARE);
+    let share = DISK_SHARE.max(TOTAL_DISK_SHARE * count(shared, directory) as u64);
+    let bytes = shared.config.journal_bytes.min(room.capacity / share);
     let has_room = room.available
         >= room
             .marks
