@@ -36,6 +36,10 @@ const REPLICA_STATE_FROM: i16 = 15;
 /// Sessions of more partitions reserve memory while a request is answered, as a request that lists them all would.
 const SMALL_SESSION: usize = 2048;
 const BYTES_PER_PARTITION: usize = 512;
+/// A fetch of more partitions reserves memory for them, because every connection may have a fetch waiting.
+const SMALL_FETCH: usize = 128;
+/// While that memory is scarce, its holders wait at most this long for records, so that other requests get their turn.
+const SCARCE_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The fields of the request that apply to all its partitions.
 struct Limits {
@@ -55,7 +59,7 @@ pub(crate) async fn answer(client: &Client, request: &Request) -> Answer {
         Ok(opened) => opened,
         Err(code) => return refuse_session(request, code),
     };
-    let Some(limits) = limits(client, &fetch) else {
+    let Some(mut limits) = limits(client, &fetch) else {
         return refuse(request, &fetch, ErrorCode::UnknownServerError);
     };
     let unlisted = if matches!(context, Context::Incremental { .. }) {
@@ -66,6 +70,12 @@ pub(crate) async fn answer(client: &Client, request: &Request) -> Answer {
     let Ok(_memory) = reserve_for_session(client, unlisted).await else {
         return refuse_session(request, ErrorCode::FetchSessionIdNotFound);
     };
+    if asked.len() > SMALL_FETCH && unlisted <= SMALL_SESSION {
+        request.entry_memory.reserve(asked.len()).await?;
+        if client.shared.entry_budget.is_scarce() {
+            limits.max_wait = limits.max_wait.min(SCARCE_WAIT_MAX);
+        }
+    }
     let (mut parts, wanted) = resolve(client, request.version, &fetch, &asked);
     let any_refused = parts.iter().any(|part| part.partition.is_none());
     let fetched = client

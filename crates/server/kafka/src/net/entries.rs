@@ -40,7 +40,11 @@ impl EntryMemory {
         hold.is_some()
     }
 
+    /// Waits for the memory, unless the request already has its reservation.
     pub async fn reserve(&self, entries: usize) -> Result<(), Exhausted> {
+        if self.hold.lock().is_some() {
+            return Ok(());
+        }
         let mut hold = self.budget.hold();
         hold.grow_to(self.cost(entries)).await?;
         *self.hold.lock() = Some(hold);
