@@ -13,9 +13,8 @@ use crate::event::Now;
 
 /// The memory of a producer with five batches in one partition, including the nodes of both trees.
 const PRODUCER_BYTES: usize = 400;
-/// Longer than the request timeouts of Java (30 s) and librdkafka (60 s), after which they retry. Shorter than Java's
-/// delivery timeout, so that a refused producer is still retrying when there is room again.
-const IDLE_MIN: Duration = Duration::from_secs(90);
+/// No retry comes later with the default delivery timeouts of Java (120 s) and librdkafka (300 s).
+const IDLE_MIN: Duration = Duration::from_secs(300);
 /// The wall clock has jumped if it has moved this far against the monotonic clock between two sweeps.
 const JUMP_MS_MIN: u64 = 2_000;
 /// Every active producer has written again this long after a start or a jump, so all ages are trusted from then on.
@@ -76,7 +75,7 @@ impl ProducerBudget {
         self.count = tables.iter().map(|(table, _)| table.len()).sum();
         let before = self.count;
         // Halving the age approximates the order by age across all tables.
-        let ages = std::iter::successors(Some(IDLE_MIN * 1024), |age| (age.as_millis() > 0).then(|| *age / 2));
+        let ages = std::iter::successors(Some(IDLE_MIN * 256), |age| (age.as_millis() > 0).then(|| *age / 2));
         for age in ages {
             let is_idle = age >= IDLE_MIN && self.trusts(age);
             let target = if is_idle {
@@ -160,11 +159,11 @@ mod tests {
         let mut tables = [ProducerTable::default(), ProducerTable::default()];
         write(&mut tables[0], 0..5, at(0, 0));
         write(&mut tables[1], 0..75, at(10, 10));
-        assert_eq!(sweep(&mut budget, at(99, 99), &mut tables), [5, 75]);
+        assert_eq!(sweep(&mut budget, at(309, 309), &mut tables), [5, 75]);
         assert!(!budget.admit(&tables[1], ProducerId(100)));
         assert!(budget.admit(&tables[1], ProducerId(0)) && budget.admit(&tables[0], ProducerId(100)));
-        write(&mut tables[1], 0..1, at(99, 99));
-        assert_eq!(sweep(&mut budget, at(100, 100), &mut tables), [5, 65]);
+        write(&mut tables[1], 0..1, at(309, 309));
+        assert_eq!(sweep(&mut budget, at(310, 310), &mut tables), [5, 65]);
         assert!(tables[1].get(ProducerId(0)).is_some() && budget.admit(&tables[1], ProducerId(100)));
     }
 

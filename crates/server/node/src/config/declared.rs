@@ -289,8 +289,8 @@ settings! {
     /// The maximum size of the produced batches queued for one worker. 0 derives it from the memory limit. Further
     /// batches wait in their connections.
     partition_queue_bytes_max: usize = 0, "bytes", "0, or 1048576 or more", |&bytes| bytes == 0 || bytes >= 1 << 20;
-    /// The maximum size of the batches that all leaders together may have in flight to this broker. 0 derives it from
-    /// the memory limit.
+    /// The memory for each of the three stages of replication: batches that this broker has yet to send, to receive, and
+    /// to write. 0 derives it from the memory limit.
     replica_queue_bytes_max: usize = 0, "bytes", "0, or 1048576 or more", |&bytes| bytes == 0 || bytes >= 1 << 20;
     /// The size of each partition's cache of recent batches for consumers. Batches that followers still need may exceed it.
     tail_bytes_per_partition: usize = 1 << 20, "bytes", "65536 or more", |&bytes| bytes >= 65_536;
