@@ -40,7 +40,7 @@ pub struct Environment {
     /// The share of packets that are lost.
     #[arg(long, value_name = "PERCENT", value_parser = percent)]
     loss: Option<f64>,
-    /// The time that each read, write, sync and file creation takes.
+    /// The time of one disk operation. A read or a direct write is one operation, and a sync is two.
     #[arg(long, value_name = "MS", value_parser = milliseconds)]
     disk_latency: Option<Duration>,
     /// The operations per second of each disk.

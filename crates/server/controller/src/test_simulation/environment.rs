@@ -10,7 +10,7 @@ use super::node::name;
 
 /// The node in the second region.
 const DISTANT: NodeId = NodeId(3);
-/// A sync of the store writes and syncs the database, and then writes the mark.
+/// A pessimistic count: the store's writes get no help from a page cache.
 const OPERATIONS_PER_SYNC: u32 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,7 +16,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
 use rustix::fs::{FallocateFlags, Mode, OFlags, RenameFlags, fstatvfs};
 
 use super::node::{Changes, inode_at};
-use super::speed::Pacer;
+use super::speed::{Access, Pacer};
 use super::tree::Tree;
 use super::trouble::{Operation, Troubles, Verdict};
 
@@ -53,9 +53,9 @@ impl Controls {
     }
 
     /// Replies when the disk's speed allows it.
-    fn paced(&self, bytes: u32, reply: impl FnOnce() + Send + 'static) {
+    fn paced(&self, access: Access, reply: impl FnOnce() + Send + 'static) {
         match &*self.pacer.read() {
-            Some(pacer) => pacer.delay(bytes, Box::new(reply)),
+            Some(pacer) => pacer.delay(access, Box::new(reply)),
             None => reply(),
         }
     }
@@ -91,7 +91,12 @@ impl Shell {
         work: impl FnOnce(&Tree) -> io::Result<T> + Send + 'static,
         answer: impl FnOnce(io::Result<T>) + Send + 'static,
     ) {
-        self.transfer(operation, 0, place, work, answer);
+        let access = if operation == Operation::Sync {
+            Access::Sync
+        } else {
+            Access::Cached(0)
+        };
+        self.transfer(operation, access, place, work, answer);
     }
 
     /// Runs an operation that a trouble may delay or fail. A stalled one waits in its own thread, so that others are
@@ -99,7 +104,7 @@ impl Shell {
     fn transfer<T: Send + 'static>(
         &self,
         operation: Operation,
-        bytes: u32,
+        access: Access,
         (inode, name): (INodeNo, Option<&OsStr>),
         work: impl FnOnce(&Tree) -> io::Result<T> + Send + 'static,
         answer: impl FnOnce(io::Result<T>) + Send + 'static,
@@ -109,7 +114,7 @@ impl Shell {
         match verdict {
             Verdict::Pass => {
                 let result = self.on_tree(work);
-                self.controls.paced(bytes, move || answer(result));
+                self.controls.paced(access, move || answer(result));
             }
             Verdict::Fail => answer(Err(rustix::io::Errno::IO.into())),
             Verdict::Full => answer(Err(rustix::io::Errno::NOSPC.into())),
@@ -315,7 +320,9 @@ impl Filesystem for Shell {
             return reply.error(Errno::EIO);
         }
         match self.on_tree(|tree| tree.files.read(fh.0, offset, size as usize)) {
-            Ok(content) => self.controls.paced(content.len() as u32, move || reply.data(&content)),
+            Ok(content) => self
+                .controls
+                .paced(Access::Direct(content.len() as u32), move || reply.data(&content)),
             Err(error) => reply.error(errno(&error)),
         }
     }
@@ -328,15 +335,21 @@ impl Filesystem for Shell {
         offset: u64,
         data: &[u8],
         _write_flags: WriteFlags,
-        _flags: OpenFlags,
+        flags: OpenFlags,
         _lock_owner: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
         let (content, length) = (data.to_vec(), data.len() as u32);
+        let is_direct = flags.0.cast_unsigned() & OFlags::DIRECT.bits() != 0;
+        let access = if is_direct {
+            Access::Direct(length)
+        } else {
+            Access::Cached(length)
+        };
         let work = move |tree: &Tree| tree.files.write(fh.0, offset, &content);
         self.transfer(
             Operation::Write,
-            length,
+            access,
             (ino, None),
             work,
             move |result| match result {

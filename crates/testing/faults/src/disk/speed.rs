@@ -1,10 +1,13 @@
 //! Limits the speed of a disk by delaying its replies.
 //!
-//! Every write counts, even one that a page cache would absorb, so small writes cost more than on a real volume.
+//! Reads, direct writes and syncs reach the device. A page cache absorbs all other changes, and the next sync pays for their
+//! bytes.
 
 use std::io;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// The limits of a disk; the default has none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -15,49 +18,84 @@ pub struct Speed {
     pub megabytes_per_second: Option<u32>,
 }
 
-impl Speed {
-    /// When an operation completes. `free_at` is the earliest start that the rates allow, and advances.
-    fn schedule(self, free_at: &mut Instant, arrived: Instant, bytes: u32) -> Instant {
-        let by_count = self.operations_per_second.map(|rate| Duration::from_secs(1) / rate);
+/// How a request uses the device. The numbers are bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    Cached(u32),
+    Direct(u32),
+    /// Takes two operations in turn: one for the data, and one for the file system's journal.
+    Sync,
+}
+
+#[derive(Debug)]
+struct Device {
+    speed: Speed,
+    /// The earliest start of the next operation that the rates allow.
+    free_at: Instant,
+    dirty_bytes: u64,
+}
+
+impl Device {
+    /// When a request completes.
+    fn schedule(&mut self, arrived: Instant, access: Access) -> Instant {
+        let (operations, bytes) = match access {
+            Access::Cached(bytes) => {
+                self.dirty_bytes += u64::from(bytes);
+                return arrived;
+            }
+            Access::Direct(bytes) => (1, bytes.into()),
+            Access::Sync => (2, std::mem::take(&mut self.dirty_bytes)),
+        };
+        let by_count = self
+            .speed
+            .operations_per_second
+            .map(|rate| Duration::from_secs(1) * operations / rate);
         let by_size = self
+            .speed
             .megabytes_per_second
-            .map(|rate| Duration::from_micros(bytes.into()) / rate);
-        let start = arrived.max(*free_at);
-        *free_at = start + by_count.max(by_size).unwrap_or_default();
-        start + self.latency
+            .map(|rate| Duration::from_micros(bytes) / rate);
+        let start = arrived.max(self.free_at);
+        self.free_at = start + by_count.max(by_size).unwrap_or_default();
+        self.free_at.max(start + self.speed.latency * operations)
     }
 }
 
-/// The thread that sends the delayed replies of one disk. The kernel's open requests bound its queue.
-#[derive(Debug)]
-pub struct Pacer(mpsc::Sender<Delayed>);
+type Reply = Box<dyn FnOnce() + Send>;
 
-struct Delayed {
-    arrived: Instant,
-    bytes: u32,
-    reply: Box<dyn FnOnce() + Send>,
+/// Sends the delayed replies of one disk from a thread, in order. The kernel's open requests bound the queue.
+#[derive(Debug)]
+pub struct Pacer {
+    device: Mutex<Device>,
+    delayed: mpsc::Sender<(Instant, Reply)>,
 }
 
 impl Pacer {
     pub fn start(speed: Speed) -> io::Result<Pacer> {
-        let (sender, queue) = mpsc::channel::<Delayed>();
+        let (delayed, queue) = mpsc::channel::<(Instant, Reply)>();
         std::thread::Builder::new()
             .name("disk-speed".to_owned())
             .spawn(move || {
-                let mut free_at = Instant::now();
-                for delayed in queue {
-                    let due = speed.schedule(&mut free_at, delayed.arrived, delayed.bytes);
+                for (due, reply) in queue {
                     std::thread::sleep(due.saturating_duration_since(Instant::now()));
-                    (delayed.reply)();
+                    reply();
                 }
             })?;
-        Ok(Pacer(sender))
+        let device = Mutex::new(Device {
+            speed,
+            free_at: Instant::now(),
+            dirty_bytes: 0,
+        });
+        Ok(Pacer { device, delayed })
     }
 
-    pub fn delay(&self, bytes: u32, reply: Box<dyn FnOnce() + Send>) {
-        let arrived = Instant::now();
+    pub fn delay(&self, access: Access, reply: Reply) {
+        let now = Instant::now();
+        let due = self.device.lock().schedule(now, access);
+        if due == now {
+            return reply();
+        }
         // The thread runs as long as this sender exists.
-        let _ = self.0.send(Delayed { arrived, bytes, reply });
+        let _ = self.delayed.send((due, reply));
     }
 }
 
@@ -68,15 +106,25 @@ mod tests {
     #[test]
     fn the_stricter_rate_applies_and_idle_time_earns_no_credit() {
         let speed = Speed {
-            latency: Duration::from_millis(1),
+            latency: Duration::from_millis(3),
             operations_per_second: Some(500),
             megabytes_per_second: Some(125),
         };
         let start = Instant::now();
-        let mut free_at = start;
-        let done = [(0, 10), (0, 1_000_000), (0, 0), (100, 0), (100, 0)].map(|(at, bytes)| {
-            (speed.schedule(&mut free_at, start + Duration::from_millis(at), bytes) - start).as_millis()
-        });
-        assert_eq!(done, [1, 3, 11, 101, 103]);
+        let mut device = Device {
+            speed,
+            free_at: start,
+            dirty_bytes: 0,
+        };
+        for (at, access, expected) in [
+            (0, Access::Direct(10), 3),
+            (0, Access::Direct(10), 5),
+            (0, Access::Cached(1_000_000), 0),
+            (100, Access::Sync, 108),
+            (100, Access::Sync, 114),
+        ] {
+            let done = device.schedule(start + Duration::from_millis(at), access);
+            assert_eq!((done - start).as_millis(), expected, "{access:?} at {at} ms");
+        }
     }
 }
