@@ -347,10 +347,8 @@ impl Sessions {
             let silent = step.now.moment.since(standing.silent_since);
             let allowance = step.allowances.get(&id).copied().unwrap_or_default();
             if silent > time_out + allowance && step.image.is_alive(id) {
-                standing.condemn(
-                    Cause::SessionTimeout,
-                    format!("no heartbeat for {} ms", silent.as_millis()),
-                );
+                let evidence = format!("no heartbeat for {} ms", silent.as_millis());
+                standing.condemn(Cause::SessionTimeout, evidence);
             }
         }
     }
