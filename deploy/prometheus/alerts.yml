@@ -74,7 +74,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A disk of {{ $labels.instance }} has failed"
-          description: The replicas on the disk are offline. Replace the disk and start the node with an empty data directory; it copies its replicas from their leaders.
+          description: Replicas have stopped, and recover by themselves if the error passes. Otherwise replace the disk and start the node with an empty data directory; it copies its replicas from their leaders.
       - alert: KlammAlarm
         expr: increase(klamm_broker_alarms_total[1h]) > 0
         labels: {severity: warning}

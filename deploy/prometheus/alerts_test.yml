@@ -158,7 +158,7 @@ tests:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: A disk of a has failed
-              description: The replicas on the disk are offline. Replace the disk and start the node with an empty data directory; it copies its replicas from their leaders.
+              description: Replicas have stopped, and recover by themselves if the error passes. Otherwise replace the disk and start the node with an empty data directory; it copies its replicas from their leaders.
   - name: an alarm about a replica
     interval: 1m
     input_series:

@@ -5,6 +5,7 @@
 
 mod clocks;
 mod storage;
+mod writes;
 
 use std::error::Error;
 use std::net::IpAddr;
@@ -106,6 +107,7 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
     findings.extend(clocks::check(&admin, &cluster.brokers).await);
     findings.push(check_controller(&admin).await);
     findings.push(check_partitions(&admin).await);
+    findings.extend(writes::check(&admin).await);
     match admin.find_problems().await {
         Ok(problems) => findings.extend(problems.into_iter().map(Finding::from)),
         Err(error) => findings.push(Finding::wrong(
@@ -283,13 +285,13 @@ async fn check_partitions(admin: &Admin) -> Finding {
             Level::Warning,
             "partitions",
             text,
-            "a broker is down or lagging; see `klamm cluster describe`",
+            "a replica is down, stopped or lagging; see `klamm cluster describe` and `klamm topic why`",
         ),
         _ => Finding::wrong(
             Level::Bad,
             "partitions",
             text,
-            "start the brokers that hold these partitions; see `klamm topic describe`",
+            "see `klamm topic describe` and `klamm topic why`",
         ),
     }
 }

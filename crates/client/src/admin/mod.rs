@@ -55,6 +55,7 @@ mod tiers;
 mod topics;
 mod transactions;
 mod users;
+mod write_obstacles;
 
 use std::time::Duration;
 
@@ -95,6 +96,7 @@ pub use tiers::{PartitionTiers, TierOffsets};
 pub use topics::{CreateMode, CreatedTopic, NewTopic, PartitionDescription, TopicDescription, TopicListing};
 pub use transactions::{ProducerDescription, TransactionDescription, TransactionListing, TransactionState};
 pub use users::{CredentialDescription, UserDescription};
+pub use write_obstacles::WriteObstacle;
 
 use crate::client::{Client, check};
 use crate::consumer::group::find_coordinator;

@@ -24,10 +24,12 @@ pub(crate) mod buffer;
 mod direct;
 mod pool;
 mod real;
+mod shortage;
 pub mod sim;
 
 pub use pool::PooledDisk;
 pub use real::RealDisk;
+pub use shortage::is_shortage;
 pub use sim::SimDisk;
 
 /// The alignment of direct writes, and the unit in which file systems allocate space.

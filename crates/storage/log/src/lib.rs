@@ -52,6 +52,7 @@ mod log;
 mod names;
 mod read;
 mod recovery;
+mod reopen;
 mod resume;
 mod retention;
 mod salvage;

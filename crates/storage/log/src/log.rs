@@ -25,7 +25,7 @@ use crate::cache::WritePolicy;
 use crate::compaction::recopy::RecopyOffset;
 use crate::config::LogConfig;
 use crate::deferred::{Allowance, Caching};
-use crate::disk::Disk;
+use crate::disk::{Disk, remove_if_present};
 use crate::epochs::EpochCache;
 use crate::error::{AppendError, DiskError, Failure};
 use crate::files::{Part, SegmentFiles, disk_error};
@@ -213,12 +213,18 @@ impl Log {
             let active = self.active();
             let full = !active.has_room(first.header(), 0, &self.config);
             if full || active.is_due(first.header(), now, &self.config) {
-                self.roll()
-                    .map_err(|cause| self.give_up(cause, rest.len() < batches.len()))?;
-                rolled += 1;
+                match self.roll() {
+                    Ok(()) => rolled += 1,
+                    // The segment grows beyond its configured size until a later append can open the files.
+                    Err(cause) if cause.is_shortage() && self.active().can_address(first.header(), 0) => {}
+                    Err(cause) => return Err(self.give_up(cause, rest.len() < batches.len())),
+                }
             }
-            let spilled = self.active_mut().spill();
-            spilled.map_err(|cause| self.give_up(cause, rest.len() < batches.len()))?;
+            if let Err(cause) = self.active_mut().spill()
+                && !cause.is_shortage()
+            {
+                return Err(self.give_up(cause, rest.len() < batches.len()));
+            }
             let (group, later) = rest.split_at(self.group_len(rest));
             self.write(group, now)?;
             rest = later;
@@ -358,7 +364,14 @@ impl Log {
         let base = self.log_end_offset();
         self.active_mut().seal()?;
         let files = SegmentFiles::new(self.disk.clone(), self.dir.clone(), base);
-        let created = Segment::create(files);
+        let path = files.path(Part::Log);
+        let created = Segment::create(files).or_else(|error| {
+            // If the open segment grew past a leftover file, recovery would find a gap.
+            if error.is_shortage() {
+                remove_if_present(&*self.disk, &path).map_err(DiskError::at("removing", &path))?;
+            }
+            Err(error)
+        });
         // Set afterwards, even if the call failed: a concurrent flush may have synced the directory just before.
         self.shared.directory_changed();
         self.segments.push(created?);

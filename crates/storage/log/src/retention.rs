@@ -130,6 +130,7 @@ impl Log {
         if count == 0 {
             return Ok(None);
         }
+        self.check_descriptors()?;
         if count == self.segments.len() {
             let rolled = match self.failure() {
                 None => self.roll().map_err(ChangeError::from),

@@ -135,9 +135,14 @@ impl Segment {
 
     /// Whether the batch fits into the segment, by size and offsets.
     pub fn has_room(&self, header: &BatchHeader, bytes_before: u64, config: &LogConfig) -> bool {
-        let limit = config.segment_bytes.min(SEGMENT_BYTES_MAX);
         let taken = self.size + bytes_before;
-        (taken == 0 || taken + header.size() as u64 <= limit)
+        (taken == 0 || taken + header.size() as u64 <= config.segment_bytes) && self.can_address(header, bytes_before)
+    }
+
+    /// Whether the batch's position and offsets fit into the indexes.
+    pub fn can_address(&self, header: &BatchHeader, bytes_before: u64) -> bool {
+        let taken = self.size + bytes_before;
+        (taken == 0 || taken + header.size() as u64 <= SEGMENT_BYTES_MAX)
             && header.last_offset().0 - self.base.0 <= i64::from(i32::MAX)
     }
 

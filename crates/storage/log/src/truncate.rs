@@ -69,7 +69,8 @@ impl Log {
         let shared = self.shared.clone();
         let _guard = shared.lock_syncs();
         shared.next_generation();
-        self.cut(keep, place).inspect_err(|_| shared.fail(Failure::Flush))?;
+        let end = place.end;
+        self.cut(keep, place).inspect_err(|_| shared.fail_cut(end))?;
         shared.mend();
         Ok(self.log_end_offset())
     }
@@ -135,7 +136,7 @@ impl Log {
         let shared = self.shared.clone();
         let _guard = shared.lock_syncs();
         shared.next_generation();
-        self.start_again(offset).inspect_err(|_| shared.fail(Failure::Flush))?;
+        self.start_again(offset).inspect_err(|_| shared.fail_cut(Offset(0)))?;
         shared.mend();
         Ok(())
     }

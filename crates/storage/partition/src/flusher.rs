@@ -9,10 +9,10 @@ use klamm_hosting::syncs::{self, Backlog, Effect, FlushOrder, Limits, LogState, 
 use klamm_log::{
     FlushError, FlushJob, FlushedTo, Journal, JournalWrite, Journalled, Log, ROUND_BYTES_MAX, Round, Spare,
 };
-use klamm_replication::Event;
+use klamm_replication::{Event, IoFault};
 use klamm_types::{Moment, TopicPartition};
 
-use crate::chain;
+use crate::{chain, fault_of};
 
 /// The logs of one worker.
 pub trait Logs {
@@ -139,22 +139,24 @@ impl Flusher {
                 self.segments_synced(partition, log, &result);
                 let event = match result {
                     Ok(FlushedTo { offset, .. }) => Event::FlushedTo { flush, offset },
-                    Err(_) => Event::FlushFailed { flush },
+                    Err(error) => Event::FlushFailed {
+                        flush,
+                        fault: fault_of(&error),
+                    },
                 };
                 self.tasks.push_back(FlushTask::Notify(partition, event));
             }
             DiskResult::Sync(partition, result) => {
                 if let Some(log) = logs.log_mut(partition) {
                     self.segments_synced(partition, log, &result);
-                    if result.is_err() {
-                        self.tasks.push_back(FlushTask::Notify(partition, Event::DiskFailed));
+                    let fault = result.err().map(|error| fault_of(&error));
+                    // After a shortage, the journal asks for the sync again when it needs the space.
+                    if let Some(fault) = fault.filter(|&fault| fault != IoFault::Shortage) {
+                        self.tasks
+                            .push_back(FlushTask::Notify(partition, Event::DiskFailed(fault)));
                     }
                 }
-                let event = match result {
-                    Ok(_) => syncs::Event::Synced(partition),
-                    Err(_) => syncs::Event::SyncFailed(partition),
-                };
-                self.step(now, event, logs);
+                self.step(now, syncs::Event::SyncEnded(partition), logs);
             }
             DiskResult::Round(Ok(spare)) => {
                 if let Some(journal) = &mut self.journal {
@@ -182,6 +184,9 @@ impl Flusher {
                     journal.segments_synced(partition, log);
                 }
             }
+            Err(FlushError::Disk(error)) if error.is_shortage() => tracing::debug!(%error, "a flush is postponed"),
+            // The first error has been logged.
+            Err(FlushError::Failed(_)) => {}
             Err(error) => {
                 let name = log.dir().file_name().unwrap_or_default().to_string_lossy();
                 tracing::error!(partition = &*name, error = chain(error), "flushing failed");

@@ -284,7 +284,7 @@ impl Subject {
             Some(_) => lacks_known_copies && state.is_adding(broker),
             None => is_last_known,
         };
-        state.isr.contains(&broker) || state.elr.contains(&broker) || is_unproven
+        state.is_complete(broker) || is_unproven
     }
 
     fn assign(&self, overlay: &mut Overlay, replicas: Vec<NodeId>, lists: Option<Reassignment>, why: Why<'_>) {

@@ -84,6 +84,10 @@ crate::metrics! {
     alarms: Counter, "alarms";
     /// Replicas stopped by a disk error.
     disk_failures: Counter, "replicas";
+    /// Replicas that an I/O error had stopped, and whose logs were recovered without a restart.
+    replicas_recovered: Counter, "replicas";
+    /// Appends and flushes that must be retried because the broker was out of file descriptors or memory.
+    writes_postponed: Counter, "writes";
     /// Segments deleted by retention.
     segments_deleted: Counter, "segments";
     /// Successful compaction runs.

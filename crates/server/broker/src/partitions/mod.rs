@@ -192,8 +192,9 @@ impl Partitions {
     pub fn damage_reported(&self, requests: &ControllerRequests) {
         let events = requests
             .damage
-            .keys()
-            .map(|&partition| (partition, Event::DamageReported));
+            .iter()
+            .filter(|(_, damage)| matches!(damage, Damage::From(_)))
+            .map(|(&partition, _)| (partition, Event::DamageReported));
         self.shared.workers.send_events(events, None, None);
     }
 

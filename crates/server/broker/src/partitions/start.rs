@@ -236,7 +236,7 @@ fn recover(
         let id = partition.id;
         if shared.has_several_directories() {
             assigned.found.insert((id, directory.id), opened);
-        } else if opened.is_ok() {
+        } else {
             let hosted = Command::Hosted(Box::new(HostedLog { partition, opened }));
             shared.workers.send(id, hosted);
         }

@@ -14,6 +14,7 @@ use klamm_types::Timestamp;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags, fadvise, fallocate, flock, statvfs};
 use rustix::io::{Errno, ReadWriteFlags};
 
+use super::shortage::of_open;
 use super::{DirectoryEntry, Disk, DiskFile, EntryKind, OpenMode, Space, direct};
 
 /// How many buffers the system accepts in one call (IOV_MAX).
@@ -39,9 +40,10 @@ impl Disk for RealDisk {
             .open(path);
         let file = match direct {
             // Some file systems have no direct access.
-            Err(error) if error.raw_os_error() == Some(Errno::INVAL.raw_os_error()) => options.open(path)?,
-            opened => opened?,
+            Err(error) if error.raw_os_error() == Some(Errno::INVAL.raw_os_error()) => options.open(path),
+            opened => opened,
         };
+        let file = file.map_err(of_open)?;
         lock(&file, path)?;
         Ok(Arc::new(RealFile {
             trusts_write_flags: !is_on_fuse(&file),
@@ -78,7 +80,7 @@ impl Disk for RealDisk {
 
     fn set_modified(&self, path: &Path, time: Timestamp) -> io::Result<()> {
         let since = Duration::from_millis(u64::try_from(time.0).unwrap_or(0));
-        File::open(path)?.set_modified(UNIX_EPOCH + since)
+        File::open(path).map_err(of_open)?.set_modified(UNIX_EPOCH + since)
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
@@ -91,7 +93,7 @@ impl Disk for RealDisk {
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirectoryEntry>> {
         let mut entries = Vec::new();
-        for entry in fs::read_dir(path)? {
+        for entry in fs::read_dir(path).map_err(of_open)? {
             let entry = entry?;
             let kind = match entry.file_type()? {
                 kind if kind.is_dir() => EntryKind::Directory,
@@ -106,7 +108,7 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        File::open(path)?.sync_all()
+        File::open(path).map_err(of_open)?.sync_all()
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {

@@ -248,3 +248,25 @@ fn what_was_flushed_is_not_written_again() {
     let opened = crate::Log::open(std::sync::Arc::new(disk.clone()), &dir(), config(), unclean(1));
     assert!(opened.is_err(), "a disk that cannot be written is no disk to start on");
 }
+
+#[test]
+fn a_lack_of_descriptors_only_postpones_rolls_and_flushes() {
+    let disk = SimDisk::new();
+    let (mut log, _) = open(&disk);
+    assert!(log.open_for_append());
+    disk.inject(Fault {
+        operation: None,
+        times: u64::MAX,
+        ..Fault::next(Operation::Open, "", Effect::Shortage)
+    });
+    let mut batches = append_some(&mut log, 1, 5, config().segment_bytes as usize / 2);
+    assert!(matches!(log.flush(), Err(crate::FlushError::Disk(error)) if error.is_shortage()));
+    assert_eq!((log.segments.len(), log.failure()), (1, None));
+
+    disk.take_faults();
+    batches.extend(append_some(&mut log, 1, 1, 100));
+    assert_eq!(log.segments.len(), 2);
+    log.flush().unwrap();
+    disk.crash(&mut |_| 0);
+    assert_eq!(read_all(&open_with(&disk, config(), unclean(6)).0, 0, 1 << 20), batches);
+}

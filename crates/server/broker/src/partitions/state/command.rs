@@ -119,6 +119,8 @@ pub(crate) enum Command {
     Retain(TopicPartition),
     /// Tries a cut again that lacked disk space.
     RetryCut(TopicPartition),
+    /// Tries again to open a log that could not be opened.
+    HostAgain(TopicPartition),
     /// Look for logs that are worth a compaction.
     Compact,
     /// A compaction run has ended, or its files have been exchanged only in part.

@@ -32,7 +32,7 @@ pub(crate) enum Slot {
     /// Its log is being opened.
     Opening(Waiting),
     Ready(Box<Hosted>, Box<Log>),
-    /// A background thread is cutting its log.
+    /// A background thread is cutting or recovering its log.
     Cutting(Box<Hosted>, Waiting),
 }
 
@@ -128,6 +128,8 @@ pub(crate) struct Hosted {
     pub cut: Option<Cut>,
     /// A cut that is running, or that waits for the disk space to set its records aside.
     pub started_cut: Option<Cut>,
+    /// The log is to be recovered after the effects of this step.
+    pub must_reopen: bool,
     /// The deadline as the worker has recorded it.
     pub deadline: Option<Moment>,
     /// Written to since the last checkpoint.
@@ -193,6 +195,7 @@ impl Hosted {
             link: None,
             cut: None,
             started_cut: None,
+            must_reopen: false,
             deadline: None,
             touched: true,
             fetched_at: None,

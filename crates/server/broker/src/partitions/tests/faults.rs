@@ -34,9 +34,12 @@ async fn refused_fetch(cluster: &Cluster, node: i32) -> ErrorCode {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_whose_flush_fails_stops_and_is_taken_out() {
-    let (cluster, disks) = cluster().await;
-    disks[1].inject(Fault::next(Operation::SyncData, "orders-0", Effect::Io));
+async fn a_follower_whose_flush_fails_is_taken_out_until_the_disk_works() {
+    let (mut cluster, disks) = cluster().await;
+    disks[1].inject(Fault {
+        times: u64::MAX,
+        ..Fault::next(Operation::SyncData, "orders-0", Effect::Io)
+    });
     cluster.govern(produce(cluster.node(0), ORDERS, "b")).await.unwrap();
     cluster
         .node(1)
@@ -56,6 +59,12 @@ async fn a_follower_whose_flush_fails_stops_and_is_taken_out() {
         known.and_then(|(_, written)| *written)
     };
     assert_eq!((written(2), status.unflushed_bytes), (Some(status.log_end_offset), 0));
+
+    disks[1].take_faults();
+    cluster.wait_for_isr(ORDERS, &[0, 1, 2]).await;
+    // The failed sync has left clean pages behind, which only a new write makes durable.
+    cluster.lose_power(&disks).await;
+    assert_eq!(cluster.node(1).report.replicas[0].log_end_offset.0, 2);
     cluster.stop().await;
 }
 

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use klamm_log::{CompactedTo, CompactionJob, CompactionOutcome, Exchanged, Log, ReadError};
-use klamm_partition::{chain, expired_tombstones, start_compaction};
+use klamm_partition::{chain, expired_tombstones, fault_of, start_compaction};
 use klamm_replication::Event;
 use klamm_types::{Moment, PartitionId, TopicPartition};
 
@@ -206,7 +206,7 @@ fn exchange(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, done: Compact
                 "exchanging compacted segments failed"
             );
             // It is unknown which of the two files now has the segment's name.
-            Some(Event::DiskFailed)
+            Some(Event::DiskFailed(fault_of(&error)))
         }
     }
 }

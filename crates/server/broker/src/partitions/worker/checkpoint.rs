@@ -10,7 +10,6 @@ impl Worker {
     /// Hands the partitions' marks to the checkpoints, and has the cores flush the rest so that recovery points
     /// advance. Closes the files of partitions that were not touched since the last call.
     pub(super) fn checkpoint(&mut self, _applying: Applying) {
-        self.report_broken();
         self.producers.sweep(&mut self.slots, &self.ctx);
         self.shares.evict(&mut self.slots, &mut self.ctx);
         self.ctx.flusher.sync_overdue(self.ctx.now.moment, &self.slots);

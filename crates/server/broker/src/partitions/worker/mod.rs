@@ -16,15 +16,16 @@ mod hosting;
 mod mirror;
 mod producers;
 mod pushes;
+mod reopening;
 mod resume_points;
 pub(super) mod retiring;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_partition::without_room;
-use klamm_replication::{Event, Origin};
+use klamm_replication::{Event, IoFault, Origin};
 use klamm_types::{BrokerEpoch, TopicPartition};
 
 use crate::partitions::read::offsets;
@@ -59,7 +60,7 @@ pub(crate) struct Worker {
     cooling: Vec<TopicPartition>,
     awaiting_resume_point: Vec<TopicPartition>,
     /// Partitions that could not be opened.
-    broken: Vec<TopicPartition>,
+    broken: BTreeMap<TopicPartition, IoFault>,
     /// How many more bytes of the current commands may skip the backlog.
     direct_bytes: usize,
 }
@@ -77,7 +78,7 @@ impl Worker {
             stopped: None,
             cooling: Vec::new(),
             awaiting_resume_point: Vec::new(),
-            broken: Vec::new(),
+            broken: BTreeMap::new(),
             direct_bytes: 0,
         }
     }
@@ -235,6 +236,7 @@ impl Worker {
             }
             Command::Checkpoint { applying } => self.checkpoint(applying),
             Command::RetainAll => self.retain_all(),
+            Command::HostAgain(partition) => self.host_again(partition),
             Command::RetryCut(partition) => self.try_cut(partition),
             Command::Retain(partition) => {
                 let event = retention::retain(&mut self.slots, &mut self.ctx, partition);

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use klamm_log::Log;
-use klamm_partition::{chain, prepare_resume_point};
+use klamm_partition::{chain, fault_of, prepare_resume_point};
 use klamm_replication::Event;
 use klamm_types::TopicPartition;
 
@@ -58,7 +58,7 @@ pub(super) fn store(ctx: &Context, hosted: &Hosted, log: &mut Log) {
             "storing a resume point failed"
         );
         if error.has_failed_log() {
-            let _ = inbox.push(Command::event(partition, Event::DiskFailed));
+            let _ = inbox.push(Command::event(partition, Event::DiskFailed(fault_of(&error))));
         }
     });
 }
