@@ -99,7 +99,7 @@ pub enum Effect {
     Sync(TopicPartition),
     /// The journal may overwrite this partition's batches.
     Forget(TopicPartition),
-    /// Stop writing to the journal. Its content must stay for the next start.
+    /// Stop writing to the journal. Its content must stay until the segments are synced.
     CloseJournal,
 }
 

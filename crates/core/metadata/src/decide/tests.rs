@@ -289,6 +289,10 @@ fn clean_elections_stay_within_isr_and_elr() {
 fn elections_and_lost_records() {
     check_scripts(include_str!("tests/elections.txt"), World::new, World::run);
     check_scripts(include_str!("tests/lost_records.txt"), World::new, World::run);
+}
+
+#[test]
+fn passing_faults() {
     check_scripts(include_str!("tests/passing_faults.txt"), World::new, World::run);
 }
 

@@ -58,11 +58,12 @@ impl Broker {
     }
 
     /// Reads for an invariant. Such a read may open a file or write deferred batches, but must not meet a planned fault.
-    pub fn without_faults<T>(&self, drive: usize, read: impl FnOnce() -> T) -> T {
-        let disk = &self.drives[drive].disk;
-        let planned = disk.take_faults();
+    pub fn without_faults<T>(&self, read: impl FnOnce() -> T) -> T {
+        let planned: Vec<_> = self.drives.iter().map(|drive| drive.disk.take_faults()).collect();
         let result = read();
-        planned.into_iter().for_each(|fault| disk.inject(fault));
+        for (drive, faults) in self.drives.iter().zip(planned) {
+            faults.into_iter().for_each(|fault| drive.disk.inject(fault));
+        }
         result
     }
 }

@@ -65,9 +65,10 @@ impl World {
         klamm_partition::keep_producers(&mut here.own.log, &here.own.named.name, here.own.replica.producers());
         klamm_partition::prepare_resume_point(&mut here.own.log, here.own.replica.producers(), RESUME_GAIN_MIN);
         if let Some(job) = here.own.log.take_resume_job()
-            && job.run().is_err_and(|error| error.has_failed_log())
+            && let Err(error) = job.run()
+            && error.has_failed_log()
         {
-            return self.feed(here, Event::DiskFailed);
+            return self.feed(here, Event::DiskFailed(fault_of(&error)));
         }
         self.check_replica(here);
         self.set_tick(here);

@@ -102,7 +102,7 @@ impl World {
         let (before, now) = (self.ledgers[here.partition].committed_end(), self.true_wall());
         while here.own.checked < bound && self.violation.is_none() {
             let read = || read_batches(&here.own.log, here.own.checked, 4_000, bound);
-            match self.brokers[here.broker].without_faults(here.own.drive, read) {
+            match self.brokers[here.broker].without_faults(read) {
                 Ok(batches) if !batches.is_empty() => {
                     for batch in &batches {
                         let is_new = batch.base_offset() >= self.ledgers[here.partition].committed_end();

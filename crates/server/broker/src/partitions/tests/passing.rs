@@ -65,3 +65,23 @@ async fn a_log_that_cannot_be_created_or_recovered_is_opened_later() {
     assert_eq!(read(cluster.node(0), ORDERS, 1).await, ["a"]);
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_journal_is_created_anew_once_the_segments_have_its_batches() {
+    let disks = [Arc::new(SimDisk::new())];
+    let mut cluster = Cluster::journalled(&disks).await;
+    cluster.change(|meta| meta.create_topic(1, "orders", &[0], &[])).await;
+    let node = cluster.node(0);
+    let opened = node.partitions.metrics().journals.get();
+    disks[0].inject(Fault {
+        skip: 2,
+        ..Fault::next(Operation::Write, "journal", Effect::Io)
+    });
+    let mut end = 0;
+    while node.partitions.metrics().journals.get() == opened {
+        end = produce(node, ORDERS, "a").await.unwrap().next_offset.0;
+    }
+    cluster.lose_power(&disks).await;
+    assert_eq!(cluster.node(0).report.replicas[0].log_end_offset.0, end);
+    cluster.stop().await;
+}

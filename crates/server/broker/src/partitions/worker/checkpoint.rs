@@ -12,6 +12,7 @@ impl Worker {
     pub(super) fn checkpoint(&mut self, _applying: Applying) {
         self.producers.sweep(&mut self.slots, &self.ctx);
         self.shares.evict(&mut self.slots, &mut self.ctx);
+        self.renew_failed_journal();
         self.ctx.flusher.sync_overdue(self.ctx.now.moment, &self.slots);
         let touched = self.ctx.take_touched();
         self.prepare_resume_points(&touched);

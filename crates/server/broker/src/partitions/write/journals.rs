@@ -1,6 +1,7 @@
 //! Prepares the journal file of each worker in the background. Until then, the worker's flushes sync their segments.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use klamm_log::disk::remove_if_present;
@@ -16,6 +17,7 @@ const DISK_SHARE: u64 = 64;
 /// The same for all journals of a directory.
 const TOTAL_DISK_SHARE: u64 = 16;
 const BYTES_MIN: u64 = 1 << 20;
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How many journals a directory has in this run.
 pub(crate) fn count(shared: &Shared, directory: &Directory) -> usize {
@@ -41,6 +43,7 @@ pub(crate) fn prepare(shared: &Arc<Shared>, directory: &Arc<Directory>, journal:
         let disk = here.data.disk.as_ref();
         let size = disk.open(&path, OpenMode::Read).and_then(|file| file.size());
         let has_its_room = size.is_ok_and(|size| size >= bytes);
+        let is_void = content.is_none();
         let made = match content {
             Some(content) => content.resume(disk, &path),
             None if bytes < BYTES_MIN || !(has_room || has_its_room) => {
@@ -62,7 +65,19 @@ pub(crate) fn prepare(shared: &Arc<Shared>, directory: &Arc<Directory>, journal:
             Err(error) => {
                 let error = chain(&error);
                 tracing::warn!(error, "there is no journal: every batch is synced with its segment");
+                if is_void {
+                    prepare_later(&shared, here.number, worker);
+                }
             }
+        }
+    });
+}
+
+fn prepare_later(shared: &Arc<Shared>, directory: usize, worker: usize) {
+    shared.after(RETRY_INTERVAL, move |shared| {
+        let directory = &shared.directories[directory];
+        if !directory.threads.ending.load(Ordering::Relaxed) {
+            prepare(shared, directory, UsableJournal::void(&directory.data, worker));
         }
     });
 }
