@@ -152,7 +152,8 @@ fn operator_elect_one(overlay: &mut Overlay, asked: &OperatorElection) -> Result
                 .iter()
                 .copied()
                 .chain(state.adding())
-                .find(|&broker| alive(broker))
+                .filter(|&broker| alive(broker))
+                .min_by_key(|&broker| !state.is_stopped(broker))
         };
         furthest_reported_log(state, alive).or_else(in_order)
     };

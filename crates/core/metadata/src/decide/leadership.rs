@@ -327,8 +327,14 @@ impl Draft {
         let first = new.original().iter().copied().chain(new.adding()).find(counts)?;
         let mut live = new.replicas.iter().copied().filter(|&broker| is_alive(broker));
         let lacks_reports = live.clone().count() > 1 && live.any(|broker| new.reported_end(broker).is_none());
+        let mut brokers = new.replicas.iter().filter_map(|&broker| image.broker(broker));
+        let is_any_starting = brokers.any(|broker| broker.fenced && broker.cause == Cause::Registration);
         // An operator overrides a recovery hold for this one change.
-        if lacks_reports && image.has_log_reports() && !self.reports_overdue && !image.has_recovery_hold() {
+        if (lacks_reports || is_any_starting)
+            && image.has_log_reports()
+            && !self.reports_overdue
+            && !image.has_recovery_hold()
+        {
             return None;
         }
         furthest_reported_log(new, is_alive).or(Some(first))

@@ -110,6 +110,8 @@ fn fill(mut piece: &mut [u8], buffers: &[IoSlice<'_>]) {
 
 #[cfg(test)]
 mod tests {
+    use rustix::io::Errno;
+
     use super::*;
 
     #[test]
