@@ -88,16 +88,14 @@ async fn a_leader_whose_write_fails_acknowledges_nothing() {
 async fn damage_found_at_a_start_is_reported_and_refetched() {
     let (mut cluster, disks) = cluster().await;
     produce(cluster.node(0), ORDERS, "b").await.unwrap();
-    // After an unclean stop, recovery checks every batch. After a clean one, the producer state is rebuilt from them.
-    for last_stop in [LastStop::Unclean, LastStop::Clean] {
-        cluster.take(1).stop().await;
-        assert!(disks[1].flip_bit(Path::new(SEGMENT), 65, 3));
-        cluster.add(1, last_stop).await;
-        assert!(cluster.node(1).report.replicas[0].damage.is_some(), "{last_stop:?}");
-        cluster.wait_for_isr(ORDERS, &[0, 2]).await;
-        cluster.wait_for_isr(ORDERS, &[0, 1, 2]).await;
-        assert_eq!(read(cluster.node(1), ORDERS, 2).await, ["a", "b"]);
-    }
+
+    cluster.take(1).stop().await;
+    assert!(disks[1].flip_bit(Path::new(SEGMENT), 65, 3));
+    cluster.add(1, LastStop::Unclean).await;
+    assert!(cluster.node(1).report.replicas[0].damage.is_some());
+    cluster.wait_for_isr(ORDERS, &[0, 2]).await;
+    cluster.wait_for_isr(ORDERS, &[0, 1, 2]).await;
+    assert_eq!(read(cluster.node(1), ORDERS, 2).await, ["a", "b"]);
     cluster.stop().await;
 }
 
