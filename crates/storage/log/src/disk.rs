@@ -125,6 +125,11 @@ pub trait Disk: Send + Sync + fmt::Debug {
 
 /// An open file, which threads may share: no method uses a shared file position.
 pub trait DiskFile: Send + Sync + fmt::Debug {
+    /// Opens the file again if its descriptor was closed to make room for others.
+    fn ensure_open(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Writes all buffers, one after another, from `position` on, in one system call where the system allows.
     /// After an error any part may have been written. MUST NOT report `Interrupted`.
     fn write_at(&self, buffers: &[IoSlice<'_>], position: u64) -> io::Result<()>;

@@ -4,7 +4,7 @@ use std::io::IoSlice;
 
 use klamm_types::Offset;
 
-use crate::disk::{BLOCK, OpenMode};
+use crate::disk::{BLOCK, OpenMode, is_shortage};
 use crate::error::{DiskError, Failure};
 use crate::files::{Part, disk_error};
 use crate::log::Log;
@@ -13,11 +13,10 @@ impl Log {
     /// Opens the file for the next append. Returns false after a shortage, so that the caller can refuse the batches
     /// before they get offsets. The append itself reports any other error.
     pub fn open_for_append(&self) -> bool {
-        !self
-            .active()
-            .files
-            .open(Part::Log)
-            .is_err_and(|error| error.is_shortage())
+        let opened = self.active().files.open(Part::Log).map_err(|error| error.source);
+        !opened
+            .and_then(|file| file.ensure_open())
+            .is_err_and(|error| is_shortage(&error))
     }
 
     /// Precedes a change that fails the log if it stops halfway.
@@ -46,8 +45,6 @@ impl Log {
         self.probe()?;
         self.shared.fail(Failure::Flush);
         self.shared.next_generation();
-        // A job may still be storing a resume point.
-        drop(self.shared.resume_point.lock());
         Ok(self.shared.failed_cut.get().copied().unwrap_or(self.log_end_offset()))
     }
 

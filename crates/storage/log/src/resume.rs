@@ -200,7 +200,10 @@ impl ResumeJob {
         }
         // An idle log has closed its files, and must not keep this one open.
         let open = || self.disk.open(&self.files.path(part), OpenMode::Write);
-        let file = self.files.opened(part).map_or_else(open, Ok);
+        let file = self
+            .files
+            .opened(part)
+            .map_or_else(open, |file| file.ensure_open().map(|()| file));
         let synced = file.map_err(disk_error("opening", &self.files, part))?.sync_data();
         synced
             .inspect_err(|_| shared.fail(Failure::Flush))

@@ -18,7 +18,7 @@ use crate::checkpoint::Checkpoints;
 use crate::directory::{self, DirectoryError};
 use crate::location::Location;
 use crate::open::{OpenError, Opening, open};
-use crate::reopen::Remains;
+use crate::reopen::{Remains, Shortfall};
 use crate::set_aside::{self, Protection};
 use crate::{Cut, CutError, Marks, chain};
 
@@ -84,6 +84,7 @@ impl DataDir {
                 disk: self.locate(partition),
                 journals,
                 end: Offset(0),
+                shortfall: Shortfall::Refuse,
             };
             let opened = self.recover(partition, remains, config, now)?;
             self.unopened.lock().remove(&partition.id);

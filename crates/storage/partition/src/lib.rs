@@ -48,7 +48,7 @@ pub use read::{
     TieredFetch, TieredRead, TieredSearch,
 };
 pub use recovery::{Recovered, RecoveredReplica, Recovery, RecoveryReport, Scan};
-pub use reopen::fault_of;
+pub use reopen::{Shortfall, fault_of};
 pub use retention::{Expired, delete_expired, log_config_for};
 pub use step::{Shell, admit, step, without_room};
 pub use write::{advance_log_start, append, keep_producers, prepare_resume_point};

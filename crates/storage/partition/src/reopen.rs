@@ -10,7 +10,7 @@ use std::sync::Arc;
 use klamm_hosting::NamedPartition;
 use klamm_log::disk::is_shortage;
 use klamm_log::{Disk, DiskError, JournalContent, Log, LogConfig};
-use klamm_replication::{Event, IoFault};
+use klamm_replication::{Event, IoFault, Replica};
 use klamm_types::{Offset, Timestamp};
 
 use crate::chain;
@@ -28,17 +28,36 @@ pub fn fault_of(error: &(dyn Error + 'static)) -> IoFault {
     }
 }
 
+/// What becomes of a log that lacks records, because the kernel has dropped the pages of a failed sync.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shortfall {
+    /// The log counts as damaged, and the leader supplies the rest.
+    Copy,
+    /// The partition may need the records, which only a restart restores from the journal.
+    Refuse,
+}
+
+impl Shortfall {
+    pub fn of(stopped: &Replica) -> Shortfall {
+        match stopped.partition_view() {
+            Some(view) if view.isr.len() >= view.min_insync_effective() => Shortfall::Copy,
+            _ => Shortfall::Refuse,
+        }
+    }
+}
+
 /// The files of a log that is to be recovered.
 pub(crate) struct Remains {
     pub disk: Arc<dyn Disk>,
     pub journals: Vec<Arc<JournalContent>>,
     /// The replica may have acknowledged the records below this offset.
     pub end: Offset,
+    pub shortfall: Shortfall,
 }
 
 impl DataDir {
     /// Replaces the log of a stopped replica by the recovered one, and returns the event for the replica.
-    pub fn reopen(&self, partition: &NamedPartition, log: &mut Log, now: Timestamp) -> Event {
+    pub fn reopen(&self, partition: &NamedPartition, log: &mut Log, shortfall: Shortfall, now: Timestamp) -> Event {
         // The log's disk redirects its first name to the current one.
         let first_name = NamedPartition {
             id: partition.id,
@@ -49,6 +68,7 @@ impl DataDir {
                 disk: Arc::clone(log.disk()),
                 journals: Vec::new(),
                 end,
+                shortfall,
             };
             self.recover(&first_name, remains, log.config().clone(), now)
         });
@@ -96,10 +116,13 @@ impl DataDir {
         };
         let (mut log, mut state) = open(&self.path, partition, opening)?;
         if state.log_end < remains.end && state.damaged_from.is_none() {
-            return Err(HostError::Incomplete {
-                found: state.log_end,
-                expected: remains.end,
-            });
+            if remains.shortfall == Shortfall::Refuse {
+                return Err(HostError::Incomplete {
+                    found: state.log_end,
+                    expected: remains.end,
+                });
+            }
+            state.damaged_from = Some(state.log_end);
         }
         log.flush()?;
         state.flushed = log.flushed_offset();

@@ -26,7 +26,8 @@ use memmap2::{MmapOptions, MmapRaw};
 use parking_lot::{Mutex, RwLock};
 
 use super::real::RealFile;
-use super::{DirectoryEntry, Disk, DiskFile, OpenMode, RealDisk, Space, direct};
+use super::shortage::{is_shortage, of_open};
+use super::{DirectoryEntry, Disk, DiskFile, OpenMode, RealDisk, Space};
 
 /// A quarter of Linux's default `vm.max_map_count`.
 const MAPPINGS_MAX: u64 = 16_384;
@@ -127,7 +128,7 @@ impl Pool {
         while self.open_count() >= self.descriptors_max && self.evict_one() {}
         for _ in 0..SHORTAGE_EVICTIONS_MAX {
             match open() {
-                Err(error) if direct::is_shortage(&error) && self.evict_one() => {}
+                Err(error) if is_shortage(&error) && self.evict_one() => {}
                 outcome => return outcome,
             }
         }
@@ -338,7 +339,7 @@ impl Disk for PooledDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.0.with_room(|| File::open(path))?.sync_all()
+        self.0.with_room(|| File::open(path).map_err(of_open))?.sync_all()
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {
@@ -347,6 +348,10 @@ impl Disk for PooledDisk {
 }
 
 impl DiskFile for PooledFile {
+    fn ensure_open(&self) -> io::Result<()> {
+        self.get().map(drop)
+    }
+
     fn write_at(&self, buffers: &[IoSlice<'_>], position: u64) -> io::Result<()> {
         self.modify(|real| real.write_at(buffers, position))
     }

@@ -173,7 +173,7 @@ impl RealFile {
             OpenMode::New => options.write(true).create_new(true),
         };
         Ok(RealFile {
-            file: options.open(path)?,
+            file: options.open(path).map_err(of_open)?,
             trusts_write_flags: true,
             direct_writer: direct::Writer::default(),
             keeps_reservations: OnceLock::new(),

@@ -1,5 +1,6 @@
 //! Recovers the logs of stopped replicas in a running process, and tries again to open logs that could not be opened.
 
+use klamm_partition::Shortfall;
 use klamm_replication::{Event, IoFault, LogReport};
 use klamm_types::BrokerEpoch;
 
@@ -19,7 +20,12 @@ impl World {
             return self.start_reopening(here);
         }
         let own = &mut *here.own;
-        let event = own.data.reopen(&own.named, &mut own.log, self.wall(here.broker));
+        let event = own.data.reopen(
+            &own.named,
+            &mut own.log,
+            Shortfall::of(&own.replica),
+            self.wall(here.broker),
+        );
         if matches!(event, Event::Reopened(Some(_))) {
             self.counts.reopened_logs += 1;
             own.checked = own.log.log_start_offset();

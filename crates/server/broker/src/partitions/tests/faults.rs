@@ -221,3 +221,24 @@ async fn a_recreated_topic_begins_empty_whatever_failed_before() {
     recreate(&cluster, 4).await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stopped_follower_copies_the_records_that_its_page_cache_has_lost() {
+    let (cluster, disks) = cluster().await;
+    let size = disks[1].file_size(Path::new(SEGMENT)).unwrap();
+    disks[1].inject(Fault {
+        times: u64::MAX,
+        ..Fault::next(Operation::SyncData, "orders-0", Effect::Io)
+    });
+    cluster.govern(produce(cluster.node(0), ORDERS, "b")).await.unwrap();
+    cluster
+        .node(1)
+        .partitions
+        .wait_for_role(ORDERS, PartitionRole::Stopped)
+        .await;
+    assert!(disks[1].zero(Path::new(SEGMENT), size, 30));
+    disks[1].take_faults();
+    cluster.wait_for_isr(ORDERS, &[0, 1, 2]).await;
+    assert_eq!(read(cluster.node(1), ORDERS, 2).await, ["a", "b"]);
+    cluster.stop().await;
+}

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use klamm_hosting::NamedPartition;
-use klamm_partition::{HostError, chain, fault_of};
+use klamm_partition::{HostError, Shortfall, chain, fault_of};
 use klamm_replication::{Event, IoFault, Role};
 use klamm_types::TopicPartition;
 
 use super::Worker;
-use crate::clock::wall;
 use crate::partitions::metadata;
 use crate::partitions::state::command::{Command, LogReturned};
 use crate::partitions::state::hosted::{Slot, Waiting};
@@ -24,6 +23,7 @@ impl Worker {
             unreachable!("only a step of a ready replica asks for a recovery");
         };
         let (named, mark_gate) = (hosted.named(), std::mem::take(&mut hosted.mark_gate));
+        let (shortfall, now) = (Shortfall::of(&hosted.replica), self.ctx.now.wall);
         self.slots.insert(partition, Slot::Cutting(hosted, Waiting::default()));
         let (shared, data, inbox) = (
             Arc::clone(&self.ctx.shared),
@@ -33,7 +33,7 @@ impl Worker {
         self.ctx.directory.threads.background.submit_owed(move || {
             mark_gate.shut();
             let mut log = *log;
-            let event = data.reopen(&named, &mut log, wall());
+            let event = data.reopen(&named, &mut log, shortfall, now);
             if matches!(event, Event::Reopened(Some(_))) {
                 shared.metrics.replicas_recovered.add(1);
             }
