@@ -416,4 +416,4 @@ async fn survey(coordinators: &Coordinators, image: &Image) -> Option<(Vec<Famil
 }
 
 #[cfg(test)]
-mod metrics_test;
+pub(super) mod tests;
