@@ -115,7 +115,7 @@ settings! {
     /// The initial voters of the controller quorum, as ID@HOST:PORT with their gRPC addresses.
     controllers: Vec<ControllerAddress> = Vec::new(), "", "at least one", |list| !list.is_empty();
     /// The longest time that a controller waits for a silent active controller before it starts an election. A killed
-    /// process is detected at once. Use the same value on all controllers.
+    /// process is detected at once. Distance and slow disks extend the wait. Use the same value on all controllers.
     controller_quorum_fetch_timeout_ms: u64 = 800, "ms", "800 to 10000", |&ms| (800..=10_000).contains(&ms);
     /// Whether this node is the whole cluster. If true, it refuses a data directory whose metadata lists other nodes.
     /// A node started without any controllers sets this itself.
