@@ -116,6 +116,11 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// The entries of a directory, sorted by name. Names that are not UTF-8 are left out: Klamm never creates them.
     fn list(&self, path: &Path) -> io::Result<Vec<DirectoryEntry>>;
 
+    /// Whether a directory exists. A disk that can run out of descriptors MUST NOT need one for this.
+    fn has_dir(&self, path: &Path) -> bool {
+        self.list(path).is_ok()
+    }
+
     /// Makes the entries of a directory durable. MUST NOT return before they are.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 

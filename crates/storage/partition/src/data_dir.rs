@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use klamm_hosting::{Disposal, NamedPartition, RenameOutcome};
 use klamm_log::{ChangeError, Disk, DiskError, FlushError, JournalContent, Log, LogConfig};
-use klamm_replication::{Event, OpenedLog, Replica};
+use klamm_replication::{Event, IoFault, OpenedLog, Replica};
 use klamm_types::{Offset, Timestamp, TopicPartition};
 use parking_lot::Mutex;
 
@@ -18,7 +18,7 @@ use crate::checkpoint::Checkpoints;
 use crate::directory::{self, DirectoryError};
 use crate::location::Location;
 use crate::open::{OpenError, Opening, open};
-use crate::reopen::{Remains, Shortfall};
+use crate::reopen::{Remains, Shortfall, fault_of};
 use crate::set_aside::{self, Protection};
 use crate::{Cut, CutError, Marks, chain};
 
@@ -283,10 +283,12 @@ impl DataDir {
         }
     }
 
-    /// Deletes a retired directory. `rest` is called after each piece of a large file.
-    pub fn remove(&self, path: &Path, rest: &mut dyn FnMut()) {
-        if let Err(error) = directory::remove(self.disk.as_ref(), path, rest) {
+    /// Deletes a retired directory. `rest` is called after each piece of a large file. Returns true if a shortage has
+    /// left the directory in place, so that the caller should try again later.
+    pub fn remove(&self, path: &Path, rest: &mut dyn FnMut()) -> bool {
+        directory::remove(self.disk.as_ref(), path, rest).is_err_and(|error| {
             tracing::warn!(error = chain(&error), "removing a deleted partition failed");
-        }
+            fault_of(&error) == IoFault::Shortage && self.disk.has_dir(path)
+        })
     }
 }

@@ -338,6 +338,10 @@ impl Disk for PooledDisk {
         self.0.with_room(|| RealDisk.list(path))
     }
 
+    fn has_dir(&self, path: &Path) -> bool {
+        RealDisk.has_dir(path)
+    }
+
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.0.with_room(|| File::open(path).map_err(of_open))?.sync_all()
     }

@@ -107,6 +107,10 @@ impl Disk for RealDisk {
         Ok(entries)
     }
 
+    fn has_dir(&self, path: &Path) -> bool {
+        path.is_dir()
+    }
+
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         File::open(path).map_err(of_open)?.sync_all()
     }

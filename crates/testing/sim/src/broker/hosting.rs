@@ -2,7 +2,7 @@
 //! and faults, and checks the results.
 
 use std::error::Error;
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use klamm_hosting::{Disposal, ImageSource, NamedPartition, Order, RenameOutcome};
@@ -75,12 +75,6 @@ impl Host {
             .get(&drive)
             .map(|directory| Arc::clone(&directory.data))
     }
-
-    pub(super) fn remove(&self, drive: usize, path: &Path) {
-        if let Some(data) = self.data(drive) {
-            data.remove(path, &mut || ());
-        }
-    }
 }
 
 impl World {
@@ -115,7 +109,7 @@ impl World {
         let recovery = Recovery::begin(Arc::clone(&data), last_stop, &layout)?;
         let scan = recovery.scan()?;
         for path in scan.leftovers {
-            data.remove(&path, &mut || ());
+            self.remove_folder((broker, drive), &process.host, path);
         }
         // The disk reserve is large enough for the journal's batches.
         let make_room = || {
@@ -341,6 +335,12 @@ impl World {
             ..Retiring::spare(drive, named, log, disposal)
         };
         self.start_retiring(broker, &mut process.host, retiring);
+    }
+
+    pub(super) fn remove_folder(&mut self, (broker, drive): (usize, usize), host: &Host, path: PathBuf) {
+        if host.data(drive).is_some_and(|data| data.remove(&path, &mut || ())) {
+            self.tell_process(broker, self.now + 20 * MS, AtProcess::Remove(drive, path));
+        }
     }
 
     pub(super) fn start_retiring(&mut self, broker: usize, host: &mut Host, retiring: Retiring) {

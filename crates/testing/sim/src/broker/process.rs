@@ -47,7 +47,7 @@ impl World {
             AtProcess::HostAgain(partition, fault) => self.host_again(of(partition), &mut process, fault),
             AtProcess::Rename(drive, named) => self.rename_replica((index, drive), &mut process, &named),
             AtProcess::Retire(retiring) => self.retire_replica(index, &mut process, *retiring),
-            AtProcess::Remove(drive, path) => process.host.remove(drive, &path),
+            AtProcess::Remove(drive, path) => self.remove_folder((index, drive), &process.host, path),
             // Files that cannot be removed now are removed at the next start.
             AtProcess::RemoveSegments(job) => drop(job.run(&mut || ())),
             AtProcess::Grant => self.update_throttles(index, &mut process.host, |_, _| {}),

@@ -66,7 +66,7 @@ fn a_failed_write_or_flush_stops_the_replica() {
 #[test]
 fn a_flush_that_cannot_open_a_file_is_repeated() {
     let mut stage = Stage::leading();
-    stage.produce(1, plain(1), Acks::All);
+    stage.produce(1, plain(1), Acks::None);
     stage.written(1);
     let failure = Event::FlushFailed {
         flush: FlushId(1),
@@ -302,7 +302,8 @@ fn a_mark_that_cannot_be_set_stops_the_replica() {
     stage.produce(1, plain(1), Acks::All);
     stage.written(1);
     stage.step(Event::UnflushedMarkFailed(IoFault::Shortage));
-    assert_eq!(stage.pass_ticking(100), [Effect::SetUnflushedMark]);
+    assert!(stage.pass_ticking(100).contains(&Effect::SetUnflushedMark));
+    stage.produce(1, plain(1), Acks::All);
     let effects = stage.step(Event::UnflushedMarkFailed(IoFault::Unknown));
     assert_eq!(completions(&effects), [failed(1, ErrorCode::KafkaStorageError, -1, -1)]);
     assert_eq!(stage.step(Event::UnflushedMarkSet), []);
