@@ -419,6 +419,11 @@ impl Follower {
 
     fn cut(&mut self, ctx: &mut Context<'_>, cut: Cut) {
         let (Cut::To(to) | Cut::RestartAt(to)) = cut;
+        if cut == Cut::RestartAt(ctx.log.local_start.into()) {
+            // The deleted records were committed, so their transactions are still open.
+            let producers = ctx.log.producers.below(to, PRODUCERS_TOLD_MAX);
+            return self.restart(ctx, to, producers);
+        }
         self.begin_cutting(ctx, to);
         ctx.log.want_cut(cut);
     }
