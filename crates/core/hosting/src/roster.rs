@@ -225,11 +225,12 @@ impl Roster {
         self.retry_names(waiting)
     }
 
-    /// The order for another attempt at a replica whose log could not be opened. `None` while its directory is busy.
-    pub fn host_again(&mut self, id: TopicPartition) -> Option<Order> {
+    /// The orders for another attempt at a replica whose log could not be opened. `None` while its directory is busy.
+    pub fn host_again(&mut self, id: TopicPartition) -> Option<Vec<Order>> {
         let entry = self.replicas.get(&id).filter(|entry| !entry.is_deferred)?;
         let name = self.disks.names(entry.directory).settled_name(id)?;
-        Some(Order::Host(NamedPartition { id, name }, entry.view.clone()?))
+        let host = Order::Host(NamedPartition { id, name }, entry.view.clone()?);
+        Some([host].into_iter().chain(self.waiting_move(id)).collect())
     }
 
     fn retry_names(&mut self, waiting: BTreeSet<TopicPartition>) -> Vec<Order> {

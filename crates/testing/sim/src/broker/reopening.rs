@@ -65,14 +65,14 @@ impl World {
         if !process.host.unopened.contains(&partition) {
             return;
         }
-        let order = process
+        let orders = process
             .host
             .roster
             .host_again(self.controller.partition(partition).id());
-        match order.filter(|_| !process.host.creating.contains_key(&partition)) {
-            Some(order) => {
+        match orders.filter(|_| !process.host.creating.contains_key(&partition)) {
+            Some(orders) => {
                 self.report_stop(replica_id, process.host.broker_epoch, fault);
-                self.carry_out_all(broker, process, vec![order]);
+                self.carry_out_all(broker, process, orders);
             }
             None => self.host_later(replica_id, fault),
         }

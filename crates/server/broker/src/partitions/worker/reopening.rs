@@ -86,7 +86,7 @@ impl Worker {
         }
         let mut assigned = self.ctx.shared.hosting.assigned.lock();
         match assigned.roster.host_again(partition) {
-            Some(order) => metadata::send_all(&self.ctx.shared, &mut assigned, vec![order]),
+            Some(orders) => metadata::send_all(&self.ctx.shared, &mut assigned, orders),
             None => self.host_later(partition),
         }
     }
