@@ -265,8 +265,8 @@ impl Log {
         let begins = self.segments.partition_point(|segment| segment.end <= from);
         for number in begins..self.segments.len() {
             let segment = &self.segments[number];
-            let inside = |offset: Offset| (segment.base..segment.end).contains(&offset);
-            let of_segment: Vec<_> = transactions
+            let inside = |offset: Offset| (segment.base.max(from)..segment.end).contains(&offset);
+            let mut of_segment: Vec<_> = transactions
                 .iter()
                 .filter(|found| inside(found.last_offset))
                 .copied()
@@ -274,6 +274,10 @@ impl Log {
             // The others are synced by a later flush, and until then the next start reads their segments again.
             if segment.are_indexes_durable() {
                 let (base, files) = (segment.base, segment.files.clone());
+                // The segment of the resume point has kept its entries below that point.
+                if let Some(kept) = self.aborted.get(&base).filter(|_| base < from) {
+                    of_segment.splice(..0, read(&files, 0..kept.count)?);
+                }
                 let entries = self.replace_aborted(&files, &of_segment)?;
                 self.set_aborted(base, entries);
             } else {

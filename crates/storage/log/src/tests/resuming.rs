@@ -95,3 +95,30 @@ fn only_a_failed_sync_of_an_index_fails_the_log() {
         assert_eq!(disk.file_size(&dir().join(resume::FILE)), None);
     }
 }
+
+/// Found by simulation: a journal's replay flushed the log before its transaction index was rebuilt.
+#[test]
+fn a_rebuilt_transaction_index_keeps_its_entries_below_the_point() {
+    let aborted = [0, 1].map(|at| klamm_record::AbortedTransaction {
+        producer_id: klamm_types::ProducerId(at),
+        first_offset: Offset(at),
+        last_offset: Offset(at),
+        last_stable_offset: Offset(at + 1),
+    });
+    let disk = SimDisk::new();
+    let (mut log, _) = open(&disk);
+    log.append(&[marker(0, 1, 0, TxnResult::Abort)], NOW).unwrap();
+    log.add_aborted(&aborted[..1]).unwrap();
+    log.prepare_resume_point(Bytes::new());
+    log.flush().unwrap();
+    log.take_resume_job().unwrap().run().unwrap();
+    log.append(&[marker(1, 1, 1, TxnResult::Abort)], NOW).unwrap();
+    log.roll().unwrap();
+    log.abandon();
+
+    let (mut log, recovery) = open_with(&disk, config(), unclean(1));
+    assert_eq!(recovery.aborted_from, Some(Offset(1)));
+    log.flush().unwrap();
+    log.rebuild_aborted(&aborted[1..]).unwrap();
+    assert_eq!(log.aborted(Offset(0)).run(Offset(2)).unwrap(), aborted);
+}
