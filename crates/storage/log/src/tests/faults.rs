@@ -270,3 +270,20 @@ fn a_lack_of_descriptors_only_postpones_rolls_and_flushes() {
     disk.crash(&mut |_| 0);
     assert_eq!(read_all(&open_with(&disk, config(), unclean(6)).0, 0, 1 << 20), batches);
 }
+
+/// Found by simulation: the journal counted as damaged, and its acknowledged batches were lost.
+#[test]
+fn a_lack_of_descriptors_is_not_taken_for_a_damaged_journal() {
+    let (disk, path) = (SimDisk::new(), std::path::Path::new("/journal.0"));
+    drop(crate::Journal::create(&disk, path, (32 << 10, 1), &mut || ()).unwrap());
+    for skip in 0..3 {
+        disk.inject(Fault {
+            skip,
+            ..Fault::next(Operation::Open, "", Effect::Shortage)
+        });
+        assert!(
+            crate::JournalContent::read(&disk, path).unwrap_err().is_shortage(),
+            "open {skip}"
+        );
+    }
+}
