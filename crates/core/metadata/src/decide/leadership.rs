@@ -300,7 +300,10 @@ impl Draft {
         }
         let awaits_complete_log = new.replicas.iter().any(|&broker| new.is_complete(broker));
         let furthest = furthest_log(new, |broker| new.last_known_end(broker)).filter(|_| !awaits_complete_log);
-        if let Some(leader) = furthest.filter(|&leader| image.may_replica_lead(new, leader)) {
+        let is_as_long =
+            |&broker: &NodeId| furthest.is_some_and(|holder| new.last_known_end(holder) == new.last_known_end(broker));
+        let mut longest = new.replicas.iter().copied().filter(is_as_long);
+        if let Some(leader) = longest.find(|&broker| image.may_replica_lead(new, broker)) {
             return Elected::WithLoss(leader, Cause::LastKnownElection);
         }
         // The holder of a moved log has just registered, and is about to be unfenced.
