@@ -257,9 +257,11 @@ impl Log {
     }
 
     /// Repeats an append that failed because the disk was full, once there is room. The batches MUST be those of the
-    /// failed call: a part of them may be in the file after the log end, and is overwritten.
+    /// failed call: a part of them may be in the file after the log end, and is removed.
     pub fn append_again(&mut self, batches: &[Batch], now: Timestamp) -> Result<Appended, AppendError> {
         if self.shared.failure() == Some(Failure::Write) {
+            // If the failed call had to postpone a roll, this one closes the segment without overwriting that part.
+            self.active().trim().map_err(AppendError::Write)?;
             self.shared.mend();
         }
         // A reservation would take the little space that there is.

@@ -188,6 +188,16 @@ impl Segment {
         }
     }
 
+    /// Removes what a failed write has left after the last batch.
+    pub fn trim(&self) -> Result<(), DiskError> {
+        let file = self.files.open(Part::Log)?;
+        let trimmed = file.size().and_then(|size| match size > self.size {
+            true => file.set_size(self.size),
+            false => Ok(()),
+        });
+        trimmed.map_err(disk_error("truncating", &self.files, Part::Log))
+    }
+
     /// Completes the batch file and both index files, at a roll or a clean stop. They are not durable yet.
     pub fn seal(&mut self) -> Result<(), DiskError> {
         self.files.write_deferred(Caching::Cached)?;

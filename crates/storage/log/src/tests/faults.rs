@@ -287,3 +287,18 @@ fn a_lack_of_descriptors_is_not_taken_for_a_damaged_journal() {
         );
     }
 }
+
+/// Found by simulation: the closed segment ended in a part of a batch, which recovery took for damage.
+#[test]
+fn a_postponed_roll_on_a_full_disk_leaves_no_partial_batch() {
+    let disk = SimDisk::new();
+    let (mut log, _) = open(&disk);
+    let size = config().segment_bytes as usize / 2 + 1;
+    let mut batches = append_some(&mut log, 1, 1, size);
+    disk.inject(Fault::next(Operation::Open, "01.log", Effect::Shortage));
+    disk.inject(Fault::next(Operation::Write, ".log", Effect::Full { keep: 100 }));
+    batches.push(batch(1, 1, 1, size));
+    log.append_with_room(&batches[1..], NOW, |_| ()).unwrap();
+    assert_eq!((log.segments.len(), disk.take_faults().len()), (2, 0));
+    assert_eq!(disk.file_size(&segment_path(0, ".log")), Some(batches[0].size() as u64));
+}
