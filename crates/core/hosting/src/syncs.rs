@@ -83,8 +83,8 @@ pub enum Event {
     RoundFailed,
     /// The journal needs the space of this partition's batches, or the partition has become idle.
     SyncDue(TopicPartition),
-    /// After a failure the log stays unsynced, so the journal keeps its batches.
-    SyncEnded(TopicPartition),
+    Synced(TopicPartition),
+    SyncFailed(TopicPartition),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,11 +95,11 @@ pub enum Effect {
     Flush(FlushOrder),
     /// Write the backlogs of [`Scheduler::round`] to the journal. One of the three round events MUST follow.
     WriteRound,
-    /// Sync the segments in the background. `SyncEnded` MUST follow.
+    /// Sync the segments in the background. `Synced` or `SyncFailed` MUST follow.
     Sync(TopicPartition),
     /// The journal may overwrite this partition's batches.
     Forget(TopicPartition),
-    /// Stop writing to the journal. Its content must stay until the segments are synced.
+    /// Stop writing to the journal. Its content must stay for the next start.
     CloseJournal,
 }
 
@@ -155,8 +155,15 @@ impl Scheduler {
                 self.abandon_round(logs, effects);
             }
             Event::SyncDue(partition) => self.sync(now, partition, logs(partition), effects),
-            Event::SyncEnded(partition) => {
+            Event::Synced(partition) => {
                 self.syncing.remove(&partition);
+            }
+            Event::SyncFailed(partition) => {
+                self.syncing.remove(&partition);
+                // The journal may have the only durable copy of the log's newest batches.
+                if logs(partition) != LogState::Gone {
+                    self.close_journal(effects);
+                }
             }
         }
     }

@@ -10,11 +10,12 @@ mod rounds;
 mod sweep;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use klamm_broker::backend::Backups;
 use klamm_broker::backup_port::BackupPort;
 use klamm_metadata::Image;
+use klamm_types::Timestamp;
 use tokio_util::task::AbortOnDropHandle;
 
 use leader::Leader;
@@ -89,6 +90,11 @@ async fn until(port: &BackupPort, holds: impl Fn(&Image) -> bool) {
         drop(image);
         port.newer_image(index).await;
     }
+}
+
+fn now() -> Timestamp {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    Timestamp(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
 }
 
 /// Zero for a negative number.

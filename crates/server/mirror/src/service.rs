@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_broker::backend::Mirrors;
+use klamm_broker::data_threads::DataThreads;
 use klamm_broker::mirror_port::MirrorPort;
 use klamm_bucket::Buckets;
 use klamm_node::Node;
@@ -37,16 +38,17 @@ impl Service {
             Arc::new(move || local_client::start(&weak)),
         );
         node.backend()?.mirrors().fill(&(links.clone() as Arc<dyn Mirrors>));
-        let threads = node.budgets().data_threads;
-        let _supervisor = AbortOnDropHandle::new(tokio::spawn(supervise(port, progress, links, threads)));
+        let _supervisor = AbortOnDropHandle::new(tokio::spawn(supervise(port, progress, links)));
         Some(Service { _supervisor })
     }
 }
 
 impl Threads {
-    fn start(count: usize) -> std::io::Result<(Threads, Handle)> {
+    fn start() -> std::io::Result<(Threads, Handle)> {
         let mut builder = Builder::new_multi_thread();
-        builder.worker_threads(count).thread_name("klamm-mirror");
+        builder
+            .worker_threads(DataThreads::count_for(0))
+            .thread_name("klamm-mirror");
         let runtime = builder.enable_all().build()?;
         let handle = runtime.handle().clone();
         Ok((Threads(Some(runtime)), handle))
@@ -62,7 +64,7 @@ impl Drop for Threads {
     }
 }
 
-async fn supervise(port: MirrorPort, progress: Progress, links: Arc<Links>, threads: usize) {
+async fn supervise(port: MirrorPort, progress: Progress, links: Arc<Links>) {
     loop {
         let image = port.image();
         if image.mirror_links().len() == 0 {
@@ -70,7 +72,7 @@ async fn supervise(port: MirrorPort, progress: Progress, links: Arc<Links>, thre
             continue;
         }
         drop(image);
-        match Threads::start(threads) {
+        match Threads::start() {
             Ok((_threads, handle)) => {
                 handle.spawn(links.clone().run());
                 handle.spawn(seals::run(port.clone(), links.buckets.clone()));

@@ -69,15 +69,13 @@ impl Log {
         let shared = self.shared.clone();
         let _guard = shared.lock_syncs();
         shared.next_generation();
-        let end = place.end;
-        self.cut(keep, place).inspect_err(|_| shared.fail_cut(end))?;
+        self.cut(keep, place).inspect_err(|_| shared.fail(Failure::Flush))?;
         shared.mend();
         Ok(self.log_end_offset())
     }
 
     /// Truncates a segment and removes those after it.
     fn cut(&mut self, keep: usize, place: CutPlace) -> Result<(), DiskError> {
-        self.forget_resume_point_above(place.end)?;
         if place.end < self.compacted_to {
             progress::remove(&*self.disk, &self.dir)?;
         }
@@ -136,13 +134,12 @@ impl Log {
         let shared = self.shared.clone();
         let _guard = shared.lock_syncs();
         shared.next_generation();
-        self.start_again(offset).inspect_err(|_| shared.fail_cut(Offset(0)))?;
+        self.start_again(offset).inspect_err(|_| shared.fail(Failure::Flush))?;
         shared.mend();
         Ok(())
     }
 
     fn start_again(&mut self, offset: Offset) -> Result<(), DiskError> {
-        self.forget_resume_point_above(Offset::NONE)?;
         progress::remove(&*self.disk, &self.dir)?;
         self.remove_tiered_epochs()?;
         self.tail.clear();
@@ -183,7 +180,6 @@ impl Log {
             self.active_mut().seal()?;
         }
         let _guard = shared.lock_syncs();
-        shared.next_generation();
         for segment in &self.segments {
             if segment.end > self.flushed || !segment.are_indexes_durable() {
                 sync_all(segment).inspect_err(|_| shared.fail(Failure::Flush))?;

@@ -131,7 +131,6 @@ impl World {
     pub fn new(seed: u64) -> World {
         let at = At {
             wall: Timestamp(crate::testing::WALL),
-            pauses_expiry: false,
             ..At::default()
         };
         let mut world = World {

@@ -37,7 +37,6 @@ impl Bench {
             shard: Shard::new(settings.clone(), COORDINATOR_EPOCH),
             at: At {
                 wall: Timestamp(WALL),
-                pauses_expiry: false,
                 ..At::default()
             },
             log: Vec::new(),

@@ -21,11 +21,10 @@ mod take_up;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_metadata_records::metadata::MetadataBatch;
-use klamm_types::{ClusterId, ErrorCode, Moment, NodeId};
+use klamm_types::{ClusterId, ErrorCode, Moment};
 
 pub use events::{
     Closed, Effect, Event, Heartbeat, Hello, Now, Outcome, ProbeAnswer, ProbeId, ProbeTarget, ProposalId, RequestId,
@@ -112,7 +111,6 @@ pub struct Controller {
     active: Option<ActiveController>,
     numbers: Numbers,
     last_tick: Option<Moment>,
-    allowances: BTreeMap<NodeId, Duration>,
 }
 
 /// Counters for ids that are never reused, in any term.
@@ -138,7 +136,6 @@ impl Numbers {
 struct Step<'a> {
     now: Now,
     settings: &'a Settings,
-    allowances: &'a BTreeMap<NodeId, Duration>,
     image: &'a Image,
     numbers: &'a mut Numbers,
     effects: &'a mut Vec<Effect>,
@@ -153,7 +150,6 @@ impl Controller {
             active: None,
             numbers: Numbers::default(),
             last_tick: None,
-            allowances: BTreeMap::new(),
         }
     }
 
@@ -176,11 +172,6 @@ impl Controller {
             event => self.reign_over(now, effects, event),
         }
         self.decide(now, effects)
-    }
-
-    /// Sets the time that is added to each broker's session timeout, so that a distant broker can reconnect.
-    pub fn set_allowances(&mut self, allowances: BTreeMap<NodeId, Duration>) {
-        self.allowances = allowances;
     }
 
     /// The metadata as of the last applied entry.
@@ -288,7 +279,6 @@ impl Controller {
         let step = Step {
             now,
             settings: &self.settings,
-            allowances: &self.allowances,
             image: &self.image,
             numbers: &mut self.numbers,
             effects,

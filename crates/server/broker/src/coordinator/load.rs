@@ -51,11 +51,10 @@ pub(super) enum LoadError {
 impl Source {
     /// The time, and random bits, for a decision.
     pub fn at(&self) -> At {
-        let wall = self.partitions.clock().wall();
+        let now = self.partitions.clock().now();
         At {
-            moment: self.partitions.clock().moment(),
-            wall: wall.time,
-            pauses_expiry: wall.pauses_expiry,
+            moment: now.moment,
+            wall: now.wall,
             draw: rand::random(),
         }
     }
@@ -162,7 +161,6 @@ impl Source {
             isolation: Isolation::ReadUncommitted,
             followers: FollowerReads::Refused,
             nearby: Vec::new(),
-            memory: Default::default(),
         };
         let fetched = self.partitions.fetch(request).await.pop();
         let result = fetched.map_or_else(|| Err(ErrorCode::UnknownServerError.into()), |fetched| fetched.result);

@@ -103,10 +103,9 @@ impl Follow {
     }
 
     async fn follow(&mut self, node: NodeId) -> Left {
-        let limit = CONNECT_TIMEOUT + self.client.round_trips().allowance(node);
         let opened = tokio::select! {
             () = self.events.closed() => return Left::Over,
-            opened = timeout(limit, self.open(node)) => opened,
+            opened = timeout(CONNECT_TIMEOUT, self.open(node)) => opened,
         };
         let (mut stream, traffic) = match opened {
             Ok(Ok(stream)) => stream,
@@ -118,10 +117,9 @@ impl Follow {
         let mut progress = Instant::now();
         loop {
             let before = self.applied;
-            let silence_max = SOURCE_TIMEOUT + self.client.round_trips().to(node) * 2;
             let message = tokio::select! {
                 () = self.events.closed() => return Left::Over,
-                message = traffic.unless_silent(silence_max, stream.message()) => message,
+                message = traffic.unless_silent(SOURCE_TIMEOUT, stream.message()) => message,
             };
             let update = match message {
                 Err(_) => return Left::Source("it is silent".into()),
@@ -140,7 +138,7 @@ impl Follow {
             }
             if self.applied >= self.committed || self.applied > before || !parts.is_empty() {
                 progress = Instant::now();
-            } else if progress.elapsed() > silence_max {
+            } else if progress.elapsed() > SOURCE_TIMEOUT {
                 return Left::Source("it is behind the quorum".into());
             }
         }

@@ -165,12 +165,7 @@ impl BrokerService {
         if let Some(context) = trace {
             spans::send(request.metadata_mut(), context);
         }
-        let answer = tokio::select! {
-            answer = tokio::time::timeout(limit, client.submit(request)) => answer,
-            // A kept connection to a vanished leader takes seconds to fail.
-            () = running.until_deposed(raft_id) => return Err(Status::aborted("the active controller has changed")),
-        };
-        match answer {
+        match tokio::time::timeout(limit, client.submit(request)).await {
             Ok(answer) => answer.map(Response::into_inner),
             Err(_) => Err(Status::deadline_exceeded(
                 "the active controller did not answer in time",

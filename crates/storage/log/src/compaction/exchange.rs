@@ -44,10 +44,7 @@ impl Log {
             done.discard();
             return Err(ChangeError::Failed(Failure::Flush));
         }
-        if done.generation != self.shared.generation()
-            || self.config.compaction.is_none()
-            || self.check_descriptors().is_err()
-        {
+        if done.generation != self.shared.generation() || self.config.compaction.is_none() {
             return Ok(done.given_up());
         }
         let Some(rewritten) = done.rewritten.pop_front() else {

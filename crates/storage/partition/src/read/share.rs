@@ -173,10 +173,6 @@ impl Fitting {
         fitting
     }
 
-    pub fn bytes(&self) -> usize {
-        self.bytes
-    }
-
     pub fn headers(&self) -> &[BatchHeader] {
         &self.headers
     }

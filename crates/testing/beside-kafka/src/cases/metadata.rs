@@ -218,7 +218,6 @@ fn describe(
         &DescribeTopicPartitionsRequest {
             topics,
             response_partition_limit: limit,
-            include_write_obstacles: false,
             cursor,
         },
     )

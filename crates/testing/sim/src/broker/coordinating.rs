@@ -288,7 +288,6 @@ impl World {
         At {
             moment: here.host.moment(self.now),
             wall: self.wall(here.broker),
-            pauses_expiry: false,
             draw: self.random(),
         }
     }

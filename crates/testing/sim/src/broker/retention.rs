@@ -71,18 +71,14 @@ impl World {
                 permitted
             };
             self.hold(permitted.map_err(|broken| broken.at(replica_id)));
-            if segments > 0 {
-                self.files(replica_id).expired_below = after;
-            }
+            self.files(replica_id).expired_below = after;
         }
         let Some(expired) = expired else { return };
         if expired.has_more {
             self.tell_replica(replica_id, self.now, AtReplica::Retain);
         }
-        if let Some(remove) = expired.remove {
-            let at = self.now + remove.delay_ms * MS;
-            self.tell_process(here.broker, at, AtProcess::RemoveSegments(remove));
-        }
+        let at = self.now + expired.remove.delay_ms * MS;
+        self.tell_process(here.broker, at, AtProcess::RemoveSegments(expired.remove));
         self.feed(here, expired.event);
     }
 

@@ -3,7 +3,6 @@
 //! A line that is not indented is a command; the indented lines after it are its outcome: an error, a granted epoch,
 //! and every partition that changed. The invariants are checked after each command.
 
-mod faults;
 mod output;
 mod storage;
 
@@ -233,7 +232,6 @@ impl World {
                 self.decide(|overlay| recover_quorum(overlay, 100));
                 vec![]
             }
-            "stop" | "report" | "doctor" | "wait" => self.fault_command(arguments),
             _ => self.storage_command(arguments).unwrap_or_else(|| {
                 let request = self.read_request(arguments);
                 outcome(&self.request(request))
@@ -252,7 +250,6 @@ impl World {
             () => r::LastRun::Clean,
         };
         let damaged = arguments.list("damaged").map(|place| self.damaged(place));
-        let unopened = arguments.list("unopened").map(|place| self.stopped(place));
         let logs = arguments.list("log").map(|log| {
             let mut fields = log.split(':');
             let (topic_id, partition) = self.place(fields.next().expect("a place"));
@@ -288,7 +285,7 @@ impl World {
                 ..Default::default()
             }],
             last_run: last_run.into(),
-            damaged: damaged.chain(unopened).collect(),
+            damaged: damaged.collect(),
             replica_logs: logs.collect(),
             features: supported(),
             ..Default::default()
@@ -337,13 +334,13 @@ impl World {
                 broker: number(1),
                 broker_epoch: self.epoch(number(1)),
                 replicas: vec![self.damaged(word(2))],
-                ..Default::default()
+                failed_directories: vec![],
             }),
             "fail" => Request::ReportDamage(r::ReportDamageRequest {
                 broker: number(1),
                 broker_epoch: self.epoch(number(1)),
+                replicas: vec![],
                 failed_directories: vec![id_bytes(directory_id(number(1), 0).as_bytes())],
-                ..Default::default()
             }),
             "prefer" => {
                 let (topic_id, partition) = self.place(word(1));

@@ -4,7 +4,6 @@
 mod deletions;
 mod disk;
 mod follower;
-mod isolation;
 mod isr;
 mod leader;
 mod mirroring;

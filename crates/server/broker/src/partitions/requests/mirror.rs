@@ -106,7 +106,6 @@ impl Partitions {
             isolation,
             followers: FollowerReads::Refused,
             nearby: Vec::new(),
-            memory: Default::default(),
         };
         let fetched = self
             .fetch(request)

@@ -24,7 +24,6 @@ use crate::partitions::state::produce_trace::ProduceTrace;
 use crate::partitions::state::replies::Reply;
 use crate::partitions::state::shares::ShareCommand;
 use crate::replica_streams::followers::FollowerPair;
-use crate::replica_streams::queued::{Expected, QueuedBytes};
 
 /// Held by everything that an image has triggered. When the last holder drops it, the image has been applied.
 pub(crate) type Applying = Arc<ApplyingGuard>;
@@ -103,8 +102,7 @@ pub(crate) enum Command {
     Journal(Box<Journal>),
     /// The worker's ring may have written a round of the journal.
     RingReady,
-    Push(Box<PendingPush>),
-    StreamHasRoom(Arc<QueuedBytes>),
+    PushRead(Box<PushReadOutcome>),
     Statuses {
         reply: oneshot::Sender<Vec<PartitionStatus>>,
     },
@@ -119,8 +117,6 @@ pub(crate) enum Command {
     Retain(TopicPartition),
     /// Tries a cut again that lacked disk space.
     RetryCut(TopicPartition),
-    /// Tries again to open a log that could not be opened.
-    HostAgain(TopicPartition),
     /// Look for logs that are worth a compaction.
     Compact,
     /// A compaction run has ended, or its files have been exchanged only in part.
@@ -182,7 +178,7 @@ pub(crate) struct Events {
     pub events: VecDeque<(TopicPartition, Event)>,
     /// The streams on which subscriptions among the events arrived.
     pub pair: Option<Arc<FollowerPair>>,
-    /// Held until the events are handled.
+    #[allow(dead_code, reason = "held until the events are handled")]
     pub admission: Option<Admission>,
 }
 
@@ -245,9 +241,8 @@ pub(crate) struct CompactionResult {
     pub result: Result<CompactedTo, ReadError>,
 }
 
-pub(crate) struct PendingPush {
+pub(crate) struct PushReadOutcome {
     pub partition: TopicPartition,
     pub push: Push,
-    /// `None` until the batches have been read.
-    pub read: Option<(Result<Records, ReadFailure>, Expected)>,
+    pub result: Result<Records, ReadFailure>,
 }

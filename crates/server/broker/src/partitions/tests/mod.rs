@@ -13,7 +13,6 @@ mod mirroring;
 mod moves;
 mod orders;
 mod overload;
-mod passing;
 mod replicated;
 mod shares;
 mod single;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use klamm_log::{Disk, DiskError, Log, UnflushedMark};
-use klamm_partition::{chain, fault_of};
+use klamm_partition::chain;
 use klamm_replication::Event;
 
 use crate::partitions::state::command::Command;
@@ -40,7 +40,7 @@ impl Change {
 pub(crate) fn set(ctx: &Context, hosted: &Hosted, log: &Log) -> Option<Event> {
     if let Err(error) = log.write_deferred() {
         tracing::error!(partition = &*hosted.name, error = chain(&error), "appending failed");
-        return Some(Event::DiskFailed(fault_of(&error)));
+        return Some(Event::DiskFailed);
     }
     change(ctx, hosted, log, Change::Set);
     None
@@ -60,14 +60,13 @@ fn change(ctx: &Context, hosted: &Hosted, log: &Log, change: Change) {
         let changed = gate.pass(|| change.perform(disk.as_ref(), &dir));
         let event = match changed {
             Ok(()) => change.done(),
-            Err(error) if error.is_shortage() => Event::UnflushedMarkFailed(fault_of(&error)),
             Err(error) => {
                 tracing::error!(
                     partition = &*name,
                     error = chain(&error),
                     "updating the marker for unflushed records failed"
                 );
-                Event::UnflushedMarkFailed(fault_of(&error))
+                Event::DiskFailed
             }
         };
         // The worker may have ended.

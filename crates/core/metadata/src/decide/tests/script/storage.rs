@@ -41,7 +41,6 @@ impl World {
             "break" => Request::ReportDamage(r::ReportDamageRequest {
                 broker,
                 broker_epoch,
-                logs: vec![],
                 replicas: vec![],
                 failed_directories: vec![disk_bytes(broker, word(2))],
             }),
