@@ -89,6 +89,7 @@ impl Trust {
     }
 
     /// Refuses peers that are X.509 version 1, are marked as a CA, or have the host name only in their common name.
+    /// A peer in the truststore also needs its CA, unless it is self-signed, so a keystore cannot pass for a truststore.
     pub fn refusing_outdated(mut self) -> Trust {
         self.accepts_outdated = false;
         self
@@ -163,7 +164,11 @@ impl Trust {
         };
         let is_pinned = self.authorities.contains(peer.own) || self.peers.contains(peer.own);
         let is_outdated = host.is_some() || fields.is_old || fields.is_marked_as_ca();
-        let is_exception = if is_outdated { self.accepts_outdated } else { is_pinned };
+        let is_exception = if self.accepts_outdated {
+            is_outdated || is_pinned
+        } else {
+            !is_outdated && is_pinned && fields.subject == fields.issuer
+        };
         if !is_exception {
             return Err(refusal);
         }
