@@ -167,7 +167,7 @@ impl Trust {
         let is_exception = if self.accepts_outdated {
             is_outdated || is_pinned
         } else {
-            !is_outdated && is_pinned && fields.subject == fields.issuer
+            !is_outdated && is_pinned && fields.is_self_issued()
         };
         if !is_exception {
             return Err(refusal);
