@@ -1,7 +1,7 @@
 //! The certificates by which the nodes of a cluster know each other.
 //!
-//! Each has the URI `klamm:node:ID` among its subject alternative names. A certificate without it is not that of a node,
-//! whoever has signed it. Nodes refuse the outdated forms of certificates that clients and listeners accept.
+//! A certificate identifies a node only if its subject alternative names include the URI `klamm:node:ID`, whichever CA
+//! is the issuer. Nodes refuse the outdated forms of certificates that clients and listeners accept.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The checks of a chain that Java makes and the TLS library omits.
 //!
 //! The library checks signatures, validity, basic constraints, extended key usage, and the constraints on alternative
-//! names. It ignores key usage, policies, and names that appear only in the subject.
+//! names. The library ignores key usage, policies, and names that appear only in the subject.
 
 use std::collections::BTreeSet;
 use std::fmt;
