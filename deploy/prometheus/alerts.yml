@@ -74,7 +74,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A disk of {{ $labels.instance }} has failed"
-          description: The replicas on the disk are offline. Replace the disk and start the node with an empty data directory; it copies its replicas from their leaders.
+          description: Replicas have stopped, and recover by themselves if the error passes. Otherwise replace the disk and start the node with an empty data directory; it copies its replicas from their leaders.
       - alert: KlammAlarm
         expr: increase(klamm_broker_alarms_total[1h]) > 0
         labels: {severity: warning}
@@ -94,6 +94,13 @@ groups:
         annotations:
           summary: Retention and compaction are suspended after a quorum recovery
           description: Check the topics' settings, then set klamm.recovery.hold to false.
+      - alert: KlammClockSkew
+        expr: klamm_clock_expiry_paused == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "No majority confirms the clock of {{ $labels.instance }}"
+          description: The node neither compacts nor deletes anything for its age. klamm doctor shows the clock skew.
       - alert: KlammDiskLow
         expr: klamm_broker_disk_level{level="low"} == 1
         for: 1m
@@ -180,6 +187,41 @@ groups:
         annotations:
           summary: "{{ $labels.group }} has stopped consuming {{ $labels.topic }}"
           description: The group has lag and has not committed for ten minutes. klamm group why shows what happened to its members.
+      - alert: KlammMemoryHigh
+        expr: klamm_node_resident_memory_bytes > 0.9 * klamm_node_memory_limit_bytes
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is close to its memory limit"
+          description: The kernel may kill the node. Its log lists the budgets at the start.
+      - alert: KlammResponseMemoryShort
+        expr: rate(klamm_kafka_response_memory_shortages_total[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} lacks memory for responses"
+          description: Consumers wait, and connections that do not read are closed.
+      - alert: KlammProducerStateFull
+        expr: rate(klamm_broker_producers_evicted_total[5m]) > 0 or rate(klamm_broker_producers_refused_total[5m]) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has too many producers"
+          description: Idle producers are forgotten early, or new producers have to wait.
+      - alert: KlammFileLimitLow
+        expr: rate(klamm_node_log_files_evicted_total[5m]) > 10
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps reopening its log files"
+          description: The open file limit is too low for the busy replicas, which slows them down.
+      - alert: KlammConnectionsRefused
+        expr: rate(klamm_kafka_connections_refused_total[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} refuses client connections"
+          description: A connection limit or quota is reached. The node's log names a limit.
       - alert: KlammCertificateExpiring
         expr: (klamm_certificate_expiry_timestamp - time() > 0) < 14 * 86400
         labels: {severity: warning}

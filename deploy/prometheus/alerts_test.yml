@@ -158,7 +158,7 @@ tests:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: A disk of a has failed
-              description: The replicas on the disk are offline. Replace the disk and start the node with an empty data directory; it copies its replicas from their leaders.
+              description: Replicas have stopped, and recover by themselves if the error passes. Otherwise replace the disk and start the node with an empty data directory; it copies its replicas from their leaders.
   - name: an alarm about a replica
     interval: 1m
     input_series:
@@ -318,6 +318,19 @@ tests:
             exp_annotations:
               summary: Retention and compaction are suspended after a quorum recovery
               description: Check the topics' settings, then set klamm.recovery.hold to false.
+  - name: KlammClockSkew fires only when the condition lasts
+    interval: 1m
+    input_series:
+      - {series: 'klamm_clock_expiry_paused{instance="a"}', values: '1x60'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: KlammClockSkew}
+      - eval_time: 40m
+        alertname: KlammClockSkew
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: No majority confirms the clock of a
+              description: The node neither compacts nor deletes anything for its age. klamm doctor shows the clock skew.
   - name: KlammPlanPaused fires only when the condition lasts
     interval: 1m
     input_series:
@@ -563,6 +576,53 @@ tests:
             exp_annotations:
               summary: a has found a missing or damaged object in the bucket
               description: Consumers cannot get past its records. The node's log names the object.
+  - name: a node outgrows its machine
+    interval: 1m
+    input_series:
+      - {series: 'klamm_node_resident_memory_bytes{instance="a"}', values: '95x20'}
+      - {series: 'klamm_node_memory_limit_bytes{instance="a"}', values: '100x20'}
+      - {series: 'klamm_kafka_response_memory_shortages_total{instance="a"}', values: '0+1x20'}
+      - {series: 'klamm_broker_producers_evicted_total{instance="a"}', values: '0x20'}
+      - {series: 'klamm_broker_producers_refused_total{instance="a"}', values: '0+1x20'}
+      - {series: 'klamm_node_log_files_evicted_total{instance="a"}', values: '0+1000x20'}
+      - {series: 'klamm_kafka_connections_refused_total{instance="a"}', values: '0+1x20'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: KlammResponseMemoryShort}
+      - eval_time: 20m
+        alertname: KlammMemoryHigh
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: a is close to its memory limit
+              description: The kernel may kill the node. Its log lists the budgets at the start.
+      - eval_time: 20m
+        alertname: KlammResponseMemoryShort
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: a lacks memory for responses
+              description: Consumers wait, and connections that do not read are closed.
+      - eval_time: 20m
+        alertname: KlammProducerStateFull
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: a has too many producers
+              description: Idle producers are forgotten early, or new producers have to wait.
+      - eval_time: 20m
+        alertname: KlammFileLimitLow
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: a keeps reopening its log files
+              description: The open file limit is too low for the busy replicas, which slows them down.
+      - eval_time: 20m
+        alertname: KlammConnectionsRefused
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: a refuses client connections
+              description: A connection limit or quota is reached. The node's log names a limit.
   - name: restore points stop
     interval: 1m
     input_series:

@@ -10,6 +10,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 SCRIPT = "scripts/write-figures"
 RESULTS = "crates/testing/faults/results.tsv"
+ENVIRONMENTS = "crates/testing/faults/environments.tsv"
 PERFORMANCE = "docs/reference/performance.md"
 RECORD = "docs/reference/failure-record.md"
 
@@ -18,7 +19,7 @@ class Figures(unittest.TestCase):
     def setUp(self):
         self.root = Path(tempfile.mkdtemp())
         self.addCleanup(shutil.rmtree, self.root)
-        for name in (SCRIPT, RESULTS, PERFORMANCE, RECORD, "README.md"):
+        for name in (SCRIPT, RESULTS, ENVIRONMENTS, PERFORMANCE, RECORD, "README.md"):
             (self.root / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(ROOT / name, self.root / name)
 

@@ -16,6 +16,8 @@ CAP_MIB = 400
 SETTINGS = {
     "offsets_topic_num_partitions": 2,
     "transaction_state_log_num_partitions": 2,
+    "memory_bytes_max": CAP_MIB << 20,
+    "response_memory_bytes_max": 16 << 20,
     "socket_request_bytes_max": 8 << 20,
     "request_memory_bytes_max": 16 << 20,
 }

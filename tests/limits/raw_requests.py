@@ -109,3 +109,9 @@ def with_many_entries(count: int) -> dict[str, bytes]:
         "AlterReplicaLogDirs": header(34, 1) + array([string("/") + partitions(b"")]),
         "AlterClientQuotas": header(49, 0) + array([array([]) + array([])] * count) + b"\0",
     }
+
+
+def fetch(topic: str, partitions: Sequence[int]) -> bytes:
+    """Reads from offset 0, with the sizes and the wait that Java and librdkafka have by default."""
+    wanted = [pack(">iqi", partition, 0, 1 << 20) for partition in partitions]
+    return header(1, 4) + pack(">iiiib", -1, 500, 1, 50 << 20, 0) + one_topic(topic, wanted)

@@ -97,8 +97,6 @@ const ALLOWED: &[(&str, &str)] = &[
          registry console control http-client allocator verify faults testkit",
     ),
     ("klamm-tests", ""),
-    // Takes the place of a dependency of openraft.
-    ("base2histogram", ""),
 ];
 
 /// The rows of the import table, with the full names of the packages.
@@ -135,7 +133,6 @@ pub const PLACES: &[(&str, &str)] = &[
     ("verify", "base core client"),
     ("cli", "base core storage client server verify"),
     ("testing", "base core storage client server verify"),
-    ("patches", ""),
 ];
 
 /// The crates in this folder make decisions: they may not do I/O, read the time or draw random numbers, even in tests.

@@ -8,14 +8,16 @@ use crate::files::{read, root, tracked};
 /// The folders that all others need come first. The `mod.rs` of a folder may use everything in the folder.
 const ROOMS: &[&str] = &[
     "clock",
-    "api",
     "metrics",
+    "memory",
+    "api",
     "pace",
     "data_threads",
     "disk_threads",
     "space",
     "access",
     "published_image",
+    "lobby",
     "closing",
     "connection_limit",
     "grpc",

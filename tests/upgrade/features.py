@@ -165,7 +165,13 @@ def describe(cluster: Cluster) -> dict[str, list[str]]:
         entries = ask(f"config describe --{owner} {name}")
         return values([entry for entry in entries if entry["source"] == owner], "name value")
 
-    plan, mirror = ask("cluster plan"), ask("mirror status old")
+    def mirror_with_ends() -> Any:
+        """After a failover, the log ends are briefly unknown."""
+        status = ask("mirror status old")
+        ends = [partition["end_offset"] for topic in status["topics"] for partition in topic["partitions"]]
+        return None not in ends and status
+
+    plan, mirror = ask("cluster plan"), until("the mirror's log ends", mirror_with_ends)
     mirrored = [{**topic, **partition} for topic in mirror["topics"] for partition in topic["partitions"]]
     return {
         SECTION: values(ask("quota list"), "entity quotas"),

@@ -51,7 +51,7 @@ def names():
 
 
 def pack(cluster, name):
-    """Archives the data directories of all nodes, which must have been stopped."""
+    """Archives the bucket and the data directories of all nodes, which must have been stopped."""
 
     def without_owner(member):
         member.uid = member.gid = 0
@@ -61,6 +61,7 @@ def pack(cluster, name):
     with tarfile.open(archive_of(name), "w:xz", preset=9) as archive:
         for number, node in cluster.nodes.items():
             archive.add(node.data, f"node-{number}/data", filter=without_owner)
+        archive.add(cluster.scratch / "bucket", "bucket", filter=without_owner)
 
 
 def unpack(cluster, name):

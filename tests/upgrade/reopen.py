@@ -8,6 +8,7 @@ import time
 
 import features
 import kept
+import storage
 from cluster import say, until
 from confluent_kafka import Consumer, Producer
 from contents import describe, differences, from_text
@@ -29,15 +30,21 @@ def reopen(klamm, name):
         # arrived.
         for snapshot in cluster.scratch.glob("node-*/data/idempotent-0/*.snapshot"):
             snapshot.unlink()
-        has_features = features.SECTION in expected
-        cluster.extra_settings = features.SETTINGS if has_features else ()
+        parts = [part for part in (features, storage) if part.SECTION in expected]
+        if features in parts:
+            cluster.extra_settings += features.SETTINGS
+        if storage in parts:
+            cluster.extra_settings += storage.settings(cluster)
         cluster.start_all()
-        lines = differences(expected, describe(cluster) | (features.describe(cluster) if has_features else {}))
+        found = describe(cluster)
+        for part in parts:
+            found |= part.describe(cluster)
+        lines = differences(expected, found)
         more = f"\n… and {len(lines) - LINES_SHOWN} more lines" if len(lines) > LINES_SHOWN else ""
         assert not lines, f"{name} does not open as it was written:\n" + "\n".join(lines[:LINES_SHOWN]) + more
         say(f"{sum(len(lines) for lines in expected.values())} lines in {len(expected)} sections are as {name} wrote them")
-        if has_features:
-            features.go_on(cluster)
+        for part in parts:
+            part.go_on(cluster)
         goes_on(cluster)
         for number, node in cluster.nodes.items():
             errors = [line for line in (node.folder / "log").read_text().splitlines() if " ERROR " in line]

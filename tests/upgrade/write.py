@@ -8,6 +8,7 @@ import threading
 
 import features
 import kept
+import storage
 from cluster import say, until
 from confluent_kafka import Consumer, ElectionType, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
@@ -196,6 +197,9 @@ def killed_while_it_writes(cluster, number):
     for load in loads:
         load.start()
     until("the load", lambda: all(load.acknowledged >= 5 for load in loads))
+    # A log defers its writes, and only a written batch can be torn.
+    segments = list(cluster.nodes[number].data.glob("torn-*/*.log"))
+    until("written batches", lambda: all(len(batches(segment.read_bytes())) > 1 for segment in segments))
     cluster.kill(number)
     enough = [load.acknowledged + 5 for load in loads]
     until("writes without the node", lambda: all(load.acknowledged >= count for load, count in zip(loads, enough)))
@@ -244,12 +248,13 @@ def tear(data, topic, partition, batch=-1):
 def write(cluster, name):
     cluster.retention_check_ms = kept.OFTEN
     # One small journal for each node keeps the archive small.
-    cluster.extra_settings = ("journal_bytes=2097152", "partition_threads=1", *features.SETTINGS)
+    cluster.extra_settings = ("journal_bytes=2097152", "partition_threads=1", *features.SETTINGS, *storage.settings(cluster))
     cluster.start_all()
     cluster.run("config", "alter", "--cluster", "log.retention.ms=-1", "group.initial.rebalance.delay.ms=0", "num.partitions=2")
     segments_that_go(cluster)
     groups_of_all_kinds(cluster)
     features.write(cluster)
+    storage.write(cluster)
     compacted(cluster)
     topics_of_all_kinds(cluster)
     for number, node in cluster.nodes.items():
@@ -259,7 +264,7 @@ def write(cluster, name):
     features.write_paused_plan(cluster)
     killed_while_it_writes(cluster, 3)
     cluster.run("cluster", "cordon", "1")
-    text = to_text(describe(cluster) | features.describe(cluster))
+    text = to_text(describe(cluster) | features.describe(cluster) | storage.describe(cluster))
     missing = [codec for codec in CODECS.values() if f", {codec}, checksum" not in text]
     assert not missing, f"no batch has codec {missing}"
     power_loss(cluster)

@@ -62,11 +62,12 @@ pub fn run(args: Args) -> Result<ExitCode, Failure> {
         crate::dev::obey()?;
     }
     raise_open_files();
+    let budgets = config.budgets();
+    budgets.log();
     // Sessions, Raft and the metadata stream must never wait for data traffic, so they have their own runtime and
     // threads.
     let control = runtime("klamm-control", 2)?;
-    let count = DataThreads::count_for(config.partition_threads);
-    let data = (0..count).map(|number| runtime(&format!("klamm-data-{number}"), 1));
+    let data = (0..budgets.data_threads).map(|number| runtime(&format!("klamm-data-{number}"), 1));
     let data: Vec<Runtime> = data.collect::<anyhow::Result<_>>()?;
     // With TLS, strangers can keep a thread busy. So it is none of those that Raft needs, nor one that a disk can hold
     // up: health checks must be answered even then.
@@ -299,6 +300,7 @@ fn served_by_http(config: &NodeConfig, bound: Option<&Bound>, console: Handle) -
         listener_certificates: bound.map(Bound::certificates).unwrap_or_default(),
         security: Arc::new(security.context("preparing TLS for the HTTP port")?),
         console_thread: Some(console),
+        budgets: Some(config.budgets()),
     })
 }
 

@@ -38,6 +38,7 @@ bucket:
 # An existing service account, such as one with a role for the bucket. Empty for the namespace's default.
 serviceAccountName: ""
 
+# A node sizes its buffers from the memory limit.
 # Avoid a CPU limit: a throttled node looks dead to the others.
 resources:
   requests:

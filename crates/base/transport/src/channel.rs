@@ -10,7 +10,7 @@ use tonic::transport::Endpoint;
 
 use crate::tcp::{Tcp, tcp};
 
-/// A connection attempt that takes longer is given up, so that a dead peer delays nobody.
+/// On a local network, a connection attempt that takes longer is given up, so that a dead peer delays nobody.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_millis(250);
 /// The largest HTTP/2 frame that is accepted. It is set on both sides, because the sender obeys the receiver.
 pub const FRAME_BYTES_MAX: u32 = 256 * 1024;
@@ -53,7 +53,6 @@ pub fn endpoint(address: &str) -> Result<Endpoint, BadAddress> {
     }
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|_| bad())?;
     Ok(endpoint
-        .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
         .max_frame_size(FRAME_BYTES_MAX)
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)

@@ -4,30 +4,38 @@
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use klamm_types::NodeId;
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::Service;
 
 use crate::channel::{self, BadAddress, endpoint};
 use crate::cut::Cuttable;
+use crate::kept::Kept;
 use crate::names::Name;
 use crate::network::{self, Network};
+use crate::round_trips::RoundTrips;
 use crate::tcp::{Tcp, tcp};
 use crate::tls::{self, Meant, NodeAddresses, NodeCertificates, NodeStream};
 use crate::traffic::{Traffic, Watched};
 
-/// Connects to other nodes. Clones share the certificates.
+/// The timeout of a connection that must open before the round trip is known.
+const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Connects to other nodes. Clones share the certificates, the kept connections and the round trips.
 #[derive(Clone, Default)]
 pub struct Dialer {
     /// `None`: without TLS.
     secured: Option<Arc<Secured>>,
     /// `None`: over TCP.
     network: Option<Arc<dyn Network>>,
+    kept: Arc<Kept>,
+    round_trips: RoundTrips,
 }
 
 struct Secured {
@@ -56,25 +64,30 @@ impl Dialer {
                 nodes,
                 told,
             })),
-            network: None,
+            ..Dialer::default()
         }
     }
 
     /// Connects over `network` instead of TCP, without TLS. [`Dialer::connector`] still uses TCP.
     pub fn over(network: Arc<dyn Network>) -> Dialer {
         Dialer {
-            secured: None,
             network: Some(network),
+            ..Dialer::default()
         }
     }
 
+    /// The round trips to the nodes that have a [kept](Dialer::kept) connection.
+    pub fn round_trips(&self) -> &RoundTrips {
+        &self.round_trips
+    }
+
     /// A channel that never uses TLS, and connects when it is first used.
-    pub fn lazy_plain(&self, address: &str) -> Result<Channel, BadAddress> {
-        let endpoint = endpoint(address)?;
-        Ok(match &self.network {
-            Some(network) => endpoint.connect_with_connector_lazy(network::connector(network, None, Arc::default())),
-            None => endpoint.connect_with_connector_lazy(tcp(channel::CONNECT_TIMEOUT).service()),
-        })
+    pub fn lazy_plain(&self, node: NodeId, address: &str) -> Result<Channel, BadAddress> {
+        let plain = Dialer {
+            secured: None,
+            ..self.clone()
+        };
+        Ok(plain.lazy_with(node, &endpoint(address)?, tcp(FIRST_CONNECT_TIMEOUT), Arc::default()))
     }
 
     /// Connects now, without TLS. `tcp` opens the connection, unless another network replaces TCP.
@@ -86,7 +99,7 @@ impl Dialer {
         match &self.network {
             Some(network) => {
                 endpoint
-                    .connect_with_connector(network::connector(network, None, Arc::default()))
+                    .connect_with_connector(network::connector(network, move || tcp.clone(), Arc::default()))
                     .await
             }
             None => endpoint.connect_with_connector(tcp.service()).await,
@@ -101,38 +114,43 @@ impl Dialer {
         }
     }
 
-    /// A channel that connects when it is first used, and again after each failure.
+    /// The shared channel to a node, for small calls. The channel stays connected, and its round trip is measured, until
+    /// nobody has asked for it for a minute. A call to a silent node may take seconds, so each call needs a deadline.
+    pub fn kept(&self, node: NodeId, address: &str) -> Result<Channel, BadAddress> {
+        self.kept.channel((node, address.to_owned()), &self.round_trips, || {
+            Ok(self.lazy_with(node, &endpoint(address)?, tcp(FIRST_CONNECT_TIMEOUT), Arc::default()))
+        })
+    }
+
+    /// Starts or continues to measure the round trip to a node. A malformed address is reported when it is used for a call.
+    pub fn track(&self, node: NodeId, address: &str) {
+        drop(self.kept(node, address));
+    }
+
+    /// A new channel that connects when it is first used, and again after each failure.
     pub fn lazy(&self, node: NodeId, address: &str) -> Result<Channel, BadAddress> {
-        if self.secured.is_none() {
-            return self.lazy_plain(address);
-        }
-        let connector = self.connector(node, tcp(channel::CONNECT_TIMEOUT), b"", Arc::default());
-        Ok(endpoint(address)?.connect_with_connector_lazy(connector))
+        Ok(self.lazy_with(node, &endpoint(address)?, tcp(channel::CONNECT_TIMEOUT), Arc::default()))
     }
 
     /// A channel for messages that may be large, and the traffic that counts its bytes.
     pub fn lazy_watched(&self, node: NodeId, address: &str) -> Result<(Channel, Arc<Traffic>), BadAddress> {
         let (endpoint, traffic) = (endpoint(address)?, Arc::new(Traffic::default()));
-        if let Some(network) = &self.network {
-            let connector = network::connector(network, Some(channel::SEND_BUFFER_BYTES), Arc::clone(&traffic));
-            return Ok((endpoint.connect_with_connector_lazy(connector), traffic));
+        let tcp = channel::tcp_with_small_buffer(&endpoint);
+        Ok((self.lazy_with(node, &endpoint, tcp, Arc::clone(&traffic)), traffic))
+    }
+
+    fn lazy_with(&self, node: NodeId, endpoint: &Endpoint, tcp: Tcp, traffic: Arc<Traffic>) -> Channel {
+        match &self.network {
+            Some(network) => {
+                endpoint.connect_with_connector_lazy(network::connector(network, self.options(node, tcp), traffic))
+            }
+            None => endpoint.connect_with_connector_lazy(self.connector(node, tcp, b"", traffic)),
         }
-        let connector = self.connector(
-            node,
-            channel::tcp_with_small_buffer(&endpoint),
-            b"",
-            Arc::clone(&traffic),
-        );
-        Ok((endpoint.connect_with_connector_lazy(connector), traffic))
     }
 
     /// Connects now.
     pub async fn connect(&self, node: NodeId, endpoint: &Endpoint) -> Result<Channel, tonic::transport::Error> {
-        if self.secured.is_none() {
-            return self.connect_plain(endpoint, tcp(channel::CONNECT_TIMEOUT)).await;
-        }
-        let connector = self.connector(node, tcp(channel::CONNECT_TIMEOUT), b"", Arc::default());
-        endpoint.connect_with_connector(connector).await
+        Ok(self.connect_watched(node, endpoint).await?.0)
     }
 
     /// Connects now, and counts the channel's bytes.
@@ -142,20 +160,23 @@ impl Dialer {
         endpoint: &Endpoint,
     ) -> Result<(Channel, Arc<Traffic>), tonic::transport::Error> {
         let traffic = Arc::new(Traffic::default());
+        let tcp = channel::tcp_with_small_buffer(endpoint);
         if let Some(network) = &self.network {
-            let connector = network::connector(network, Some(channel::SEND_BUFFER_BYTES), Arc::clone(&traffic));
+            let connector = network::connector(network, self.options(node, tcp), Arc::clone(&traffic));
             return Ok((endpoint.connect_with_connector(connector).await?, traffic));
         }
-        let connector = self.connector(
-            node,
-            channel::tcp_with_small_buffer(endpoint),
-            b"",
-            Arc::clone(&traffic),
-        );
+        let connector = self.connector(node, tcp, b"", Arc::clone(&traffic));
         Ok((endpoint.connect_with_connector(connector).await?, traffic))
     }
 
-    /// Makes the connections of a channel to `node`. `preface` is sent before TLS begins.
+    /// Computes the options anew for each connection, because a channel outlives many measurements.
+    fn options(&self, node: NodeId, tcp: Tcp) -> impl Fn() -> Tcp + Send + use<> {
+        let round_trips = self.round_trips.clone();
+        move || tcp.towards(node, &round_trips)
+    }
+
+    /// Makes the connections of a channel to `node`. `preface` is sent before TLS begins. The timeout of `tcp` includes
+    /// the handshake, and grows with the round trip.
     pub fn connector(
         &self,
         node: NodeId,
@@ -164,19 +185,21 @@ impl Dialer {
         traffic: Arc<Traffic>,
     ) -> impl Service<Uri, Response = Dialled, Error = io::Error, Future: Send> + Send + 'static + use<> {
         let secured = self.secured.clone();
+        let options = self.options(node, tcp);
         tower::service_fn(move |uri: Uri| {
             let (secured, traffic) = (secured.clone(), Arc::clone(&traffic));
             let host = uri.host().unwrap_or_default().to_owned();
-            let dialling = tcp.clone().connect(uri);
-            async move {
-                let mut stream = dialling.await.map_err(io::Error::other)?.into_inner();
+            let tcp = options();
+            let opening = timeout(tcp.timeout, async move {
+                let mut stream = tcp.connect(uri).await.map_err(io::Error::other)?.into_inner();
                 stream.write_all(preface).await?;
                 let stream = match secured {
                     None => NodeStream::Plain(Watched::new(stream, traffic)),
                     Some(secured) => secured.connect(stream, traffic, node, host).await?,
                 };
                 Ok(TokioIo::new(stream))
-            }
+            });
+            async move { opening.await? }
         })
     }
 }

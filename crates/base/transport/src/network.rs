@@ -6,9 +6,11 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::timeout;
 use tonic::transport::Uri;
 use tower::Service;
 
+use crate::tcp::Tcp;
 use crate::traffic::{Traffic, Watched};
 
 /// A network that stands in for TCP and DNS; see [`crate::Dialer::over`].
@@ -26,14 +28,16 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 type Counted = TokioIo<Watched<Box<dyn Socket>>>;
 
 /// Opens a channel's connections on `network`, and counts their bytes in `traffic`.
-pub(crate) fn connector(
+pub(crate) fn connector<F: Fn() -> Tcp + Send + 'static>(
     network: &Arc<dyn Network>,
-    send_buffer_bytes: Option<usize>,
+    options: F,
     traffic: Arc<Traffic>,
-) -> impl Service<Uri, Response = Counted, Error = io::Error, Future: Send> + Send + 'static + use<> {
+) -> impl Service<Uri, Response = Counted, Error = io::Error, Future: Send> + Send + 'static + use<F> {
     let network = Arc::clone(network);
     tower::service_fn(move |uri: Uri| {
-        let (connecting, traffic) = (network.connect(uri, send_buffer_bytes), Arc::clone(&traffic));
-        async move { Ok(TokioIo::new(Watched::new(connecting.await?, traffic))) }
+        let tcp = options();
+        let connecting = timeout(tcp.timeout, network.connect(uri, tcp.send_buffer_bytes));
+        let traffic = Arc::clone(&traffic);
+        async move { Ok(TokioIo::new(Watched::new(connecting.await??, traffic))) }
     })
 }

@@ -3,6 +3,8 @@
 //!
 //! A name may resolve slowly, or to the address of an earlier process. So a process is *located* while it is healthy, and
 //! a probe goes to the addresses at which the process identified itself then.
+//!
+//! The times below are for a local network, and grow with the measured round trip.
 
 use std::error::Error;
 use std::io;
@@ -81,14 +83,16 @@ pub async fn probe(dialer: &Dialer, address: &str, expected: Expected, process: 
             sleep(INTERVAL).await;
         }
     };
-    timeout(TIMEOUT, asked).await.unwrap_or(Probed::NoAnswer)
+    timeout(TIMEOUT + dialer.round_trips().allowance(expected.node), asked)
+        .await
+        .unwrap_or(Probed::NoAnswer)
 }
 
 /// Whether `address` leads to this process now. If so, later probes of the process need no lookup.
 pub async fn locate(dialer: &Dialer, address: &str, expected: Expected, incarnation: Incarnation) -> bool {
     let name = dialer.name(address);
     let found = async {
-        let endpoint = endpoint(address).ok()?.connect_timeout(LOCATE_TIMEOUT);
+        let endpoint = endpoint(address).ok()?;
         let resolved = match &name {
             Some(name) => name.resolve().await.ok()?,
             None => Vec::new(),
@@ -96,7 +100,8 @@ pub async fn locate(dialer: &Dialer, address: &str, expected: Expected, incarnat
         let connection = connect(dialer, &endpoint, &resolved).await.ok()?;
         (identify(connection, expected).await? == incarnation).then_some(resolved)
     };
-    let Ok(Some(addresses)) = timeout(LOCATE_TIMEOUT, found).await else {
+    let limit = LOCATE_TIMEOUT + dialer.round_trips().allowance(expected.node);
+    let Ok(Some(addresses)) = timeout(limit, found).await else {
         return false;
     };
     if let Some(name) = name {
@@ -115,7 +120,7 @@ pub fn is_located(dialer: &Dialer, address: &str, incarnation: Incarnation) -> b
 async fn ask(dialer: &Dialer, endpoint: &Endpoint, resolved: &[SocketAddr], expected: Expected) -> Probed {
     loop {
         let next = Instant::now() + INTERVAL;
-        match knock(dialer, endpoint, resolved).await {
+        match knock(dialer, endpoint, resolved, dialer.round_trips().to(expected.node)).await {
             Knocked::Silence => return Probed::NoAnswer,
             Knocked::Refused => return Probed::Refused,
             Knocked::Opened(connection) => {
@@ -136,11 +141,11 @@ enum Knocked {
     Silence,
 }
 
-async fn knock(dialer: &Dialer, endpoint: &Endpoint, resolved: &[SocketAddr]) -> Knocked {
+async fn knock(dialer: &Dialer, endpoint: &Endpoint, resolved: &[SocketAddr], round_trip: Duration) -> Knocked {
     let mut attempts = FuturesUnordered::new();
-    let mut next = interval(INTERVAL);
+    let mut next = interval(INTERVAL + round_trip / 2);
     next.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut silence = pin!(sleep(SILENCE_MAX));
+    let mut silence = pin!(sleep(SILENCE_MAX + round_trip * 3));
     loop {
         // What has arrived is seen before the time is, in case this process was late itself.
         tokio::select! {
@@ -243,7 +248,13 @@ mod tests {
     }
 
     async fn knocked(address: SocketAddr) -> Knocked {
-        knock(&Dialer::default(), &endpoint(&address.to_string()).unwrap(), &[]).await
+        knock(
+            &Dialer::default(),
+            &endpoint(&address.to_string()).unwrap(),
+            &[],
+            Duration::ZERO,
+        )
+        .await
     }
 
     #[tokio::test]

@@ -6,16 +6,18 @@ use std::time::Duration;
 
 use hyper_util::client::legacy::connect::{HttpConnector, dns};
 use hyper_util::rt::TokioIo;
+use klamm_types::NodeId;
 use tonic::transport::Uri;
 use tower::{Service, ServiceExt};
 
 use crate::cut::{self, Cuttable, Failure};
 use crate::names::Name;
+use crate::round_trips::RoundTrips;
 
 /// The options of a TCP connection.
 #[derive(Clone, Debug)]
 pub struct Tcp {
-    timeout: Duration,
+    pub(crate) timeout: Duration,
     pub(crate) send_buffer_bytes: Option<usize>,
     /// Replaces the lookup of the host name.
     pub(crate) addresses: Option<Vec<SocketAddr>>,
@@ -31,6 +33,17 @@ pub fn tcp(timeout: Duration) -> Tcp {
 }
 
 impl Tcp {
+    /// These options for the current distance of a node.
+    pub(crate) fn towards(&self, node: NodeId, round_trips: &RoundTrips) -> Tcp {
+        // Linux doubles the size of the buffer.
+        let in_flight = round_trips.bytes_in_flight(node) as usize / 2;
+        Tcp {
+            timeout: self.timeout + round_trips.allowance(node),
+            send_buffer_bytes: self.send_buffer_bytes.map(|bytes| bytes + in_flight),
+            addresses: self.addresses.clone(),
+        }
+    }
+
     pub(crate) fn service(
         self,
     ) -> impl Service<Uri, Response = TokioIo<Cuttable>, Error = Failure, Future: Send> + Send {

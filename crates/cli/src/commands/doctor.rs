@@ -1,9 +1,11 @@
 //! `klamm doctor`: checks step by step what a client would meet when connecting from this machine, and then the
-//! cluster's disks, bucket, partitions, backups, queues and mirrors.
+//! cluster's disks, bucket, clocks, partitions, backups, queues and mirrors.
 //!
 //! The most common problem is that brokers advertise an address that clients cannot reach.
 
+mod clocks;
 mod storage;
+mod writes;
 
 use std::error::Error;
 use std::net::IpAddr;
@@ -102,8 +104,10 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
     let live = cluster.brokers.iter().filter(|broker| !broker.fenced);
     let buckets = join_all(live.map(|broker| storage::check_bucket(&admin, broker.id))).await;
     findings.extend(buckets.into_iter().flatten());
+    findings.extend(clocks::check(&admin, &cluster.brokers).await);
     findings.push(check_controller(&admin).await);
     findings.push(check_partitions(&admin).await);
+    findings.extend(writes::check(&admin).await);
     match admin.find_problems().await {
         Ok(problems) => findings.extend(problems.into_iter().map(Finding::from)),
         Err(error) => findings.push(Finding::wrong(
@@ -281,13 +285,13 @@ async fn check_partitions(admin: &Admin) -> Finding {
             Level::Warning,
             "partitions",
             text,
-            "a broker is down or lagging; see `klamm cluster describe`",
+            "a replica is down, stopped or lagging; see `klamm cluster describe` and `klamm topic why`",
         ),
         _ => Finding::wrong(
             Level::Bad,
             "partitions",
             text,
-            "start the brokers that hold these partitions; see `klamm topic describe`",
+            "see `klamm topic describe` and `klamm topic why`",
         ),
     }
 }

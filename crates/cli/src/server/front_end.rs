@@ -15,6 +15,7 @@ pub(super) fn settings(config: &NodeConfig) -> anyhow::Result<Settings> {
         listener_settings(config, listener).context(context)
     });
     let overrides = config.max_connections_per_ip_overrides.iter();
+    let budgets = config.budgets();
     Ok(Settings {
         listeners: listeners.collect::<anyhow::Result<_>>()?,
         access: config.access_settings(),
@@ -22,10 +23,16 @@ pub(super) fn settings(config: &NodeConfig) -> anyhow::Result<Settings> {
         connections_of_hosts_max: overrides
             .map(|limit| (limit.host.clone(), limit.connections_max))
             .collect(),
-        connections_max: config.connections_max,
+        connections_max: budgets.connections,
+        refusals_max: budgets.pending_connections,
+        socket_memory_bytes_max: budgets.socket_bytes,
         connections_per_second_max: creation_rate(config),
-        request_bytes_max: config.socket_request_bytes_max,
-        request_memory_bytes_max: config.request_memory_bytes_max,
+        request_bytes_max: budgets.largest_request_bytes,
+        request_entries_max: budgets.request_entries,
+        request_memory_bytes_max: budgets.request_bytes,
+        response_memory_bytes_max: budgets.response_bytes,
+        fetch_bytes_max: config.fetch_max_bytes,
+        fetch_sessions_memory_bytes_max: budgets.fetch_session_bytes,
         idle_max: Duration::from_millis(config.connections_idle_ms_max),
         fetch_sessions_max: config.max_incremental_fetch_session_cache_slots,
         share_sessions_max: config.group_share_max_share_sessions,

@@ -218,3 +218,31 @@ async fn the_settings_say_where_to_ask() {
     stream.read_to_string(&mut answer).unwrap();
     assert!(answer.starts_with("HTTP/1.1 405 "), "{answer}");
 }
+
+#[tokio::test]
+async fn a_stopped_replica_is_named_as_the_cause_until_it_recovers() {
+    let (mut nodes, _folder) = fleet((1..=2).map(|id| Member::new(id, Roles::Both)).collect());
+    nodes.start_all().await.unwrap();
+    let (bootstrap, obstacle) = (nodes.bootstrap(), nodes.data(2).join("pay-0"));
+    std::fs::write(&obstacle, "").unwrap();
+    klamm(&[
+        "-b",
+        &bootstrap,
+        "topic",
+        "create",
+        "pay",
+        "--partitions",
+        "1",
+        "--replication-factor",
+        "2",
+    ])
+    .good();
+    let cause = "BAD   writes: refused by pay-0: 1 in sync, but min.insync.replicas is 2; the replica on broker 2 has \
+                 stopped (disk error: Not a directory";
+    let done = until(|| doctor(&bootstrap, "table"), |done| done.stdout.contains(cause)).await;
+    assert_eq!(done.code, 5);
+
+    std::fs::remove_file(obstacle).unwrap();
+    until(|| doctor(&bootstrap, "table"), |done| !done.stdout.contains("writes:")).await;
+    klamm_with("a\n", &["-b", &bootstrap, "produce", "pay"]).good();
+}

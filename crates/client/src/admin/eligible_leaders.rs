@@ -8,7 +8,7 @@ use klamm_wire::describe_topic_partitions_request::{Cursor, TopicRequest};
 
 use super::{Admin, AdminError, Kind, accept, decode};
 
-const PARTITIONS_PER_PAGE: i32 = 2000;
+pub(super) const PARTITIONS_PER_PAGE: i32 = 2000;
 
 /// The replicas outside a partition's ISR that are candidates for leadership.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +31,7 @@ impl Admin {
         loop {
             let request = DescribeTopicPartitionsRequest {
                 topics: vec![TopicRequest { name: topic }],
+                include_write_obstacles: false,
                 response_partition_limit: PARTITIONS_PER_PAGE,
                 cursor: Some(Cursor {
                     topic_name: topic,

@@ -31,6 +31,7 @@ macro_rules! states {
 mod access;
 mod backups;
 mod batches;
+mod clocks;
 mod cluster;
 mod configs;
 mod deleted_topics;
@@ -54,6 +55,7 @@ mod tiers;
 mod topics;
 mod transactions;
 mod users;
+mod write_obstacles;
 
 use std::time::Duration;
 
@@ -66,6 +68,7 @@ pub use access::{AccessRule, AccessRuleFilter, CLUSTER_NAME, Operation, PatternT
 pub use backups::{BackupStatus, NewestRestorePoint, RestorePoint};
 #[doc(hidden)]
 pub use batches::FetchedBatches;
+pub use clocks::NodeClock;
 pub use cluster::{
     ApiVersions, ClusterBroker, ClusterDescription, LogDirDescription, LogDirReplica, QuorumDescription, QuorumNode,
     QuorumReplica, Voter,
@@ -93,6 +96,7 @@ pub use tiers::{PartitionTiers, TierOffsets};
 pub use topics::{CreateMode, CreatedTopic, NewTopic, PartitionDescription, TopicDescription, TopicListing};
 pub use transactions::{ProducerDescription, TransactionDescription, TransactionListing, TransactionState};
 pub use users::{CredentialDescription, UserDescription};
+pub use write_obstacles::WriteObstacle;
 
 use crate::client::{Client, check};
 use crate::consumer::group::find_coordinator;

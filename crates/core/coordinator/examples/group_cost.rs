@@ -100,6 +100,7 @@ fn beat(shard: &mut Shard, moment: Moment, number: u64, request: ConsumerHeartbe
     let at = shard::At {
         moment,
         wall: Timestamp(i64::try_from(moment.0 / 1000).unwrap_or(0)),
+        pauses_expiry: false,
         draw: u128::from(number),
     };
     let begin = std::time::Instant::now();

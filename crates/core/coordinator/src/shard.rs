@@ -34,6 +34,8 @@ const SHARE_TOMBSTONES_PER_TICK_MAX: usize = 128;
 pub struct At {
     pub moment: Moment,
     pub wall: Timestamp,
+    /// No majority confirms the wall clock, so no stored time may make anything expire.
+    pub pauses_expiry: bool,
     /// New for every event; member ids are built from it.
     pub draw: u128,
 }

@@ -39,6 +39,7 @@ impl Bench {
         let mut shard = Shard::new(settings.clone(), topics.clone());
         let at = At {
             wall: Timestamp(WALL),
+            pauses_expiry: false,
             ..At::default()
         };
         shard.start(at);

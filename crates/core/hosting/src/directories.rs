@@ -109,6 +109,12 @@ impl Directories {
         }
     }
 
+    /// The name of a directory that is neither released nor being renamed.
+    pub fn settled_name(&self, id: TopicPartition) -> Option<Arc<str>> {
+        let directory = self.directories.get(&id)?;
+        (!directory.is_released && directory.renaming_to.is_none()).then(|| Arc::clone(&directory.name))
+    }
+
     pub fn is_reserved(&self, id: TopicPartition) -> bool {
         self.directories.get(&id).is_some_and(|directory| directory.is_reserved)
     }

@@ -25,7 +25,7 @@ use klamm_types::{BrokerEpoch, DirectoryId, NodeId, PartitionId, TopicId, TopicP
 use crate::directories::{RenameOutcome, directory_name};
 use crate::directory_move::Placement;
 use crate::rates::{Rates, ThrottleRules};
-use crate::view::{RecentViews, access_of, replication_settings, tier_of, view_of};
+use crate::view::{RecentViews, access_of, demand_for, replication_settings, tier_of, view_of};
 use disks::Disks;
 
 pub use disks::{FoundLog, Switched};
@@ -188,7 +188,10 @@ impl Roster {
             others.extend(&self.moving);
         }
         self.compare_each(&mut pass, others);
-        if changes_views_of_brokers(&delta) || (rates.leader, rates.follower) != (old_rates.leader, old_rates.follower)
+        let is_upgraded = image.has_log_reports() && !before.has_log_reports() && !is_first;
+        if changes_views_of_brokers(&delta)
+            || is_upgraded
+            || (rates.leader, rates.follower) != (old_rates.leader, old_rates.follower)
         {
             self.compare_unchanged(&mut pass, &before);
         }
@@ -220,6 +223,14 @@ impl Roster {
     pub fn renamed(&mut self, directory: DirectoryId, id: TopicPartition, outcome: RenameOutcome) -> Vec<Order> {
         let waiting = self.disks.names(directory).end_rename(id, outcome);
         self.retry_names(waiting)
+    }
+
+    /// The orders for another attempt at a replica whose log could not be opened. `None` while its directory is busy.
+    pub fn host_again(&mut self, id: TopicPartition) -> Option<Vec<Order>> {
+        let entry = self.replicas.get(&id).filter(|entry| !entry.is_deferred)?;
+        let name = self.disks.names(entry.directory).settled_name(id)?;
+        let host = Order::Host(NamedPartition { id, name }, entry.view.clone()?);
+        Some([host].into_iter().chain(self.waiting_move(id)).collect())
     }
 
     fn retry_names(&mut self, waiting: BTreeSet<TopicPartition>) -> Vec<Order> {
@@ -372,6 +383,7 @@ impl Roster {
                 .and_then(|mirrored| mirrored.sealing_epoch),
             tier: tier_of(pass.image, id),
             is_changing_directory: pass.image.directory_target(id, self.node).is_some(),
+            log_demand: pass.image.log_request(topic, state, self.node).map(demand_for),
             ..view_of(pass.image, state, configured.settings)
         };
         let entry = self.replicas.get_mut(&id);

@@ -83,8 +83,8 @@ pub enum Event {
     RoundFailed,
     /// The journal needs the space of this partition's batches, or the partition has become idle.
     SyncDue(TopicPartition),
-    Synced(TopicPartition),
-    SyncFailed(TopicPartition),
+    /// After a failure the log stays unsynced, so the journal keeps its batches.
+    SyncEnded(TopicPartition),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,11 +95,11 @@ pub enum Effect {
     Flush(FlushOrder),
     /// Write the backlogs of [`Scheduler::round`] to the journal. One of the three round events MUST follow.
     WriteRound,
-    /// Sync the segments in the background. `Synced` or `SyncFailed` MUST follow.
+    /// Sync the segments in the background. `SyncEnded` MUST follow.
     Sync(TopicPartition),
     /// The journal may overwrite this partition's batches.
     Forget(TopicPartition),
-    /// Stop writing to the journal. Its content must stay for the next start.
+    /// Stop writing to the journal. Its content must stay until the segments are synced.
     CloseJournal,
 }
 
@@ -155,15 +155,8 @@ impl Scheduler {
                 self.abandon_round(logs, effects);
             }
             Event::SyncDue(partition) => self.sync(now, partition, logs(partition), effects),
-            Event::Synced(partition) => {
+            Event::SyncEnded(partition) => {
                 self.syncing.remove(&partition);
-            }
-            Event::SyncFailed(partition) => {
-                self.syncing.remove(&partition);
-                // The journal may have the only durable copy of the log's newest batches.
-                if logs(partition) != LogState::Gone {
-                    self.close_journal(effects);
-                }
             }
         }
     }

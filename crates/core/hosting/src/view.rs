@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use klamm_metadata::Image;
 use klamm_metadata::config::TopicConfig;
-use klamm_metadata::image::PartitionState;
+use klamm_metadata::image::{LogRequest, PartitionState};
 use klamm_metadata::mirror::Phase;
-use klamm_replication::{Access, BrokerState, BrokerView, FlushLimits, PartitionView, Settings, Tier};
+use klamm_replication::{Access, BrokerState, BrokerView, FlushLimits, LogDemand, PartitionView, Settings, Tier};
 use klamm_types::TopicPartition;
 
 /// Covers the orders in which a few brokers can hold a partition's replicas.
@@ -91,7 +91,14 @@ pub fn tier_of(image: &Image, id: TopicPartition) -> Option<Tier> {
     })
 }
 
-/// One partition of an image, without throttles, mirror state and tier.
+pub(crate) fn demand_for(request: LogRequest) -> LogDemand {
+    match request {
+        LogRequest::Recovery | LogRequest::Election => LogDemand::Now,
+        LogRequest::Takeover => LogDemand::IfCutOff,
+    }
+}
+
+/// One partition of an image, without throttles, mirror state, tier and log demand.
 pub fn view_of(image: &Image, state: &PartitionState, settings: Settings) -> PartitionView {
     let brokers = state.replicas.iter().filter_map(|&node| {
         let broker = image.broker(node)?;
@@ -104,6 +111,10 @@ pub fn view_of(image: &Image, state: &PartitionState, settings: Settings) -> Par
     });
     let replicas = state.replicas.iter().copied();
     let full = replicas.filter(|&node| image.is_replica_full(state, node));
+    let reporters = state.reported_logs.iter().map(|log| log.broker);
+    let cut_off = reporters.filter(|&node| {
+        state.elr.contains(&node) && image.may_replica_lead(state, node) && !image.is_replica_full(state, node)
+    });
     let min_insync_replicas = state.min_isr(i32::try_from(settings.min_insync_replicas).unwrap_or(i32::MAX));
     PartitionView {
         replicas: state.replicas.clone(),
@@ -120,6 +131,8 @@ pub fn view_of(image: &Image, state: &PartitionState, settings: Settings) -> Par
         sealing_epoch: None,
         is_changing_directory: false,
         tier: None,
+        log_demand: None,
+        cut_off: cut_off.collect(),
         settings: Settings {
             min_insync_replicas,
             ..settings

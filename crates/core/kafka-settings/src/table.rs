@@ -72,6 +72,7 @@ pub const TABLE: &[(Class, &str)] = &[
     (Node,
         "replica.selector.class controller.quorum.fetch.timeout.ms max.connections.per.ip.overrides max.connection.creation.rate \
          super.users allow.everyone.if.no.acl.found max.connections.per.ip max.incremental.fetch.session.cache.slots \
+         fetch.max.bytes \
          offset.metadata.max.bytes offsets.commit.timeout.ms offsets.retention.check.interval.ms offsets.retention.minutes \
          offsets.topic.num.partitions offsets.topic.replication.factor transaction.max.timeout.ms \
          transaction.state.log.num.partitions transaction.state.log.replication.factor transactional.id.expiration.ms \
@@ -123,7 +124,7 @@ pub const TABLE: &[(Class, &str)] = &[
          KAFKA_ENABLE_KRAFT"),
     (NoEffect("Klamm has its own threads, buffers and queues"),
         "background.threads num.io.threads num.network.threads num.recovery.threads.per.data.dir queued.max.requests \
-         socket.* *.purgatory.purge.interval.requests fetch.max.bytes max.request.partition.size.limit"),
+         socket.* *.purgatory.purge.interval.requests max.request.partition.size.limit"),
     (NoEffect("these safeguards are always on"),
         "controlled.shutdown.enable eligible.leader.replicas.enable offsets.commit.required.acks \
          transaction.partition.verification.enable"),

@@ -42,6 +42,9 @@ pub const STORAGE_LEVEL: u32 = SAFEGUARDS_LEVEL;
 /// From this level on, the cluster can have streams groups and their settings.
 pub const STREAMS_LEVEL: u32 = SAFEGUARDS_LEVEL;
 
+/// From this level on, a partition keeps the log ends that its replicas report for an election.
+pub const LOG_REPORTS_LEVEL: u32 = 10;
+
 /// A metadata level, and what it adds to the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Level {
@@ -96,6 +99,10 @@ pub const LEVELS: &[Level] = &[
         number: SAFEGUARDS_LEVEL,
         adds: "restoring deleted topics, undoing offset resets, mirrors' exclusions and revocable ACLs, several data \
                directories, tiered storage, backups, streams groups, and backoff and key order in share groups",
+    },
+    Level {
+        number: LOG_REPORTS_LEVEL,
+        adds: "unclean elections that compare logs, and the replacement of unreachable leaders",
     },
 ];
 

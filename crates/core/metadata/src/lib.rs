@@ -15,6 +15,7 @@
 //! * [`core`]: the controller as one `step` function: sessions, probes, and one proposal at a time.
 
 pub mod access;
+pub mod clocks;
 pub mod config;
 pub mod core;
 pub mod decide;

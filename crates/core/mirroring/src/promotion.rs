@@ -51,6 +51,9 @@ pub struct Observed {
     pub source_end: Offset,
     /// The source's last stable offset.
     pub source_stable: Offset,
+    /// The start of an open transaction in the copy, if the source has deleted all its records. The last stable offset
+    /// never lies below the log start, so it hides such a transaction.
+    pub hidden_transaction: Option<Offset>,
     /// The source's OffsetForLeaderEpoch response for [`last_copied_epoch`]. `None` if there is no such epoch, or if
     /// the source cannot tell.
     pub epoch_end: Option<(LeaderEpoch, Offset)>,
@@ -118,6 +121,16 @@ fn expected_epoch_end(epochs: &[SourceEpoch], copied: Offset) -> Option<(LeaderE
     Some((LeaderEpoch(epochs[index].epoch), end))
 }
 
+impl Observed {
+    fn open_transaction(&self) -> Option<Offset> {
+        if self.source_stable < self.source_end {
+            return Some(self.source_stable);
+        }
+        // A copy that lags may only lack the marker.
+        self.hidden_transaction.filter(|_| self.copied == self.source_end)
+    }
+}
+
 impl Promotion {
     pub fn new(waits: Waits) -> Promotion {
         Promotion {
@@ -154,11 +167,14 @@ impl Promotion {
         if now.since(*self.quiet_since.get_or_insert(now)) < self.waits.quiet {
             return Step::Wait;
         }
-        if let Some(seen) = partitions.iter().find(|seen| seen.source_stable < seen.source_end) {
+        if let Some((seen, start)) = partitions
+            .iter()
+            .find_map(|seen| Some((seen, seen.open_transaction()?)))
+        {
             return Step::Refuse(format!(
                 "A transaction is open in {}-{} at the source, from offset {}. Promote again after it has ended or \
                  timed out.",
-                seen.topic, seen.partition, seen.source_stable
+                seen.topic, seen.partition, start
             ));
         }
         if partitions.iter().any(|seen| seen.copied < seen.source_end) {
@@ -224,6 +240,7 @@ mod tests {
             copied: Offset(copied),
             source_end: Offset(end),
             source_stable: Offset(end),
+            hidden_transaction: None,
             epoch_end: Some((LeaderEpoch(4), Offset(end))),
             stored: MirroredPartition {
                 source_epochs: vec![SourceEpoch {
@@ -266,13 +283,15 @@ mod tests {
 
     #[test]
     fn an_open_transaction_or_a_truncated_source_refuses() {
-        let [mut open, mut rewritten, mut older, mut unreported] = std::array::from_fn(|_| seen(7, 7));
+        let [mut open, mut hidden, mut rewritten, mut older, mut unreported] = std::array::from_fn(|_| seen(7, 7));
         open[0].source_stable = Offset(5);
+        hidden[0].hidden_transaction = Some(Offset(3));
         rewritten[0].epoch_end = Some((LeaderEpoch(4), Offset(5)));
         older[0].epoch_end = Some((LeaderEpoch(3), Offset(7)));
         unreported[0].stored.source_epochs.clear();
         for (observed, reason) in [
             (open, "from offset 5"),
+            (hidden, "from offset 3"),
             (rewritten, "truncated"),
             (older, "truncated"),
             (unreported, "has not reported"),

@@ -12,6 +12,7 @@ use klamm_types::{
 use crate::event::{
     AlterAttempt, AppendId, FlushId, Generation, RequestId, SubscribeAnswer, SubscriptionNumber, VerificationAttempt,
 };
+use crate::io_fault::IoFault;
 use crate::producers::ProducerTable;
 use crate::throttle::{Throttle, ThrottleUse};
 use crate::tier::TierStart;
@@ -69,6 +70,18 @@ pub enum ReplaceReason {
     SlowDisk,
     /// It was elected in an epoch that it has already led or that its log already contains.
     EpochSpent,
+    /// It has no follower left, and eligible replicas report that they get no records from it.
+    Unreachable,
+}
+
+/// Where the log of a working replica ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogReport {
+    pub leader_epoch: LeaderEpoch,
+    pub last_epoch: LeaderEpoch,
+    pub end: Offset,
+    /// The replica has waited for twice `replica.lag.time.max.ms`.
+    pub is_overdue: bool,
 }
 
 /// A problem that an operator must investigate.
@@ -102,7 +115,7 @@ pub enum Role {
         leader: NodeId,
         leader_epoch: LeaderEpoch,
     },
-    /// The disk failed; only a restart of the replica helps.
+    /// An I/O error has stopped the replica until its log has been recovered.
     Stopped,
 }
 
@@ -304,7 +317,12 @@ pub enum Effect {
     },
     /// Ask the controller to remove this replica from ISR and ELR because its disk failed. Repeated until an image
     /// shows it.
-    ReportDiskFailure,
+    ReportDiskFailure(IoFault),
+    /// Send this report to the controller. Repeated while the image asks for it.
+    ReportLog(LogReport),
+    /// Recover the log of this stopped replica as after a crash, and answer with [`crate::Event::Reopened`]. The attempt
+    /// MUST fail unless the log is damaged or durably holds everything that was written.
+    Reopen,
 
     /// The role has changed to this one.
     RoleChanged {

@@ -15,11 +15,12 @@ use klamm_types::{
 };
 
 use crate::effect::Lane;
+use crate::io_fault::IoFault;
 use crate::mirror::MirrorWrite;
 use crate::producers::ProducerTable;
 use crate::throttle::ThrottleGrant;
 use crate::tier::{TierStart, TierState};
-use crate::view::PartitionView;
+use crate::view::{OpenedLog, PartitionView};
 
 /// The time of an event, on both clocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -133,7 +134,7 @@ pub struct Produce {
     pub acks: Acks,
     pub timeout: Duration,
     pub origin: Origin,
-    /// The disk has no room for the batch at the moment.
+    /// The disk has no room for the batch at the moment, or the memory has no room for its producer.
     pub disk_full: bool,
 }
 
@@ -230,6 +231,12 @@ pub struct ReplicaBatches {
     pub log_start: LogStartOffset,
 }
 
+impl ReplicaBatches {
+    pub fn size(&self) -> usize {
+        self.batches.iter().map(Batch::size).sum()
+    }
+}
+
 /// Why a push failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PushFailure {
@@ -237,8 +244,8 @@ pub enum PushFailure {
     OutOfRange,
     /// A batch is damaged.
     Damaged { from: Offset },
-    /// The disk returned an error.
-    Disk,
+    /// The disk returned an error. After a shortage, the follower only subscribes again.
+    Disk(IoFault),
     /// The stream to the follower is gone or full.
     Stream,
 }
@@ -386,20 +393,24 @@ pub enum Event {
     /// The append failed, perhaps after a part was written. The replica stops; later appends MUST NOT be carried out.
     AppendFailed {
         append: AppendId,
+        fault: IoFault,
     },
     /// Everything below `offset` is on the disk. `offset` is at least the requested one.
     FlushedTo {
         flush: FlushId,
         offset: Offset,
     },
-    /// The flush failed. The replica stops; a failed flush is never retried.
+    /// The flush failed. After a shortage it is repeated. Any other fault stops the replica: a sync is never retried.
     FlushFailed {
         flush: FlushId,
+        fault: IoFault,
     },
-    /// The unflushed mark is on disk. If it cannot be set or removed, the answer is [`Event::DiskFailed`].
+    /// The unflushed mark is on disk.
     UnflushedMarkSet,
     /// The unflushed mark has been removed from the disk.
     UnflushedMarkRemoved,
+    /// The mark could not be set or removed. After a shortage the change is repeated.
+    UnflushedMarkFailed(IoFault),
     /// The shell needs a flush whatever the topic's durability, to advance the recovery point or to stop cleanly.
     FlushDue,
     Truncated(Truncated),
@@ -426,7 +437,9 @@ pub enum Event {
         offset: Offset,
     },
     /// The disk failed in another operation (truncation, read, directory).
-    DiskFailed,
+    DiskFailed(IoFault),
+    /// Answers [`crate::Effect::Reopen`]; `None` if the attempt has failed.
+    Reopened(Option<Box<OpenedLog>>),
     /// A read found damage at or after `from`.
     DamageFound {
         from: Offset,

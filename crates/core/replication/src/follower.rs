@@ -14,11 +14,15 @@
 //! The log is truncated where the leader epochs show that it diverges from the leader's log, never at the high
 //! watermark. The truncation is durable before anything is appended. Each `Follower` value lives for one leader epoch.
 
+mod cuts;
+
 use klamm_record::Batch;
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{HighWatermark, LeaderEpoch, LogStartOffset, Moment, NodeId, Offset};
 
+use self::cuts::{cannot_begin_with, divergence};
 use crate::catch_up::CatchUp;
+use crate::credit::CreditWindow;
 use crate::effect::{self, Alarm, Effect, Lane, Role};
 use crate::event::{ReplicaBatches, SubscribeAnswer, SubscribeAnswered, SubscriptionNumber};
 use crate::log_state::{Cut, LogState, PendingAppend};
@@ -52,6 +56,7 @@ pub(crate) struct Follower {
     /// The written and flushed offsets and the stored log start last acknowledged under this subscription.
     acknowledged: Option<(Offset, Offset, LogStartOffset)>,
     catch_up: CatchUp,
+    window: CreditWindow,
     /// While the follower is throttled, all credit comes from this allowance instead of from written bytes.
     allowance: Option<Allowance>,
     /// Credit that the next acknowledgement will grant.
@@ -91,6 +96,7 @@ impl Follower {
             state,
             acknowledged: None,
             catch_up: CatchUp::default(),
+            window: CreditWindow::default(),
             allowance: None,
             credit_bytes: 0,
             leader_high_watermark: HighWatermark(0),
@@ -140,6 +146,10 @@ impl Follower {
                 (self.state, self.has_matched) = (State::Streaming, true);
                 self.inherit_recopy_offset(ctx, recopy_offset);
                 self.take_news(high_watermark, log_start);
+                self.window.accepted(ctx.now.moment);
+                if ctx.log.accepted >= high_watermark.into() {
+                    self.open_window();
+                }
             }
             SubscribeAnswer::Recopy { log_start, producers } => {
                 // The leader has all of these records that are still valid, so nothing is lost.
@@ -193,6 +203,9 @@ impl Follower {
             ctx.log.append(batches, now, ctx.effects);
             self.catch_up
                 .received(now.0, message.lane, ctx.log.accepted, message.high_watermark);
+            if message.lane == Lane::InSync {
+                self.open_window();
+            }
         }
         self.take_news(message.high_watermark, message.log_start);
     }
@@ -350,6 +363,7 @@ impl Follower {
         self.state = State::Subscribing;
         self.acknowledged = None;
         self.catch_up = CatchUp::default();
+        self.window = CreditWindow::new(ctx.now.moment, ctx.limits.credit_bytes);
         self.credit_bytes = 0;
         self.appends_before = ctx.log.accepted;
         let throttle = self.throttle();
@@ -361,7 +375,7 @@ impl Follower {
             leader_epoch: self.epoch,
             next_offset: self.next_offset(ctx),
             last_epoch: tier_start.map_or(ctx.log.last_epoch(), |(_, epoch)| epoch),
-            credit_bytes: if throttle.is_some() { 0 } else { ctx.limits.credit_bytes },
+            credit_bytes: if throttle.is_some() { 0 } else { self.window.bytes() },
         }));
     }
 
@@ -374,9 +388,15 @@ impl Follower {
         }
     }
 
+    fn open_window(&mut self) {
+        if self.allowance.is_none() {
+            self.credit_bytes += self.window.open();
+        }
+    }
+
     /// Grants credit for written bytes. The shell delays it while this replica catches up.
     fn give_credit(&mut self, ctx: &mut Context<'_>) {
-        let bytes = self.catch_up.grant(ctx.limits.unflushed_bytes_max);
+        let bytes = self.window.renew(self.catch_up.grant(ctx.limits.unflushed_bytes_max));
         if let Some(allowance) = &mut self.allowance {
             if !self.catch_up.needs_flush(ctx.limits.unflushed_bytes_max) {
                 allowance.refill(ctx.me, self.subscription, ctx.effects);
@@ -399,6 +419,11 @@ impl Follower {
 
     fn cut(&mut self, ctx: &mut Context<'_>, cut: Cut) {
         let (Cut::To(to) | Cut::RestartAt(to)) = cut;
+        if cut == Cut::RestartAt(ctx.log.local_start.into()) {
+            // The deleted records were committed, so their transactions are still open.
+            let producers = ctx.log.producers.below(to, PRODUCERS_TOLD_MAX);
+            return self.restart(ctx, to, producers);
+        }
         self.begin_cutting(ctx, to);
         ctx.log.want_cut(cut);
     }
@@ -463,29 +488,4 @@ fn unsubscribe(ctx: &mut Context<'_>, leader: NodeId, subscription: Subscription
         subscription,
         leader_epoch,
     }));
-}
-
-/// Where to truncate. The leader's log holds `epoch` up to `end_offset`; this log may hold less of that epoch, or none.
-fn divergence(ctx: &Context<'_>, epoch: LeaderEpoch, end_offset: Offset) -> Cut {
-    let start = Offset::from(ctx.log.local_start);
-    let own_end = ctx
-        .log
-        .epochs
-        .end_of(epoch, ctx.log.accepted)
-        .map_or(start, |end| end.end_offset);
-    let to = own_end.min(end_offset).min(ctx.log.accepted);
-    // Truncating at or below the local start would keep only deleted records, whose epochs the leader may not know.
-    if to <= start { Cut::RestartAt(to) } else { Cut::To(to) }
-}
-
-/// The offset at which an empty log must restart to accept the leader's first batch; `None` if it can accept it as it
-/// is.
-///
-/// After unclean elections, several batches can have the same offset. An empty log may therefore begin in the middle of
-/// one of the leader's batches, or after deleted records of a newer epoch. It may also begin with a batch of which the
-/// leader has removed the deleted records since.
-fn cannot_begin_with(ctx: &Context<'_>, first: Option<&Batch>) -> Option<Offset> {
-    let first = first.filter(|_| ctx.log.is_empty())?;
-    let (elsewhere, deleted) = (first.base_offset() != ctx.log.accepted, ctx.log.epochs.deleted());
-    (elsewhere || first.leader_epoch() < deleted).then(|| first.base_offset())
 }

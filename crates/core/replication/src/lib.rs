@@ -12,11 +12,13 @@
 //! the disk).
 
 mod catch_up;
+mod credit;
 pub mod effect;
 mod epochs;
 pub mod event;
 mod flush_limits;
 mod follower;
+mod io_fault;
 mod leader;
 mod log_state;
 mod mirror;
@@ -30,7 +32,7 @@ mod tier;
 mod transactions;
 mod view;
 
-pub use effect::{Alarm, AlterPartition, Effect, Lane, ProduceError, Produced, ReplaceReason, Role};
+pub use effect::{Alarm, AlterPartition, Effect, Lane, LogReport, ProduceError, Produced, ReplaceReason, Role};
 pub use epochs::EpochEnd;
 pub use event::{
     Acknowledge, Acks, AlterAttempt, AlterOutcome, AppendId, Event, FlushId, Generation, Isolation, Now, Origin,
@@ -38,6 +40,7 @@ pub use event::{
     VerificationAttempt,
 };
 pub use flush_limits::FlushLimits;
+pub use io_fault::IoFault;
 pub use mirror::{Access, MirrorAction, MirrorPosition, MirrorWrite, SourceBatches, is_source_fault, source_fault};
 pub use producers::{ProducerTable, SnapshotError};
 pub use replica::{LatestOffset, ReadFrom, Replica};
@@ -45,4 +48,4 @@ pub use stalls::{Judge, Looks, isr_without};
 pub use throttle::{Rate, Throttle, ThrottleGrant, ThrottleUse};
 pub use throughputs::Throughputs;
 pub use tier::{Tier, TierStart, TierState};
-pub use view::{BrokerState, BrokerView, Durability, Limits, OpenedLog, PartitionView, Settings};
+pub use view::{BrokerState, BrokerView, Durability, Limits, LogDemand, OpenedLog, PartitionView, Settings};

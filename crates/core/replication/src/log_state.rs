@@ -284,6 +284,14 @@ impl LogState {
         }
     }
 
+    pub fn pending_mark_work(&self) -> Option<Effect> {
+        match self.mark {
+            UnflushedMark::Setting => Some(Effect::SetUnflushedMark),
+            UnflushedMark::Removing => Some(Effect::RemoveUnflushedMark),
+            UnflushedMark::Absent | UnflushedMark::Untold | UnflushedMark::Set => None,
+        }
+    }
+
     pub fn want_flush(&mut self) {
         self.flush_due = true;
     }

@@ -5,6 +5,7 @@
 //! be appended. The table also knows the open transactions. Their producers are never forgotten, except by the
 //! producer reset that ends a mirrored log, or that replaces records which a mirror has missed.
 
+mod budget;
 mod snapshot;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -19,6 +20,7 @@ use klamm_types::{ErrorCode, HighWatermark, LeaderEpoch, Offset, ProducerEpoch, 
 use crate::event::Generation;
 use crate::transactions::{Ended, Revocable, Transactions};
 
+pub use budget::{Expiring, ProducerBudget};
 pub use snapshot::SnapshotError;
 
 /// How many batches per producer are remembered. Clients have at most this many in flight.
@@ -328,15 +330,39 @@ impl ProducerTable {
     /// Forgets producers that have sent nothing for `expiration`. Called from time to time; the exact moment does not
     /// matter.
     pub fn expire(&mut self, wall: Timestamp, expiration: Duration) {
+        self.forget_idle(wall, expiration, usize::MAX);
+    }
+
+    /// Forgets up to `count_max` producers that have sent nothing for `age`, oldest first. Returns their number.
+    fn forget_idle(&mut self, wall: Timestamp, age: Duration, count_max: usize) -> usize {
         let silent_since = wall
             .0
-            .saturating_sub(i64::try_from(expiration.as_millis()).unwrap_or(i64::MAX));
-        while let Some(&(last_seen, producer)) = self.by_last_seen.first() {
-            if last_seen.0 > silent_since {
-                break;
-            }
+            .saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
+        let mut count = 0;
+        while count < count_max
+            && let Some(&(last_seen, producer)) = self.by_last_seen.first()
+            && last_seen.0 <= silent_since
+        {
             self.by_last_seen.pop_first();
             self.producers.remove(&producer);
+            count += 1;
+        }
+        count
+    }
+
+    /// Corrects the times from a clock that was ahead, which would otherwise postpone the expiry.
+    fn clamp_last_seen(&mut self, wall: Timestamp) {
+        while let Some(&(last_seen, producer)) = self.by_last_seen.last()
+            && last_seen > wall
+            && let Some(entry) = self.take(producer)
+        {
+            self.put(
+                producer,
+                ProducerEntry {
+                    last_seen: wall,
+                    ..entry
+                },
+            );
         }
     }
 
@@ -408,6 +434,12 @@ fn add_batch(entry: &mut ProducerEntry, header: &BatchHeader) {
     if header.base_sequence.0 < 0 {
         return;
     }
+    // Short-lived producers write one batch, and the default growth would allocate room for four and then for eight.
+    match entry.batches.len() {
+        0 => entry.batches.reserve_exact(1),
+        BATCHES_REMEMBERED.. => drop(entry.batches.pop_front()),
+        known => entry.batches.reserve_exact(BATCHES_REMEMBERED - known),
+    }
     entry.batches.push_back(BatchSeen {
         base_sequence: header.base_sequence,
         last_sequence: header.last_sequence(),
@@ -416,7 +448,4 @@ fn add_batch(entry: &mut ProducerEntry, header: &BatchHeader) {
         max_timestamp: header.max_timestamp,
         leader_epoch: header.partition_leader_epoch,
     });
-    if entry.batches.len() > BATCHES_REMEMBERED {
-        entry.batches.pop_front();
-    }
 }

@@ -11,6 +11,7 @@ use klamm_types::{
     PartitionEpoch,
 };
 
+use crate::effect::ReplaceReason;
 use crate::flush_limits::FlushLimits;
 use crate::mirror::Access;
 use crate::producers::ProducerTable;
@@ -72,6 +73,18 @@ pub struct PartitionView {
     pub is_changing_directory: bool,
     /// Set while the topic has `remote.storage.enable`.
     pub tier: Option<Tier>,
+    /// Whether the controller wants to know where this broker's log ends.
+    pub log_demand: Option<LogDemand>,
+    /// The live ELR members that have reported that they get no records from the leader.
+    pub cut_off: BTreeSet<NodeId>,
+}
+
+/// When a replica reports its log end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogDemand {
+    Now,
+    /// Once the replica has waited in vain for records from the leader.
+    IfCutOff,
 }
 
 /// One broker's registration as the image shows it.
@@ -100,6 +113,14 @@ impl PartitionView {
         self.brokers.get(&node).map(|broker| broker.epoch)
     }
 
+    /// The ISR that a leader proposes when it asks to be replaced. `None` if no replica can take over.
+    pub fn successors(&self, me: NodeId, reason: ReplaceReason) -> Option<Vec<(NodeId, BrokerEpoch)>> {
+        match reason {
+            ReplaceReason::Unreachable => isr_without(me, self.cut_off.iter().copied(), |node| self.broker_epoch(node)),
+            ReplaceReason::SlowDisk | ReplaceReason::EpochSpent => self.isr_without(me),
+        }
+    }
+
     /// The ISR without this leader, which asks to be replaced. `None` if no other registered broker is in it.
     pub fn isr_without(&self, me: NodeId) -> Option<Vec<(NodeId, BrokerEpoch)>> {
         isr_without(me, self.isr.iter().copied(), |node| self.broker_epoch(node))
@@ -111,7 +132,7 @@ impl PartitionView {
 pub struct Limits {
     /// Bytes of batches in one push, unless one batch is larger.
     pub push_bytes_max: u64,
-    /// How many bytes a follower lets its leader send beyond what it has written.
+    /// How many bytes a follower lets its leader send beyond what it has written, on a local network.
     pub credit_bytes: u64,
     /// A replica with more unflushed bytes starts a flush even if nobody waits for it, because a large sync would stall
     /// appends. A follower that catches up then also grants credit only for flushed bytes.
@@ -130,6 +151,8 @@ pub struct Limits {
     pub subscribe_retry: Duration,
     /// How long the leader waits after an undecided AlterPartition request before it retries.
     pub alter_partition_retry: Duration,
+    /// How long a stopped replica waits before its log is recovered. Repeated failures lengthen the wait.
+    pub reopen_delay: Duration,
 }
 
 impl Default for Limits {
@@ -145,12 +168,13 @@ impl Default for Limits {
             producer_ids_max: 65_536,
             subscribe_retry: Duration::from_millis(20),
             alter_partition_retry: Duration::from_millis(50),
+            reopen_delay: Duration::from_secs(1),
         }
     }
 }
 
 /// The log as recovery left it.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OpenedLog {
     /// From `log-start-offset-checkpoint`: a lower bound. 0 if unknown.
     pub log_start: LogStartOffset,

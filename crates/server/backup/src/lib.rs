@@ -10,12 +10,11 @@ mod rounds;
 mod sweep;
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use klamm_broker::backend::Backups;
 use klamm_broker::backup_port::BackupPort;
 use klamm_metadata::Image;
-use klamm_types::Timestamp;
 use tokio_util::task::AbortOnDropHandle;
 
 use leader::Leader;
@@ -90,11 +89,6 @@ async fn until(port: &BackupPort, holds: impl Fn(&Image) -> bool) {
         drop(image);
         port.newer_image(index).await;
     }
-}
-
-fn now() -> Timestamp {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
 }
 
 /// Zero for a negative number.

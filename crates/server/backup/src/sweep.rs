@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::failure::Failure;
-use crate::{millis, now, until};
+use crate::{millis, until};
 
 /// A broker that is often restarted must get to sweep too.
 const FIRST_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -111,7 +111,7 @@ pub(crate) async fn run(port: &BackupPort, damage: &Damage) {
             let _ = timeout(wait, port.newer_image(index)).await;
             continue;
         }
-        let horizon = Timestamp(now().0.saturating_sub(config.retention_ms));
+        let horizon = Timestamp(port.now().for_expiry().0.saturating_sub(config.retention_ms));
         match sweep(port, &newest, horizon).await {
             Ok(swept) => damage.found(swept.missing),
             Err(error) => warn_of(&error),
@@ -136,7 +136,13 @@ pub(crate) async fn while_off(port: &BackupPort) {
             let _ = timeout(wait, port.newer_image(index)).await;
             continue;
         }
-        match sweep(port, &newest, Timestamp(now().0.saturating_sub(retention_ms))).await {
+        match sweep(
+            port,
+            &newest,
+            Timestamp(port.now().for_expiry().0.saturating_sub(retention_ms)),
+        )
+        .await
+        {
             Ok(swept) if swept.is_final => return std::future::pending().await,
             Ok(_) => {}
             Err(error) => warn_of(&error),

@@ -104,6 +104,8 @@ pub struct FetchRequest {
     pub followers: FollowerReads,
     /// The brokers in the consumer's rack, to which a leader may redirect the consumer.
     pub nearby: Vec<NodeId>,
+    /// The records are charged to this lease, and shrink to fit.
+    pub memory: crate::memory::Lease,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

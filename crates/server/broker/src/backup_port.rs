@@ -6,6 +6,7 @@ use std::time::Duration;
 use klamm_metadata::Image;
 use klamm_metadata_records::requests::{controller_reply, controller_request};
 use klamm_proto::peer::v1::{BackupReply, BackupRequest};
+use klamm_transport::WallTime;
 use klamm_types::{ErrorCode, NodeId, TopicPartition};
 
 use crate::backend::{Backups, RequestError};
@@ -46,6 +47,10 @@ impl BackupPort {
 
     pub fn node(&self) -> NodeId {
         self.partitions.node()
+    }
+
+    pub fn now(&self) -> WallTime {
+        self.partitions.clock().wall()
     }
 
     pub fn image(&self) -> Arc<Image> {

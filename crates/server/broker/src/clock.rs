@@ -1,29 +1,44 @@
 //! The two clocks, in the form that the cores use. On the data path, only this code reads the time.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use klamm_replication::Now;
-use klamm_types::{Moment, Timestamp};
+use klamm_transport::{WallClock, WallTime, system_time};
+use klamm_types::Moment;
 
 /// Counts from its creation.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Clock {
     start: Instant,
+    wall: WallClock,
 }
 
 impl Clock {
-    pub fn new() -> Clock {
-        Clock { start: Instant::now() }
+    pub fn new(wall: WallClock) -> Clock {
+        Clock {
+            start: Instant::now(),
+            wall,
+        }
     }
 
     pub fn moment(&self) -> Moment {
-        Moment(u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX))
+        self.moment_at(Instant::now())
+    }
+
+    fn moment_at(&self, instant: Instant) -> Moment {
+        Moment(u64::try_from((instant - self.start).as_micros()).unwrap_or(u64::MAX))
+    }
+
+    /// Code that deletes data for its age MUST use this time, and heed its pause.
+    pub fn wall(&self) -> WallTime {
+        self.wall.now()
     }
 
     pub fn now(&self) -> Now {
+        let instant = Instant::now();
         Now {
-            moment: self.moment(),
-            wall: wall(),
+            moment: self.moment_at(instant),
+            wall: self.wall.check(system_time(), instant).time,
         }
     }
 
@@ -31,10 +46,4 @@ impl Clock {
     pub fn instant(&self, moment: Moment) -> Instant {
         self.start + Duration::from_micros(moment.0)
     }
-}
-
-/// Milliseconds since 1970.
-pub fn wall() -> Timestamp {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }

@@ -15,6 +15,8 @@ use tokio::net::TcpStream;
 use tokio::time::Sleep;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
+use crate::lobby::Seat;
+
 /// The longest wait for the peer. A peer that reads its connection closes it at once.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 /// More than the kernel buffers for a connection, so that everything that has already arrived is read.
@@ -32,6 +34,8 @@ pub async fn close(stream: TcpStream) {
 pub struct OrderlyStream {
     stream: Cuttable,
     ending: Option<Ending>,
+    /// A seat in a lobby, and how many more bytes the peer must send to leave the lobby.
+    seat: Option<(Seat, usize)>,
 }
 
 /// Set once the write side is shut down.
@@ -46,11 +50,21 @@ impl From<TcpStream> for OrderlyStream {
         Self {
             stream: stream.into(),
             ending: None,
+            seat: None,
         }
     }
 }
 
 impl OrderlyStream {
+    /// Keeps the seat until the peer has sent this many bytes. After an eviction, reads fail instead of waiting.
+    #[must_use]
+    pub fn seated(self, seat: Seat, bytes: usize) -> Self {
+        Self {
+            seat: Some((seat, bytes)),
+            ..self
+        }
+    }
+
     /// Reads and discards data. Ready when no more comes, or a limit is reached.
     fn poll_discard(stream: &mut Cuttable, ending: &mut Ending, cx: &mut Context<'_>) -> Poll<()> {
         let mut piece = [0; PIECE_BYTES];
@@ -69,7 +83,17 @@ impl OrderlyStream {
 
 impl AsyncRead for OrderlyStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(cx, buffer)
+        let before = buffer.filled().len();
+        let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
+        if let Some((seat, missing)) = &mut self.seat {
+            *missing = missing.saturating_sub(buffer.filled().len() - before);
+            if *missing == 0 {
+                self.seat = None;
+            } else if read.is_pending() && seat.poll_evicted(cx).is_ready() {
+                return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+            }
+        }
+        read
     }
 }
 
@@ -95,7 +119,10 @@ impl AsyncWrite for OrderlyStream {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Self { stream, ending } = &mut *self;
+        let Self { stream, ending, seat } = &mut *self;
+        if seat.as_mut().is_some_and(|(seat, _)| seat.poll_evicted(cx).is_ready()) {
+            return Poll::Ready(Ok(()));
+        }
         if ending.is_none() {
             ready!(Pin::new(&mut *stream).poll_shutdown(cx))?;
         }

@@ -9,9 +9,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::runtime::Handle;
 
-/// The most threads that a node starts unless it is told to.
-const COUNT_MAX: usize = 4;
-
 /// The runtimes of the data threads. Clones are the same threads.
 #[derive(Clone, Debug)]
 pub struct DataThreads {
@@ -32,15 +29,6 @@ impl DataThreads {
     /// Everything runs on the current runtime.
     pub fn current() -> DataThreads {
         DataThreads::new(Handle::current(), Vec::new())
-    }
-
-    /// How many threads a node has, if `asked` is 0: one for each two cores.
-    pub fn count_for(asked: usize) -> usize {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        match asked {
-            0 => (cores / 2).clamp(1, COUNT_MAX),
-            count => count,
-        }
     }
 
     pub fn count(&self) -> usize {

@@ -14,6 +14,8 @@ pub mod coordinator;
 pub mod data_threads;
 pub mod disk_threads;
 pub mod grpc;
+pub mod lobby;
+pub mod memory;
 pub mod metrics;
 pub mod mirror_port;
 pub mod pace;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use klamm_metadata::core::Settings;
 use klamm_trace::Tracer;
-use klamm_transport::{Dialer, NodeIdentity};
+use klamm_transport::{Dialer, NodeIdentity, WallClock};
 use klamm_types::NodeId;
 
 /// Upper limit for the batches in which entries are removed from the log.
@@ -28,6 +28,7 @@ pub struct ControllerConfig {
     pub timing: Timing,
     /// The limits of the metadata core. The quorum fills in the cluster id.
     pub settings: Settings,
+    pub wall_clock: WallClock,
     pub tracer: Tracer,
     /// Connects to other nodes.
     pub dialer: Dialer,
@@ -37,7 +38,7 @@ pub struct ControllerConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     pub heartbeat_interval: Duration,
-    /// A follower waits for the maximum plus a random time between both before it starts an election.
+    /// On a local network, a follower waits for the maximum plus a random time between both before it starts an election.
     pub election_timeout_min: Duration,
     pub election_timeout_max: Duration,
     /// A new snapshot of the metadata is written after this many entries.
@@ -71,17 +72,11 @@ impl Timing {
         }
     }
 
-    /// The timeout of a heartbeat: twice the interval, but at most 80% of the shortest election timeout.
-    fn heartbeat_timeout(self) -> Duration {
-        (self.heartbeat_interval * 2).min(self.election_timeout_min * 4 / 5)
-    }
-
     pub(crate) fn to_openraft(self, cluster_name: String) -> openraft::Config {
         let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         openraft::Config {
             cluster_name,
-            // openraft also uses this as the timeout of a heartbeat. `quorum::timers` sends them more often.
-            heartbeat_interval: millis(self.heartbeat_timeout()),
+            heartbeat_interval: millis(self.heartbeat_interval),
             election_timeout_min: millis(self.election_timeout_min),
             election_timeout_max: millis(self.election_timeout_max),
             install_snapshot_timeout: 30_000,
@@ -94,10 +89,13 @@ impl Timing {
             api_channel_size: Some(1_024),
             notification_channel_size: Some(4_096),
             state_machine_channel_size: Some(256),
+            // `quorum::timers` sends the heartbeats and starts the elections.
+            enable_tick: false,
+            enable_elect: false,
             enable_pre_vote: Some(true),
             // A leader that restarts has to be elected again.
             enable_leader_restore: Some(false),
-            backoff: "20ms 40ms 80ms ...200ms".into(),
+            backoff: Some("20ms 40ms 80ms ...200ms".into()),
             ..openraft::Config::default()
         }
     }

@@ -209,7 +209,10 @@ pub(crate) async fn hand_over(running: &Running) {
             }
         }
     };
-    if tokio::time::timeout(HANDOVER_TIMEOUT, moved).await.is_err() {
+    if tokio::time::timeout(HANDOVER_TIMEOUT + running.allowance() * 2, moved)
+        .await
+        .is_err()
+    {
         tracing::info!("no other controller took over in time");
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use klamm_metadata::decide::Ended;
 use klamm_types::{ClusterId, Moment, NodeId};
+use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
@@ -15,7 +16,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use crate::config::ControllerConfig;
 use crate::peers::{Peers, Promises};
 use crate::plans::Plans;
-use crate::raft::{Feed, LeaderId, Member, Membership, Raft, RaftId};
+use crate::raft::{Feed, LeaderId, Member, Membership, Raft, RaftId, Vote};
 use crate::remote::voter_list::{self, Addresses};
 use crate::shell::Input;
 use crate::store::identity::Ages;
@@ -138,10 +139,15 @@ impl Node {
         ticks
     }
 
-    /// The earliest time at which this follower's election timeout can expire; `None` unless that time is in the future.
-    pub fn earliest_election(&self) -> Option<Instant> {
-        let earliest = (*self.leader_contact.borrow())? + self.config.timing.election_timeout_min;
-        (Instant::now() < earliest).then_some(earliest)
+    /// Whether a leader has called within the shortest election timeout.
+    pub fn hears_leader(&self, running: &Running) -> bool {
+        let timeout = self.config.timing.election_timeout_min + running.round_trip();
+        self.leader_contact.borrow().is_some_and(|at| at.elapsed() < timeout)
+    }
+
+    /// How much longer a call to another node may take because of its distance.
+    pub fn allowance(&self, other: NodeId) -> Duration {
+        self.config.dialer.round_trips().allowance(other)
     }
 
     /// Monotonic time since the node's start.
@@ -235,6 +241,31 @@ pub async fn first<T: Clone>(mut values: watch::Receiver<Option<T>>) -> T {
 }
 
 impl Running {
+    /// The round trip to the most distant voter.
+    pub fn round_trip(&self) -> Duration {
+        let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        let voters = members.voter_ids().filter_map(|id| members.get_node(&id));
+        let round_trips = voters.map(|voter| self.peers.dialer.round_trips().to(voter.node_id));
+        round_trips.max().unwrap_or_default()
+    }
+
+    /// How much longer one exchange with the voters may take because of their distance and their disks. A vote or a commit
+    /// needs a round trip and up to two syncs; the rest is a margin.
+    pub fn allowance(&self) -> Duration {
+        (self.round_trip() + self.peers.sync_time.get()) * 3
+    }
+
+    /// This member's vote, and the time since it was cast or renewed by a leader. Unlike the metrics, this waits while a
+    /// vote is being written. `None` if Raft has stopped.
+    pub async fn vote(&self) -> Option<(Vote, Duration)> {
+        let _call = self.begin_call()?;
+        let state = self
+            .raft
+            .with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified()));
+        let (vote, renewed) = state.await.ok()?;
+        Some((vote, renewed.map_or(Duration::MAX, |at| at.elapsed())))
+    }
+
     /// Keeps Raft running as long as the result is held, so that it can answer a call. `None` if it is shut down.
     pub fn begin_call(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.calls).try_acquire_owned().ok()
@@ -255,6 +286,16 @@ impl Running {
         let id = metrics.current_leader?;
         let member = metrics.membership_config.get_node(&id)?.clone();
         Some((id, member))
+    }
+
+    /// Waits until this member no longer follows `leader`.
+    pub async fn until_deposed(&self, leader: RaftId) {
+        let mut metrics = self.raft.server_metrics();
+        while metrics.borrow_watched().current_leader == Some(leader) {
+            if metrics.changed().await.is_err() {
+                return;
+            }
+        }
     }
 
     /// Whether this node is a member of the quorum, as far as this member knows.

@@ -20,8 +20,8 @@ use klamm_types::{ClusterId, NodeId};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
@@ -31,13 +31,16 @@ use tonic::{Code, Response, Status};
 
 use crate::raft::convert::{self, Malformed, log_id_from_wire, log_id_to_wire, vote_from_wire, vote_to_wire};
 use crate::raft::{LogId, Member, RaftId, Snapshot, Types, Vote};
+use crate::store::sync_time::SyncTime;
 
 /// Snapshots are sent in pieces of this size.
 const SNAPSHOT_PIECE_BYTES: usize = 64 * 1024;
 
-/// How long no bytes may move while entries are sent, or written to the member's disk. openraft's own limit is meant
-/// for heartbeats.
-const APPEND_SILENCE_MAX: Duration = Duration::from_secs(1);
+/// How long a small call may take, and how long no bytes may move during a large one; [`Peers::allowance`] is added.
+/// openraft's own limits are fixed at its start, and it accepts later replies.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+/// Larger appends get a connection of their own, so that heartbeats and votes do not wait behind them.
+const SMALL_BYTES_MAX: usize = 8 * 1024;
 /// Smaller appends are sent without asking whether the member has their entries. The simulation's entries are small.
 const PROBE_BYTES_MIN: usize = if cfg!(test) { 512 } else { 64 * 1024 };
 
@@ -51,6 +54,7 @@ pub struct Peers {
     /// The configured addresses. They override those in the membership, which may be outdated.
     pub addresses: Arc<BTreeMap<NodeId, String>>,
     pub dialer: Dialer,
+    pub sync_time: SyncTime,
     /// Records what the others have promised.
     pub promises: Promises,
     /// Counts the snapshots that are being sent.
@@ -62,9 +66,15 @@ impl Peers {
         self.addresses.get(&member.node_id).unwrap_or(&member.address)
     }
 
-    /// A channel to a member.
+    /// The kept channel to a member.
     pub fn channel(&self, member: &Member) -> Result<Channel, BadAddress> {
-        self.dialer.lazy(member.node_id, self.address(member))
+        self.dialer.kept(member.node_id, self.address(member))
+    }
+
+    /// How much longer a call to a member may take because of its distance and its disk. The call may wait for one sync
+    /// before its own. This node's disk stands in for the member's.
+    pub fn allowance(&self, node: NodeId) -> Duration {
+        self.dialer.round_trips().allowance(node) + self.sync_time.get() * 2
     }
 
     pub fn envelope(&self, target: RaftId) -> wire::Envelope {
@@ -95,35 +105,45 @@ impl RaftNetworkFactory<Types> for Peers {
         let (channel, traffic) = watched.ok().unzip();
         Peer {
             envelope: self.envelope(target),
-            client: channel.map(client),
+            bulk: channel.map(client),
             traffic: traffic.unwrap_or_default(),
-            promises: self.promises.clone(),
-            transfers: self.transfers.clone(),
+            member: member.clone(),
+            peers: self.clone(),
         }
     }
 }
 
-/// The connection to one member. openraft has one for entries, one for heartbeats and one for a snapshot, so that none
-/// of them waits behind another.
+/// openraft's client for one member. Small calls use the kept connection.
 pub struct Peer {
     envelope: wire::Envelope,
-    /// `None` if the member's address is malformed.
-    client: Option<QuorumClient<Channel>>,
+    member: Member,
+    peers: Peers,
+    /// Carries large appends or a snapshot; `None` if the member's address is malformed.
+    bulk: Option<QuorumClient<Channel>>,
     traffic: Arc<Traffic>,
-    promises: Promises,
-    transfers: Transfers,
 }
 
 impl Peer {
     fn client(&self) -> Result<QuorumClient<Channel>, Unreachable<Types>> {
-        let client = self.client.clone();
+        self.peers
+            .channel(&self.member)
+            .map(client)
+            .map_err(Unreachable::from_string)
+    }
+
+    fn bulk_client(&self) -> Result<QuorumClient<Channel>, Unreachable<Types>> {
+        let client = self.bulk.clone();
         client.ok_or_else(|| Unreachable::from_string("the member's address is malformed"))
+    }
+
+    fn silence_max(&self, option: &RPCOption) -> Duration {
+        SILENCE_MAX.max(option.hard_ttl()) + self.peers.allowance(self.member.node_id)
     }
 
     /// Whether the member has flushed these entries of an earlier leader. A new leader finds the end of a member's log
     /// by sending old entries again, and commits nothing until then. After a change to thousands of partitions, these
     /// entries have many megabytes. An empty append after the last entry proves the same match.
-    async fn already_has(&self, rpc: &AppendEntriesRequest<Types>) -> Answer<bool> {
+    async fn already_has(&self, rpc: &AppendEntriesRequest<Types>, limit: Duration) -> Answer<bool> {
         let last = rpc.entries.last().map(|entry| entry.log_id);
         if last.is_none_or(|last| last.leader_id == rpc.vote.leader_id) {
             return Ok(false);
@@ -136,9 +156,9 @@ impl Peer {
         };
         let message = convert::append_to_wire(&probe, self.envelope.clone());
         let mut client = self.client()?;
-        let reply = while_moving(&self.traffic, APPEND_SILENCE_MAX, client.append_entries(message)).await?;
-        let reply = convert::append_reply_from_wire(reply).map_err(malformed)?;
-        Ok(matches!(reply, AppendEntriesResponse::Success))
+        let reply = within(limit, client.append_entries(message)).await?;
+        let reply = convert::append_reply_from_wire(reply, &probe).map_err(malformed)?;
+        Ok(reply == Ok(last))
     }
 }
 
@@ -191,30 +211,31 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Answer<AppendEntriesResponse<Types>> {
+    ) -> Answer<AppendResult<Types>> {
         let message = convert::append_to_wire(&rpc, self.envelope.clone());
-        if message.encoded_len() >= PROBE_BYTES_MIN && self.already_has(&rpc).await? {
-            let reply = AppendEntriesResponse::Success;
-            self.promises.appended(self.envelope.to_raft_id, &rpc, &reply);
+        let limit = self.silence_max(&option);
+        if message.encoded_len() >= PROBE_BYTES_MIN && self.already_has(&rpc, limit).await? {
+            let reply = Ok(rpc.last_log_id());
+            self.peers.promises.appended(self.envelope.to_raft_id, &rpc, &reply);
             return Ok(reply);
         }
-        let mut client = self.client()?;
-        let reply = match message.entries.is_empty() {
-            true => within(option.soft_ttl(), client.append_entries(message)).await?,
-            false => while_moving(&self.traffic, APPEND_SILENCE_MAX, client.append_entries(message)).await?,
+        let reply = if message.encoded_len() <= SMALL_BYTES_MAX {
+            within(limit, self.client()?.append_entries(message)).await?
+        } else {
+            while_moving(&self.traffic, limit, self.bulk_client()?.append_entries(message)).await?
         };
-        let reply = convert::append_reply_from_wire(reply).map_err(malformed)?;
-        self.promises.appended(self.envelope.to_raft_id, &rpc, &reply);
+        let reply = convert::append_reply_from_wire(reply, &rpc).map_err(malformed)?;
+        self.peers.promises.appended(self.envelope.to_raft_id, &rpc, &reply);
         Ok(reply)
     }
 
     async fn vote(&mut self, rpc: VoteRequest<Types>, option: RPCOption) -> Answer<VoteResponse<Types>> {
         let message = convert::vote_request_to_wire(&rpc, self.envelope.clone());
         let mut client = self.client()?;
-        let reply = within(option.soft_ttl(), client.vote(message)).await?;
+        let reply = within(self.silence_max(&option), client.vote(message)).await?;
         let reply = convert::vote_reply_from_wire(reply).map_err(malformed)?;
         if reply.is_granted_to(&rpc.vote) {
-            self.promises.granted(self.envelope.to_raft_id, &rpc.vote);
+            self.peers.promises.granted(self.envelope.to_raft_id, &rpc.vote);
         }
         Ok(reply)
     }
@@ -222,7 +243,7 @@ impl RaftNetworkV2<Types> for Peer {
     async fn pre_vote(&mut self, rpc: VoteRequest<Types>, option: RPCOption) -> Answer<VoteResponse<Types>> {
         let message = convert::vote_request_to_wire(&rpc, self.envelope.clone());
         let mut client = self.client()?;
-        let reply = within(option.soft_ttl(), client.pre_vote(message)).await?;
+        let reply = within(self.silence_max(&option), client.pre_vote(message)).await?;
         convert::vote_reply_from_wire(reply).map_err(malformed)
     }
 
@@ -252,13 +273,13 @@ impl RaftNetworkV2<Types> for Peer {
                 rest,
             ))
         });
-        let mut client = self.client()?;
+        let mut client = self.bulk_client()?;
         let call = async move {
             client
                 .install_snapshot(stream::once(async { head }).chain(pieces))
                 .await
         };
-        let _transfer = self.transfers.begin();
+        let _transfer = self.peers.transfers.begin();
         // This limit is meant for the time in which the member reads the snapshot and writes it to its disk.
         let limited = while_moving(&self.traffic, option.hard_ttl(), call);
         match select(Box::pin(limited), Box::pin(cancel)).await {
@@ -277,7 +298,7 @@ impl RaftNetworkV2<Types> for Peer {
     ) -> Answer<TransferLeaderResponse<Types>> {
         let message = convert::transfer_to_wire(&req, self.envelope.clone());
         let mut client = self.client()?;
-        let reply = within(option.soft_ttl(), client.transfer_leader(message)).await?;
+        let reply = within(self.silence_max(&option), client.transfer_leader(message)).await?;
         match reply.accepted {
             true => Ok(Ok(())),
             false => Err(malformed("the member cannot become leader now")),
@@ -351,12 +372,8 @@ impl Promises {
         );
     }
 
-    pub fn appended(&self, store: RaftId, request: &AppendEntriesRequest<Types>, reply: &AppendEntriesResponse<Types>) {
-        let last = match reply {
-            AppendEntriesResponse::Success => request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id),
-            AppendEntriesResponse::PartialSuccess(matching) => *matching,
-            AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => return,
-        };
+    pub fn appended(&self, store: RaftId, request: &AppendEntriesRequest<Types>, reply: &AppendResult<Types>) {
+        let &Ok(last) = reply else { return };
         self.note(
             store,
             Promise {

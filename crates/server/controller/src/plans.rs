@@ -270,7 +270,7 @@ fn quorum(running: &Running) -> Quorum {
         ..Quorum::default()
     };
     // A node with a replaced store is a member twice. Its voter determines whether the node counts as alive.
-    for id in members.voter_ids().chain(members.membership().learner_ids()) {
+    for id in members.voter_ids().chain(members.membership().non_write_voter_ids()) {
         let Some(node) = members.get_node(&id).map(|member| member.node_id) else {
             continue;
         };

@@ -5,7 +5,6 @@ use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use rand::distr::{Distribution, StandardUniform};
 
@@ -26,8 +25,7 @@ pub fn now_millis() -> i64 {
     if crate::test_simulation::is_running() {
         return crate::test_simulation::wall_millis();
     }
-    let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(wall.as_millis()).unwrap_or(i64::MAX)
+    klamm_transport::system_time().0
 }
 
 /// Replaces `path` by `bytes`. After a crash the file has the old content or the new one, never a mixture.

@@ -24,7 +24,9 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use klamm_broker::closing::{self, OrderlyStream};
 use klamm_broker::connection_limit::{ConnectionLimit, ConnectionPermit};
+use klamm_broker::lobby::{Lobby, Seat};
 use klamm_kafka::{LogLimit, certified};
+use klamm_node::machine::Budgets;
 use klamm_security::{Certificates, Principal, PrincipalMapping, UnsupportedCertificate};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -40,11 +42,9 @@ use tower::ServiceExt;
 
 use crate::Security;
 
-const CONNECTIONS_MAX: usize = 1024;
 const CONNECTIONS_PER_ADDRESS_MAX: usize = 128;
 /// Whoever comes above these limits gets one answer, if the request comes at once: health checks must not fail because
 /// others keep many connections.
-const BRIEF_MAX: usize = 256;
 const BRIEF_PER_ADDRESS_MAX: usize = 32;
 const BRIEF_REQUEST_MAX: Duration = Duration::from_secs(1);
 /// How long a connection may stand still: before a request is complete, or while the client doesn't read the answer.
@@ -98,19 +98,22 @@ pub(crate) struct Port {
     principal_mapping: PrincipalMapping,
     connections: Arc<ConnectionLimit>,
     brief: Arc<ConnectionLimit>,
+    /// Brief connections that have not sent anything yet.
+    pending_max: usize,
     handshakes: Arc<ConnectionLimit>,
     log: LogLimit,
 }
 
 impl Port {
-    pub fn new(routes: Router, answering: Handle, security: &Security) -> Arc<Port> {
+    pub fn new(routes: Router, answering: Handle, security: &Security, budgets: &Budgets) -> Arc<Port> {
         Arc::new(Port {
             routes,
             answering,
             certificates: security.certificates.clone(),
             principal_mapping: security.principal_mapping.clone(),
-            connections: ConnectionLimit::new(CONNECTIONS_MAX, CONNECTIONS_PER_ADDRESS_MAX),
-            brief: ConnectionLimit::new(BRIEF_MAX, BRIEF_PER_ADDRESS_MAX),
+            connections: ConnectionLimit::new(budgets.http_connections, CONNECTIONS_PER_ADDRESS_MAX),
+            brief: ConnectionLimit::new(budgets.pending_connections, BRIEF_PER_ADDRESS_MAX),
+            pending_max: budgets.pending_connections,
             handshakes: ConnectionLimit::new(HANDSHAKES_MAX, HANDSHAKES_PER_ADDRESS_MAX),
             log: LogLimit::default(),
         })
@@ -121,15 +124,29 @@ impl Port {
         if let Some(certificates) = &self.certificates {
             tokio::spawn(certificates.clone().watch());
         }
+        let mut lobby = Lobby::new(self.pending_max);
         loop {
             let (stream, address) = Listener::accept(&mut listener).await;
             if let Some(permit) = self.connections.take(address.ip()) {
                 tokio::spawn(self.clone().connected(stream, address, Stay::Long(permit)));
-            } else if let Some(permit) = self.brief.take(address.ip()) {
-                tokio::spawn(self.clone().connected(stream, address, Stay::Brief(permit)));
-            } else if let Some(missed) = self.log.may_log() {
-                tracing::warn!(peer = %address, missed, "too many connections to the HTTP port, dropping one");
+            } else {
+                let seat = lobby.enter().await;
+                tokio::spawn(self.clone().serve_briefly(stream, address, seat));
             }
+        }
+    }
+
+    async fn serve_briefly(self: Arc<Port>, stream: TcpStream, address: SocketAddr, mut seat: Seat) {
+        let spoke = seat
+            .unless_evicted(timeout(BRIEF_REQUEST_MAX, stream.peek(&mut [0])))
+            .await;
+        drop(seat);
+        if matches!(spoke, Some(Ok(Ok(1..))))
+            && let Some(permit) = self.brief.take(address.ip())
+        {
+            self.connected(stream, address, Stay::Brief(permit)).await;
+        } else if let Some(missed) = self.log.may_log() {
+            tracing::warn!(peer = %address, missed, "too many connections to the HTTP port, dropping one");
         }
     }
 
@@ -174,6 +191,8 @@ impl Port {
         address: IpAddr,
         config: Arc<ServerConfig>,
     ) -> io::Result<TlsStream<OrderlyStream>> {
+        // A silent client must not hold a permit.
+        timeout(HANDSHAKE_MAX, stream.peek(&mut [0])).await??;
         let permit = self.handshakes.take(address);
         let _permit = permit.ok_or_else(|| io::Error::other("too many clients are setting up TLS"))?;
         timeout(HANDSHAKE_MAX, shake_hands(stream, config)).await?

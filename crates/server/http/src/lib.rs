@@ -24,6 +24,8 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router, middleware};
 use futures_util::future::BoxFuture;
+use klamm_node::config::NodeConfig;
+use klamm_node::machine::Budgets;
 use klamm_node::{NoMetrics, Node, Status};
 use klamm_security::Certificates;
 use klamm_types::NodeId;
@@ -55,9 +57,15 @@ pub struct Served {
     /// The thread of the console and the registry, which may be busy for seconds. `None`: the threads that answer everything
     /// else.
     pub console_thread: Option<Handle>,
+    /// `None`: the budgets of a node with default settings.
+    pub budgets: Option<Budgets>,
 }
 
 impl Served {
+    fn budgets(&self) -> Budgets {
+        self.budgets.unwrap_or_else(|| NodeConfig::default().budgets())
+    }
+
     /// The node has started: requests about it are answered from now on, and other nodes get its metrics.
     pub fn set_node(&self, node: &Arc<Node>) {
         let _ = self.node.set(Arc::clone(node));
@@ -91,6 +99,8 @@ impl FromRequestParts<Served> for Started {
 pub fn serve(listener: TcpListener, served: Served, answering: Handle) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let security = Arc::clone(&served.security);
+        let budgets = served.budgets();
+        let limited = |route| limited(route, budgets.http_response_bytes);
         let console_and_registry = routes::router(&served, served.console_thread.as_ref().unwrap_or(&answering));
         let routes = Router::new()
             .route("/healthz", get(healthz))
@@ -110,7 +120,7 @@ pub fn serve(listener: TcpListener, served: Served, answering: Handle) -> BoxFut
             .with_state(served);
         // In this order, paths that don't exist are those of the node.
         let routes = console_and_registry.merge(routes);
-        Port::new(routes, answering, &security).serve(listener).await;
+        Port::new(routes, answering, &security, &budgets).serve(listener).await;
     })
 }
 

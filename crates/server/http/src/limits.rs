@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::{Request, State};
@@ -11,6 +12,7 @@ use axum::response::Response;
 use axum::routing::MethodRouter;
 use futures_util::stream;
 use hyper::body::Body as _;
+use klamm_broker::memory::Budget;
 use tokio::sync::Semaphore;
 use tokio::task::{JoinError, spawn_blocking};
 
@@ -21,28 +23,27 @@ use crate::refusal::{Form, Refusal};
 const RUNNING_MAX: usize = 16;
 /// The limit on connections is enough to bound responses up to this size.
 const FREE_BYTES: u64 = 256 << 10;
-const BUDGET_BYTES: u32 = 64 << 20;
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// Memory for large responses that their clients have not read yet.
 #[derive(Clone)]
-pub(crate) struct ResponseBudget(Arc<Semaphore>);
-
-impl Default for ResponseBudget {
-    fn default() -> ResponseBudget {
-        ResponseBudget(Arc::new(Semaphore::new(BUDGET_BYTES as usize)))
-    }
-}
+pub(crate) struct ResponseBudget(Budget);
 
 impl ResponseBudget {
+    pub fn new(bytes: usize) -> ResponseBudget {
+        ResponseBudget(Budget::new(bytes, Duration::ZERO))
+    }
+
     /// Reserves memory until the response is sent, or replaces the response with a 503. Streamed bodies pass unchanged.
     pub async fn admit(&self, response: Response, form: Form) -> Response {
         let Some(size) = response.body().size_hint().exact().filter(|size| *size > FREE_BYTES) else {
             return response;
         };
         // A response of any size must be able to pass, and must leave room for others.
-        let cost = u32::try_from(size).unwrap_or(u32::MAX).min(BUDGET_BYTES / 2);
-        let Ok(permit) = self.0.clone().try_acquire_many_owned(cost) else {
+        let cost = usize::try_from(size)
+            .unwrap_or(usize::MAX)
+            .min(self.0.total_bytes() / 2);
+        let Some(permit) = self.0.try_hold(cost) else {
             return Refusal::Busy.answer(form);
         };
         let (mut head, body) = response.into_parts();
@@ -61,9 +62,9 @@ impl ResponseBudget {
 }
 
 /// Gives a route limits of its own, so that a flood on one route leaves the other routes working.
-pub(crate) fn limited(route: MethodRouter<Served>) -> MethodRouter<Served> {
+pub(crate) fn limited(route: MethodRouter<Served>, response_bytes: usize) -> MethodRouter<Served> {
     let running = Arc::new(Semaphore::new(RUNNING_MAX));
-    route.layer(from_fn_with_state((running, ResponseBudget::default()), run))
+    route.layer(from_fn_with_state((running, ResponseBudget::new(response_bytes)), run))
 }
 
 async fn run(
@@ -93,7 +94,7 @@ mod tests {
 
     #[tokio::test]
     async fn unread_responses_are_limited() {
-        let budget = ResponseBudget::default();
+        let budget = ResponseBudget::new(64 << 20);
         let large = Bytes::from(vec![7; (30 << 20) + 1]);
         let admit = |bytes: Bytes| budget.admit(Response::new(Body::from(bytes)), Form::Text);
         let (first, _second) = (admit(large.clone()).await, admit(large.clone()).await);

@@ -74,7 +74,7 @@ pub(crate) fn router(served: &Served, thread: &Handle) -> Router {
         served: served.clone(),
         clients: clients.clone(),
         large_bodies: body::limit(),
-        responses: ResponseBudget::default(),
+        responses: ResponseBudget::new(served.budgets().http_response_bytes),
         thread: thread.clone(),
     };
     // Bodies are limited here.

@@ -10,6 +10,7 @@ use klamm_broker::backend::{
     Backend, Backups, Groups, LocalNode, Metadata, Mirrors, Producers, Quorum, Records, Shares, Transactions,
 };
 use klamm_broker::connection_limit::ConnectionLimit;
+use klamm_broker::memory::{Lease, ResponseMemory};
 use klamm_coordinator::resets::Activity;
 use klamm_coordinator::{Call, share};
 use klamm_metadata::Image;
@@ -19,7 +20,7 @@ use klamm_security::sasl::token::TOKEN_BYTES_MAX;
 use klamm_trace::Tracer;
 use klamm_types::Moment;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::api::metadata::AutoCreate;
 use crate::api::streams_groups::Attempts;
@@ -61,6 +62,9 @@ pub(crate) struct Shared {
     pub login_budget: Budget,
     /// For those of them that show a long token. Each address has only a few permits.
     pub token_limit: Arc<ConnectionLimit>,
+    pub responses: Arc<ResponseMemory>,
+    /// Signals that a connection was refused because of `connections_max`.
+    pub crowded: Notify,
     pub auto_create: AutoCreate,
     pub streams_topics: Mutex<Attempts>,
     pub metrics: Arc<Metrics>,
@@ -93,7 +97,12 @@ impl Shared {
             sessions: settings.share_sessions_max,
             partitions: share_sessions::PARTITIONS_MAX,
         };
+        let responses = metrics
+            .responses
+            .get_or_init(|| ResponseMemory::new(settings.response_memory_bytes_max));
         Self {
+            responses: Arc::clone(responses),
+            crowded: Notify::new(),
             tracer: backend.tracer(),
             backend,
             budget,
@@ -180,6 +189,7 @@ pub(crate) struct Client {
     /// The idle timeout that was in effect when the client connected.
     pub idle_max: Duration,
     pub session: Session,
+    pub response_memory: Lease,
     pub refused_batches: Mutex<RefusedBatches>,
     /// Tells offset resets from the commits of consumers.
     pub group_activity: Mutex<Activity>,

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use klamm_broker::memory::{Priority, ResponseMemory};
 use klamm_broker::metrics::{Counter, Definition, Family, Histogram, Value};
 use klamm_metadata::quota;
 use klamm_types::ErrorCode;
@@ -27,6 +29,12 @@ klamm_broker::definitions! {
     REFUSED = "connections_refused": Counter, "connections", [];
     /// Connections closed because of a malformed, incomplete or unsupported request.
     BROKEN = "connections_broken": Counter, "connections", [];
+    /// Connections closed to make room for other clients, because they did not read a response or never sent a request.
+    EVICTED = "connections_evicted": Counter, "connections", [];
+    /// Memory held by responses that have not been sent yet.
+    RESPONSE_MEMORY = "response_memory_bytes": Gauge, "bytes", [];
+    /// Responses that were cut short, delayed or dropped because `response_memory_bytes_max` was used up.
+    RESPONSE_SHORTAGES = "response_memory_shortages": Counter, "responses", [];
     /// Request bytes received.
     RECEIVED = "received_bytes": Counter, "bytes", [];
     /// Response bytes sent.
@@ -62,6 +70,9 @@ pub struct Metrics {
     pub(crate) refused: Counter,
     pub(crate) refused_logins: Counter,
     pub(crate) broken: Counter,
+    pub(crate) evicted: Counter,
+    /// Set once the front end serves.
+    pub(crate) responses: OnceLock<Arc<ResponseMemory>>,
     pub(crate) received_bytes: Counter,
     pub(crate) sent_bytes: Counter,
     pub(crate) streams_topic_failures: Counter,
@@ -119,6 +130,8 @@ impl Default for Metrics {
             refused: Counter::default(),
             refused_logins: Counter::default(),
             broken: Counter::default(),
+            evicted: Counter::default(),
+            responses: OnceLock::new(),
             received_bytes: Counter::default(),
             sent_bytes: Counter::default(),
             streams_topic_failures: Counter::default(),
@@ -181,6 +194,11 @@ impl Metrics {
         let buckets = self.quota_buckets.load(Ordering::Relaxed);
         let sessions = *self.fetch_sessions.lock();
         let open = self.connections.get().saturating_sub(self.closed.get());
+        let responses = self.responses.get();
+        let response_bytes = responses.map_or(0, |memory| memory.used_bytes());
+        let shortages = responses.map_or(0, |memory| {
+            memory.shortages(Priority::Low) + memory.shortages(Priority::High)
+        });
         vec![
             requests,
             errors,
@@ -188,6 +206,9 @@ impl Metrics {
             Family::single(&CONNECTIONS, self.connections.value()),
             Family::single(&REFUSED, self.refused.value()),
             Family::single(&BROKEN, self.broken.value()),
+            Family::single(&EVICTED, self.evicted.value()),
+            Family::single(&RESPONSE_MEMORY, Value::Gauge(response_bytes as f64)),
+            Family::single(&RESPONSE_SHORTAGES, Value::Count(shortages)),
             Family::single(&RECEIVED, self.received_bytes.value()),
             Family::single(&SENT, self.sent_bytes.value()),
             Family::single(&FETCH_SESSIONS, Value::Gauge(sessions.sessions as f64)),

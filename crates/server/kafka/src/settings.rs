@@ -72,6 +72,10 @@ pub struct Settings {
     pub connections_of_hosts_max: Vec<(String, usize)>,
     /// Connections of all listeners together; further ones are closed at once.
     pub connections_max: usize,
+    /// Refused connections that are closed gracefully at the same time; further ones are dropped at once.
+    pub refusals_max: usize,
+    /// The kernel's buffers of all connections together.
+    pub socket_memory_bytes_max: usize,
     /// New connections of all listeners together; further ones wait to be accepted.
     pub connections_per_second_max: Option<u32>,
     /// The largest request in bytes. A larger one closes its connection.
@@ -79,6 +83,10 @@ pub struct Settings {
     /// Memory for requests that are being read or answered, over all connections. It always has room for at least one
     /// request of `request_bytes_max`.
     pub request_memory_bytes_max: usize,
+    /// A request with more array entries closes its connection.
+    pub request_entries_max: usize,
+    /// Memory for responses that have not been sent yet, over all connections.
+    pub response_memory_bytes_max: usize,
     /// How long a request waits for memory before its connection is closed.
     pub request_memory_wait_max: Duration,
     /// A connection without any traffic for this long is closed.
@@ -151,9 +159,13 @@ impl Default for Settings {
             connections_per_address_max: usize::MAX,
             connections_of_hosts_max: Vec::new(),
             connections_max: 20_000,
+            refusals_max: 256,
+            socket_memory_bytes_max: 1 << 30,
             connections_per_second_max: None,
             request_bytes_max: 104_857_600,
             request_memory_bytes_max: 512 << 20,
+            request_entries_max: usize::MAX,
+            response_memory_bytes_max: 2 << 30,
             request_memory_wait_max: Duration::from_secs(10),
             idle_max: Duration::from_secs(600),
             stalled_max: Duration::from_secs(60),

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_broker::backend::Mirrors;
-use klamm_broker::data_threads::DataThreads;
 use klamm_broker::mirror_port::MirrorPort;
 use klamm_bucket::Buckets;
 use klamm_node::Node;
@@ -38,17 +37,16 @@ impl Service {
             Arc::new(move || local_client::start(&weak)),
         );
         node.backend()?.mirrors().fill(&(links.clone() as Arc<dyn Mirrors>));
-        let _supervisor = AbortOnDropHandle::new(tokio::spawn(supervise(port, progress, links)));
+        let threads = node.budgets().data_threads;
+        let _supervisor = AbortOnDropHandle::new(tokio::spawn(supervise(port, progress, links, threads)));
         Some(Service { _supervisor })
     }
 }
 
 impl Threads {
-    fn start() -> std::io::Result<(Threads, Handle)> {
+    fn start(count: usize) -> std::io::Result<(Threads, Handle)> {
         let mut builder = Builder::new_multi_thread();
-        builder
-            .worker_threads(DataThreads::count_for(0))
-            .thread_name("klamm-mirror");
+        builder.worker_threads(count).thread_name("klamm-mirror");
         let runtime = builder.enable_all().build()?;
         let handle = runtime.handle().clone();
         Ok((Threads(Some(runtime)), handle))
@@ -64,7 +62,7 @@ impl Drop for Threads {
     }
 }
 
-async fn supervise(port: MirrorPort, progress: Progress, links: Arc<Links>) {
+async fn supervise(port: MirrorPort, progress: Progress, links: Arc<Links>, threads: usize) {
     loop {
         let image = port.image();
         if image.mirror_links().len() == 0 {
@@ -72,7 +70,7 @@ async fn supervise(port: MirrorPort, progress: Progress, links: Arc<Links>) {
             continue;
         }
         drop(image);
-        match Threads::start() {
+        match Threads::start(threads) {
             Ok((_threads, handle)) => {
                 handle.spawn(links.clone().run());
                 handle.spawn(seals::run(port.clone(), links.buckets.clone()));

@@ -11,8 +11,8 @@ use klamm_broker::api::{
     ListedOffset, PartitionError, ProduceRequest,
 };
 use klamm_broker::backend::{
-    Backend, DataDirectory, Groups, LocalNode, Metadata, MirrorSlot, NodeSetting, ProduceTicket, Producers, Quorum,
-    QuorumDescription, Records, RequestError, SettingKind, ShareActivities, ShareRequest, ShareResult, Shares,
+    Backend, DataDirectory, Groups, LocalNode, Metadata, MirrorSlot, NodeClock, NodeSetting, ProduceTicket, Producers,
+    Quorum, QuorumDescription, Records, RequestError, SettingKind, ShareActivities, ShareRequest, ShareResult, Shares,
     StoredReplica, TransactionalOffsets, Transactions, VoterChange,
 };
 use klamm_broker::controllers::Controllers;
@@ -48,6 +48,7 @@ pub(crate) struct NodeBackend {
     pub coordinators: Coordinators,
     pub mirrors: MirrorSlot,
     pub tracer: Tracer,
+    pub clocks: Arc<crate::clocks::Clocks>,
 }
 
 impl NodeBackend {
@@ -99,6 +100,10 @@ impl LocalNode for NodeBackend {
 
     fn tracer(&self) -> Tracer {
         self.tracer.clone()
+    }
+
+    fn clocks(&self) -> Vec<NodeClock> {
+        self.clocks.describe()
     }
 
     fn node_settings(&self) -> Vec<NodeSetting> {

@@ -45,7 +45,7 @@ pub(crate) async fn carry(
             {
                 Ok(Reply::ReportDamage(reply)) if reply.error_code == 0 => partitions.damage_reported(&requests),
                 Ok(_) => {}
-                Err(error) => tracing::warn!(%error, "reporting a damaged replica failed; retrying"),
+                Err(error) => tracing::warn!(%error, "reporting the state of replicas failed; retrying"),
             }
         }
     }

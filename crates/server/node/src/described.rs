@@ -10,6 +10,16 @@ const DOUBLE_MAX: &str = "1.7976931348623157E308";
 
 pub(crate) fn entries(config: &NodeConfig) -> Vec<NodeSetting> {
     let mut entries = own_entries(config);
+    for (key, value) in config.budgets().settings() {
+        let name = key.replace('_', ".");
+        if let Some(derived) = entries
+            .iter_mut()
+            .find(|entry| entry.name == name && entry.value == entry.default)
+        {
+            derived.value = Some(value.to_string());
+            derived.default = derived.value.clone();
+        }
+    }
     for kafka in DESCRIBED.iter() {
         let kind = kind(kafka.kind);
         match entries.iter_mut().find(|entry| entry.name == kafka.name) {

@@ -54,6 +54,7 @@ impl DiskReports {
                 broker: self.node.0,
                 broker_epoch: epoch.0,
                 replicas: Vec::new(),
+                logs: Vec::new(),
                 failed_directories: unreported.iter().map(|id| id_bytes(id.as_bytes())).collect(),
             };
             self.submit(Request::ReportDamage(request)).await;

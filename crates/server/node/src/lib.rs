@@ -11,6 +11,7 @@
 
 mod backend;
 mod backup;
+mod clocks;
 mod cluster_name;
 pub mod config;
 mod controller_requests;
@@ -23,6 +24,7 @@ mod health;
 mod images;
 mod inside;
 pub mod lifecycle;
+pub mod machine;
 mod membership;
 mod metrics;
 pub mod programs;
@@ -115,6 +117,7 @@ pub struct Node {
     setup: watch::Receiver<setup::Progress>,
     clients: watch::Sender<Clients>,
     data_threads: DataThreads,
+    budgets: machine::Budgets,
     stop_grpc: watch::Sender<bool>,
     /// Set on a node without the controller role.
     copy: Option<MetadataCopy>,
@@ -124,6 +127,7 @@ pub struct Node {
     tracer: Tracer,
     tls: NodeTls,
     inside: inside::Inside,
+    clocks: Arc<clocks::Clocks>,
     reachability: Arc<reachability::Reachability>,
     shared_metrics: shared_metrics::MetricsService,
 }
@@ -144,6 +148,10 @@ const HAND_OVER_PAUSE: Duration = Duration::from_millis(100);
 const GOODBYE_MAX: Duration = Duration::from_secs(3);
 
 impl Node {
+    pub fn budgets(&self) -> &machine::Budgets {
+        &self.budgets
+    }
+
     /// The interface for a front end; `None` without the broker role.
     pub fn backend(&self) -> Option<Arc<dyn Backend>> {
         self.broker

@@ -41,6 +41,8 @@ klamm_broker::definitions! {
     SPANS_DROPPED = "trace_spans_dropped": Counter, "spans", [];
     /// Inter-node connections and requests rejected for lack of a node certificate, or over the limit. TLS only.
     GRPC_REFUSED = "grpc_connections_refused": Counter, "connections", [];
+    /// The last measured round trip to another node. Deadlines between nodes grow with it.
+    ROUND_TRIP = "grpc_round_trip_seconds": Gauge, "seconds", ["peer"];
     /// 1 on the active controller, 0 on the others.
     ACTIVE = "quorum_active_controller": Gauge, "", [];
     /// The Raft term, reported by the active controller.
@@ -123,8 +125,10 @@ pub fn definitions() -> Vec<&'static Definition> {
         .chain(coordinator::Metrics::DEFINITIONS);
     DEFINITIONS
         .iter()
+        .chain(crate::clocks::DEFINITIONS)
         .chain(share_group_metrics::DEFINITIONS)
         .chain(storage_metrics::DEFINITIONS)
+        .chain(crate::machine::metrics::DEFINITIONS)
         .copied()
         .chain(counted)
         .chain(klamm_broker::tier::definitions())
@@ -138,6 +142,7 @@ impl Node {
         let mut families = vec![with(&NODE, [(env!("CARGO_PKG_VERSION").to_owned(), 1)])];
         families.extend(metadata(&image, *self.committed.borrow()));
         families.extend(storage_metrics::of_cluster(&image));
+        families.extend(crate::machine::metrics::families(&self.budgets));
         if self.tracer.is_on() {
             let counts = self.tracer.counts();
             families.push(Family::single(&SPANS_SENT, Value::Count(counts.sent)));
@@ -145,7 +150,9 @@ impl Node {
         }
         let refused = self.tls.refused().map(Value::Count);
         families.extend(refused.map(|count| Family::single(&GRPC_REFUSED, count)));
+        families.push(round_trips(&self.inside.dialer));
         families.extend(self.quorum().await);
+        families.extend(self.clocks.families());
         let of_broker = self.broker.as_ref().map(|broker| broker.partitions.room());
         let found = of_broker.or_else(|| self.space.as_ref().map(|space| space.room()));
         families.extend(found.iter().flat_map(room));
@@ -228,6 +235,14 @@ fn with(definition: &'static Definition, values: impl IntoIterator<Item = (Strin
     let mut family = Family::new(definition);
     for (label, value) in values {
         family.push(vec![label], Value::Gauge(value as f64));
+    }
+    family
+}
+
+fn round_trips(dialer: &klamm_transport::Dialer) -> Family {
+    let mut family = Family::new(&ROUND_TRIP);
+    for (peer, round_trip) in dialer.round_trips().all() {
+        family.push(vec![peer.to_string()], Value::Gauge(round_trip.as_secs_f64()));
     }
     family
 }
@@ -401,86 +416,4 @@ async fn survey(coordinators: &Coordinators, image: &Image) -> Option<(Vec<Famil
 }
 
 #[cfg(test)]
-pub(super) mod tests {
-    use klamm_broker::api::{LeaderHint, topic_partition};
-    use klamm_broker::metrics::Sample;
-    use klamm_types::{HighWatermark, LeaderEpoch, LogStartOffset, NodeId};
-
-    use super::*;
-    use crate::test_image::{TestTopic, image_with};
-
-    pub fn status(role: PartitionRole, isr: &[i32]) -> PartitionStatus {
-        PartitionStatus {
-            partition: topic_partition(klamm_types::TopicId::from_u128(1), 0),
-            role,
-            leader: LeaderHint {
-                leader: Some(NodeId(1)),
-                leader_epoch: LeaderEpoch(0),
-            },
-            log_start_offset: LogStartOffset(5),
-            log_end_offset: Offset(50),
-            last_epoch: LeaderEpoch(0),
-            flushed_offset: Offset(40),
-            high_watermark: HighWatermark(45),
-            size_bytes: 1000,
-            waiting_produces: 2,
-            isr: isr.iter().map(|node| NodeId(*node)).collect(),
-            replicas: 3,
-            min_isr: 2,
-            followers: vec![(NodeId(2), Some(Offset(48))), (NodeId(3), None)],
-            unflushed_bytes: 10,
-        }
-    }
-
-    fn values(family: &Family) -> Vec<(String, f64)> {
-        let value = |sample: &Sample| match sample.value {
-            Value::Gauge(value) => (sample.labels.join(" "), value),
-            ref other => panic!("{other:?}"),
-        };
-        family.samples.iter().map(value).collect()
-    }
-
-    fn named<'a>(families: &'a [Family], name: &str) -> &'a Family {
-        let named = |family: &&Family| family.definition.name == name;
-        families.iter().find(named).unwrap()
-    }
-
-    #[test]
-    fn only_partitions_that_are_led_here_lack_replicas() {
-        let families = replicas(&[
-            status(PartitionRole::Leader, &[1, 2, 3]),
-            status(PartitionRole::Leader, &[1, 2]),
-            status(PartitionRole::Leader, &[1]),
-            status(PartitionRole::Follower, &[1]),
-        ]);
-        let value = |name| values(named(&families, name))[0].1;
-        assert_eq!(value("klamm_broker_under_replicated_partitions"), 2.0);
-        assert_eq!(value("klamm_broker_under_min_isr_partitions"), 1.0);
-        assert_eq!(value("klamm_broker_waiting_produces"), 8.0);
-        assert_eq!(value("klamm_broker_log_bytes"), 4000.0);
-        assert_eq!(value("klamm_broker_unflushed_bytes"), 40.0);
-        let roles = values(named(&families, "klamm_broker_replicas"));
-        assert_eq!(roles[..2], [("leader".to_owned(), 3.0), ("follower".to_owned(), 1.0)]);
-    }
-
-    #[test]
-    fn a_leader_tells_how_far_each_follower_is() {
-        let image = image_with(&[TestTopic {
-            name: "orders",
-            replicas: &[1, 2, 3],
-            isr: &[1, 2, 3],
-        }]);
-        let families = led(&image, &[status(PartitionRole::Leader, &[1, 2, 3])]);
-        let value = |name| values(named(&families, name));
-        assert_eq!(value("klamm_partition_high_watermark"), [("orders 0".to_owned(), 45.0)]);
-        assert_eq!(
-            value("klamm_partition_log_start_offset"),
-            [("orders 0".to_owned(), 5.0)]
-        );
-        assert_eq!(value("klamm_partition_log_bytes"), [("orders 0".to_owned(), 1000.0)]);
-        let lags = [("orders 0 2".to_owned(), 2.0), ("orders 0 3".to_owned(), 45.0)];
-        assert_eq!(value("klamm_replica_lag"), lags);
-        let followed = led(&image, &[status(PartitionRole::Follower, &[1, 2, 3])]);
-        assert!(followed.iter().all(|family| family.samples.is_empty()));
-    }
-}
+pub(super) mod tests;

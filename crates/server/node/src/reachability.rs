@@ -14,9 +14,9 @@ use klamm_metadata::Image;
 use klamm_metadata_records::id_bytes;
 use klamm_proto::reachability::v1::reachability_client::ReachabilityClient;
 use klamm_proto::reachability::v1::reachability_server::{self, ReachabilityServer};
-use klamm_proto::reachability::v1::{CallBackReply, CallBackRequest};
+use klamm_proto::reachability::v1::{CallBackReply, CallBackRequest, ReadClockReply, ReadClockRequest};
 use klamm_transport::probe::{Expected, LOCATE_TIMEOUT, is_located, locate};
-use klamm_transport::{Dialer, NodeIdentity, names};
+use klamm_transport::{Dialer, NodeIdentity, names, system_time};
 use klamm_types::{Incarnation, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -67,6 +67,7 @@ impl Reachability {
     }
 
     /// Resolves the peers' names and locates each new broker process ahead of time, so that a failover needs no lookup.
+    /// Also keeps the round trips to the peers measured.
     pub async fn track_peers(self: Arc<Self>, published: PublishedImage, mut stop: watch::Receiver<bool>) {
         let (mut images, mut ticks) = (published.watch(), interval(REFRESH_INTERVAL));
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -85,6 +86,9 @@ impl Reachability {
                 }
             }
             let image = published.image();
+            for (node, address) in self.peers(&image) {
+                self.dialer.track(node, &address);
+            }
             let Some(cluster) = image.cluster_id() else { continue };
             for (&node, broker) in image.brokers().iter().filter(|(_, broker)| !broker.fenced) {
                 let incarnation = broker.incarnation;
@@ -125,6 +129,14 @@ impl Reachability {
         reason
     }
 
+    fn check_addressee(&self, node: i32) -> Result<(), Status> {
+        let own = self.identity.node_id();
+        if node != own.0 {
+            return Err(Status::failed_precondition(format!("this is node {own}")));
+        }
+        Ok(())
+    }
+
     /// The other live brokers and configured controllers.
     fn peers(&self, image: &Image) -> BTreeMap<NodeId, String> {
         let mut peers = self.controllers.clone();
@@ -136,14 +148,15 @@ impl Reachability {
 
     /// Whether the peer reaches this node; `None` if the peer does not answer.
     async fn ask(&self, peer: NodeId, address: &str) -> Option<bool> {
-        let mut client = ReachabilityClient::new(self.dialer.lazy(peer, address).ok()?);
+        let mut client = ReachabilityClient::new(self.dialer.kept(peer, address).ok()?);
         let request = CallBackRequest {
             peer_id: peer.0,
             node_id: self.identity.node_id().0,
             incarnation: id_bytes(self.identity.incarnation().as_bytes()),
             address: self.address.clone(),
         };
-        match timeout(ANSWER_MAX, client.call_back(request)).await.ok()? {
+        let limit = ANSWER_MAX + self.dialer.round_trips().allowance(peer) * 2;
+        match timeout(limit, client.call_back(request)).await.ok()? {
             Ok(reply) => Some(reply.get_ref().reached),
             // An older version cannot call back, and must not block its own upgrade.
             Err(status) => (status.code() == Code::Unimplemented).then_some(true),
@@ -173,10 +186,8 @@ impl Progress {
 #[tonic::async_trait]
 impl reachability_server::Reachability for Reachability {
     async fn call_back(&self, request: Request<CallBackRequest>) -> Result<Response<CallBackReply>, Status> {
-        let (request, own) = (request.into_inner(), self.identity.node_id());
-        if request.peer_id != own.0 {
-            return Err(Status::failed_precondition(format!("this is node {own}")));
-        }
+        let request = request.into_inner();
+        self.check_addressee(request.peer_id)?;
         let Some(incarnation) = Incarnation::from_slice(&request.incarnation) else {
             return Err(Status::invalid_argument("the incarnation must have 16 bytes"));
         };
@@ -186,6 +197,13 @@ impl reachability_server::Reachability for Reachability {
         let node = NodeId(request.node_id);
         let reached = locate(&self.dialer, &request.address, Expected { cluster, node }, incarnation).await;
         Ok(Response::new(CallBackReply { reached }))
+    }
+
+    async fn read_clock(&self, request: Request<ReadClockRequest>) -> Result<Response<ReadClockReply>, Status> {
+        self.check_addressee(request.get_ref().peer_id)?;
+        Ok(Response::new(ReadClockReply {
+            time_ms: system_time().0,
+        }))
     }
 }
 

@@ -58,6 +58,7 @@ fn damaged(replica: &RecoveredReplica, directory: &Bytes) -> Option<DamagedRepli
     Some(DamagedReplica {
         topic_id: id_bytes(partition.topic.as_bytes()),
         partition: partition.partition.0,
+        stopped: replica.is_unopened,
         reason,
         directory_id: directory.clone(),
     })

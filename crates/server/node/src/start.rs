@@ -15,7 +15,7 @@ use klamm_broker::partitions::{Partitions, PartitionsConfig, RecoveryReports};
 use klamm_broker::producer_ids::ProducerIds;
 use klamm_broker::published_image::PublishedImage;
 use klamm_broker::services::data_routes;
-use klamm_broker::space::{self, Marks, Space, SpaceConfig};
+use klamm_broker::space::{self, Space};
 use klamm_broker::tier::Tier;
 use klamm_bucket::Buckets;
 use klamm_controller::{Controller, ControllerClient, ControllerConfig, Timing};
@@ -35,6 +35,7 @@ use tokio::sync::{oneshot, watch};
 use tonic::service::Routes;
 
 use super::backend::NodeBackend;
+use super::clocks::Clocks;
 use super::copy::MetadataCopy;
 use super::images;
 use super::inside::Inside;
@@ -77,6 +78,7 @@ struct Starting {
     tracer: Tracer,
     tls: NodeTls,
     reachability: Arc<Reachability>,
+    clocks: Arc<Clocks>,
     buckets: Buckets,
 }
 
@@ -136,6 +138,7 @@ async fn start(
         buckets: config.broker_buckets()?,
         tracer: tracer(&config, &runtimes.control)?,
         reachability: Reachability::new(&config, identity.clone(), tls.dialer()),
+        clocks: Clocks::new(&config, tls.dialer()),
         tls,
         config,
         listeners,
@@ -193,6 +196,7 @@ impl Starting {
                 .as_ref()
                 .map(|(partitions, _)| data_routes(partitions, coordinators.clone())),
             kafka: front_end.clone(),
+            pending_connections_max: self.config.budgets().pending_connections,
             data_threads: self.runtimes.data.clone(),
             tls: self.tls.clone(),
         };
@@ -209,6 +213,7 @@ impl Starting {
             published: following.published.clone(),
             coordinators,
         };
+        tokio::spawn(Arc::clone(&self.clocks).run(client, parts.published.clone(), stop_grpc.subscribe()));
         let (copy, setup) = (self.keep_copy(&following.published), self.set_up(&parts));
         let broker = opened.map(|(partitions, report)| self.start_broker(partitions, &report, directories, parts));
         Ok(Node {
@@ -223,6 +228,7 @@ impl Starting {
             setup,
             clients: watch::Sender::new(Clients::Served),
             data_threads: self.runtimes.data.clone(),
+            budgets: self.config.budgets(),
             stop_grpc,
             copy,
             space,
@@ -231,6 +237,7 @@ impl Starting {
             inside: Inside::new(front_end, self.tls.dialer(), &self.config.roles),
             tls: self.tls,
             reachability: self.reachability,
+            clocks: self.clocks,
             shared_metrics,
         })
     }
@@ -268,49 +275,47 @@ impl Starting {
     ) -> Result<(Partitions, RecoveryReports), StartError> {
         let boot_id = self.boot_id.clone();
         directories.update(move |one| one.mark_running(&boot_id)).await?;
+        let budgets = self.config.budgets();
         let config = PartitionsConfig {
             node: NodeId(self.config.node_id),
             directory_hang_timeout: Duration::from_millis(self.config.data_dir_hang_timeout_ms),
-            flush_threads: self.config.flush_threads,
+            flush_threads: budgets.flush_threads,
             journal_bytes: self.config.journal_bytes,
             redirects_consumers: self.config.replica_selector_class.is_some(),
             catch_up_disk_percent: self.config.catch_up_disk_percent,
             catch_up_bytes_per_second: self.config.catch_up_bytes_per_second_max,
             compaction_bytes_per_second: self.config.compaction_bytes_per_second_max,
-            background_threads: self.config.background_threads,
-            inbox_bytes_max: self.config.partition_queue_bytes_max,
-            replica_bytes_max: self.config.replica_queue_bytes_max,
+            background_threads: budgets.background_threads,
+            inbox_bytes_max: budgets.queue_bytes,
+            replica_bytes_max: budgets.replica_bytes,
             tail_bytes_max: self.config.tail_bytes_per_partition,
-            tails_bytes_max: self.config.tail_bytes_max,
+            tails_bytes_max: budgets.tail_bytes,
+            capacity: budgets.partitions,
             checkpoint_interval: Duration::from_millis(self.config.checkpoint_interval_ms),
             retention_interval: Duration::from_millis(self.config.retention_check_interval_ms),
-            space: self.space_config(),
+            space: self.config.space_config(),
             limits: Limits::default(),
             control_runtime: self.runtimes.control.clone(),
             data_threads: self.runtimes.data.clone(),
             dialer: self.tls.dialer(),
-            tier: Tier::new(self.config.tier_config(), self.buckets.clone()).map_err(StartError::BucketThreads)?,
+            wall_clock: self.clocks.wall.clone(),
+            tier: Tier::new(
+                self.config.tier_config(),
+                self.buckets.clone(),
+                self.clocks.wall.clone(),
+            )
+            .map_err(StartError::BucketThreads)?,
         };
-        let (online, offline) = (directories.for_partitions(), directories.offline.clone());
+        let online = directories.for_partitions(budgets.log_files);
+        let offline = directories.offline.clone();
         let started = move || Partitions::start(config, &online, offline);
         let started = tokio::task::spawn_blocking(started).await;
         Ok(started.map_err(StartError::Thread)??)
     }
 
-    fn space_config(&self) -> SpaceConfig {
-        SpaceConfig {
-            marks: Marks {
-                low: self.config.disk_low_bytes,
-                full: self.config.disk_full_bytes,
-                read_only: self.config.disk_read_only_bytes,
-            },
-            reserve_bytes: self.config.disk_reserve_bytes,
-        }
-    }
-
     /// Watches the disk of a controller without a broker beside it. Otherwise, the broker's partitions do this.
     fn watch_disk(&self) -> Result<Arc<Space>, StartError> {
-        let space = Space::open(Arc::new(RealDisk), &self.config.data_dir, self.space_config());
+        let space = Space::open(Arc::new(RealDisk), &self.config.data_dir, self.config.space_config());
         let space = Arc::new(space.map_err(StartError::Space)?);
         space::keep(&space).map_err(StartError::Space)?;
         Ok(space)
@@ -346,6 +351,7 @@ impl Starting {
             voters: self.controller_addresses(),
             own_address: self.config.grpc_address(),
             was_registered: self.was_registered,
+            wall_clock: self.clocks.wall.clone(),
             timing: Timing::with_leader_timeout(Duration::from_millis(self.config.controller_quorum_fetch_timeout_ms)),
             settings: klamm_metadata::core::Settings {
                 first_level: self.first_level,
@@ -423,6 +429,7 @@ impl Starting {
         tokio::spawn(suspects::carry(partitions.clone(), parts.client.clone()));
         let backend = NodeBackend {
             mirrors: Default::default(),
+            clocks: Arc::clone(&self.clocks),
             identity: self.identity.clone(),
             cluster_name: self.cluster_name.clone(),
             config: self.config.clone(),

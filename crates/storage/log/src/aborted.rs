@@ -32,9 +32,9 @@ const ENTRIES_READ: u64 = 1000;
 /// The entries in the file of one segment. There is at least one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entries {
-    count: u64,
+    pub count: u64,
     /// The offset of the last marker.
-    last: Offset,
+    pub last: Offset,
 }
 
 impl Entries {
@@ -43,6 +43,16 @@ impl Entries {
             count: transactions.len() as u64,
             last: last.last_offset,
         })
+    }
+
+    /// Whether the file of a segment begins with these entries.
+    pub fn are_in_file(self, files: &SegmentFiles) -> Result<bool, DiskError> {
+        let Some(file) = files.open_if_present(Part::TxnIndex)? else {
+            return Ok(false);
+        };
+        let size = file.size().map_err(disk_error("measuring", files, Part::TxnIndex))?;
+        let offsets = files.base()..Offset(i64::MAX);
+        Ok(self.count <= size / ENTRY_SIZE as u64 && read_checked(files, self.count, offsets)? == Some(self))
     }
 }
 
@@ -101,10 +111,14 @@ fn read(files: &SegmentFiles, numbers: Range<u64>) -> Result<Vec<AbortedTransact
     Ok(entries)
 }
 
-/// A segment that recovery has read completely, because its indexes may not have been flushed.
+/// A segment whose batches recovery has read, because its indexes may not have been flushed.
 #[derive(Debug)]
 pub(crate) struct Scanned {
     pub base: Offset,
+    /// Where the reading began: at the base offset, or at the resume point.
+    pub from: Offset,
+    /// The flushed entries below `from`.
+    pub kept: Option<Entries>,
     pub has_markers: bool,
 }
 
@@ -132,10 +146,14 @@ pub(crate) fn recover(
     let (mut index, mut lost) = (AbortedIndex::new(), None);
     for segment in segments {
         let is_found = found.contains(&segment.base);
-        let is_lost = match scanned.iter().find(|scanned| scanned.base == segment.base) {
+        let scanned = scanned.iter().find(|scanned| scanned.base == segment.base);
+        let is_lost = match scanned {
             Some(scanned) => {
                 let is_marked = segment.are_indexes_durable();
-                if is_found && !is_marked {
+                if let Some(kept) = scanned.kept {
+                    shorten(&segment.files, kept.count)?;
+                    index.insert(segment.base, kept);
+                } else if is_found && !is_marked {
                     segment.files.release();
                     remove(segment.files.path(Part::TxnIndex))?;
                 }
@@ -148,7 +166,7 @@ pub(crate) fn recover(
             None => false,
         };
         if is_lost {
-            lost = lost.or(Some(segment.base));
+            lost = lost.or(Some(scanned.map_or(segment.base, |scanned| scanned.from)));
         }
     }
     Ok((index, lost))
@@ -163,14 +181,24 @@ fn load(segment: &Segment) -> Result<Option<Entries>, DiskError> {
     if size > segment.size || size % ENTRY_SIZE as u64 != 0 {
         return Ok(None);
     }
-    let entries = match read(files, 0..size / ENTRY_SIZE as u64) {
+    read_checked(files, size / ENTRY_SIZE as u64, segment.base..segment.end)
+}
+
+/// Reads the first entries of an index. `None` unless their markers rise within `offsets`.
+fn read_checked(files: &SegmentFiles, count: u64, offsets: Range<Offset>) -> Result<Option<Entries>, DiskError> {
+    let entries = match read(files, 0..count) {
         Err(error) if error.source.kind() == io::ErrorKind::InvalidData => return Ok(None),
         entries => entries?,
     };
     let rises = entries.is_sorted_by(|one, next| one.last_offset < next.last_offset);
-    let inside = |entry: &AbortedTransaction| (segment.base..segment.end).contains(&entry.last_offset);
+    let inside = |entry: &AbortedTransaction| offsets.contains(&entry.last_offset);
     let fits = rises && entries.iter().all(inside);
     Ok(Entries::of(&entries).filter(|_| fits))
+}
+
+fn shorten(files: &SegmentFiles, count: u64) -> Result<(), DiskError> {
+    let shortened = files.open(Part::TxnIndex)?.set_size(count * ENTRY_SIZE as u64);
+    shortened.map_err(disk_error("truncating", files, Part::TxnIndex))
 }
 
 /// Writes the index of a segment to an empty file and syncs it.
@@ -237,8 +265,8 @@ impl Log {
         let begins = self.segments.partition_point(|segment| segment.end <= from);
         for number in begins..self.segments.len() {
             let segment = &self.segments[number];
-            let inside = |offset: Offset| (segment.base..segment.end).contains(&offset);
-            let of_segment: Vec<_> = transactions
+            let inside = |offset: Offset| (segment.base.max(from)..segment.end).contains(&offset);
+            let mut of_segment: Vec<_> = transactions
                 .iter()
                 .filter(|found| inside(found.last_offset))
                 .copied()
@@ -246,6 +274,10 @@ impl Log {
             // The others are synced by a later flush, and until then the next start reads their segments again.
             if segment.are_indexes_durable() {
                 let (base, files) = (segment.base, segment.files.clone());
+                // The segment of the resume point has kept its entries below that point.
+                if let Some(kept) = self.aborted.get(&base).filter(|_| base < from) {
+                    of_segment.splice(..0, read(&files, 0..kept.count)?);
+                }
                 let entries = self.replace_aborted(&files, &of_segment)?;
                 self.set_aborted(base, entries);
             } else {
@@ -312,9 +344,7 @@ impl Log {
         };
         let mut kept = read(&files, 0..entries.count)?;
         kept.retain(|entry| entry.last_offset < end);
-        let file = files.open(Part::TxnIndex)?;
-        file.set_size((kept.len() * ENTRY_SIZE) as u64)
-            .map_err(disk_error("truncating", &files, Part::TxnIndex))?;
+        shorten(&files, kept.len() as u64)?;
         self.set_aborted(base, Entries::of(&kept));
         Ok(())
     }

@@ -11,6 +11,8 @@ use crate::deferred::Caching;
 use crate::log::Log;
 use crate::tail::COPY_MAX;
 
+/// Batches that the journal or a follower still needs may use this much, however small the log's share is.
+const IN_FLIGHT_BYTES_MIN: usize = 128 << 10;
 /// Larger writes through the page cache are no cheaper per byte.
 const CACHED_PIECE_BYTES: usize = 64 << 10;
 const UNCACHED_PIECE_BYTES: usize = 8 << 20;
@@ -33,14 +35,18 @@ pub struct CacheDemand {
 impl Log {
     /// Releases the cached batches that nobody needs. Until the first call, the log caches as much as its settings allow.
     pub fn set_cache_demand(&mut self, demand: CacheDemand) {
+        // The journal copies its batches from the tail.
+        let durable = self.durable_offset();
+        let needed = demand.unreplicated_from.map_or(durable, |from| from.min(durable));
         if !demand.has_consumers {
-            // The journal copies its batches from the tail.
-            let durable = self.durable_offset();
-            let needed = demand.unreplicated_from.map_or(durable, |from| from.min(durable));
             self.tail.forget_below(needed);
         }
-        self.tail
-            .extend_max(demand.unreplicated_from.map(|from| (from, demand.bytes_max)));
+        let floor = IN_FLIGHT_BYTES_MIN.min(self.config.tail_bytes_max);
+        self.tail.extend_max(if demand.bytes_max < floor {
+            Some((needed, floor))
+        } else {
+            demand.unreplicated_from.map(|from| (from, demand.bytes_max))
+        });
         self.tail.set_max(demand.bytes_max.min(self.config.tail_bytes_max));
         // A compacted log is read again by compaction, and by a coordinator that takes over.
         let is_read = demand.unreplicated_from.is_some() || demand.has_consumers || self.config.compaction.is_some();

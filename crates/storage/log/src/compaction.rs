@@ -214,6 +214,12 @@ impl CompactionJob {
         CompactionJob { space_bytes, ..self }
     }
 
+    /// Lowers the memory for the keys of this run.
+    pub fn with_memory(mut self, bytes: usize) -> CompactionJob {
+        self.rules.keys_bytes_max = self.rules.keys_bytes_max.min(bytes);
+        self
+    }
+
     /// Keeps the tombstones and markers from this offset on even if they have expired, because a follower needs them.
     pub fn keeping_tombstones_from(mut self, offset: Option<Offset>) -> CompactionJob {
         self.tombstones_kept_from = offset;

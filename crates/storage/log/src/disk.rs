@@ -22,10 +22,14 @@ use klamm_types::Timestamp;
 
 pub(crate) mod buffer;
 mod direct;
+mod pool;
 mod real;
+mod shortage;
 pub mod sim;
 
+pub use pool::PooledDisk;
 pub use real::RealDisk;
+pub use shortage::is_shortage;
 pub use sim::SimDisk;
 
 /// The alignment of direct writes, and the unit in which file systems allocate space.
@@ -112,6 +116,11 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// The entries of a directory, sorted by name. Names that are not UTF-8 are left out: Klamm never creates them.
     fn list(&self, path: &Path) -> io::Result<Vec<DirectoryEntry>>;
 
+    /// Whether a directory exists. A disk that can run out of descriptors MUST NOT need one for this.
+    fn has_dir(&self, path: &Path) -> bool {
+        self.list(path).is_ok()
+    }
+
     /// Makes the entries of a directory durable. MUST NOT return before they are.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 
@@ -121,6 +130,11 @@ pub trait Disk: Send + Sync + fmt::Debug {
 
 /// An open file, which threads may share: no method uses a shared file position.
 pub trait DiskFile: Send + Sync + fmt::Debug {
+    /// Opens the file again if its descriptor was closed to make room for others.
+    fn ensure_open(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Writes all buffers, one after another, from `position` on, in one system call where the system allows.
     /// After an error any part may have been written. MUST NOT report `Interrupted`.
     fn write_at(&self, buffers: &[IoSlice<'_>], position: u64) -> io::Result<()>;
@@ -188,6 +202,11 @@ pub fn write_atomically(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Resul
 /// the new ones or garbage.
 pub fn write_cache(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
     replace(disk, path, bytes, Durability::Written)
+}
+
+/// Like [`write_cache`], but a power cut leaves the old bytes or the new ones.
+pub(crate) fn write_synced_cache(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    replace(disk, path, bytes, Durability::Flushed)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -26,6 +26,11 @@ impl DiskError {
         )
     }
 
+    /// A file could not be opened for lack of descriptors or memory: nothing is broken.
+    pub fn is_shortage(&self) -> bool {
+        crate::disk::is_shortage(&self.source)
+    }
+
     /// Returns a function that adds the operation and the path to an I/O error.
     pub fn at(act: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DiskError {
         move |source| DiskError {
@@ -113,7 +118,7 @@ impl AppendError {
     }
 }
 
-/// A flush failed: the log accepts no more appends, and nothing above its flushed offset may be acknowledged.
+/// A flush failed: nothing above the flushed offset may be acknowledged. Except after a shortage, the log has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum FlushError {
     #[error("flushing the log")]

@@ -10,8 +10,8 @@
 
 use std::ops::Range;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use klamm_types::Offset;
 use klamm_types::planted::{Bug, is_planted};
@@ -24,6 +24,7 @@ use crate::epochs::{EpochsToSave, save_epochs};
 use crate::error::{DiskError, Failure, FlushError};
 use crate::files::{Part, SegmentFiles, disk_error};
 use crate::log::Log;
+use crate::resume;
 use crate::segment::Segment;
 
 /// The generation and the end offset of the last flush job that synced a log.
@@ -45,6 +46,10 @@ pub(crate) struct Shared {
     dir_dirty: AtomicBool,
     /// The version of the epochs in the file.
     epochs_saved: AtomicU64,
+    /// Held while the file of the resume point changes. Taken after `syncing`.
+    pub resume_point: Mutex<Option<resume::Stored>>,
+    /// Where the log would end if its failed truncation had succeeded.
+    pub failed_cut: OnceLock<Offset>,
 }
 
 /// Where the next log begins to count.
@@ -59,6 +64,8 @@ impl Shared {
             layout: AtomicU64::new(0),
             dir_dirty: AtomicBool::new(false),
             epochs_saved: AtomicU64::new(0),
+            resume_point: Mutex::default(),
+            failed_cut: OnceLock::new(),
         }
     }
 
@@ -81,6 +88,11 @@ impl Shared {
         self.failure.fetch_max(rank, Ordering::AcqRel);
     }
 
+    pub fn fail_cut(&self, end: Offset) {
+        self.fail(Failure::Flush);
+        self.failed_cut.get_or_init(|| end);
+    }
+
     /// Clears a failed write or damage, for example after a truncation removed it. A failed flush stays.
     pub fn mend(&self) {
         let mild = |rank: u8| (rank < 3).then_some(0);
@@ -92,7 +104,9 @@ impl Shared {
         self.generation.load(Ordering::Acquire)
     }
 
+    /// Waits for a job that is storing a resume point.
     pub fn next_generation(&self) {
+        let _guard = self.resume_point.lock();
         self.generation.fetch_add(1, Ordering::AcqRel);
         self.next_layout();
     }
@@ -190,6 +204,7 @@ impl FlushJob {
     /// # Errors
     /// The log has failed permanently: nothing above its flushed offset may be acknowledged, and it accepts no appends.
     /// Further flushes are refused, because the operating system may have dropped the pages that it could not write.
+    /// The exception is [`DiskError::is_shortage`]: no sync has failed, so another job may try again.
     pub fn run(self) -> Result<FlushedTo, FlushError> {
         let mut last_sync = self.shared.lock_syncs();
         if self.shared.failure() == Some(Failure::Flush) {
@@ -215,7 +230,9 @@ impl FlushJob {
                 Ok(done(syncs))
             }
             Err(error) => {
-                self.shared.fail(Failure::Flush);
+                if !error.is_shortage() {
+                    self.shared.fail(Failure::Flush);
+                }
                 Err(FlushError::Disk(error))
             }
         }

@@ -12,7 +12,7 @@ use crate::disk::DiskFile;
 use crate::scan::Wait;
 
 /// An entry of a fixed size.
-pub(crate) trait Entry: Copy {
+pub(crate) trait Entry: Copy + PartialEq {
     const SIZE: usize;
     fn encode(&self, out: &mut Vec<u8>);
     /// From exactly `SIZE` bytes.
@@ -79,7 +79,8 @@ const BLOCK: u64 = 512;
 pub(crate) struct Index<E> {
     written: u64,
     pending: Vec<E>,
-    last: Option<E>,
+    /// The last entry in the file.
+    last_written: Option<E>,
 }
 
 impl<E> Default for Index<E> {
@@ -87,7 +88,7 @@ impl<E> Default for Index<E> {
         Index {
             written: 0,
             pending: Vec::new(),
-            last: None,
+            last_written: None,
         }
     }
 }
@@ -98,17 +99,16 @@ impl<E: Entry> Index<E> {
         Index {
             written,
             pending: Vec::new(),
-            last,
+            last_written: last,
         }
     }
 
     pub fn push(&mut self, entry: E) {
         self.pending.push(entry);
-        self.last = Some(entry);
     }
 
     pub fn last(&self) -> Option<E> {
-        self.last
+        self.pending.last().copied().or(self.last_written)
     }
 
     pub fn written(&self) -> u64 {
@@ -142,6 +142,7 @@ impl<E: Entry> Index<E> {
         }
         file.write_at(&[IoSlice::new(&bytes)], self.written * E::SIZE as u64)?;
         self.written += self.pending.len() as u64;
+        self.last_written = self.last();
         self.pending.clear();
         Ok(())
     }
@@ -167,13 +168,40 @@ impl<E: Entry> Index<E> {
                 Some(file) => count_in_file(file, self.written, &fits)?,
                 None => 0,
             };
+            self.last_written = file.map_or(Ok(None), |file| self.read_last_written(file))?;
         }
-        self.last = match (self.pending.last(), file) {
-            (Some(last), _) => Some(*last),
-            (None, Some(file)) if self.written > 0 => read_entry(file, self.written - 1, Wait::Allowed)?.flatten(),
-            (None, _) => None,
-        };
         Ok(())
+    }
+
+    /// Whether the file still has the last written entry at its place.
+    pub fn continues(&self, file: &dyn DiskFile) -> io::Result<bool> {
+        Ok(self.read_last_written(file)? == self.last_written)
+    }
+
+    fn read_last_written(&self, file: &dyn DiskFile) -> io::Result<Option<E>> {
+        match self.written.checked_sub(1) {
+            Some(number) => Ok(read_entry(file, number, Wait::Allowed)?.flatten()),
+            None => Ok(None),
+        }
+    }
+
+    /// The state in memory: the number of written entries, the last of them, and the pending entries.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = (self.written as u32).to_be_bytes().to_vec();
+        for entry in self.last_written.iter().chain(&self.pending) {
+            entry.encode(&mut bytes);
+        }
+        bytes
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<Index<E>> {
+        let written = u64::from(number(bytes)?);
+        let mut entries = bytes[4..].chunks(E::SIZE).map(E::decode);
+        Some(Index {
+            written,
+            last_written: if written > 0 { entries.next()? } else { None },
+            pending: entries.collect::<Option<_>>()?,
+        })
     }
 }
 

@@ -52,6 +52,8 @@ mod log;
 mod names;
 mod read;
 mod recovery;
+mod reopen;
+mod resume;
 mod retention;
 mod salvage;
 mod scan;
@@ -72,7 +74,7 @@ pub use cache::CacheDemand;
 pub use compaction::{CompactedTo, CompactionJob, CompactionOutcome, Exchanged};
 pub use config::{CompactionRules, LogConfig};
 pub use copy::{Backlog as CopyBacklog, LogCopy, LogSnapshot};
-pub use disk::{DirectoryEntry, Disk, DiskFile, EntryKind, OpenMode, RealDisk, SimDisk, Space};
+pub use disk::{DirectoryEntry, Disk, DiskFile, EntryKind, OpenMode, PooledDisk, RealDisk, SimDisk, Space};
 pub use error::{AppendError, ChangeError, Damage, DamageKind, DiskError, Failure, FlushError, OpenError, ReadError};
 pub use excerpt::{Bookmark, Excerpt, SegmentPart};
 pub use flush::{FlushJob, FlushedTo};
@@ -82,6 +84,7 @@ pub use journal::{
 pub use log::{Appended, Log};
 pub use read::{ColdRead, Read};
 pub use recovery::{Cut, Rebuilt, Recovery, RecoveryHint};
+pub use resume::{ResumeError, ResumeJob};
 pub use retention::{RemoveJob, Retired};
 pub use salvage::{SegmentFile, segment_files};
 pub use small_files::{

@@ -133,6 +133,12 @@ impl ColdRead {
         self
     }
 
+    /// Estimates how many bytes the segment has from the read's offset on.
+    pub fn remaining_bytes(&self) -> u64 {
+        let position = self.segment.files.cursor(self.offset).unwrap_or(0);
+        self.segment.size.saturating_sub(position)
+    }
+
     /// Reads, and waits for the disk if necessary.
     ///
     /// # Errors
@@ -219,7 +225,13 @@ impl ColdRead {
         };
         let taken = bytes.len() - rest.len();
         self.segment.files.remember(self.offset, next, position + taken as u64);
-        Ok(BatchBytes::one(bytes.slice(..taken), next).trimmed(self.offset))
+        // A small slice would keep the whole buffer, which no budget counts.
+        let batches = if taken < bytes.len() / 2 {
+            Bytes::copy_from_slice(&bytes[..taken])
+        } else {
+            bytes.slice(..taken)
+        };
+        Ok(BatchBytes::one(batches, next).trimmed(self.offset))
     }
 }
 

@@ -1,11 +1,11 @@
 //! Opens a log: loads its state from the disk, and repairs what a power cut left unfinished.
 //!
 //! Segments that end below the recovery point were flushed with their indexes, so only their ends are checked. From the
-//! segment that contains the recovery point on, every batch is read and checked. If an invalid batch is above the
-//! recovery point, a write was interrupted, and the log is truncated there. If it is below, flushed bytes have changed.
-//! This is damage: nothing is modified, and the replica must report it. After a clean stop, segments are not read
-//! completely. Batches above the recovery point are written again, because otherwise a later sync would prove nothing
-//! (see `load`).
+//! segment that contains the recovery point on, every batch above the resume point (see `resume`) is read and checked. If
+//! an invalid batch is above the recovery point, a write was interrupted, and the log is truncated there. If it is below,
+//! flushed bytes have changed. This is damage: no batch is modified, and the replica must report it. After a clean stop,
+//! only the ends of all segments are checked. Batches above the recovery point are written again, because otherwise a
+//! later sync would prove nothing (see `load`).
 //!
 //! What a damaged replica does next is decided elsewhere.
 
@@ -29,6 +29,7 @@ use crate::error::{Damage, DamageKind, DiskError, Failure, OpenError};
 use crate::files::{Part, SegmentFiles, disk_error};
 use crate::flush::Shared;
 use crate::log::Log;
+use crate::resume::{Newest, ResumePoint};
 use crate::scan::{HeaderWalk, ScanError, Wait};
 use crate::segment::{ReadFault, Segment};
 use crate::snapshots::{self, ProducerSnapshot, Replay};
@@ -42,7 +43,7 @@ use self::load::{Loaded, Stop, load, scan};
 /// What is known of a log before it is opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryHint {
-    /// From the recovery-point checkpoint. `None` if unknown; then the log may be truncated anywhere.
+    /// From the recovery-point checkpoint. `None` if unknown; then only a resume point limits a truncation.
     pub recovery_point: Option<Offset>,
     /// The last run ended with [`Log::close_clean`].
     pub clean_stop: bool,
@@ -98,6 +99,7 @@ impl Log {
     ) -> Result<(Log, Recovery), OpenError> {
         let mut recovery = Opening::new(disk, dir, config, hint);
         let found = recovery.inventory()?;
+        recovery.find_resume_point(&found)?;
         recovery.read_segments(&found.bases, hint)?;
         Ok(recovery.finish(found, hint)?)
     }
@@ -110,8 +112,9 @@ struct Opening {
     disk: Arc<dyn Disk>,
     config: LogConfig,
     point: Offset,
+    resumed: Option<ResumePoint>,
     segments: Vec<Segment>,
-    /// Segments that were read completely, because their indexes may not have been flushed.
+    /// Segments whose batches were read, because their indexes may not have been flushed.
     scanned: Vec<Scanned>,
     epochs: EpochCache,
     rebuilt: Rebuilt,
@@ -128,6 +131,7 @@ impl Opening {
             disk,
             config,
             point: hint.recovery_point.unwrap_or(Offset(0)),
+            resumed: None,
             segments: Vec::new(),
             scanned: Vec::new(),
             epochs: EpochCache::default(),
@@ -220,9 +224,12 @@ impl Opening {
             self.shared.directory_changed();
             self.shared.sync_dir(&*self.disk, &self.dir).map(drop)
         })?;
-        let (loaded, stop) = scan(&files, &self.config, &mut EpochCache::default(), Offset(i64::MAX))?;
+        let empty = Segment::new(files.clone());
+        let (loaded, stop) = scan(empty, &self.config, &mut EpochCache::default(), Offset(i64::MAX))?;
         self.scanned.push(Scanned {
             base,
+            from: base,
+            kept: None,
             has_markers: loaded.has_markers,
         });
         let (mut segment, last_epoch) = (loaded.segment, loaded.last_epoch);
@@ -243,9 +250,20 @@ impl Opening {
     }
 
     fn scan_one(&mut self, base: Offset) -> Result<Option<Stop>, DiskError> {
-        let (loaded, stop) = scan(&self.files(base), &self.config, &mut self.epochs, self.point)?;
+        let resumed = self.resumed.as_ref().filter(|point| point.base == base);
+        let known = match resumed {
+            Some(point) => point.segment(self.files(base)),
+            None => Segment::new(self.files(base)),
+        };
+        for entry in resumed.iter().flat_map(|point| point.epochs.entries()) {
+            self.epochs.assign(entry.epoch, entry.start);
+        }
+        let from = known.end;
+        let (loaded, stop) = scan(known, &self.config, &mut self.epochs, self.point)?;
         self.scanned.push(Scanned {
             base,
+            from,
+            kept: resumed.and_then(|point| point.aborted),
             has_markers: loaded.has_markers,
         });
         self.segments.push(loaded.segment);
@@ -329,19 +347,7 @@ impl Opening {
         let (first, active) = (&self.segments[0], &self.segments[self.segments.len() - 1]);
         let (start, last_base, end) = (first.base, active.base, active.end);
         self.epochs.truncate_from(end);
-        if self.damage.is_none() && end < self.point {
-            self.damage = Some(Damage {
-                offset: end,
-                segment: active.base,
-                position: active.size,
-                kind: DamageKind::EndsBelowRecoveryPoint {
-                    recovery_point: self.point,
-                },
-            });
-        }
-        if self.damage.is_some() {
-            self.shared.fail(Failure::Damaged);
-        }
+        self.check_end();
         let (aborted, aborted_from) =
             aborted::recover(&self.segments, &self.scanned, &found.aborted, |path| self.remove(path))?;
         let compacted_to = self.compacted_offset(&found)?;
@@ -376,6 +382,7 @@ impl Opening {
             snapshots,
             // The one that was due when the last segment began may have been lost.
             snapshot_due: replayed_from < last_base,
+            resume: self.resumed.as_ref().map(Newest::of).unwrap_or_default(),
             replaced: Vec::new(),
             recent: Mutex::default(),
         };
@@ -390,6 +397,23 @@ impl Opening {
             replay: log.replay(replayed_from),
         };
         Ok((log, recovery))
+    }
+
+    /// Fails the log if it is damaged, or ends below its recovery point.
+    fn check_end(&mut self) {
+        if let Some(active) = self.segments.last().filter(|active| active.end < self.point) {
+            self.damage.get_or_insert(Damage {
+                offset: active.end,
+                segment: active.base,
+                position: active.size,
+                kind: DamageKind::EndsBelowRecoveryPoint {
+                    recovery_point: self.point,
+                },
+            });
+        }
+        if self.damage.is_some() {
+            self.shared.fail(Failure::Damaged);
+        }
     }
 
     /// The newest snapshot that fits the log. Snapshots that do not fit are removed, unless the log is damaged.
@@ -413,7 +437,9 @@ impl Opening {
             }
         }
         kept.reverse();
-        Ok((kept, newest))
+        let resumed = self.resumed.iter().filter(|point| point.end <= end);
+        let candidates = resumed.map(ResumePoint::producer_snapshot).chain(newest);
+        Ok((kept, candidates.max_by_key(|snapshot| snapshot.offset)))
     }
 }
 

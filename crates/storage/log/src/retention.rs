@@ -130,6 +130,7 @@ impl Log {
         if count == 0 {
             return Ok(None);
         }
+        self.check_descriptors()?;
         if count == self.segments.len() {
             let rolled = match self.failure() {
                 None => self.roll().map_err(ChangeError::from),
@@ -206,6 +207,8 @@ impl Log {
         };
         for _ in 0..count {
             let base = self.segments[0].base;
+            // The segment may be gone even after an error.
+            self.log_start = self.log_start.max(self.segments[0].end);
             let paths = self.rename_segment(base)?;
             let segment = self.segments.remove(0);
             self.aborted.remove(&base);
@@ -214,7 +217,6 @@ impl Log {
             retired.remove.segments.push(Removed { paths, files });
             retired.segments.push(base);
             retired.bytes += segment.size;
-            self.log_start = self.log_start.max(segment.end);
         }
         let start = self.segments[0].base;
         self.flushed = self.flushed.max(start);

@@ -135,9 +135,14 @@ impl Segment {
 
     /// Whether the batch fits into the segment, by size and offsets.
     pub fn has_room(&self, header: &BatchHeader, bytes_before: u64, config: &LogConfig) -> bool {
-        let limit = config.segment_bytes.min(SEGMENT_BYTES_MAX);
         let taken = self.size + bytes_before;
-        (taken == 0 || taken + header.size() as u64 <= limit)
+        (taken == 0 || taken + header.size() as u64 <= config.segment_bytes) && self.can_address(header, bytes_before)
+    }
+
+    /// Whether the batch's position and offsets fit into the indexes.
+    pub fn can_address(&self, header: &BatchHeader, bytes_before: u64) -> bool {
+        let taken = self.size + bytes_before;
+        (taken == 0 || taken + header.size() as u64 <= SEGMENT_BYTES_MAX)
             && header.last_offset().0 - self.base.0 <= i64::from(i32::MAX)
     }
 
@@ -181,6 +186,16 @@ impl Segment {
         {
             tracing::debug!(%error, "freeing the reserved space of a segment failed");
         }
+    }
+
+    /// Removes what a failed write has left after the last batch.
+    pub fn trim(&self) -> Result<(), DiskError> {
+        let file = self.files.open(Part::Log)?;
+        let trimmed = file.size().and_then(|size| match size > self.size {
+            true => file.set_size(self.size),
+            false => Ok(()),
+        });
+        trimmed.map_err(disk_error("truncating", &self.files, Part::Log))
     }
 
     /// Completes the batch file and both index files, at a roll or a clean stop. They are not durable yet.

@@ -111,7 +111,10 @@ impl Log {
         let synced = self.disk.open(&path, OpenMode::Write).and_then(|file| file.sync_data());
         synced.map_err(DiskError::at("syncing", &path))?;
         let synced = self.shared.sync_dir(&*self.disk, &self.dir);
-        synced.map(drop).inspect_err(|_| self.shared.fail(Failure::Flush))
+        if synced.as_ref().is_err_and(|error| !error.is_shortage()) {
+            self.shared.fail(Failure::Flush);
+        }
+        synced.map(drop)
     }
 
     fn store_snapshot(&mut self, offset: Offset, bytes: &[u8]) -> Result<PathBuf, DiskError> {
@@ -156,9 +159,13 @@ impl Log {
                 break;
             }
         }
-        let from = newest
+        let mut from = newest
             .as_ref()
             .map_or(self.segments[0].base, |snapshot| snapshot.offset);
+        if let Some(resumed) = self.resumed_producers(from, at)? {
+            from = resumed.offset;
+            newest = Some(resumed);
+        }
         Ok((newest, self.replay(from)))
     }
 

@@ -9,6 +9,7 @@ mod disk_suite;
 mod faults;
 mod machine;
 mod recovery;
+mod resuming;
 mod retention;
 mod tiered;
 mod timestamps;

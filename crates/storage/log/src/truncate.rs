@@ -69,13 +69,15 @@ impl Log {
         let shared = self.shared.clone();
         let _guard = shared.lock_syncs();
         shared.next_generation();
-        self.cut(keep, place).inspect_err(|_| shared.fail(Failure::Flush))?;
+        let end = place.end;
+        self.cut(keep, place).inspect_err(|_| shared.fail_cut(end))?;
         shared.mend();
         Ok(self.log_end_offset())
     }
 
     /// Truncates a segment and removes those after it.
     fn cut(&mut self, keep: usize, place: CutPlace) -> Result<(), DiskError> {
+        self.forget_resume_point_above(place.end)?;
         if place.end < self.compacted_to {
             progress::remove(&*self.disk, &self.dir)?;
         }
@@ -134,12 +136,13 @@ impl Log {
         let shared = self.shared.clone();
         let _guard = shared.lock_syncs();
         shared.next_generation();
-        self.start_again(offset).inspect_err(|_| shared.fail(Failure::Flush))?;
+        self.start_again(offset).inspect_err(|_| shared.fail_cut(Offset(0)))?;
         shared.mend();
         Ok(())
     }
 
     fn start_again(&mut self, offset: Offset) -> Result<(), DiskError> {
+        self.forget_resume_point_above(Offset::NONE)?;
         progress::remove(&*self.disk, &self.dir)?;
         self.remove_tiered_epochs()?;
         self.tail.clear();
@@ -180,6 +183,7 @@ impl Log {
             self.active_mut().seal()?;
         }
         let _guard = shared.lock_syncs();
+        shared.next_generation();
         for segment in &self.segments {
             if segment.end > self.flushed || !segment.are_indexes_durable() {
                 sync_all(segment).inspect_err(|_| shared.fail(Failure::Flush))?;

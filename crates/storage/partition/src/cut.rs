@@ -42,9 +42,9 @@ pub enum CutError {
 }
 
 impl CutError {
-    /// Whether the log is unchanged, and the same cut should be tried again once the disk has more free space.
-    pub fn needs_space(&self) -> bool {
-        matches!(self, CutError::SetAside(error) if error.is_full())
+    /// Whether the log is unchanged, and the same cut should be tried again later: space or descriptors are short.
+    pub fn is_postponed(&self) -> bool {
+        matches!(self, CutError::SetAside(error) if error.is_full() || error.is_shortage())
     }
 }
 

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use klamm_hosting::{Disposal, NamedPartition, RenameOutcome};
-use klamm_log::{ChangeError, Disk, DiskError, FlushError, Log, LogConfig};
-use klamm_replication::{Event, OpenedLog, Replica};
+use klamm_log::{ChangeError, Disk, DiskError, FlushError, JournalContent, Log, LogConfig};
+use klamm_replication::{Event, IoFault, OpenedLog, Replica};
 use klamm_types::{Offset, Timestamp, TopicPartition};
 use parking_lot::Mutex;
 
@@ -18,6 +18,7 @@ use crate::checkpoint::Checkpoints;
 use crate::directory::{self, DirectoryError};
 use crate::location::Location;
 use crate::open::{OpenError, Opening, open};
+use crate::reopen::{Remains, Shortfall, fault_of};
 use crate::set_aside::{self, Protection};
 use crate::{Cut, CutError, Marks, chain};
 
@@ -30,8 +31,12 @@ pub enum HostError {
     Marks(#[from] DiskError),
     #[error(transparent)]
     Open(#[from] OpenError),
-    #[error("flushing the batches of a journal")]
+    #[error("flushing a recovered log")]
     Flush(#[from] FlushError),
+    #[error("recovering a log")]
+    Disk(#[source] DiskError),
+    #[error("the log ends at offset {found} instead of {expected}; restart the broker to replay its journal")]
+    Incomplete { found: Offset, expected: Offset },
 }
 
 /// An open log and the initial state of its replica, or the reason why the log is unusable.
@@ -47,6 +52,8 @@ pub struct DataDir {
     locations: Mutex<BTreeMap<TopicPartition, Arc<Location>>>,
     /// The released replicas among `locations`.
     unretired: Mutex<BTreeSet<TopicPartition>>,
+    /// The replicas that have a directory but could not open their logs, each with the journals that hold its batches.
+    pub(crate) unopened: Mutex<BTreeMap<TopicPartition, Vec<Arc<JournalContent>>>>,
 }
 
 impl DataDir {
@@ -59,6 +66,7 @@ impl DataDir {
             has_failed_to_retire: AtomicBool::new(false),
             locations: Mutex::default(),
             unretired: Mutex::default(),
+            unopened: Mutex::default(),
         })
     }
 
@@ -68,8 +76,20 @@ impl DataDir {
         self.has_failed_to_retire.load(Ordering::Relaxed)
     }
 
-    /// Creates the directory and the log of a new replica.
+    /// Creates the directory and the log of a new replica, or tries again to open a log that could not be opened.
     pub fn create(&self, partition: &NamedPartition, config: LogConfig, now: Timestamp) -> Opened {
+        let journals = self.unopened.lock().get(&partition.id).cloned();
+        if let Some(journals) = journals {
+            let remains = Remains {
+                disk: self.locate(partition),
+                journals,
+                end: Offset(0),
+                shortfall: Shortfall::Refuse,
+            };
+            let opened = self.recover(partition, remains, config, now)?;
+            self.unopened.lock().remove(&partition.id);
+            return Ok(opened);
+        }
         self.checkpoints.forget(&[partition.id])?;
         // Recovery must never find two directories of one partition in one data directory.
         if self
@@ -90,7 +110,11 @@ impl DataDir {
             journals: Vec::new(),
             make_room: &|| (),
         };
-        Ok(open(&self.path, partition, opening)?)
+        let opened = open(&self.path, partition, opening);
+        if opened.is_err() {
+            self.unopened.lock().insert(partition.id, Vec::new());
+        }
+        Ok(opened?)
     }
 
     /// Truncates a log, and returns the events for its replica. Protected records are set aside first.
@@ -102,6 +126,7 @@ impl DataDir {
         protection: Protection,
         now: Timestamp,
     ) -> Result<Vec<Event>, CutError> {
+        log.check_descriptors().map_err(CutError::SetAside)?;
         if let Some(path) = set_aside::save(self, partition, log, &cut, protection)? {
             tracing::warn!(path = %path.display(), "set records aside before a truncation; see `klamm set-aside list`");
         }
@@ -188,6 +213,7 @@ impl DataDir {
                 log.abandon();
             }
             partitions.push(partition.id);
+            self.unopened.lock().remove(&partition.id);
             paths.push(self.rename(partition, disposal));
         }
         if let Err(error) = directory::sync(self.disk.as_ref(), &self.path) {
@@ -257,10 +283,12 @@ impl DataDir {
         }
     }
 
-    /// Deletes a retired directory. `rest` is called after each piece of a large file.
-    pub fn remove(&self, path: &Path, rest: &mut dyn FnMut()) {
-        if let Err(error) = directory::remove(self.disk.as_ref(), path, rest) {
+    /// Deletes a retired directory. `rest` is called after each piece of a large file. Returns true if a shortage has
+    /// left the directory in place, so that the caller should try again later.
+    pub fn remove(&self, path: &Path, rest: &mut dyn FnMut()) -> bool {
+        directory::remove(self.disk.as_ref(), path, rest).is_err_and(|error| {
             tracing::warn!(error = chain(&error), "removing a deleted partition failed");
-        }
+            fault_of(&error) == IoFault::Shortage && self.disk.has_dir(path)
+        })
     }
 }

@@ -198,7 +198,7 @@ pub fn future_path(disk: &dyn Disk, data: &Path, name: &str, topic: TopicId) -> 
 /// Frees a name. A directory that has it, left by a failed rename, is kept as a stray.
 pub fn vacate(disk: &dyn Disk, data: &Path, name: &str) -> Result<(), DirectoryError> {
     let path = data.join(name);
-    if disk.list(&path).is_ok() {
+    if disk.has_dir(&path) {
         mark_stray(disk, data, name, read_topic_id(disk, &path)?.unwrap_or(TopicId::ZERO))?;
     }
     Ok(())
@@ -207,7 +207,7 @@ pub fn vacate(disk: &dyn Disk, data: &Path, name: &str) -> Result<(), DirectoryE
 fn unused_path(disk: &dyn Disk, data: &Path, name: &str, topic: TopicId, suffix: &str) -> PathBuf {
     let mut to = with_ending(name, &format!(".{topic}{suffix}"));
     let mut attempt = 1;
-    while disk.list(&data.join(&to)).is_ok() {
+    while disk.has_dir(&data.join(&to)) {
         // The directory of the same partition was renamed before: keep both.
         to = with_ending(name, &format!(".{topic}.{attempt}{suffix}"));
         attempt += 1;

@@ -9,10 +9,10 @@ use klamm_hosting::syncs::{self, Backlog, Effect, FlushOrder, Limits, LogState, 
 use klamm_log::{
     FlushError, FlushJob, FlushedTo, Journal, JournalWrite, Journalled, Log, ROUND_BYTES_MAX, Round, Spare,
 };
-use klamm_replication::Event;
+use klamm_replication::{Event, IoFault};
 use klamm_types::{Moment, TopicPartition};
 
-use crate::chain;
+use crate::{chain, fault_of};
 
 /// The logs of one worker.
 pub trait Logs {
@@ -64,8 +64,10 @@ impl DiskJob {
 #[derive(Debug)]
 pub struct Flusher {
     scheduler: Scheduler,
-    /// `None` while the journal is being created, if the disk is too small, or after a failure.
+    /// `None` while the journal is being created, or if the disk is too small.
     journal: Option<Journal>,
+    /// The journal takes no more rounds, but may still have the only durable copy of some batches.
+    has_journal_failed: bool,
     /// How far the round in progress makes each of its logs durable.
     journalled: Vec<(TopicPartition, Journalled)>,
     tasks: VecDeque<FlushTask>,
@@ -81,6 +83,7 @@ impl Flusher {
         Flusher {
             scheduler: Scheduler::new(limits),
             journal: None,
+            has_journal_failed: false,
             journalled: Vec::new(),
             tasks: VecDeque::new(),
             round: Round::default(),
@@ -119,9 +122,24 @@ impl Flusher {
     }
 
     /// Syncs the logs that still block the journal's older half, for example because they were being truncated.
+    /// A failed journal needs all its logs synced.
     pub fn sync_overdue(&mut self, now: Moment, logs: &dyn Logs) {
-        let owing = self.journal.iter().flat_map(Journal::owing).collect();
+        let Some(journal) = &self.journal else { return };
+        let owing = if self.has_journal_failed {
+            journal.holding().collect()
+        } else {
+            journal.owing().collect()
+        };
         self.sync_all(now, owing, logs);
+    }
+
+    /// Closes a failed journal once the segments have all its batches. Returns true if the owner may now create it anew.
+    pub fn release_failed_journal(&mut self) -> bool {
+        let released = self
+            .journal
+            .take_if(|journal| self.has_journal_failed && journal.holding().next().is_none());
+        self.has_journal_failed &= released.is_none();
+        released.is_some()
     }
 
     /// Frees the journal space of a released partition.
@@ -139,22 +157,24 @@ impl Flusher {
                 self.segments_synced(partition, log, &result);
                 let event = match result {
                     Ok(FlushedTo { offset, .. }) => Event::FlushedTo { flush, offset },
-                    Err(_) => Event::FlushFailed { flush },
+                    Err(error) => Event::FlushFailed {
+                        flush,
+                        fault: fault_of(&error),
+                    },
                 };
                 self.tasks.push_back(FlushTask::Notify(partition, event));
             }
             DiskResult::Sync(partition, result) => {
                 if let Some(log) = logs.log_mut(partition) {
                     self.segments_synced(partition, log, &result);
-                    if result.is_err() {
-                        self.tasks.push_back(FlushTask::Notify(partition, Event::DiskFailed));
+                    let fault = result.err().map(|error| fault_of(&error));
+                    // After a shortage, the journal asks for the sync again when it needs the space.
+                    if let Some(fault) = fault.filter(|&fault| fault != IoFault::Shortage) {
+                        self.tasks
+                            .push_back(FlushTask::Notify(partition, Event::DiskFailed(fault)));
                     }
                 }
-                let event = match result {
-                    Ok(_) => syncs::Event::Synced(partition),
-                    Err(_) => syncs::Event::SyncFailed(partition),
-                };
-                self.step(now, event, logs);
+                self.step(now, syncs::Event::SyncEnded(partition), logs);
             }
             DiskResult::Round(Ok(spare)) => {
                 if let Some(journal) = &mut self.journal {
@@ -182,6 +202,9 @@ impl Flusher {
                     journal.segments_synced(partition, log);
                 }
             }
+            Err(FlushError::Disk(error)) if error.is_shortage() => tracing::debug!(%error, "a flush is postponed"),
+            // The first error has been logged.
+            Err(FlushError::Failed(_)) => {}
             Err(error) => {
                 let name = log.dir().file_name().unwrap_or_default().to_string_lossy();
                 tracing::error!(partition = &*name, error = chain(error), "flushing failed");
@@ -219,7 +242,7 @@ impl Flusher {
             Effect::Sync(partition) => return Some(FlushTask::Run(DiskJob::Sync(partition, job(partition)?))),
             Effect::WriteRound => self.write_round(now, logs),
             Effect::Forget(partition) => self.forget(partition),
-            Effect::CloseJournal => self.journal = None,
+            Effect::CloseJournal => self.has_journal_failed = true,
         }
         None
     }

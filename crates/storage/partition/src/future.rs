@@ -159,6 +159,6 @@ impl FutureReplica {
         let has_name = self.may_have_name && location.is_some_and(|location| location.name() == self.partition.name);
         let retired = has_name.then(retire).flatten();
         let folder = self.folder.map(|(path, _)| path);
-        retired.or(folder.filter(|path| self.data.disk.list(path).is_ok()))
+        retired.or(folder.filter(|path| self.data.disk.has_dir(path)))
     }
 }

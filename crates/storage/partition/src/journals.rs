@@ -42,6 +42,17 @@ pub struct UsableJournal {
     pub content: Option<JournalContent>,
 }
 
+impl UsableJournal {
+    /// A worker's journal whose content is no longer needed.
+    pub fn void(dir: &DataDir, worker: usize) -> UsableJournal {
+        UsableJournal {
+            worker,
+            path: path(dir, worker),
+            content: None,
+        }
+    }
+}
+
 /// The journals that the last run has left.
 #[derive(Clone)]
 pub(crate) struct OldJournals {

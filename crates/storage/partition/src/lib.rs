@@ -22,6 +22,7 @@ mod open;
 mod producer_tests;
 mod read;
 mod recovery;
+mod reopen;
 mod retention;
 pub mod set_aside;
 mod step;
@@ -47,9 +48,10 @@ pub use read::{
     TieredFetch, TieredRead, TieredSearch,
 };
 pub use recovery::{Recovered, RecoveredReplica, Recovery, RecoveryReport, Scan};
+pub use reopen::{Shortfall, fault_of};
 pub use retention::{Expired, delete_expired, log_config_for};
-pub use step::{Shell, step, without_room};
-pub use write::{advance_log_start, append, keep_producers};
+pub use step::{Shell, admit, step, without_room};
+pub use write::{advance_log_start, append, keep_producers, prepare_resume_point};
 
 /// An error with all its causes, as one line of text.
 pub fn chain(error: &dyn std::error::Error) -> String {

@@ -42,13 +42,13 @@ impl Location {
 
     /// Renames the directory, unless the new path exists. After an error the directory has its old name.
     pub fn move_to(&self, to: PathBuf) -> io::Result<()> {
-        if self.disk.list(&to).is_ok() {
+        if self.disk.has_dir(&to) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
         let mut current = self.current.write();
         // A rename may take effect although it reports an error.
         if let Err(error) = self.disk.rename(&current, &to)
-            && self.disk.list(&to).is_err()
+            && !self.disk.has_dir(&to)
         {
             return Err(error);
         }
@@ -114,6 +114,10 @@ impl Disk for Location {
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirectoryEntry>> {
         self.disk.list(&self.resolve(&self.current.read(), path))
+    }
+
+    fn has_dir(&self, path: &Path) -> bool {
+        self.disk.has_dir(&self.resolve(&self.current.read(), path))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {

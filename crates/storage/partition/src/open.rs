@@ -34,7 +34,7 @@ pub enum OpenError {
 pub struct Opening<'a> {
     pub disk: Arc<dyn Disk>,
     pub config: LogConfig,
-    /// `None` if none were stored; then recovery reads the whole log.
+    /// `None` if none were stored; then recovery reads everything above the log's resume point.
     pub marks: Option<Marks>,
     /// Every log was closed cleanly when the broker last stopped.
     pub clean_stop: bool,

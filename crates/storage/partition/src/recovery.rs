@@ -29,6 +29,8 @@ pub struct RecoveredReplica {
     pub partition: TopicPartition,
     /// Why the replica must not be used, if it is damaged.
     pub damage: Option<String>,
+    /// An I/O error has kept the log closed, so the damage may pass.
+    pub is_unopened: bool,
     /// The highest leader epoch known to the log; `NONE` in an empty one.
     pub highest_leader_epoch: LeaderEpoch,
     /// Leader epoch of the last record; `NONE` in an empty log.
@@ -158,6 +160,9 @@ impl Recovery {
                 let error = chain(error);
                 tracing::error!(partition = &*partition.name, error, "a partition cannot be recovered");
                 unopened.push(partition.id);
+                let mut journals = self.journals.contents();
+                journals.retain(|journal| journal.has(partition.id));
+                self.dir.unopened.lock().insert(partition.id, journals);
             }
         }
         Ok(Recovered {
@@ -193,6 +198,7 @@ fn describe(partition: TopicPartition, opened: &Opened, journals: &OldJournals) 
             damage: opened
                 .damaged_from
                 .map(|from| format!("the log is damaged from offset {from} on")),
+            is_unopened: false,
             highest_leader_epoch: opened.epochs.latest().unwrap_or(LeaderEpoch::NONE),
             last_epoch: opened.epochs.latest().unwrap_or(LeaderEpoch::NONE),
             log_end_offset: log.log_end_offset(),
@@ -201,6 +207,7 @@ fn describe(partition: TopicPartition, opened: &Opened, journals: &OldJournals) 
         Err(error) => RecoveredReplica {
             partition,
             damage: Some(chain(error)),
+            is_unopened: true,
             highest_leader_epoch: LeaderEpoch::NONE,
             last_epoch: LeaderEpoch::NONE,
             log_end_offset: Offset(0),

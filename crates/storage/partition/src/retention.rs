@@ -1,16 +1,16 @@
 //! Deletes the segments that a topic's retention no longer keeps, and those below the log start.
 //!
-//! Every replica decides for itself, by its own clock and its own segments. A follower also adopts its leader's log
-//! start. In a tiered partition, only the leader's uploader moves the log start, and each replica applies only the
+//! Every replica decides for itself, by its own segments and a clock that the majority confirms. A follower also adopts
+//! its leader's log start. In a tiered partition, only the leader's uploader moves the log start, and each replica applies only the
 //! local retention.
 
-use klamm_log::{Log, LogConfig, Pressure, RemoveJob, Uploaded};
+use klamm_log::{Failure, Log, LogConfig, Pressure, RemoveJob, Uploaded};
 use klamm_replication::{Access, Event, Replica};
 use klamm_types::Timestamp;
 use klamm_types::planted::{Bug, is_planted};
 
-use crate::chain;
 use crate::write::write_first_snapshot;
+use crate::{chain, fault_of};
 
 /// The segments that one call deletes. Each costs a sync, during which the thread's other partitions wait.
 const SEGMENTS_MAX: usize = 4;
@@ -23,11 +23,12 @@ pub struct Expired {
     pub has_more: bool,
     /// Tells the replica its new local start.
     pub event: Event,
-    pub remove: RemoveJob,
+    /// `None` if the deletion has failed halfway. The event then stops the replica.
+    pub remove: Option<RemoveJob>,
 }
 
 /// Deletes a few segments from the front of the log, never above the high watermark. Returns `None` if there were none,
-/// or if the disk failed. Waits for the disk.
+/// or if an error has left the log unchanged. Waits for the disk.
 pub fn delete_expired(
     log: &mut Log,
     name: &str,
@@ -35,6 +36,9 @@ pub fn delete_expired(
     now: Timestamp,
     pressure: Pressure,
 ) -> Option<Expired> {
+    if log.failure() == Some(Failure::Flush) {
+        return None;
+    }
     let committed = match is_planted(Bug::ExpireUncommitted) {
         true => replica.log_end().into(),
         false => replica.high_watermark(),
@@ -51,8 +55,18 @@ pub fn delete_expired(
         }
     };
     let retired = retired
-        .inspect_err(|error| tracing::warn!(partition = name, error = chain(error), "deleting old segments failed"))
-        .ok()??;
+        .inspect_err(|error| tracing::warn!(partition = name, error = chain(error), "deleting old segments failed"));
+    let retired = match retired {
+        Err(error) if log.failure() == Some(Failure::Flush) => {
+            return Some(Expired {
+                segments: 0,
+                has_more: false,
+                event: Event::DiskFailed(fault_of(&error)),
+                remove: None,
+            });
+        }
+        other => other.ok()??,
+    };
     // Not before the deletion: this state omits transactions that have ended since, so it must never be used for a log
     // that still has their first batches.
     let producers = replica.producers().below(log.first_segment_base(), usize::MAX);
@@ -63,7 +77,7 @@ pub fn delete_expired(
         event: Event::LocalStartAdvanced {
             local_start: retired.log_start_offset.into(),
         },
-        remove: retired.remove,
+        remove: Some(retired.remove),
     })
 }
 

@@ -158,7 +158,7 @@ pub(crate) fn save(
     // The name identifies the content, so a truncation that is repeated after a crash finds its earlier copy.
     let epoch = log.last_epoch().unwrap_or(LeaderEpoch::NONE);
     let path = path_with(format!(".{topic}.{first}_{epoch}_{bytes}{SUFFIX}"));
-    if disk.list(&path).is_err() {
+    if !disk.has_dir(&path) {
         let unfinished = path_with(format!(".{topic}{UNFINISHED_SUFFIX}"));
         let write = || {
             disk.create_dir(&unfinished)

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use klamm_log::Log;
 use klamm_replication::{Effect, Event};
 
 /// What surrounds a replica's core.
@@ -40,4 +41,23 @@ pub fn without_room(event: Event) -> Event {
         },
         event => event,
     }
+}
+
+/// Has the core refuse an event's batches, as on a full disk, if the log cannot open its file. Their sender retries.
+/// Returns the event, and whether it was changed.
+pub fn admit(log: &Log, mut event: Event) -> (Event, bool) {
+    let appends = match &event {
+        Event::Produce(_) | Event::Mirror(_) => true,
+        Event::ReplicaBatches(message) => !message.batches.is_empty(),
+        _ => false,
+    };
+    if !appends || log.open_for_append() {
+        return (event, false);
+    }
+    match &mut event {
+        Event::Produce(produce) => produce.disk_full = true,
+        Event::Mirror(write) => write.disk_full = true,
+        _ => {}
+    }
+    (without_room(event), true)
 }

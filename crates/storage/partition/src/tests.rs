@@ -112,3 +112,13 @@ fn what_comes_back_from_a_journal_is_not_committed() {
     let (_, opened) = opened(&disk, Some(marks), vec![Arc::new(content)]);
     assert_eq!((opened.log_end, opened.high_watermark), (Offset(4), HighWatermark(3)));
 }
+
+#[test]
+fn a_start_after_a_clean_stop_replays_nothing_even_without_producers() {
+    let disk = SimDisk::new();
+    three_batches(&disk).0.flush().unwrap();
+    let (log, state) = opened(&disk, None, Vec::new());
+    crate::write::close(log, "t-0", &state.producers).unwrap();
+    let (_, replay) = opened(&disk, None, Vec::new()).0.producer_state().unwrap();
+    assert_eq!(replay.begins_at(), Offset(3));
+}

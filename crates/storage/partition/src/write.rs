@@ -7,6 +7,9 @@ use klamm_types::{LogStartOffset, Offset, Timestamp};
 
 use crate::chain;
 
+/// A busy log prepares a resume point after this many bytes, without waiting for its owner's timer.
+const RESUME_INTERVAL_BYTES: u64 = 64 << 20;
+
 /// Appends batches, and adds the transactions that they abort to the transaction index. If the disk is full, `make_room`
 /// is called, and the same bytes are written again: they get the same offsets, which is safe because nobody has read
 /// them yet.
@@ -27,10 +30,19 @@ pub fn append(
     Ok(appended)
 }
 
-/// Writes a producer snapshot if a segment was closed since the last one.
+/// Writes a producer snapshot if a segment was closed since the last one, and prepares a resume point if one is due.
 pub fn keep_producers(log: &mut Log, name: &str, producers: &ProducerTable) {
     if log.needs_producer_snapshot() && producers.end() == log.log_end_offset() {
         write_snapshot(name, log, producers);
+    }
+    prepare_resume_point(log, producers, RESUME_INTERVAL_BYTES);
+}
+
+/// Prepares a resume point if it spares a recovery at least `gain_min` bytes.
+#[inline]
+pub fn prepare_resume_point(log: &mut Log, producers: &ProducerTable, gain_min: u64) {
+    if log.resume_point_gain() >= gain_min && producers.end() == log.log_end_offset() && log.failure().is_none() {
+        log.prepare_resume_point(producers.encode());
     }
 }
 
@@ -73,7 +85,8 @@ pub fn advance_log_start(log: &mut Log, name: &str, to: LogStartOffset) -> Optio
 /// recovery point.
 pub fn close(mut log: Log, name: &str, producers: &ProducerTable) -> Result<Offset, ChangeError> {
     let whole = producers.end() == log.log_end_offset() && log.failure().is_none();
-    if whole && !producers.is_empty() {
+    // An empty snapshot says that the batches have no producers, which only a replay could show otherwise.
+    if whole && (log.size_bytes() > 0 || !producers.is_empty()) {
         write_snapshot(name, &mut log, producers);
     }
     log.close_clean()

@@ -97,6 +97,8 @@ pub enum Ways {
 pub enum Weather {
     /// No packet arrives.
     Cut,
+    /// No packet arrives at the receiver's gRPC port.
+    GrpcPortBlocked,
     /// 30 % loss, 200 to 300 ms of latency, and packets reordered, duplicated and corrupted.
     Storm,
     /// Limited to 1 Mbit/s.
@@ -380,6 +382,22 @@ impl Fault {
     /// Whether the victims stay down until all records have been read back.
     pub fn loses_victims(&self) -> bool {
         self.steps.contains(&Step::Move(Move::Heal))
+    }
+
+    /// The brokers that this fault gives the controllers no reason to fence.
+    pub fn healthy(&self, brokers: &[i32], victims: &[i32]) -> Vec<i32> {
+        let is_harmless = |step: &Step| matches!(step, Step::Reset | Step::Watch(_) | Step::WritesBack | Step::InSync);
+        if self.steps.iter().all(is_harmless) {
+            return brokers.to_vec();
+        }
+        if self.steps.iter().any(|step| matches!(step, Step::Others(_))) {
+            return Vec::new();
+        }
+        brokers
+            .iter()
+            .copied()
+            .filter(|broker| !victims.contains(broker))
+            .collect()
     }
 
     pub fn changes_voters(&self) -> bool {

@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
-use crate::disk::{self, Disk, Survivors};
+use crate::disk::{self, Disk, Speed, Survivors};
 use crate::fault::Trouble;
 
 /// Enough for the writes of a run and the disk reserve of a node.
@@ -83,7 +83,8 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// ($2 is this node's first disk). Otherwise those could not end while this node runs.
 const ENTER: &str = r#"mount --bind "$1" /proc/sys/kernel/random/boot_id || exit 1
 while read -r what at rest; do
-  if [ "$what" = klamm-faults ] && [ "$at" != "$2" ] && [ "$at" != "$2-2" ]; then umount --lazy "$at"; fi
+  case $at in "$2" | "$2-2" | "${2%/*/*}/bucket") continue ;; esac
+  if [ "$what" = klamm-faults ]; then umount --lazy "$at"; fi
 done </proc/self/mounts
 shift 2
 exec "$@""#;
@@ -95,14 +96,22 @@ pub struct BreakableDisk {
 
 impl BreakableDisk {
     /// Mounts it at a node's data folder; its content is stored beside that folder.
-    pub fn mount(at: &Path) -> anyhow::Result<BreakableDisk> {
+    pub fn mount(at: &Path, speed: Option<Speed>) -> anyhow::Result<BreakableDisk> {
         std::fs::create_dir_all(at).with_context(|| format!("creating {}", at.display()))?;
-        let backing = at.with_extension("disk");
+        let backing = BreakableDisk::backing(at);
         std::fs::create_dir_all(&backing).with_context(|| format!("creating {}", backing.display()))?;
         let disk = Disk::mount(&backing, at)?;
+        if let Some(speed) = speed {
+            disk.limit(speed)?;
+        }
         let boot_id = at.with_extension("boot-id");
         std::fs::copy(BOOT_ID, &boot_id).context("copying the boot id")?;
         Ok(BreakableDisk { disk, boot_id })
+    }
+
+    /// The folder that stores the content of the disk at `at`.
+    pub fn backing(at: &Path) -> PathBuf {
+        at.with_extension("disk")
     }
 
     pub fn at(&self) -> &Path {

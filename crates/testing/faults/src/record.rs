@@ -18,6 +18,9 @@ use crate::fault::Fault;
 pub struct Line {
     /// Name and version, and for Klamm the commit.
     pub system: String,
+    /// How the network, the disks, the limits and the load differed from the defaults.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub environment: String,
     pub number: u32,
     pub fault: String,
     pub round: usize,
@@ -45,6 +48,8 @@ pub struct Seen {
     pub metadata_gap_ms: Option<f64>,
     #[serde(flatten)]
     pub counts: Counts,
+    /// How often a broker was fenced although the fault had not harmed it; `None` if that was not counted.
+    pub healthy_fenced: Option<usize>,
     /// Other measurements, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub figures: BTreeMap<String, Vec<f64>>,
@@ -95,6 +100,7 @@ impl Line {
     pub fn new(system: &str, fault: &Fault, round: usize, begun: SystemTime, outcome: &anyhow::Result<Seen>) -> Line {
         Line {
             system: system.to_owned(),
+            environment: String::new(),
             number: fault.number,
             fault: fault.name.to_owned(),
             round,
@@ -138,6 +144,9 @@ impl fmt::Display for Line {
         }
         if self.seen.counts.missing > 0 {
             write!(f, "{} missing (allowed by this fault), ", self.seen.counts.missing)?;
+        }
+        if let Some(count @ 1..) = self.seen.healthy_fenced {
+            write!(f, "healthy brokers fenced: {count}, ")?;
         }
         for (name, values) in &self.seen.figures {
             write!(f, "{name} {}, ", between(values))?;
@@ -183,14 +192,16 @@ fn load() -> f64 {
     text.split(' ').next().and_then(|load| load.parse().ok()).unwrap_or(0.0)
 }
 
-/// All runs of one fault on one system.
+/// All runs of one fault on one system, in one environment.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Summary {
     pub system: String,
+    pub environment: String,
     pub number: u32,
     pub fault: String,
     pub runs: usize,
     pub failed: usize,
+    pub healthy_fenced: Option<usize>,
     #[serde(flatten)]
     pub counts: Counts,
     pub figures: BTreeMap<String, Vec<f64>>,
@@ -199,16 +210,19 @@ pub struct Summary {
     pub metadata_gap: Option<GapSummary>,
 }
 
-/// Groups the lines by system and fault, in the order in which the faults first appear.
+/// Groups the lines by fault, system and environment, in the order in which the faults first appear.
 pub fn summaries(lines: &[Line]) -> Vec<Summary> {
-    let mut groups: BTreeMap<(usize, &str), Vec<&Line>> = BTreeMap::new();
+    let mut groups: BTreeMap<(usize, &str, &str), Vec<&Line>> = BTreeMap::new();
     let mut order: Vec<&str> = Vec::new();
     for line in lines {
         let place = order.iter().position(|fault| *fault == line.fault).unwrap_or_else(|| {
             order.push(&line.fault);
             order.len() - 1
         });
-        groups.entry((place, &line.system)).or_default().push(line);
+        groups
+            .entry((place, &line.system, &line.environment))
+            .or_default()
+            .push(line);
     }
     groups.values().map(|lines| summary(lines)).collect()
 }
@@ -222,6 +236,7 @@ fn summary(lines: &[&Line]) -> Summary {
     let first = lines.first();
     Summary {
         system: first.map_or_else(String::new, |line| line.system.clone()),
+        environment: first.map_or_else(String::new, |line| line.environment.clone()),
         number: first.map_or(0, |line| line.number),
         fault: first.map_or_else(String::new, |line| line.fault.clone()),
         runs: lines.len(),
@@ -235,6 +250,10 @@ fn summary(lines: &[&Line]) -> Summary {
             inconsistent: sum(|counts| counts.inconsistent),
             missing: sum(|counts| counts.missing),
         },
+        healthy_fenced: lines
+            .iter()
+            .filter_map(|line| line.seen.healthy_fenced)
+            .reduce(|sum, count| sum + count),
         figures: figures(lines),
         write_gap: gaps(|seen| seen.write_gaps_ms.clone()),
         read_gap: gaps(|seen| seen.read_gaps_ms.clone()),
@@ -256,9 +275,9 @@ impl Summary {
         self.failed == 0 && self.counts.is_good()
     }
 
-    /// Whether the p99 write gap met its target; `None` without a gap or a target.
+    /// Whether the p99 write gap met its target; `None` without a gap or a target. Only the default environment has targets.
     pub fn is_fast(&self, fault: &Fault) -> Option<bool> {
-        Some(self.write_gap?.p99 <= fault.gap_max?)
+        Some(self.write_gap?.p99 <= fault.gap_max.filter(|_| self.environment.is_empty())?)
     }
 
     /// A line for people, with the targets of the fault.
@@ -294,6 +313,7 @@ mod tests {
     fn line(system: &str, fault: &str, gap: f64, lost: u64, failed: Option<&str>) -> Line {
         Line {
             system: system.to_owned(),
+            environment: String::new(),
             number: 1,
             fault: fault.to_owned(),
             round: 0,

@@ -1,6 +1,8 @@
-//! Summarises a record in one table, with a row for each fault and system: as tab-separated values or as Markdown.
+//! Summarises a record in one table, with a row for each fault, system and environment: as tab-separated values or as
+//! Markdown.
 //!
-//! `results.tsv` in this crate holds the published table, from which `scripts/write-figures` fills in the manual.
+//! `results.tsv` and `environments.tsv` in this crate hold the published tables, from which `scripts/write-figures` fills in
+//! the manual.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +12,7 @@ use klamm_verify::GapSummary;
 use crate::catalogue::{CHECKLIST, Entry, chosen, faults};
 use crate::record::{Counts, Line, Summary, between, ms, summaries};
 
-const COLUMNS: [&str; 17] = [
+const COLUMNS: [&str; 19] = [
     "number",
     "scenario",
     "expected",
@@ -28,6 +30,8 @@ const COLUMNS: [&str; 17] = [
     "date",
     "machine",
     "load average",
+    "environment",
+    "healthy brokers fenced",
 ];
 const FAULT_COLUMN: usize = 3;
 
@@ -57,15 +61,17 @@ pub fn page(lines: &[Line]) -> String {
     out
 }
 
-/// The rows in the order of the checklist. A fault without any run gets a row too, so that the gap is visible.
+/// The rows in the order of the checklist. A fault without any run gets a row too, so that the gap is visible,
+/// unless the record has only runs in other environments.
 fn rows(lines: &[Line]) -> Vec<Row> {
     let all = summaries(lines);
+    let lists_all = lines.is_empty() || lines.iter().any(|line| line.environment.is_empty());
     let mut rows = Vec::new();
     for entry in CHECKLIST {
         let of_entry: Vec<&Summary> = all.iter().filter(|one| one.number == entry.number).collect();
         rows.extend(of_entry.iter().map(|one| row(entry, one, lines)));
         for fault in faults().filter(|fault| fault.number == entry.number) {
-            if of_entry.iter().all(|one| one.fault != fault.name) {
+            if lists_all && of_entry.iter().all(|one| one.fault != fault.name) {
                 let not_run = Summary {
                     fault: fault.name.to_owned(),
                     ..Summary::default()
@@ -81,10 +87,12 @@ fn row(entry: &Entry, one: &Summary, lines: &[Line]) -> Row {
     let runs = || {
         lines
             .iter()
-            .filter(|line| line.system == one.system && line.fault == one.fault)
+            .filter(|line| line.system == one.system && line.fault == one.fault && line.environment == one.environment)
     };
     // The targets are Klamm's own, so other systems neither meet nor miss them.
-    let fault = chosen(&one.fault).pop().filter(|_| one.system.starts_with("Klamm"));
+    let fault = chosen(&one.fault)
+        .pop()
+        .filter(|_| one.system.starts_with("Klamm") && one.environment.is_empty());
     let target = fault.and_then(|fault| fault.gap_max);
     let target_met = match fault.and_then(|fault| one.is_fast(fault)) {
         Some(true) => "yes",
@@ -114,6 +122,8 @@ fn row(entry: &Entry, one: &Summary, lines: &[Line]) -> Row {
         } else {
             between(&loads)
         },
+        one.environment.clone(),
+        one.healthy_fenced.map_or_else(String::new, |count| count.to_string()),
     ]
 }
 
@@ -165,6 +175,7 @@ mod tests {
     fn slow_failover(system: &str) -> Line {
         Line {
             system: system.to_owned(),
+            environment: String::new(),
             number: 1,
             fault: "kill-leader".to_owned(),
             round: 0,
@@ -195,10 +206,27 @@ mod tests {
             let row = format!(
                 "| 1 | a partition leader is killed | writes continue on another replica | `kill-leader` | {system} \
                  | 1 | 0 | 1234 | 3 | 7 | 80 / 420 / 420 ms | {target} | 2 lost; 1 torn; worst second % 85.5 to 91.0 \
-                 | 2026-03-01 | Linux | 0.5 |\n"
+                 | 2026-03-01 | Linux | 0.5 |  |  |\n"
             );
             assert!(page.contains(&row), "{page}");
         }
+    }
+
+    #[test]
+    fn each_environment_has_its_own_row_and_no_target() {
+        let lines = ["one-rack", "two-regions", "two-regions"].map(|environment| {
+            let mut line = slow_failover("Klamm 1");
+            line.environment = environment.to_owned();
+            line.seen.healthy_fenced = Some(1);
+            line
+        });
+        let columns = ["environment", "runs", "healthy brokers fenced", "target"];
+        let columns = columns.map(|name| COLUMNS.iter().position(|column| *column == name).unwrap());
+        let rows: Vec<_> = rows(&lines)
+            .iter()
+            .map(|row| columns.map(|column| row[column].clone()))
+            .collect();
+        assert_eq!(rows, [["one-rack", "1", "1", ""], ["two-regions", "2", "2", ""]]);
     }
 
     #[test]

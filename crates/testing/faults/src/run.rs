@@ -1,6 +1,7 @@
 //! One run of one fault: chooses the victims and the replicas, starts the load, carries out the steps, reads everything
 //! back and returns the verdict.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,6 @@ use klamm_client::{Client, ClientConfig};
 use klamm_verify::{Load, Run, Verdict, WhenCut};
 
 use crate::ask::Asker;
-use crate::catch_up;
 use crate::fault::{FOURTH_BROKER, Fault, Loss, Shape, Target};
 use crate::ledger::Ledger;
 use crate::loss::allowed;
@@ -19,6 +19,7 @@ use crate::steps::{Hit, Steps};
 use crate::testbed::Testbed;
 use crate::wait::{in_sync, steady};
 use crate::workloads::Workloads;
+use crate::{catch_up, why};
 
 /// Acknowledgements of each partition before faults that damage closed segments, so that there are enough such
 /// segments.
@@ -45,12 +46,11 @@ pub async fn run(fault: &Fault, testbed: &mut Testbed, round: usize) -> anyhow::
     let (first, after) = (warm_up(fault, testbed), testbed.steady.div_ceil(3));
     steady(&run, first, "the load did not become steady").await?;
     let mut workloads = Workloads::start(fault, &run).await?;
-    let victims = match fault.target {
-        Target::Coordinator => vec![coordinator(&admin, &topic).await?],
-        Target::TransactionCoordinator => vec![workloads.transaction_coordinator(&admin).await?],
-        Target::QueueCoordinator => vec![coordinator(&admin, &workloads.queue()?.group()).await?],
-        _ => victims,
-    };
+    let victims = coordinator(fault.target, &admin, &topic, &mut workloads)
+        .await?
+        .map_or(victims, |node| vec![node]);
+    let healthy = fault.healthy(&cast.brokers, &victims);
+    let fenced_before = fencings(testbed, &healthy).await;
     let asker = Asker::prepare(run.load(), fault.steps).await?;
     let steady_from = run.elapsed();
     let hit = Hit {
@@ -78,15 +78,14 @@ pub async fn run(fault: &Fault, testbed: &mut Testbed, round: usize) -> anyhow::
         admin.delete_and_purge_topic(&catch_up::name(&topic)).await?;
         figures.extend(catch_up::held(&ledger, &times, percent)?);
     }
-    admin
-        .delete_and_purge_topic(&topic)
-        .await
-        .context("deleting the run's topic")?;
+    let deleted = admin.delete_and_purge_topic(&topic).await;
+    deleted.context("deleting the run's topic")?;
     hold_to(fault, &ledger, (steady_from, over), run.load())?;
     if fault.loses_victims() {
         testbed.cluster.start(&victims).await?;
     }
     let gaps: Vec<_> = done.gaps(&ledger);
+    let fenced = fenced_before.zip(fencings(testbed, &healthy).await);
     Ok(Seen {
         victims,
         controller,
@@ -94,6 +93,7 @@ pub async fn run(fault: &Fault, testbed: &mut Testbed, round: usize) -> anyhow::
         read_gaps_ms: gaps.iter().filter_map(|gaps| gaps.read).map(ms).collect(),
         metadata_gap_ms: done.metadata_gap.map(ms),
         counts: Counts::new(&verdict, missing),
+        healthy_fenced: fenced.map(|(before, after)| after.difference(&before).count()),
         figures,
         examples: verdict.examples.iter().map(ToString::to_string).collect(),
     })
@@ -107,9 +107,27 @@ fn warm_up(fault: &Fault, testbed: &Testbed) -> u64 {
     }
 }
 
-async fn coordinator(admin: &Admin, group: &str) -> anyhow::Result<i32> {
-    let coordinator = admin.group_coordinator(group).await;
-    Ok(coordinator.context("the group's coordinator")?.0)
+/// The victim, if the target is a coordinator. Coordinators exist only under load.
+async fn coordinator(
+    target: Target,
+    admin: &Admin,
+    topic: &str,
+    workloads: &mut Workloads,
+) -> anyhow::Result<Option<i32>> {
+    let group = match target {
+        Target::Coordinator => topic.to_owned(),
+        Target::QueueCoordinator => workloads.queue()?.group(),
+        Target::TransactionCoordinator => return workloads.transaction_coordinator(admin).await.map(Some),
+        _ => return Ok(None),
+    };
+    let coordinator = admin.group_coordinator(&group).await;
+    Ok(Some(coordinator.context("the group's coordinator")?.0))
+}
+
+/// `None` if there is no such broker, or if the system does not tell its history.
+async fn fencings(testbed: &Testbed, brokers: &[i32]) -> Option<BTreeSet<(u64, i32)>> {
+    let http = testbed.cluster.http(*brokers.first()?).ok()?;
+    why::fencings(&http, brokers).await.ok()
 }
 
 fn load(fault: &Fault, testbed: &Testbed, topic: &str) -> Load {

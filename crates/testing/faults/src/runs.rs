@@ -9,8 +9,8 @@ use std::time::SystemTime;
 
 use anyhow::{Context, bail, ensure};
 use klamm_faults::{
-    BEHIND_BYTES, Cluster, Fault, Foreign, Line, Loss, Need, Peer, Program, Seen, Setup, Shape, Step, Testbed, chosen,
-    faketime_for, faults as all_faults, network, summaries,
+    BEHIND_BYTES, Cluster, Environment, Fault, Foreign, Line, Loss, MemoryLimit, Need, Peer, Program, Seen, Setup,
+    Shape, Step, Testbed, chosen, faketime_for, faults as all_faults, network, summaries,
 };
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
@@ -76,14 +76,28 @@ pub struct RunArgs {
     #[arg(long, value_name = "ACKNOWLEDGEMENTS", value_parser = clap::value_parser!(u64).range(1..=5_000))]
     steady: Option<u64>,
     /// The load in records per second, for slow machines and debug builds [default: 2000 for most faults].
-    #[arg(long, conflicts_with = "record", value_parser = clap::value_parser!(u32).range(100..=100_000))]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(100..=100_000))]
     rate: Option<u32>,
-    /// Also fail if a write gap misses Klamm's target.
-    #[arg(long)]
+    /// Also fail if a write gap misses Klamm's target. The targets are for the default environment.
+    #[arg(long, conflicts_with = "Environment")]
     strict: bool,
+    #[command(flatten)]
+    environment: Environment,
 }
 
 impl RunArgs {
+    /// The name that keeps these runs apart from others in a record.
+    fn environment_name(&self) -> String {
+        let mut parts = vec![self.environment.to_string()];
+        parts.extend(
+            self.rate
+                .filter(|_| self.record.is_some())
+                .map(|rate| format!("{rate} records/s")),
+        );
+        parts.retain(|part| !part.is_empty());
+        parts.join(", ")
+    }
+
     fn runs_of(&self, fault: &Fault) -> usize {
         let runs = if fault.quick { None } else { self.slow_runs };
         usize::from(runs.unwrap_or(self.runs))
@@ -94,19 +108,15 @@ impl RunArgs {
 pub async fn all(args: RunArgs, network: Result<(), String>) -> anyhow::Result<bool> {
     let faults = faults(&args)?;
     let (system, program) = system(&args)?;
+    check(&args.environment, &network)?;
     let (to_run, skipped): (Vec<&Fault>, Vec<&Fault>) = faults
         .into_iter()
         .partition(|fault| missing(fault, &args, &program, &network).is_none());
-    let skipped: Vec<String> = skipped
-        .iter()
-        .filter_map(|fault| {
-            Some(format!(
-                "{} ({})",
-                fault.name,
-                missing(fault, &args, &program, &network)?
-            ))
-        })
-        .collect();
+    let with_reason = |fault: &&Fault| {
+        let reason = missing(fault, &args, &program, &network)?;
+        Some(format!("{} ({reason})", fault.name))
+    };
+    let skipped: Vec<String> = skipped.iter().filter_map(with_reason).collect();
     let folder = std::env::temp_dir().join(format!("klamm-faults-{}", std::process::id()));
     let runs = Arc::new(Runs {
         folder: args.folder.clone().unwrap_or(folder),
@@ -206,6 +216,21 @@ pub fn own_network(args: &RunArgs) -> Result<(), String> {
     }
 }
 
+/// Fails if this machine cannot provide the environment: results without its limits would be misleading.
+fn check(environment: &Environment, network: &Result<(), String>) -> anyhow::Result<()> {
+    let needs_fuse = environment.disk().is_some();
+    if let Err(reason) = network
+        && (environment.needs_network() || needs_fuse)
+    {
+        bail!("the environment needs private namespaces: {reason}");
+    }
+    ensure!(
+        !needs_fuse || Path::new("/dev/fuse").exists(),
+        "the disks' speed cannot be limited: /dev/fuse is missing"
+    );
+    environment.memory_mib().map(MemoryLimit::new).transpose().map(drop)
+}
+
 /// What a fault needs but this machine or cluster doesn't offer.
 fn missing(fault: &Fault, args: &RunArgs, program: &Program, network: &Result<(), String>) -> Option<String> {
     let needs_own_nodes = fault.shape != Shape::Combined || fault.need != Need::Processes || !fault.is_of_signals();
@@ -268,7 +293,10 @@ impl Runs {
             }
             let begun = SystemTime::now();
             let outcome = self.once(fault, &folder, round, &mut testbed).await;
-            let line = Line::new(&self.system, fault, round, begun, &outcome);
+            let line = Line {
+                environment: self.args.environment_name(),
+                ..Line::new(&self.system, fault, round, begun, &outcome)
+            };
             eprintln!("{line}");
             if let Some(path) = &self.args.record {
                 line.append(path)?;
@@ -356,6 +384,7 @@ impl Runs {
             folder,
             settings: &args.settings,
             tls: args.tls,
+            environment: args.environment,
         };
         Testbed::new(fault, setup).await.context("starting the nodes")
     }

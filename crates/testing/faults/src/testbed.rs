@@ -2,6 +2,7 @@
 //! the processes start, and removed after they have ended.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -10,10 +11,13 @@ use klamm_client::Security;
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::cluster::Cluster;
+use crate::disk::Speed;
+use crate::environment::Environment;
 use crate::fault::{FOURTH_BROKER, Fault, Need, RACK_AWARE, Shape, Ways, Weather};
-use crate::fleet::{Fleet, Member, Placement, Program, Roles};
+use crate::fleet::{Fleet, Member, Program, Roles};
 use crate::network::{CLIENT, Host, Link, Network, Rate};
 use crate::node_disk::{BreakableDisk, SmallDisk};
+use crate::node_limits::{MemoryLimit, files_prefix};
 use crate::{node_clock, tls};
 
 /// The first id of controllers that are not brokers.
@@ -37,6 +41,7 @@ pub struct Setup<'a> {
     pub settings: &'a [String],
     /// Whether all connections use TLS, those between nodes, too.
     pub tls: bool,
+    pub environment: Environment,
 }
 
 /// A cluster with its disks and network. Dropping it ends the processes first, then their disks and network.
@@ -49,12 +54,12 @@ pub struct Testbed {
     /// Acknowledgements that each partition needs before a fault; a third as many are needed at the end.
     pub steady: u64,
     shape: Shape,
-    small_disks: BTreeMap<i32, SmallDisk>,
     mounts: Mounts,
     network: Option<Net>,
+    _memory_limits: Vec<MemoryLimit>,
 }
 
-/// The FUSE mounts of a cluster.
+/// The mounts of a cluster.
 #[derive(Default)]
 struct Mounts {
     /// The disk of each node that faults hit.
@@ -62,26 +67,36 @@ struct Mounts {
     /// The first disks of nodes that have two.
     spared: Vec<BreakableDisk>,
     bucket: Option<BreakableDisk>,
+    small: BTreeMap<i32, SmallDisk>,
 }
 
 impl Mounts {
-    fn new(need: Need, folder: &Path, members: &mut [Member]) -> anyhow::Result<Mounts> {
+    fn new(need: Need, speed: Option<Speed>, folder: &Path, members: &mut [Member]) -> anyhow::Result<Mounts> {
         let mut mounts = Mounts::default();
         if need == Need::Bucket {
-            let bucket = mounts.bucket.insert(BreakableDisk::mount(&folder.join("bucket"))?);
+            let bucket = mounts
+                .bucket
+                .insert(BreakableDisk::mount(&folder.join("bucket"), None)?);
             let setting = format!("bucket_url=file://{}", bucket.at().display());
             members
                 .iter_mut()
                 .for_each(|member| member.settings.push(setting.clone()));
-            return Ok(mounts);
         }
         for member in members {
             let data = Fleet::data_in(folder, member.id);
-            let mut disk = BreakableDisk::mount(&data)?;
-            member.placement.prefix = disk.prefix();
+            let is_fuse = speed.is_some() || matches!(need, Need::BreakableDisks | Need::TwoDisks);
+            if need == Need::SmallDisks {
+                let at = if is_fuse { &BreakableDisk::backing(&data) } else { &data };
+                mounts.small.insert(member.id, SmallDisk::mount(at)?);
+            }
+            if !is_fuse {
+                continue;
+            }
+            let mut disk = BreakableDisk::mount(&data, speed)?;
+            member.placement.prefix.extend(disk.prefix());
             if need == Need::TwoDisks {
                 mounts.spared.push(disk);
-                disk = BreakableDisk::mount(&data.with_file_name("data-2"))?;
+                disk = BreakableDisk::mount(&data.with_file_name("data-2"), speed)?;
                 member.settings.push(format!("more_data_dirs={}", disk.at().display()));
             }
             mounts.of_nodes.insert(member.id, disk);
@@ -93,6 +108,7 @@ impl Mounts {
 /// The network, its hosts and the lock that keeps other networks out.
 struct Net {
     network: Network,
+    environment: Environment,
     _hosts: Vec<Host>,
     _turn: MutexGuard<'static, ()>,
 }
@@ -100,31 +116,30 @@ struct Net {
 impl Testbed {
     /// Starts a fresh cluster for a fault.
     pub async fn new(fault: &Fault, setup: Setup<'_>) -> anyhow::Result<Testbed> {
-        let Setup { program, folder, .. } = setup;
+        let Setup {
+            program,
+            folder,
+            environment,
+            ..
+        } = setup;
         let mut members = match fault.shape {
             Shape::Combined => members(1, Roles::Both),
             Shape::FourBrokers => [members(1, Roles::Both), vec![Member::new(FOURTH_BROKER, Roles::Broker)]].concat(),
             Shape::Apart => [members(1, Roles::Broker), members(FIRST_CONTROLLER, Roles::Controller)].concat(),
         };
-        let (mut small_disks, mut mounts, mut network) = (BTreeMap::new(), Mounts::default(), None);
-        match fault.need {
-            Need::Processes => {}
-            Need::Network => network = Some(Net::new(&mut members).await?),
-            Need::Clocks => {
-                let Program::Klamm(program) = program else {
-                    bail!("only Klamm's clocks can be set")
-                };
-                for member in &mut members {
-                    member.placement.prefix = node_clock::install(program, &Fleet::data_in(folder, member.id))?;
-                }
-            }
-            Need::SmallDisks => {
-                for member in &members {
-                    small_disks.insert(member.id, SmallDisk::mount(&Fleet::data_in(folder, member.id))?);
-                }
-            }
-            Need::BreakableDisks | Need::TwoDisks | Need::Bucket => {
-                mounts = Mounts::new(fault.need, folder, &mut members)?;
+        let memory_limits = limit(&environment, &mut members)?;
+        let mut network = None;
+        if fault.need == Need::Network || environment.needs_network() {
+            network = Some(Net::new(environment, &mut members).await?);
+        }
+        let mounts = Mounts::new(fault.need, environment.disk(), folder, &mut members)?;
+        if fault.need == Need::Clocks {
+            let Program::Klamm(program) = program else {
+                bail!("only Klamm's clocks can be set")
+            };
+            for member in &mut members {
+                let prefix = node_clock::install(program, &Fleet::data_in(folder, member.id))?;
+                member.placement.prefix.extend(prefix);
             }
         }
         let security = match setup.tls {
@@ -151,7 +166,7 @@ impl Testbed {
             behind_bytes: BEHIND_BYTES,
             steady: STEADY,
             shape: fault.shape,
-            small_disks,
+            _memory_limits: memory_limits,
             mounts,
             network,
         })
@@ -165,7 +180,7 @@ impl Testbed {
             behind_bytes: BEHIND_BYTES,
             steady: STEADY,
             shape: Shape::Combined,
-            small_disks: BTreeMap::new(),
+            _memory_limits: Vec::new(),
             mounts: Mounts::default(),
             network: None,
         }
@@ -182,7 +197,7 @@ impl Testbed {
     }
 
     pub fn small_disk(&self, node: i32) -> anyhow::Result<&SmallDisk> {
-        let disk = self.small_disks.get(&node);
+        let disk = self.mounts.small.get(&node);
         disk.with_context(|| format!("node {node} has no small disk"))
     }
 
@@ -200,7 +215,9 @@ impl Testbed {
     }
 
     pub fn set_weather(&self, ways: Ways, weather: Weather, victims: &[i32]) -> anyhow::Result<()> {
-        let network = &self.net()?.network;
+        let Net {
+            network, environment, ..
+        } = self.net()?;
         let nodes: Vec<i32> = network.ids().into_iter().filter(|id| *id != CLIENT).collect();
         let first_controller = match self.shape {
             Shape::Combined | Shape::FourBrokers => i32::MIN,
@@ -208,7 +225,8 @@ impl Testbed {
         };
         let controllers: Vec<i32> = nodes.iter().copied().filter(|id| *id >= first_controller).collect();
         for (from, to) in links(ways, victims, &nodes, &controllers) {
-            network.set(from, to, link(weather));
+            let grpc: Option<SocketAddr> = self.cluster.grpc(to).ok().and_then(|address| address.parse().ok());
+            network.set(from, to, link(weather, environment.link(from, to), grpc));
         }
         Ok(())
     }
@@ -224,31 +242,57 @@ impl Testbed {
     }
 
     pub fn clear(&self) -> anyhow::Result<()> {
-        self.net()?.network.clear();
+        self.net()?.clear();
         Ok(())
     }
 }
 
 impl Net {
     /// Moves every member to a host of its own.
-    async fn new(members: &mut [Member]) -> anyhow::Result<Net> {
+    async fn new(environment: Environment, members: &mut [Member]) -> anyhow::Result<Net> {
         let turn = NETWORK.lock().await;
         let network = Network::new(rand::random())?;
         let mut hosts = Vec::new();
         for member in members {
             let host = network.host(member.id)?;
-            member.placement = Placement {
-                address: host.address().into(),
-                prefix: host.prefix(),
-            };
+            member.placement.address = host.address().into();
+            member.placement.prefix.extend(host.prefix());
             hosts.push(host);
         }
-        Ok(Net {
+        let net = Net {
             network,
+            environment,
             _hosts: hosts,
             _turn: turn,
-        })
+        };
+        net.clear();
+        Ok(net)
     }
+
+    /// Ends all faults, which leaves the links of the environment.
+    fn clear(&self) {
+        self.network.clear();
+        let ids = self.network.ids();
+        for (from, to) in pairs(&ids, &ids) {
+            self.network.set(from, to, self.environment.link(from, to));
+        }
+    }
+}
+
+/// Gives each member the environment's limits on files and memory.
+fn limit(environment: &Environment, members: &mut [Member]) -> anyhow::Result<Vec<MemoryLimit>> {
+    let mut limits = Vec::new();
+    for member in members {
+        if let Some(count) = environment.files() {
+            member.placement.prefix.extend(files_prefix(count));
+        }
+        if let Some(mib) = environment.memory_mib() {
+            let limit = MemoryLimit::new(mib)?;
+            member.placement.prefix.extend(limit.prefix());
+            limits.push(limit);
+        }
+    }
+    Ok(limits)
 }
 
 pub fn rack_of(node: i32) -> String {
@@ -284,29 +328,34 @@ fn both(some: &[i32], others: &[i32]) -> Vec<(i32, i32)> {
     [pairs(some, others), pairs(others, some)].concat()
 }
 
-fn link(weather: Weather) -> Link {
+/// The link `usual` under a fault. `grpc` is the receiver's address, if the receiver is a node.
+fn link(weather: Weather, usual: Link, grpc: Option<SocketAddr>) -> Link {
     match weather {
         Weather::Cut => Link::cut(),
+        Weather::GrpcPortBlocked => Link {
+            blocked_port: grpc.map(|address| address.port()),
+            ..usual
+        },
         Weather::Storm => Link {
             loss: 0.3,
-            delay: Duration::from_millis(200),
+            delay: usual.delay + Duration::from_millis(200),
             jitter: Duration::from_millis(100),
             duplicate: 0.05,
             reorder: 0.1,
             corrupt: 0.01,
-            ..Link::default()
+            ..usual
         },
         Weather::Narrow => Link {
             rate: Some(Rate::bits(1_000_000)),
-            ..Link::default()
+            ..usual
         },
         Weather::Slow => Link {
             rate: Some(Rate::bits(4_000_000)),
-            ..Link::default()
+            ..usual
         },
         Weather::Refused(refusal) => Link {
             refusal: Some(refusal),
-            ..Link::default()
+            ..usual
         },
     }
 }

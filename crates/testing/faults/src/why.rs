@@ -14,6 +14,8 @@ struct Answer {
 /// Only the fields needed here.
 #[derive(Deserialize)]
 struct Entry {
+    #[serde(default)]
+    at_ms: u64,
     happened: Happened,
 }
 
@@ -53,6 +55,18 @@ pub async fn smallest_isr(http: &str, topic: &str) -> anyhow::Result<usize> {
 /// Whether the last event of a broker is that it was fenced.
 pub async fn is_fenced(http: &str, broker: i32) -> anyhow::Result<bool> {
     Ok(fenced(&ask(http, "/why/cluster").await?, broker))
+}
+
+/// When one of these brokers was fenced, and which one, as far as the recent history tells.
+pub async fn fencings(http: &str, brokers: &[i32]) -> anyhow::Result<BTreeSet<(u64, i32)>> {
+    let answer = klamm_http_client::get(http, "/why/cluster").await?;
+    let answer: Answer = serde_json::from_slice(&answer).context("parsing the cluster's history")?;
+    let fenced = answer
+        .entries
+        .iter()
+        .filter(|entry| entry.happened.step.as_deref() == Some("fenced"));
+    let fenced = fenced.filter_map(|entry| Some((entry.at_ms, entry.happened.broker?)));
+    Ok(fenced.filter(|(_, broker)| brokers.contains(broker)).collect())
 }
 
 fn losing(happened: &[Happened]) -> BTreeSet<i32> {

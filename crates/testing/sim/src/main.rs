@@ -88,6 +88,9 @@ struct Arguments {
     /// Turn further disks on or off for all seeds. By default, the brokers of one seed in six have several disks.
     #[arg(long, value_enum)]
     disks: Option<Switch>,
+    /// Turn failing opens, passing write errors and firewalls on or off. By default, one seed in five has them.
+    #[arg(long, value_enum)]
+    passing_faults: Option<Switch>,
     /// Run only this seed, and print its whole timeline.
     #[arg(long)]
     seed: Option<u64>,
@@ -130,6 +133,7 @@ impl Arguments {
             careless: self.careless,
             tiering: self.tiering,
             disks: self.disks,
+            passing_faults: self.passing_faults,
             #[cfg(feature = "planted-bugs")]
             bug: self.bug()?,
         })
@@ -163,6 +167,7 @@ impl Arguments {
             ("careless", self.careless),
             ("tiering", self.tiering),
             ("disks", self.disks),
+            ("passing-faults", self.passing_faults),
         ] {
             match switch {
                 Some(Switch::On) => steps += &format!(" --{name} on"),

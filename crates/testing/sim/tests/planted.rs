@@ -140,6 +140,7 @@ fn hunt(bug: Bug) -> Caught {
         careless: only_for(&[Bug::TrustRecoveredIsr]),
         tiering: only_for(&NEED_TIERING),
         disks: only_for(&NEED_DISKS),
+        passing_faults: Some(Switch::Off),
         ..Options::default()
     };
     let mut caught = Caught {

@@ -108,6 +108,26 @@ fn a_careless_operator_destroys_no_records() {
     assert!(any(|it| it.batches_set_aside > 0));
 }
 
+#[test]
+fn passing_faults_need_no_restart() {
+    let options = Options {
+        passing_faults: Some(Switch::On),
+        ..plain()
+    };
+    let outcomes = outcomes(0..6, options);
+    for outcome in &outcomes {
+        let seed = outcome.plan.seed;
+        assert_eq!(
+            outcome.violation, None,
+            "seed {seed} with --passing-faults on --tiering off --disks off"
+        );
+    }
+    let any = |happened: fn(&Counts) -> bool| outcomes.iter().any(|outcome| happened(&outcome.counts));
+    assert!(any(|it| it.reopened_logs > 0));
+    assert!(any(|it| it.postponed_writes > 0));
+    assert!(any(|it| it.handovers > 0));
+}
+
 /// In this seed, a new leader adopts a log start that lies inside a batch.
 #[test]
 fn a_mirror_can_be_tiered() {

@@ -252,6 +252,7 @@ fn at(seconds: u64) -> At {
     At {
         moment: Moment(seconds * 1_000_000),
         wall: Timestamp(START_MS + i64::try_from(seconds).unwrap() * 1000),
+        pauses_expiry: false,
         draw: 0,
     }
 }

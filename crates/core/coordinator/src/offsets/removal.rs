@@ -193,6 +193,9 @@ fn unused(group: &Group) -> Unused {
 }
 
 fn is_expired(ground: Ground<'_>, unused: Unused, committed: &Committed) -> bool {
+    if ground.at.pauses_expiry {
+        return false;
+    }
     let now = ground.at.wall.0;
     let since = match unused {
         Unused::Never => return false,

@@ -53,6 +53,7 @@ impl Served {
     fn new() -> Served {
         let at = At {
             wall: Timestamp(WALL),
+            pauses_expiry: false,
             ..At::default()
         };
         Served {

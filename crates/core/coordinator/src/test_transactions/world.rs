@@ -131,6 +131,7 @@ impl World {
     pub fn new(seed: u64) -> World {
         let at = At {
             wall: Timestamp(crate::testing::WALL),
+            pauses_expiry: false,
             ..At::default()
         };
         let mut world = World {

@@ -194,6 +194,9 @@ pub fn due(before: &Entry, transaction: Option<&Transaction>, settings: &Setting
     if known.and_then(|known| limit(known, settings)) == Some((since, lasts)) {
         return before.due;
     }
+    if at.pauses_expiry {
+        return Some(at.moment + lasts);
+    }
     let passed = millis(at.wall.0.saturating_sub(since));
     Some(at.moment + lasts.saturating_sub(passed))
 }

@@ -37,6 +37,7 @@ impl Bench {
             shard: Shard::new(settings.clone(), COORDINATOR_EPOCH),
             at: At {
                 wall: Timestamp(WALL),
+                pauses_expiry: false,
                 ..At::default()
             },
             log: Vec::new(),

@@ -100,7 +100,7 @@ impl Roster {
     pub fn wrongly_trusted(&self) -> Vec<TopicPartition> {
         let is_trusted = |id: &TopicPartition| {
             let state = self.image.as_ref()?.partition(id.topic, id.partition)?;
-            Some(is_trusted(state, self.node) && self.disks.is_working(state.directory_of(self.node)?))
+            Some(state.is_complete(self.node) && self.disks.is_working(state.directory_of(self.node)?))
         };
         let lost = self.disks.lost.iter().copied();
         lost.filter(|id| is_trusted(id) == Some(true)).collect()
@@ -225,10 +225,5 @@ impl Roster {
 
 /// Whether the broker's replica may start empty: nobody relies on its records, and a leader has them.
 fn can_copy_again(state: &PartitionState, node: NodeId) -> bool {
-    state.leader.is_some() && !is_trusted(state, node)
-}
-
-/// Whether the broker's replica counts as having all committed records.
-fn is_trusted(state: &PartitionState, node: NodeId) -> bool {
-    state.isr.contains(&node) || state.elr.contains(&node) || state.leader == Some(node)
+    state.leader.is_some() && !state.is_complete(node)
 }

@@ -137,7 +137,7 @@ fn background_syncs_follow_time_and_size() {
     stage.logs[0] = unsynced(1001, Backlog::InMemory(10));
     assert_eq!(syncs_after_round(&mut stage), [Sync(id(0))]);
     assert_eq!(syncs_after_round(&mut stage), [], "one sync per log at a time");
-    assert_eq!(stage.step(Event::Synced(id(0))), []);
+    assert_eq!(stage.step(Event::SyncEnded(id(0))), []);
     assert_eq!(syncs_after_round(&mut stage), [Sync(id(0))]);
 }
 
@@ -148,8 +148,11 @@ fn the_journal_keeps_batches_that_no_synced_segment_has() {
         .flat_map(|number| stage.step(Event::SyncDue(id(number))))
         .collect();
     assert_eq!(effects, [Sync(id(0)), Forget(id(2)), Forget(id(3))]);
-    assert_eq!(stage.step(Event::SyncFailed(id(3))), []);
+    assert_eq!(stage.step(Event::SyncEnded(id(0))), []);
+    assert_eq!(
+        stage.step(Event::SyncDue(id(0))),
+        [Sync(id(0))],
+        "the first sync has failed"
+    );
     assert_eq!(stage.flush([0]), [WriteRound]);
-    assert_eq!(stage.step(Event::SyncFailed(id(0))), [CloseJournal]);
-    assert_eq!(stage.step(Event::RoundWritten), [Flush(order(0))]);
 }

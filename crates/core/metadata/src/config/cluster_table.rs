@@ -67,7 +67,7 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         Kind::Int,
         "2000",
         Bounds::Range(100, INT),
-        "How long a broker may go without a heartbeat before it is fenced.",
+        "How long a broker may go without a heartbeat before it is fenced. Six round trips are added.",
     ),
     cluster(
         "cluster.move.rate",

@@ -279,7 +279,11 @@ impl ActiveController {
         self.raise_replication(step, &mut overlay);
         if self.ticked && self.next_purge <= step.now.moment {
             self.next_purge = step.now.moment + PURGE_INTERVAL;
-            decide::purge_expired(&mut overlay);
+            if step.now.pauses_expiry {
+                decide::purge_surplus(&mut overlay);
+            } else {
+                decide::purge_expired(&mut overlay);
+            }
             decide::note_backups(&mut overlay);
         }
         // The announcement must not delay anything, so it is written with other records or after the first tick.

@@ -16,8 +16,10 @@ use crate::image::Image;
 pub struct Now {
     /// Monotonic: never goes back from one step to the next. All timeouts use it.
     pub moment: Moment,
-    /// Wall clock time, stored in decisions for display.
+    /// Wall clock time, which decisions store.
     pub timestamp: Timestamp,
+    /// No majority confirms the wall clock, so nothing may be purged for its age.
+    pub pauses_expiry: bool,
     /// New random bits for each step. Topic ids and replica placements depend on them.
     pub random: u128,
 }

@@ -21,10 +21,11 @@ mod take_up;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_metadata_records::metadata::MetadataBatch;
-use klamm_types::{ClusterId, ErrorCode, Moment};
+use klamm_types::{ClusterId, ErrorCode, Moment, NodeId};
 
 pub use events::{
     Closed, Effect, Event, Heartbeat, Hello, Now, Outcome, ProbeAnswer, ProbeId, ProbeTarget, ProposalId, RequestId,
@@ -111,6 +112,7 @@ pub struct Controller {
     active: Option<ActiveController>,
     numbers: Numbers,
     last_tick: Option<Moment>,
+    allowances: BTreeMap<NodeId, Duration>,
 }
 
 /// Counters for ids that are never reused, in any term.
@@ -136,6 +138,7 @@ impl Numbers {
 struct Step<'a> {
     now: Now,
     settings: &'a Settings,
+    allowances: &'a BTreeMap<NodeId, Duration>,
     image: &'a Image,
     numbers: &'a mut Numbers,
     effects: &'a mut Vec<Effect>,
@@ -150,6 +153,7 @@ impl Controller {
             active: None,
             numbers: Numbers::default(),
             last_tick: None,
+            allowances: BTreeMap::new(),
         }
     }
 
@@ -172,6 +176,11 @@ impl Controller {
             event => self.reign_over(now, effects, event),
         }
         self.decide(now, effects)
+    }
+
+    /// Sets the time that is added to each broker's session timeout, so that a distant broker can reconnect.
+    pub fn set_allowances(&mut self, allowances: BTreeMap<NodeId, Duration>) {
+        self.allowances = allowances;
     }
 
     /// The metadata as of the last applied entry.
@@ -279,6 +288,7 @@ impl Controller {
         let step = Step {
             now,
             settings: &self.settings,
+            allowances: &self.allowances,
             image: &self.image,
             numbers: &mut self.numbers,
             effects,

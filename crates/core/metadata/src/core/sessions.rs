@@ -182,7 +182,12 @@ impl Sessions {
             .map(|(&id, _)| id)
             .collect();
         for id in unknown {
-            self.probe(step, id, Unanswered::ProvesNothing);
+            // The predecessor's connections have ended, so a proxy that still accepts new ones proves no life.
+            let unanswered = match predecessor {
+                Some(ended) if ended.node == id => Unanswered::MeansDead,
+                _ => Unanswered::ProvesNothing,
+            };
+            self.probe(step, id, unanswered);
         }
     }
 
@@ -340,11 +345,10 @@ impl Sessions {
         let time_out = session_time_out(step.image);
         for (&id, standing) in &mut self.brokers {
             let silent = step.now.moment.since(standing.silent_since);
-            if silent > time_out && step.image.is_alive(id) {
-                standing.condemn(
-                    Cause::SessionTimeout,
-                    format!("no heartbeat for {} ms", silent.as_millis()),
-                );
+            let allowance = step.allowances.get(&id).copied().unwrap_or_default();
+            if silent > time_out + allowance && step.image.is_alive(id) {
+                let evidence = format!("no heartbeat for {} ms", silent.as_millis());
+                standing.condemn(Cause::SessionTimeout, evidence);
             }
         }
     }

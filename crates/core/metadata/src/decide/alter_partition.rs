@@ -10,6 +10,7 @@ use klamm_metadata_records::requests::{
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, PartitionEpoch, TopicPartition};
 
+use super::handover;
 use super::leadership::{Draft, read_partition};
 use super::overlay::{Overlay, Refusal, Why, error_fields};
 use crate::image::PartitionState;
@@ -77,6 +78,12 @@ fn alter(overlay: &mut Overlay, leader: NodeId, key: TopicPartition, asked: &Alt
     }
     let mut draft = Draft::new(state);
     draft.isr = new_isr;
+    let is_unreachable = steps_aside && state.isr == [leader];
+    if is_unreachable {
+        let successor = handover::successor(overlay, key, state, &draft.isr);
+        let text = "no eligible replica can take over";
+        draft.isr = vec![successor.ok_or_else(|| Refusal::new(ErrorCode::EligibleLeadersNotAvailable, text))?];
+    }
     // If a leader does not know the outcome of an earlier request, it asks for the committed ISR again. As this raises
     // the partition epoch, the earlier request can no longer succeed, and the leader stops waiting for the members that
     // it had proposed.
@@ -85,7 +92,9 @@ fn alter(overlay: &mut Overlay, leader: NodeId, key: TopicPartition, asked: &Alt
         // This only affects members of ISR and ELR; other replicas are not eligible anyway.
         draft.disqualified.insert(broker, None);
     }
-    let cause = if steps_aside {
+    let cause = if is_unreachable {
+        Cause::LeaderUnreachable
+    } else if steps_aside {
         Cause::LeaderSteppedAside
     } else {
         Cause::IsrChange

@@ -15,6 +15,7 @@ use klamm_types::{BrokerEpoch, DirectoryId, ErrorCode, NodeId, Timestamp, TopicP
 use super::broker_configs::forget_settings;
 use super::directories::{drop_dead_targets, fail_directories};
 use super::leadership::read_partition;
+use super::log_reports::{claim_of_stopped, note_log};
 use super::overlay::{Overlay, Refusal, Why, error_fields};
 use super::setup::forget_defaults;
 use super::successors::Successors;
@@ -293,7 +294,7 @@ pub(crate) fn unregister(overlay: &mut Overlay, id: NodeId) -> Result<(), Refusa
 fn check_last_copies(image: &Image, id: NodeId) -> Result<(), Refusal> {
     let mut at_risk = image.partitions().filter(|(topic, _, state)| {
         let has_log = |broker| state.last_known_end(broker).is_some_and(|end| !end.is_missing());
-        let is_candidate = |broker| state.elr.contains(&broker) || has_log(broker);
+        let is_candidate = |broker| state.is_complete(broker) || has_log(broker);
         let has_other = || state.replicas.iter().any(|&other| other != id && is_candidate(other));
         let is_dispensable =
             || image.allows_unclean_election(&topic.name) || (image.awaits_registration(id) && has_other());
@@ -329,11 +330,7 @@ fn take_out_damaged(overlay: &mut Overlay, request: &ReportDamageRequest) -> Res
     let mut damaged = Vec::with_capacity(request.replicas.len());
     for replica in &request.replicas {
         let key = read_partition(&replica.topic_id, replica.partition)?;
-        damaged.push((
-            key,
-            DirectoryId::from_slice(&replica.directory_id),
-            replica.reason.as_str(),
-        ));
+        damaged.push((key, DirectoryId::from_slice(&replica.directory_id), replica));
     }
     let mut failed = Vec::with_capacity(request.failed_directories.len());
     for directory in &request.failed_directories {
@@ -356,18 +353,27 @@ fn take_out_damaged(overlay: &mut Overlay, request: &ReportDamageRequest) -> Res
         let why = Why::new(Cause::Directory, evidence).about(broker);
         disqualify(overlay, key, broker, why);
     }
-    for (key, directory, reason) in damaged {
+    let mut successors = Successors::of(broker);
+    for (key, directory, replica) in damaged {
         // Errors of a failed disk say nothing about the log, which is checked when the disk returns.
         let state = overlay.image().partition(key.topic, key.partition);
-        let is_in_use = state.is_some_and(|state| {
+        let in_use = state.filter(|state| {
             let is_same_copy = directory.is_none() || directory == state.directory_of(broker);
-            is_same_copy && !overlay.image().is_replica_offline(state, broker)
+            is_same_copy && state.replicas.contains(&broker) && !overlay.image().is_replica_offline(state, broker)
         });
-        if is_in_use {
-            disqualify(overlay, key, broker, Why::new(Cause::Damage, reason).about(broker));
-        }
+        let Some(state) = in_use else { continue };
+        let (cause, claim) = if replica.stopped {
+            (Cause::ReplicaStopped, claim_of_stopped(state, broker))
+        } else {
+            (Cause::Damage, None)
+        };
+        let successor = successors.choose(overlay.image(), key);
+        overlay.change(key, Why::new(cause, &replica.reason).about(broker), |draft| {
+            draft.disqualified.insert(broker, claim);
+            draft.prefer = successor;
+        });
     }
-    Ok(())
+    request.logs.iter().try_for_each(|log| note_log(overlay, broker, log))
 }
 
 fn disqualify(overlay: &mut Overlay, key: TopicPartition, broker: NodeId, why: Why<'_>) {

@@ -120,6 +120,15 @@ fn purge_requested(overlay: &mut Overlay, request: &PurgeTopicsRequest) -> Resul
 
 /// Purges the deleted topics whose time is up, and the oldest ones while there are too many partitions.
 pub fn purge_expired(overlay: &mut Overlay) {
+    purge_as_of(overlay, overlay.now().0);
+}
+
+/// Like [`purge_expired`], for a controller that cannot trust its clock: every deletion counts as recent.
+pub fn purge_surplus(overlay: &mut Overlay) {
+    purge_as_of(overlay, i64::MIN);
+}
+
+fn purge_as_of(overlay: &mut Overlay, now_ms: i64) {
     let image = overlay.image();
     // Recovered metadata may have missed a restore.
     if image.has_recovery_hold() {
@@ -129,7 +138,7 @@ pub fn purge_expired(overlay: &mut Overlay) {
     let (mut partitions, mut expired) = (0, Vec::new());
     for (newer, deleted) in image.deleted_topics().rev().enumerate() {
         partitions += deleted.topic.partitions.len();
-        if overlay.now().0.saturating_sub(deleted.deleted_at.0).max(0) >= retention_ms {
+        if now_ms.saturating_sub(deleted.deleted_at.0).max(0) >= retention_ms {
             expired.push((deleted.topic.id, "klamm.deleted.topic.retention.ms has passed"));
         } else if partitions > partitions_max && newer > 0 {
             expired.push((deleted.topic.id, "klamm.deleted.topic.max.partitions is exceeded"));

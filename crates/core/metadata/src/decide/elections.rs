@@ -11,7 +11,8 @@ use klamm_metadata_records::{Bytes, id_bytes};
 use klamm_types::{ErrorCode, NodeId, TopicPartition};
 
 use super::directories::relocate;
-use super::leadership::{furthest_log, read_partition};
+use super::handover::was_unreachable;
+use super::leadership::{furthest_reported_log, read_partition};
 use super::overlay::{Overlay, Refusal, Why, error_fields};
 use super::placement::pick_directory;
 use crate::config::HISTORY_TOPIC;
@@ -94,11 +95,15 @@ pub fn balance_leaders(overlay: &mut Overlay, balance: Balance, is_new: impl Fn(
         };
         let (total, lacking) = wanted.entry(preferred).or_default();
         *total += 1;
-        if state.leader != Some(preferred) && can_take_over(overlay.image(), state, preferred) {
-            lacking.push(TopicPartition {
-                topic: topic.id,
-                partition,
-            });
+        let key = TopicPartition {
+            topic: topic.id,
+            partition,
+        };
+        if state.leader != Some(preferred)
+            && can_take_over(overlay.image(), state, preferred)
+            && !was_unreachable(overlay, key, preferred)
+        {
+            lacking.push(key);
         }
     }
     let mut moved = 0;
@@ -147,9 +152,10 @@ fn operator_elect_one(overlay: &mut Overlay, asked: &OperatorElection) -> Result
                 .iter()
                 .copied()
                 .chain(state.adding())
-                .find(|&broker| alive(broker))
+                .filter(|&broker| alive(broker))
+                .min_by_key(|&broker| !state.is_stopped(broker))
         };
-        furthest_log(state, alive).or_else(in_order)
+        furthest_reported_log(state, alive).or_else(in_order)
     };
     let chosen = chosen.ok_or_else(|| {
         let text = "no eligible replica is alive";

@@ -56,9 +56,13 @@ pub(super) struct Draft {
     pub forget_former: bool,
     /// A disqualified replica that joins the last known ELR although the metadata have never seen it in the ISR.
     pub candidate: Option<NodeId>,
-    /// Replicas that may have been in the ISR too, because the metadata are old. They become eligible if the ISR is
-    /// below its minimum, whatever was known about their logs.
+    /// Replicas that become eligible if the ISR is below its minimum: they have recovered from an I/O error, or may have
+    /// been in the ISR unknown to old metadata.
     pub recalled: Vec<NodeId>,
+    /// Replaces or withdraws the log end that a replica has reported.
+    pub reported: Option<(NodeId, Option<LogEnd>)>,
+    /// An unclean election no longer waits for the log ends of live replicas.
+    pub reports_overdue: bool,
     /// An operator has just allowed unclean elections, which overrides the recovery hold for this change.
     pub unclean_requested: bool,
     /// Raises the partition epoch even if nothing else changes, so that requests with the old one are refused.
@@ -97,6 +101,8 @@ impl Draft {
             forget_former: false,
             candidate: None,
             recalled: Vec::new(),
+            reported: None,
+            reports_overdue: false,
             unclean_requested: false,
             settle: false,
         }
@@ -126,6 +132,7 @@ impl Draft {
         new.isr = online.copied().collect();
         let min_isr = image.effective_min_isr(topic, &new);
         self.settle_elr(old, &mut new, min_isr);
+        self.settle_reports(image, old, &mut new);
         let (possible_loss, cause) = match self.elect(image, topic, old, &new) {
             Elected::Clean(leader) => {
                 new.leader = leader;
@@ -144,6 +151,9 @@ impl Draft {
                 (true, Some(cause))
             }
         };
+        if new.leader.is_some() && new.isr != old.isr {
+            new.reported_logs.clear();
+        }
         let removes = old.replicas.iter().any(|broker| !new.replicas.contains(broker));
         let changes_minimum = self.assignment.is_some() && min_isr != image.effective_min_isr(topic, old);
         let resets_leader = (removes && !is_planted(Bug::KeepEpochOnRemoval)) || changes_minimum;
@@ -178,6 +188,20 @@ impl Draft {
             new.former.clear();
         }
         new
+    }
+
+    fn settle_reports(&self, image: &Image, old: &PartitionState, new: &mut PartitionState) {
+        let reporter = self.reported.map(|(broker, _)| broker);
+        new.reported_logs.retain(|log| {
+            let is_outdated = Some(log.broker) == reporter || self.disqualified.contains_key(&log.broker);
+            new.isr == old.isr && new.replicas.contains(&log.broker) && !is_outdated
+        });
+        if let Some((broker, log_end @ Some(_))) = self.reported
+            && image.has_log_reports()
+        {
+            new.reported_logs.push(LastKnown { broker, log_end });
+            new.reported_logs.sort_by_key(|log| log.broker);
+        }
     }
 
     fn settle_elr(&self, old: &PartitionState, new: &mut PartitionState, min_isr: usize) {
@@ -265,43 +289,76 @@ impl Draft {
         self.elect_with_loss(image, topic, new)
     }
 
-    /// Called if no replica that may lead is sure to hold all committed records. If ISR and ELR are empty, all their
-    /// last members are back, because each left them by registering or by reporting damage. The one with the longest
-    /// log then leads as soon as it is alive. A topic that allows unclean elections does not wait for that.
+    /// Called if no replica that may lead is sure to hold all committed records. If no replica is complete, the last
+    /// members of ISR and ELR are all back, because each left by registering or by reporting damage. The one with the
+    /// longest log then leads as soon as it is alive. A topic that allows unclean elections does not wait for that.
     fn elect_with_loss(&self, image: &Image, topic: &Topic, new: &PartitionState) -> Elected {
         let is_held = image.has_recovery_hold() && !self.unclean_requested;
         let awaits_brokers = is_held && !image.unreported_brokers().is_empty();
         if awaits_brokers || (image.has_recovery_hold() && awaits_moved_logs(new)) {
             return Elected::Clean(None);
         }
-        let furthest = furthest_log(new, |_| true).filter(|_| new.isr.is_empty() && new.elr.is_empty());
-        if let Some(leader) = furthest.filter(|&leader| image.may_replica_lead(new, leader)) {
+        let awaits_complete_log = new.replicas.iter().any(|&broker| new.is_complete(broker));
+        let furthest = furthest_log(new, |broker| new.last_known_end(broker)).filter(|_| !awaits_complete_log);
+        let is_as_long =
+            |&broker: &NodeId| furthest.is_some_and(|holder| new.last_known_end(holder) == new.last_known_end(broker));
+        let mut longest = new.replicas.iter().copied().filter(is_as_long);
+        if let Some(leader) = longest.find(|&broker| image.may_replica_lead(new, broker)) {
             return Elected::WithLoss(leader, Cause::LastKnownElection);
         }
         // The holder of a moved log has just registered, and is about to be unfenced.
         if furthest.is_some_and(|leader| new.is_adding(leader)) && has_missing_logs(new) {
             return Elected::Clean(None);
         }
-        if (image.allows_unclean_election(&topic.name) && !is_held) || is_planted(Bug::ElectUncleanUnasked) {
-            // A replica with a known log end goes before one without. A replica whose log does not count (damaged, new,
-            // restored) is only elected by an operator.
-            let known = furthest_log(new, |broker| image.may_replica_lead(new, broker));
-            let counts = |broker: &NodeId| new.last_known_elr.iter().all(|known| known.broker != *broker);
-            // A replica that a move is adding may still be empty, so it comes last.
-            let mut others = new.original().iter().copied().chain(new.adding());
-            let leader = known.or_else(|| others.find(|broker| self.may_lead(image, new, *broker) && counts(broker)));
-            if let Some(leader) = leader {
-                return Elected::WithLoss(leader, Cause::UncleanElection);
-            }
+        let is_allowed =
+            (image.allows_unclean_election(&topic.name) && !is_held) || is_planted(Bug::ElectUncleanUnasked);
+        if is_allowed && let Some(leader) = self.unclean_leader(image, new) {
+            return Elected::WithLoss(leader, Cause::UncleanElection);
         }
         Elected::Clean(None)
     }
+
+    /// The live replica with the longest log. If no live replica's log counts (damaged, new, restored), only an operator
+    /// may choose.
+    fn unclean_leader(&self, image: &Image, new: &PartitionState) -> Option<NodeId> {
+        let is_alive = |broker: NodeId| image.may_replica_lead(new, broker);
+        let counts = |&broker: &NodeId| match new.last_known_elr.iter().find(|known| known.broker == broker) {
+            Some(known) => is_alive(broker) && known.log_end.is_some_and(|end| !end.is_missing()),
+            None => self.may_lead(image, new, broker),
+        };
+        // A replica that a move is adding may still be empty, so it comes last.
+        let first = new.original().iter().copied().chain(new.adding()).find(counts)?;
+        let mut live = new.replicas.iter().copied().filter(|&broker| is_alive(broker));
+        let lacks_reports = live.clone().count() > 1 && live.any(|broker| new.reported_end(broker).is_none());
+        let mut brokers = new.replicas.iter().filter_map(|&broker| image.broker(broker));
+        let is_any_starting = brokers.any(|broker| broker.fenced && broker.cause == Cause::Registration);
+        // An operator overrides a recovery hold for this one change.
+        if (lacks_reports || is_any_starting)
+            && image.has_log_reports()
+            && !self.reports_overdue
+            && !image.has_recovery_hold()
+        {
+            return None;
+        }
+        furthest_reported_log(new, is_alive).or(Some(first))
+    }
 }
 
-/// The last known member with the longest log that counts; the first in the replica list if there is a tie.
-pub(super) fn furthest_log(state: &PartitionState, eligible: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-    let replicas = state.replicas.iter().rev().filter(|&&replica| eligible(replica));
-    let logs = replicas.filter_map(|&replica| Some((state.last_known_end(replica)?, replica)));
+/// The replica with the longest log, as it has reported or as it had when it registered.
+pub(super) fn furthest_reported_log(state: &PartitionState, eligible: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+    furthest_log(state, |broker| {
+        let end = state.reported_end(broker).or(state.last_known_end(broker));
+        end.filter(|_| eligible(broker))
+    })
+}
+
+/// The replica with the longest log; the first in the replica list if there is a tie.
+fn furthest_log(state: &PartitionState, end_of: impl Fn(NodeId) -> Option<LogEnd>) -> Option<NodeId> {
+    let logs = state
+        .replicas
+        .iter()
+        .rev()
+        .filter_map(|&replica| Some((end_of(replica)?, replica)));
     let logs = logs.filter(|(end, _)| !end.is_missing());
     let (newest, holder) = logs.clone().max_by_key(|(end, _)| *end)?;
     // A log whose records have all been deleted has no last epoch, but every offset below its end was committed.

@@ -147,7 +147,7 @@ fn set_target(overlay: &mut Overlay, key: TopicPartition, target: &[NodeId], evi
             let needed = subject
                 .state
                 .adding()
-                .filter(|&broker| subject.may_have_all_records(broker));
+                .filter(|&broker| subject.may_have_all_records(overlay.image(), broker));
             replicas = union(&replicas, &needed.collect::<Vec<_>>());
         }
         subject.assign(overlay, replicas, Some(lists), Why::new(Cause::MoveStarted, evidence));
@@ -259,7 +259,7 @@ impl Subject {
             .filter(|broker| kept.contains(broker));
         // After a recovery, the ELR only lists the replicas that have yet to report.
         let complete = complete.filter(|&&broker| !image.awaits_registration(broker));
-        complete.count() >= minimum || !dropped.any(|broker| self.may_have_all_records(broker))
+        complete.count() >= minimum || !dropped.any(|broker| self.may_have_all_records(image, broker))
     }
 
     fn can_serve(&self, image: &Image, replicas: &[NodeId], minimum: usize) -> bool {
@@ -275,16 +275,16 @@ impl Subject {
         self.state.isr.contains(&broker) && image.is_alive(broker) && !image.is_replica_offline(&self.state, broker)
     }
 
-    fn may_have_all_records(&self, broker: NodeId) -> bool {
+    fn may_have_all_records(&self, image: &Image, broker: NodeId) -> bool {
         let state = &self.state;
         let is_last_known = state.last_known_elr.iter().any(|known| known.broker == broker);
         // After a recovery, only the leader is known to be complete, and a new replica may hold the second copy.
         let lacks_known_copies = state.isr.len() + state.elr.len() < state.min_isr(self.min_insync_replicas);
         let is_unproven = match state.leader {
             Some(_) => lacks_known_copies && state.is_adding(broker),
-            None => is_last_known,
+            None => is_last_known || image.awaits_registration(broker),
         };
-        state.isr.contains(&broker) || state.elr.contains(&broker) || is_unproven
+        state.is_complete(broker) || is_unproven
     }
 
     fn assign(&self, overlay: &mut Overlay, replicas: Vec<NodeId>, lists: Option<Reassignment>, why: Why<'_>) {

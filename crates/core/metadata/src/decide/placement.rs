@@ -1,7 +1,8 @@
 //! Places new replicas: evenly over the brokers, and each partition over as many racks as possible.
 //!
 //! Live brokers come first, then those with the fewest replicas. A random starting point breaks ties, so that small
-//! topics do not all begin on the same broker. Cordoned brokers get no replicas.
+//! topics do not all begin on the same broker. Cordoned brokers get no replicas. Each leader gets varying followers,
+//! so that many brokers share its partitions when it fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,6 +26,9 @@ struct Load {
     topic_replicas: usize,
     leaders: usize,
     replicas: usize,
+    /// How often the broker follows each preferred leader, in this topic and in the whole cluster.
+    topic_follows: BTreeMap<NodeId, usize>,
+    follows: BTreeMap<NodeId, usize>,
 }
 
 #[derive(Clone, Debug)]
@@ -101,6 +105,7 @@ fn candidates(image: &Image, existing: &[Vec<NodeId>]) -> Vec<Candidate> {
             let load = loads.entry(replica).or_default();
             load.replicas += 1;
             load.leaders += usize::from(position == 0);
+            *load.follows.entry(state.replicas[0]).or_default() += 1;
         }
     }
     for replicas in existing {
@@ -108,6 +113,7 @@ fn candidates(image: &Image, existing: &[Vec<NodeId>]) -> Vec<Candidate> {
             let load = loads.entry(replica).or_default();
             load.topic_replicas += 1;
             load.topic_leaders += usize::from(position == 0);
+            *load.topic_follows.entry(replicas[0]).or_default() += 1;
         }
     }
     let brokers = image.brokers().iter();
@@ -137,10 +143,27 @@ fn place_one(image: &Image, candidates: &mut [Candidate], kept: &[NodeId], repli
         let best = free.min_by_key(|candidate| {
             let in_rack = racks.get(&candidate.rack).copied().unwrap_or(0);
             let load = &candidate.load;
-            let counts = if leads {
-                [load.topic_leaders, load.topic_replicas, load.leaders, load.replicas]
-            } else {
-                [load.topic_replicas, load.replicas, load.topic_leaders, load.leaders]
+            let counts = match chosen.first() {
+                None => [
+                    load.topic_leaders,
+                    load.topic_replicas,
+                    load.leaders,
+                    load.replicas,
+                    0,
+                    0,
+                ],
+                Some(leader) => {
+                    let [in_topic, in_cluster] =
+                        [&load.topic_follows, &load.follows].map(|counts| counts.get(leader).copied().unwrap_or(0));
+                    [
+                        load.topic_replicas,
+                        in_topic,
+                        load.replicas,
+                        in_cluster,
+                        load.topic_leaders,
+                        load.leaders,
+                    ]
+                }
             };
             (!candidate.may_lead, in_rack, candidate.disk_full, counts)
         });
@@ -153,6 +176,8 @@ fn place_one(image: &Image, candidates: &mut [Candidate], kept: &[NodeId], repli
         best.load.leaders += usize::from(leads);
         *racks.entry(best.rack.clone()).or_default() += 1;
         chosen.push(best.broker);
+        *best.load.topic_follows.entry(chosen[0]).or_default() += 1;
+        *best.load.follows.entry(chosen[0]).or_default() += 1;
     }
     chosen
 }

@@ -17,6 +17,7 @@ use klamm_types::{BrokerEpoch, ClusterId, DirectoryId, ErrorCode, TopicId, Topic
 use super::broker_configs::keep_cordons;
 use super::directories::{drop_dead_targets, with_directory};
 use super::leadership::Draft;
+use super::log_reports::claim_of_stopped;
 use super::overlay::{Overlay, Refusal, Why, error_fields};
 use super::recover::elect_waiting;
 use super::successors::Successors;
@@ -241,6 +242,10 @@ fn settle_partitions(overlay: &mut Overlay, report: &Report, basis: Basis) {
         if basis == Basis::Logs && state.is_moving() && state.isr.is_empty() {
             recovered::target_holders(&mut draft, state, state.replicas.clone());
         }
+        let found = report.find(key, state.directory_of(broker), basis);
+        let is_eligible = state.is_complete(broker) && !draft.disqualified.contains_key(&broker);
+        let competes = state.leader.is_none() && !is_eligible && !found.is_damaged;
+        draft.reported = Some((broker, found.log.filter(|_| competes).map(|log| log.end)));
         draft.prefer = successors.choose(overlay.image(), key);
         overlay.write_draft(key, &draft, why);
     }
@@ -248,17 +253,22 @@ fn settle_partitions(overlay: &mut Overlay, report: &Report, basis: Basis) {
 
 /// Why the replica may lack records that it acknowledged; `None` if it has them. Records can only be missing if the
 /// machine or the disk went down and they counted before they were flushed.
-fn lost_with_the_machine(report: &Report, found: &Found, durability: Durability) -> Option<&'static str> {
+fn lost_with_the_machine(
+    report: &Report,
+    found: &Found,
+    state: &PartitionState,
+    durability: Durability,
+) -> Option<&'static str> {
+    let is_unflushed = found.log.is_some_and(|log| log.unflushed);
     if !report.lost_its_page_cache(found.directory) {
-        return None;
+        // The kernel may drop the pages that it has failed to write.
+        return (state.is_stopped(report.broker) && is_unflushed)
+            .then_some("an I/O error stopped the replica before its log was flushed");
     }
     if durability == Durability::Replicated {
         return Some("the machine went down and the topic's durability is replicated");
     }
-    found
-        .log
-        .is_some_and(|log| log.unflushed)
-        .then_some("the machine went down before the log was flushed under its new durability")
+    is_unflushed.then_some("the machine went down before the log was flushed under its new durability")
 }
 
 fn settle_partition(
@@ -285,13 +295,26 @@ fn settle_partition(
     }
     // A log that was missing after a quorum recovery has since been created empty.
     let known_end = state.last_known_end(broker);
-    let missing = known_end.filter(|&end| end.is_missing() && end != LogEnd::OFFLINE);
+    let missing = known_end.filter(|&end| end.is_missing() && ![LogEnd::OFFLINE, LogEnd::STOPPED].contains(&end));
     let claim = missing.or(found.log.map(|log| log.end));
     let is_given_up = known_end.is_none() && state.last_known_elr.iter().any(|known| known.broker == broker);
+    let loss = lost_with_the_machine(report, &found, state, durability);
     if !report.is_current(assigned) && !is_planted(Bug::TrustEmptyDirectory) {
         draft.disqualified.insert(broker, None);
         why.cause = Cause::Directory;
         why.evidence = "the replica's directory is new, missing or older than the broker's last epoch";
+    } else if found.is_stopped && found.directory == assigned {
+        let doubted = |end| {
+            if end == LogEnd::STOPPED && loss.is_some() {
+                LogEnd::OFFLINE
+            } else {
+                end
+            }
+        };
+        draft
+            .disqualified
+            .insert(broker, claim_of_stopped(state, broker).map(doubted));
+        (why.cause, why.evidence) = (Cause::ReplicaStopped, "the log could not be opened at startup");
     } else if found.is_damaged {
         draft.disqualified.insert(broker, None);
         why.cause = Cause::Damage;
@@ -306,10 +329,12 @@ fn settle_partition(
         draft.disqualified.insert(broker, claim.filter(|_| !is_given_up));
         why.cause = Cause::Directory;
         why.evidence = "the replica's log is in none of the broker's working directories";
-    } else if let Some(evidence) = lost_with_the_machine(report, &found, durability) {
+    } else if let Some(evidence) = loss {
         draft.disqualified.insert(broker, claim);
         why.cause = Cause::UncleanStop;
         why.evidence = evidence;
+    } else if state.is_stopped(broker) {
+        draft.recalled.push(broker);
     } else if known_end.is_some() {
         // Its log end was already recorded. This is the present one.
         draft.disqualified.insert(broker, claim);

@@ -290,3 +290,39 @@ fn elections_and_lost_records() {
     check_scripts(include_str!("tests/elections.txt"), World::new, World::run);
     check_scripts(include_str!("tests/lost_records.txt"), World::new, World::run);
 }
+
+#[test]
+fn passing_faults() {
+    check_scripts(include_str!("tests/passing_faults.txt"), World::new, World::run);
+}
+
+#[test]
+fn the_leaderships_of_a_dead_broker_spread_over_all_eligible_brokers() {
+    // With three racks, the brokers in the dead broker's rack share no partition with it.
+    for (racks, eligible) in [(1, 11), (3, 8)] {
+        let mut world = World::new();
+        for broker in 1..=12 {
+            world.run(&format!("register {broker} rack={}", broker % racks));
+            world.run(&format!("unfence {broker}"));
+        }
+        world.run("create t partitions=600 rf=3");
+        for broker in 1..=12 {
+            let replicas = world
+                .image
+                .partitions()
+                .filter(|(_, _, state)| state.replicas.contains(&NodeId(broker)));
+            assert!((149..=151).contains(&replicas.count()));
+        }
+        world.run("fence 5");
+        let mut heirs = std::collections::BTreeMap::<_, usize>::new();
+        for (_, _, state) in world
+            .image
+            .partitions()
+            .filter(|(_, _, state)| state.replicas[0] == NodeId(5))
+        {
+            *heirs.entry(state.leader).or_default() += 1;
+        }
+        assert_eq!((heirs.len(), heirs.values().sum()), (eligible, 50), "{heirs:?}");
+        assert!(heirs.values().all(|&count| count <= 50 / eligible + 2), "{heirs:?}");
+    }
+}

@@ -82,10 +82,12 @@ fn an_election_with_loss_says_so() {
     world.run("create t replicas=1,2 min.insync.replicas=1 unclean.leader.election.enable=true");
     world.run("alter 1 t-0 isr=1");
     world.run("damage 1 t-0");
+    world.run("report 2 t-0 end=5 overdue");
     let story = story(&world, "t");
     let last = story.last().unwrap();
     assert!(
-        last.starts_with("leader 1 → 2, epoch 1, ISR 1 → 2") && last.ends_with("; acknowledged records may be lost"),
+        last.starts_with("leader none → 2, epoch 2, ISR none → 2")
+            && last.ends_with("; acknowledged records may be lost"),
         "{story:?}"
     );
 }

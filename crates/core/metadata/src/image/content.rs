@@ -157,6 +157,8 @@ pub struct PartitionState {
     pub elr: Vec<NodeId>,
     /// Replicas that left ISR or ELR without proof that their logs are complete.
     pub last_known_elr: Vec<LastKnown>,
+    /// The log ends that replicas have reported since the leader or the ISR last changed; see [`super::LogRequest`].
+    pub reported_logs: Vec<LastKnown>,
     pub leader: Option<NodeId>,
     pub leader_epoch: LeaderEpoch,
     pub partition_epoch: PartitionEpoch,
@@ -197,9 +199,15 @@ impl LogEnd {
         last_epoch: LeaderEpoch::NONE,
         end_offset: LogEndOffset(-3),
     };
+    /// An I/O error has stopped the replica while it held every committed record. The replica becomes eligible again
+    /// once recovery has found its log whole.
+    pub(crate) const STOPPED: LogEnd = LogEnd {
+        last_epoch: LeaderEpoch::NONE,
+        end_offset: LogEndOffset(-4),
+    };
 
     pub fn is_missing(self) -> bool {
-        [LogEnd::NEW_DISK, LogEnd::DELETED, LogEnd::OFFLINE].contains(&self)
+        [LogEnd::NEW_DISK, LogEnd::DELETED, LogEnd::OFFLINE, LogEnd::STOPPED].contains(&self)
     }
 }
 
@@ -220,6 +228,7 @@ impl PartitionState {
             isr: ids(&self.isr),
             elr: ids(&self.elr),
             last_known_elr: self.last_known_elr.iter().copied().map(LastKnown::to_message).collect(),
+            reported_logs: self.reported_logs.iter().copied().map(LastKnown::to_message).collect(),
             leader_epoch: self.leader_epoch.0,
             partition_epoch: self.partition_epoch.0,
         }
@@ -231,6 +240,7 @@ impl PartitionState {
         self.isr = node_ids(&message.isr);
         self.elr = node_ids(&message.elr);
         self.last_known_elr = message.last_known_elr.iter().map(LastKnown::from_message).collect();
+        self.reported_logs = message.reported_logs.iter().map(LastKnown::from_message).collect();
         self.leader_epoch = LeaderEpoch(message.leader_epoch);
         self.partition_epoch = PartitionEpoch(message.partition_epoch);
     }

@@ -6,6 +6,7 @@
 //! sent what its credit allows, and the wanted ISR has been requested.
 
 mod deletions;
+mod isolation;
 mod isr;
 mod mirroring;
 pub(crate) mod pace;
@@ -71,6 +72,7 @@ pub(crate) struct Leader {
     outcomes: BTreeMap<ProducerId, TxnResult>,
     /// When this leader last asked to be replaced.
     replace_asked: Option<Moment>,
+    isolation: Option<Box<isolation::Isolation>>,
 }
 
 impl Leader {
@@ -106,6 +108,7 @@ impl Leader {
             source_start: SourceStart::default(),
             outcomes,
             replace_asked: None,
+            isolation: None,
         }
     }
 
@@ -210,6 +213,7 @@ impl Leader {
         self.marks = LagMarks::new(now, ctx.log.written);
         self.paces = Paces::default();
         self.late.clear();
+        self.isolation = None;
         for peer in self.peers.values_mut() {
             peer.silent_since = now;
         }
@@ -239,6 +243,7 @@ impl Leader {
         self.answer_deletions(ctx);
         self.follow_source_start(ctx);
         self.propose(ctx);
+        self.watch_isolation(ctx);
         self.feed_followers(ctx);
     }
 
@@ -258,6 +263,7 @@ impl Leader {
             .chain(self.verifications.next_deadline())
             .chain(self.isr_deadline(log))
             .chain(self.deletions_deadline())
+            .chain(self.isolation.as_ref().map(|isolation| isolation.ask_at))
             .min()
     }
 

@@ -29,8 +29,6 @@ impl Leader {
             refuse(ctx, &produce, error);
             return;
         }
-        let settings = self.view.settings;
-        ctx.log.producers.expire(ctx.now.wall, settings.producer_id_expiration);
         let deadline = ctx.now.moment + produce.timeout;
         match self.verdict(ctx, &produce) {
             Verdict::Refuse(code) => {
@@ -357,6 +355,10 @@ impl RefusedBatches {
                 && refused.base_sequence < header.base_sequence
                 && now.since(refused.at) < REMEMBERED
         })
+    }
+
+    pub fn expire(&mut self, now: Moment) {
+        self.producers.retain(|_, refused| now.since(refused.at) < REMEMBERED);
     }
 
     /// Called when a batch of the producer was appended: from now on the log knows it.

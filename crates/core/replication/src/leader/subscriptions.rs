@@ -197,7 +197,7 @@ impl Leader {
         }
         let error = match failed.failure {
             PushFailure::OutOfRange => ErrorCode::OffsetOutOfRange,
-            PushFailure::Damaged { .. } | PushFailure::Disk => ErrorCode::KafkaStorageError,
+            PushFailure::Damaged { .. } | PushFailure::Disk(_) => ErrorCode::KafkaStorageError,
             PushFailure::Stream => return,
         };
         refuse_subscription(ctx, (follower, number), self.epoch, error);

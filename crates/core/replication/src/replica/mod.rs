@@ -8,11 +8,15 @@
 //!   Leader    None               the leader or its epoch changed, this broker registered again, or damage was found
 //!   Follower  None               the leader or its epoch changed, this broker registered again, or damage was found
 //!   any       Stopped            the disk failed
+//!   Stopped   None               the log has been recovered
 //! ```
 //!
 //! A role never changes directly into another one. It passes through `None`, so that the old role has ended, and
 //! pending appends and truncations have finished, before the new role begins.
 
+mod expiry;
+mod faults;
+mod log_reports;
 mod mirroring;
 mod parked;
 mod queries;
@@ -35,6 +39,7 @@ use crate::event::{
     SubscriptionNumber,
 };
 use crate::follower::Follower;
+use crate::io_fault::IoFault;
 use crate::leader::{Leader, RefusedBatches, StepDown, refusal};
 use crate::log_state::{Cut, FlushNeed, LogState};
 use crate::promises::Promises;
@@ -72,7 +77,9 @@ pub struct Replica {
     /// The last epoch that this replica led. It never leads the same epoch twice.
     led_epoch: LeaderEpoch,
     /// The disk failed: the role can only be `Stopped`.
-    disk_failed: bool,
+    fault: Option<IoFault>,
+    retries: faults::Retries,
+    reporting: Option<Box<log_reports::Reporting>>,
     /// The log is damaged from this offset on and must be fetched again from the leader.
     damaged_from: Option<Offset>,
     /// The controller has recorded the damage.
@@ -139,7 +146,9 @@ impl Replica {
             role: RoleState::None,
             newest_epoch: LeaderEpoch::NONE,
             led_epoch: LeaderEpoch::NONE,
-            disk_failed: false,
+            fault: None,
+            retries: Default::default(),
+            reporting: None,
             damage_reported: false,
             report_at: None,
             parked_subscriptions: Vec::new(),
@@ -213,8 +222,11 @@ impl Replica {
             Event::AppendWritten { append } => self.append_written(now, append, effects),
             Event::AppendFailed { .. } if is_planted(Bug::LeadOnAfterFailedAppend) => self.log.give_offsets_again(),
             Event::FlushedTo { flush, offset } => self.log.flushed_to(flush, offset),
-            Event::FlushFailed { flush } if !self.log.is_flushing(flush) => {}
-            Event::AppendFailed { .. } | Event::FlushFailed { .. } | Event::DiskFailed => self.stop(now, effects),
+            Event::FlushFailed { flush, .. } if !self.log.is_flushing(flush) => {}
+            Event::FlushFailed { fault, .. } => self.flush_failed(now, fault, effects),
+            Event::UnflushedMarkFailed(fault) => self.mark_failed(now, fault, effects),
+            Event::AppendFailed { fault, .. } | Event::DiskFailed(fault) => self.stop(now, fault, effects),
+            Event::Reopened(opened) => self.reopened(now.moment, opened),
             Event::FlushDue => self.log.want_flush(),
             Event::UnflushedMarkSet => self.log.mark_set(),
             Event::UnflushedMarkRemoved => self.log.mark_removed(),
@@ -354,8 +366,8 @@ impl Replica {
         leader.push_failed(&mut context!(self, now, effects), failed);
         match failed.failure {
             PushFailure::Damaged { from } => self.damaged(now, from, effects),
-            PushFailure::Disk => self.stop(now, effects),
-            PushFailure::OutOfRange | PushFailure::Stream => {}
+            PushFailure::Disk(IoFault::Shortage) | PushFailure::OutOfRange | PushFailure::Stream => {}
+            PushFailure::Disk(fault) => self.stop(now, fault, effects),
         }
     }
 
@@ -443,11 +455,12 @@ impl Replica {
         let limits = self
             .view
             .as_ref()
-            .filter(|_| !self.disk_failed)
+            .filter(|_| self.fault.is_none())
             .map(|view| view.settings.flush_limits);
         self.log
             .check_flush_limits(now.moment, limits.unwrap_or_default(), self.limits.unflushed_bytes_max);
-        if !self.disk_failed {
+        if self.fault.is_none() {
+            self.repeat_postponed(now.moment, effects);
             let (need, lane) = (self.flush_need(), self.flush_lane());
             self.log.give_work(need, lane, effects);
             self.log.store_log_start(effects);
@@ -455,6 +468,7 @@ impl Replica {
                 self.log.give_mark_work(view.settings.durability, effects);
             }
         }
+        self.report_log(now.moment, effects);
     }
 
     fn flush_need(&self) -> FlushNeed {

@@ -86,9 +86,9 @@ impl Replica {
     pub(super) fn subscribe(&mut self, now: Now, subscribe: Subscribe, effects: &mut Vec<Effect>) {
         self.heard_from_follower(subscribe.leader_epoch);
         self.end_stale_role(now, effects);
-        if subscribe.leader_epoch < self.newest_epoch || self.disk_failed {
+        if subscribe.leader_epoch < self.newest_epoch || self.fault.is_some() {
             let answer = SubscribeAnswer::Refused {
-                error: match self.disk_failed {
+                error: match self.fault.is_some() {
                     true => ErrorCode::KafkaStorageError,
                     false => ErrorCode::FencedLeaderEpoch,
                 },
@@ -150,7 +150,7 @@ impl Replica {
         let newest_epoch = self.newest_epoch;
         let (stale, rest) = std::mem::take(&mut self.parked_subscriptions)
             .into_iter()
-            .partition::<Vec<_>, _>(|parked| parked.leader_epoch < newest_epoch || self.disk_failed);
+            .partition::<Vec<_>, _>(|parked| parked.leader_epoch < newest_epoch || self.fault.is_some());
         self.parked_subscriptions = rest;
         for parked in stale {
             let answer = SubscribeAnswer::Refused {

@@ -273,7 +273,11 @@ impl Replica {
             RoleState::Follower(follower) => follower.next_deadline(),
             RoleState::None | RoleState::Stopped => self.report_at,
         };
-        of_role.into_iter().chain(self.log.flush_at).min()
+        let log_report = self.reporting.as_ref().map(|reporting| reporting.next_at);
+        [of_role, self.log.flush_at, self.retries.at, log_report]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Checks the orderings that must hold between steps.

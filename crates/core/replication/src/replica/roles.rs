@@ -14,7 +14,7 @@ use crate::log_state::Cut;
 use crate::producers::PRODUCERS_TOLD_MAX;
 
 /// How often damage and failed disks are reported until a metadata image shows the result.
-const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Replica {
     /// The role that the metadata and the newest known epoch allow, if any.
@@ -22,7 +22,7 @@ impl Replica {
         let view = self.view.as_ref()?;
         let registered = view.broker_epoch(self.me) == Some(self.broker_epoch) || is_planted(Bug::LeadUnregistered);
         let current = view.leader_epoch >= self.newest_epoch;
-        if self.disk_failed || self.damaged_from.is_some() || !registered || !current {
+        if self.fault.is_some() || self.damaged_from.is_some() || !registered || !current {
             return None;
         }
         let leader = view.leader?;
@@ -51,7 +51,7 @@ impl Replica {
             self.led_epoch = LeaderEpoch::NONE;
         }
         let newest_epoch = self.newest_epoch;
-        let code = match self.disk_failed {
+        let code = match self.fault.is_some() {
             true => ErrorCode::KafkaStorageError,
             false => ErrorCode::NotLeaderOrFollower,
         };
@@ -71,7 +71,7 @@ impl Replica {
             return;
         }
         let Some(allowed) = self.role_allowed() else {
-            if !self.disk_failed && self.damaged_from.is_none() {
+            if self.fault.is_none() && self.damaged_from.is_none() {
                 // Nothing is left to report, or the deadline would lie in the past for as long as there is no role.
                 self.report_at = None;
             }
@@ -126,46 +126,34 @@ impl Replica {
         self.end_stale_role(now, effects);
     }
 
-    pub(super) fn stop(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        if self.disk_failed {
-            return;
-        }
-        self.disk_failed = true;
-        effects.push(Effect::Raise(Alarm::DiskFailed));
-        self.end_stale_role(now, effects);
-        self.log.stop();
-        self.role = RoleState::Stopped;
-    }
-
     /// Reports a damaged log or a failed disk. Once this replica is out of ISR and ELR, a damaged log is truncated, and
     /// the missing records are fetched again.
     pub(super) fn settle_without_role(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let Some(view) = self
             .view
             .as_ref()
-            .filter(|_| self.disk_failed || self.damaged_from.is_some())
+            .filter(|_| self.fault.is_some() || self.damaged_from.is_some())
         else {
             return;
         };
         let registered = view.broker_epoch(self.me) == Some(self.broker_epoch);
         let counts = view.isr.contains(&self.me) || view.elr.contains(&self.me) || view.leader == Some(self.me);
-        let heard = if self.disk_failed {
-            !counts
-        } else {
-            !counts && self.damage_reported
-        };
+        let heard = !counts && (self.damaged_from.is_none() || self.damage_reported);
         if !registered || !heard {
+            if self.fault.is_some() {
+                self.retries.at = None;
+            }
             if self.report_at.is_none_or(|at| at <= now.moment) {
                 self.report_at = Some(now.moment + REPORT_INTERVAL);
-                effects.push(match self.damaged_from {
-                    Some(from) if !self.disk_failed => Effect::ReportDamage { from },
-                    _ => Effect::ReportDiskFailure,
-                });
+                let damage = self.damaged_from.map(|from| Effect::ReportDamage { from });
+                effects.extend(damage.or(self.fault.map(Effect::ReportDiskFailure)));
             }
             return;
         }
         self.report_at = None;
-        if let Some(from) = self.damaged_from.filter(|_| !self.disk_failed && self.log.is_settled()) {
+        if self.fault.is_some() {
+            self.reopen_when_due(now.moment, effects);
+        } else if let Some(from) = self.damaged_from.filter(|_| self.log.is_settled()) {
             let start = Offset::from(self.log.local_start);
             // A log that is damaged at or below its start cannot be truncated there, so it restarts empty.
             if from > start {

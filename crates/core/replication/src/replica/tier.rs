@@ -27,6 +27,13 @@ pub(super) struct TierWork {
     disabled_in: Option<LeaderEpoch>,
 }
 
+impl TierWork {
+    pub fn forget_state(&mut self) {
+        self.asked = None;
+        self.loaded = None;
+    }
+}
+
 impl Replica {
     /// The committed pointer, if the partition is tiered.
     pub fn tier(&self) -> Option<&Tier> {

@@ -23,8 +23,8 @@ use klamm_types::{Uuid, counted};
 use tokio::time::{Instant, sleep};
 
 use crate::failure::Failure;
+use crate::millis;
 use crate::sweep::{Damage, Missing, load_point};
-use crate::{millis, now};
 use draft::{Draft, Orders};
 use steps::Steps;
 
@@ -102,7 +102,7 @@ impl Rounds {
             if newest.is_partial && Layout::of(&image).is_ok_and(|layout| layout.leaderless().next().is_none()) {
                 return;
             }
-            let age_ms = now().0.saturating_sub(newest.time_ms);
+            let age_ms = self.port.now().time.0.saturating_sub(newest.time_ms);
             let took = Duration::from_millis(newest.duration_ms);
             let wait = schedule::wait(max_loss(&image), millis(age_ms), took);
             if wait.is_zero() || age_ms < -CLOCK_SKEW_MS {
@@ -117,7 +117,7 @@ impl Rounds {
         self.failures = self.failures.saturating_add(1);
         let (problem, image) = (failure.to_string(), self.port.image());
         tracing::debug!(problem, "an attempt at a restore point has failed");
-        let is_late = millis(image.backup_loss_ms(now()).unwrap_or(0)) > max_loss(&image);
+        let is_late = millis(image.backup_loss_ms(self.port.now().time).unwrap_or(0)) > max_loss(&image);
         let is_lasting = is_late || self.failures > FAILURES_UNREPORTED || took >= PROGRESS_INTERVAL;
         if is_lasting && !matches!(failure, Failure::Restoring) && !std::mem::replace(&mut self.has_warned, true) {
             tracing::warn!(problem, "no restore point can be taken; retrying");
@@ -156,7 +156,7 @@ impl Rounds {
             Some(newest) => load_point(port.tier().bucket(), &newest.key).await?,
             None => None,
         };
-        let (began, time, before) = (Instant::now(), now(), port.image());
+        let (began, time, before) = (Instant::now(), self.port.now().time, port.image());
         let layout = Layout::of(&before)?;
         if before.is_restoring() {
             return Err(Failure::Restoring);
@@ -179,7 +179,7 @@ impl Rounds {
             round,
             parent: newest.map_or(0, |newest| newest.round),
             time,
-            until: now().max(time),
+            until: self.port.now().time.max(time),
             is_partial: problem.is_some(),
         };
         let granted = Granted {

@@ -17,11 +17,25 @@ pub trait LocalNode: Send + Sync {
         Tracer::off()
     }
 
+    /// This node's clock, and the clocks that it has read.
+    fn clocks(&self) -> Vec<NodeClock> {
+        Vec::new()
+    }
+
     /// The settings of this node's process, in the order of their reference.
     fn node_settings(&self) -> Vec<NodeSetting>;
 
     /// Where this node keeps its replicas, and how large they are. Offline directories are listed too.
     fn describe_data_directories(&self) -> BoxFuture<'static, Vec<DataDirectory>>;
+}
+
+/// A node's clock, compared with the majority's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NodeClock {
+    pub node: NodeId,
+    /// `None` while no majority is known.
+    pub skew_ms: Option<i64>,
+    pub pauses_expiry: bool,
 }
 
 /// One setting of this node, as DescribeConfigs shows it.

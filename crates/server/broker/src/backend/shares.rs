@@ -9,6 +9,7 @@ use klamm_sharing::{AcknowledgementBatch, AcquireMode, Acquired};
 use klamm_types::TopicPartition;
 
 use crate::api::PartitionError;
+use crate::memory::Lease;
 
 /// Acquires, acknowledges and releases records. In each partition, calls MUST take effect in the order in which they
 /// were made, whether or not their futures are polled.
@@ -36,6 +37,8 @@ pub struct ShareRequest {
     /// Without duplicates. If the limits do not suffice for all partitions, the first ones are preferred.
     pub partitions: Vec<SharePart>,
     pub limits: ShareLimits,
+    /// The records are charged to this lease, and shrink to fit.
+    pub memory: Lease,
 }
 
 /// One partition of a [`ShareRequest`].

@@ -24,7 +24,6 @@ use crate::api::{
     Acks, FetchPartition, FetchRequest, FetchedData, FollowerReads, Isolation, ListOffsetRequest, OffsetSpec,
     PartitionError, ProduceRequest, TierProgress, topic_partition,
 };
-use crate::clock::wall;
 use crate::controllers::Controllers;
 
 /// The largest batch of dead letters, even if the topic allows more.
@@ -138,7 +137,7 @@ async fn write_batch(
         letters: letters.to_vec(),
         // Leave room for the topic's codec, which may expand the batch.
         batch_bytes: READ_BYTES.min(target.batch_bytes_max / 2),
-        now: wall(),
+        now: inner.partitions.clock().wall().time,
     };
     let Some(first) = letters.first().filter(|_| image.share_config(group).dead_letter_copy) else {
         let built = pending.build(&[], Offset(i64::MAX))?;
@@ -202,6 +201,7 @@ async fn read(inner: &Inner, partition: TopicPartition, first: Offset) -> Result
         isolation,
         followers,
         nearby: Vec::new(),
+        memory: Default::default(),
     };
     let mut data = FetchedData::default();
     for _ in 0..DOWNLOAD_FETCHES_MAX {

@@ -155,7 +155,7 @@ impl Historian {
     async fn sweep(&mut self, inner: &Arc<Inner>) {
         let image = inner.published.image();
         let retention = i64::try_from(inner.config.history_retention.as_millis()).unwrap_or(i64::MAX);
-        let oldest = Timestamp(inner.partitions.clock().now().wall.0.saturating_sub(retention));
+        let oldest = Timestamp(inner.partitions.clock().wall().for_expiry().0.saturating_sub(retention));
         for partition in (0..inner.shard_count(&image)).map(PartitionId) {
             let Some(source) = source(inner, &image, partition) else {
                 self.loaded.remove(&partition);

@@ -51,10 +51,11 @@ pub(super) enum LoadError {
 impl Source {
     /// The time, and random bits, for a decision.
     pub fn at(&self) -> At {
-        let now = self.partitions.clock().now();
+        let wall = self.partitions.clock().wall();
         At {
-            moment: now.moment,
-            wall: now.wall,
+            moment: self.partitions.clock().moment(),
+            wall: wall.time,
+            pauses_expiry: wall.pauses_expiry,
             draw: rand::random(),
         }
     }
@@ -161,6 +162,7 @@ impl Source {
             isolation: Isolation::ReadUncommitted,
             followers: FollowerReads::Refused,
             nearby: Vec::new(),
+            memory: Default::default(),
         };
         let fetched = self.partitions.fetch(request).await.pop();
         let result = fetched.map_or_else(|| Err(ErrorCode::UnknownServerError.into()), |fetched| fetched.result);

@@ -22,9 +22,12 @@ use super::strangers::{Admission, Stranger};
 use super::{Accepted, DATA_PREFACE, DataServers, GrpcTls, Incoming, NodeTls, UNSENT_BYTES_MAX};
 use crate::closing::OrderlyStream;
 use crate::data_threads::DataThreads;
+use crate::lobby::Seat;
 
 /// A connection that has not shown by then which kind it is gets closed.
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(5);
+/// More than HTTP/2's preface and settings, and less than those with a request, or than a TLS handshake.
+const FIRST_REQUEST_BYTES: usize = 110;
 /// The first byte of TLS: the type of a record with a handshake.
 const TLS_HANDSHAKE: u8 = 0x16;
 /// How long the other side may take to set up TLS.
@@ -107,9 +110,15 @@ impl Acceptor {
     }
 
     /// Passes a connection to the runtime that it is meant for.
-    pub async fn sort(self: Arc<Self>, stream: TcpStream, peer: SocketAddr) {
-        let sorted = timeout(PREFACE_TIMEOUT, read_preface(stream)).await;
-        let (stream, lane) = match sorted.map_err(|_| Refusal::Silent).and_then(|read| Ok(read?)) {
+    pub async fn sort(self: Arc<Self>, stream: TcpStream, peer: SocketAddr, mut seat: Seat) {
+        let sorted = seat
+            .unless_evicted(timeout(PREFACE_TIMEOUT, read_preface(stream)))
+            .await;
+        let (stream, lane) = match sorted
+            .and_then(Result::ok)
+            .ok_or(Refusal::Silent)
+            .and_then(|read| Ok(read?))
+        {
             Ok(sorted) => sorted,
             Err(refusal) => {
                 tracing::debug!(%peer, reason = %refusal, "closed a gRPC connection");
@@ -117,7 +126,7 @@ impl Acceptor {
             }
         };
         let (runtime, target) = match lane {
-            Lane::Control => return self.serve(stream, peer, Target::Control).await,
+            Lane::Control => return self.serve(stream, peer, Target::Control, seat).await,
             Lane::Data => {
                 if let Err(error) = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX) {
                     tracing::debug!(%peer, %error, "cannot limit a connection's unsent bytes on this system");
@@ -130,13 +139,13 @@ impl Acceptor {
             Lane::Kafka => (self.threads.next().clone(), Target::FrontEnd),
         };
         if let Ok(stream) = moved(stream, &runtime) {
-            runtime.spawn(async move { self.serve(stream, peer, target).await });
+            runtime.spawn(async move { self.serve(stream, peer, target, seat).await });
         }
     }
 
     /// Passes a connection on, after TLS is set up.
-    async fn serve(&self, stream: TcpStream, peer: SocketAddr, target: Target) {
-        let served = match self.secured(stream, peer).await {
+    async fn serve(&self, stream: TcpStream, peer: SocketAddr, target: Target, seat: Seat) {
+        let served = match self.secured(stream, peer, seat).await {
             Ok(stream) if self.is_node(&stream) => {
                 if let NodeStream::Tls(_) = stream {
                     self.tls.nodes.add(peer.ip());
@@ -177,17 +186,24 @@ impl Acceptor {
     }
 
     /// Sets up TLS, if the other side begins it.
-    async fn secured(&self, stream: TcpStream, peer: SocketAddr) -> Result<Accepted, Refusal> {
-        let watched = |stream: TcpStream| Watched::new(OrderlyStream::from(stream), Arc::default());
-        let Some(certificates) = &self.tls.certificates else {
-            return Ok(NodeStream::Plain(watched(stream)));
+    async fn secured(&self, stream: TcpStream, peer: SocketAddr, mut seat: Seat) -> Result<Accepted, Refusal> {
+        let watched = |stream: TcpStream, seat| {
+            Watched::new(
+                OrderlyStream::from(stream).seated(seat, FIRST_REQUEST_BYTES),
+                Arc::default(),
+            )
         };
-        let first = timeout(HANDSHAKE_TIMEOUT, first_byte(&stream)).await;
-        if first.map_err(|_| Refusal::Silent)?? != TLS_HANDSHAKE {
-            return Ok(NodeStream::Plain(watched(stream)));
+        let Some(certificates) = &self.tls.certificates else {
+            return Ok(NodeStream::Plain(watched(stream, seat)));
+        };
+        let first = seat
+            .unless_evicted(timeout(HANDSHAKE_TIMEOUT, first_byte(&stream)))
+            .await;
+        if first.and_then(Result::ok).ok_or(Refusal::Silent)?? != TLS_HANDSHAKE {
+            return Ok(NodeStream::Plain(watched(stream, seat)));
         }
         let _permit = self.handshakes.take(peer.ip()).ok_or(Refusal::TooMany)?;
-        let accepted = timeout(HANDSHAKE_TIMEOUT, tls::accept(certificates, watched(stream))).await;
+        let accepted = timeout(HANDSHAKE_TIMEOUT, tls::accept(certificates, watched(stream, seat))).await;
         accepted.map_err(|_| Refusal::Slow)?.map_err(Refusal::Tls)
     }
 

@@ -21,27 +21,30 @@ pub async fn dial_data(
     node: NodeId,
     address: &str,
     timeout: Duration,
+    window_bytes: usize,
 ) -> Result<(Channel, Arc<Traffic>), Error> {
     let traffic = Arc::new(Traffic::default());
     let connector = dialer.connector(node, tcp(timeout), DATA_PREFACE, Arc::clone(&traffic));
-    let endpoint = endpoint(address, timeout)?;
+    let window = u32::try_from(window_bytes).unwrap_or(WINDOW_BYTES);
+    let endpoint = endpoint(address)?
+        .initial_stream_window_size(window)
+        .initial_connection_window_size(window);
     Ok((endpoint.connect_with_connector(connector).await?, traffic))
 }
 
 /// A channel to a broker's gRPC port for single requests. It connects at the first one, and again when a connection has
 /// ended. Requests to a broker that has fallen silent fail.
 pub fn data_channel(dialer: &Dialer, node: NodeId, address: &str) -> Result<Channel, Error> {
-    let endpoint = endpoint(address, REQUEST_CONNECT_TIMEOUT)?
+    let endpoint = endpoint(address)?
         .http2_keep_alive_interval(SILENCE_MAX / 2)
-        .keep_alive_timeout(SILENCE_MAX / 2);
+        .keep_alive_timeout(SILENCE_MAX / 2 + dialer.round_trips().allowance(node));
     let connector = dialer.connector(node, tcp(REQUEST_CONNECT_TIMEOUT), DATA_PREFACE, Arc::default());
     Ok(endpoint.connect_with_connector_lazy(connector))
 }
 
-fn endpoint(address: &str, timeout: Duration) -> Result<Endpoint, Error> {
+fn endpoint(address: &str) -> Result<Endpoint, Error> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
     Ok(endpoint
-        .connect_timeout(timeout)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         .max_frame_size(FRAME_BYTES_MAX))

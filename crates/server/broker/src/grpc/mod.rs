@@ -46,6 +46,7 @@ use kafka::FrontEnd;
 
 use crate::closing::OrderlyStream;
 use crate::data_threads::DataThreads;
+use crate::lobby::Lobby;
 
 const DATA_PREFACE: &[u8; 6] = b"KDATA\n";
 /// Accepted connections that may wait for their server.
@@ -72,6 +73,8 @@ pub struct Services {
     pub kafka: FrontEnd,
     pub data_threads: DataThreads,
     pub tls: NodeTls,
+    /// Connections that have not sent a request yet.
+    pub pending_connections_max: usize,
 }
 
 /// Whether nodes use TLS with each other. In this order, each step works with nodes that are one step behind or ahead.
@@ -95,6 +98,7 @@ pub struct NodeTls {
     /// Where nodes with certificates were met.
     nodes: Arc<NodeAddresses>,
     refused: Arc<AtomicU64>,
+    dialer: Dialer,
 }
 
 impl NodeTls {
@@ -106,21 +110,21 @@ impl NodeTls {
         if mode == GrpcTls::Off {
             return Ok(NodeTls::default());
         }
-        Ok(NodeTls {
+        let certificates = Arc::new(NodeCertificates::of_node(files)?);
+        let mut tls = NodeTls {
             mode,
-            certificates: Some(Arc::new(NodeCertificates::of_node(files)?)),
+            certificates: Some(Arc::clone(&certificates)),
             ..NodeTls::default()
-        })
+        };
+        if mode >= GrpcTls::Used {
+            tls.dialer = Dialer::with(certificates, Arc::clone(&tls.nodes));
+        }
+        Ok(tls)
     }
 
-    /// How this node connects to others.
+    /// How this node connects to others. All its parts share the kept connections and the measured round trips.
     pub fn dialer(&self) -> Dialer {
-        match &self.certificates {
-            Some(certificates) if self.mode >= GrpcTls::Used => {
-                Dialer::with(Arc::clone(certificates), Arc::clone(&self.nodes))
-            }
-            _ => Dialer::default(),
-        }
+        self.dialer.clone()
     }
 
     /// When the certificates in use expire.
@@ -151,6 +155,7 @@ pub fn serve(listener: TcpListener, services: Services, stop: watch::Receiver<bo
             threads: services.data_threads,
         };
         let acceptor = Arc::new(Acceptor::new(servers, services.tls));
+        let mut lobby = Lobby::new(services.pending_connections_max);
         let mut stop = stop;
         loop {
             let accepted = tokio::select! {
@@ -160,7 +165,8 @@ pub fn serve(listener: TcpListener, services: Services, stop: watch::Receiver<bo
             match accepted {
                 Ok((stream, peer)) => {
                     klamm_transport::cut::connected().await;
-                    tokio::spawn(Arc::clone(&acceptor).sort(stream, peer));
+                    let seat = lobby.enter().await;
+                    tokio::spawn(Arc::clone(&acceptor).sort(stream, peer, seat));
                 }
                 // Most likely the process is out of file descriptors: give it time to close some.
                 Err(error) => {

@@ -182,6 +182,7 @@ async fn serve_with(tls: NodeTls, kafka: FrontEnd) -> (String, watch::Sender<boo
     let identity = NodeIdentity::new(SERVER, Incarnation::from_u128(7), None);
     let open = Routes::new(IdentityService::server(identity, klamm_metadata::feature::supported()));
     let services = Services {
+        pending_connections_max: 2 * STRANGERS_MAX,
         control: open.clone().add_service(PeerServer::new(Names)),
         open,
         data: Some(Routes::new(PeerServer::new(Names))),
@@ -273,6 +274,20 @@ async fn strangers_do_not_keep_nodes_from_connecting() {
         assert_eq!(served().await, Outcome::Served(2));
         assert_eq!(identified(&address).await, SERVER.0);
     }
+}
+
+#[tokio::test]
+async fn idle_connections_make_room_for_nodes() {
+    let (address, _stop) = serve_names(NodeTls::default()).await;
+    let mut idle = Vec::new();
+    for _ in 0..2 * STRANGERS_MAX {
+        let mut stream = TcpStream::connect(&address).await.unwrap();
+        stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
+        idle.push(stream);
+    }
+    assert_eq!(identified(&address).await, SERVER.0);
+    let closed = tokio::time::timeout(Duration::from_secs(30), idle[0].read_to_end(&mut Vec::new())).await;
+    assert!(closed.is_ok(), "the oldest connection is evicted");
 }
 
 /// Tells each connection on whose behalf it was made.

@@ -8,6 +8,12 @@ crate::metrics! {
     produced_bytes: Counter, "bytes";
     /// Failed produce requests, counted once per partition.
     produce_errors: Counter, "requests";
+    /// Idempotent producers that this broker remembers, counted once per replica.
+    producers: Gauge, "producers";
+    /// Producers forgotten before their expiry, because `producer_memory_bytes_max` was used up.
+    producers_evicted: Counter, "producers";
+    /// Batches of new producers that were refused, because `producer_memory_bytes_max` was used up.
+    producers_refused: Counter, "batches";
     /// Bytes appended to logs, as leader and as follower.
     appended_bytes: Counter, "bytes";
     /// Write calls that appended batches.
@@ -78,6 +84,10 @@ crate::metrics! {
     alarms: Counter, "alarms";
     /// Replicas stopped by a disk error.
     disk_failures: Counter, "replicas";
+    /// Replicas that an I/O error had stopped, and whose logs were recovered without a restart.
+    replicas_recovered: Counter, "replicas";
+    /// Appends and flushes that must be retried because the broker was out of file descriptors or memory.
+    writes_postponed: Counter, "writes";
     /// Segments deleted by retention.
     segments_deleted: Counter, "segments";
     /// Successful compaction runs.

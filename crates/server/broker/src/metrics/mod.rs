@@ -98,6 +98,11 @@ impl Counter {
 pub struct Gauge(AtomicU64);
 
 impl Gauge {
+    /// Updates one term of a gauge that is a sum.
+    pub fn replace_part(&self, old: u64, new: u64) {
+        self.0.fetch_add(new.wrapping_sub(old), Ordering::Relaxed);
+    }
+
     pub fn set(&self, value: u64) {
         self.0.store(value, Ordering::Relaxed);
     }

@@ -15,6 +15,7 @@ mod backup;
 mod directories;
 mod metadata;
 mod read;
+mod recovery_progress;
 mod replicate;
 mod requests;
 mod share;
@@ -63,7 +64,7 @@ pub use requests::produce::{CoordinatorTicket, Ticket, Tickets};
 pub use start::{RecoveryReports, StartError};
 pub use state::command::AcceptedAt;
 pub use state::compaction_holds::CompactionHolds;
-pub use state::config::{DirectoryConfig, PartitionsConfig};
+pub use state::config::{Capacity, DirectoryConfig, PartitionsConfig};
 pub use state::directory::DirectoryStatus;
 pub use state::shared::Shared;
 pub use state::shares::{DeadLetterCall, ShareStatus, ShareStoreCall, ShareStoreId};
@@ -191,8 +192,9 @@ impl Partitions {
     pub fn damage_reported(&self, requests: &ControllerRequests) {
         let events = requests
             .damage
-            .keys()
-            .map(|&partition| (partition, Event::DamageReported));
+            .iter()
+            .filter(|(_, damage)| matches!(damage, Damage::From(_)))
+            .map(|(&partition, _)| (partition, Event::DamageReported));
         self.shared.workers.send_events(events, None, None);
     }
 
@@ -227,8 +229,8 @@ impl Partitions {
     }
 
     /// The clock that the partitions use.
-    pub(crate) fn clock(&self) -> Clock {
-        self.shared.clock
+    pub(crate) fn clock(&self) -> &Clock {
+        &self.shared.clock
     }
 
     /// Whether a worker has been at one command for so long, such as a write that the disk holds up.

@@ -11,7 +11,6 @@ use klamm_partition::{DataDir, DirectoryError, JournalLayout, LastStop, Opened, 
 use klamm_types::DirectoryId;
 use parking_lot::{Mutex, RwLock};
 
-use super::Partitions;
 use super::state::command::{Command, HostedLog};
 use super::state::config::{DirectoryConfig, PartitionsConfig};
 use super::state::directory::{Directory, DirectoryStatus};
@@ -28,7 +27,8 @@ use super::upkeep::housekeeping::keep_house;
 use super::upkeep::{disk_health, isr_log, moves, stalls};
 use super::worker::Worker;
 use super::write::journals;
-use crate::clock::{Clock, wall};
+use super::{Partitions, recovery_progress};
+use crate::clock::Clock;
 use crate::metrics::Metrics;
 use crate::pace::turns::Turns;
 use crate::replica_streams::Streams;
@@ -99,10 +99,10 @@ fn make_shared(
     given: &[DirectoryConfig],
     mut unopened: Vec<DirectoryStatus>,
 ) -> Result<Shared, StartError> {
-    let (clock, count) = (Clock::new(), given.len() + unopened.len());
+    let (clock, count) = (Clock::new(config.wall_clock.clone()), given.len() + unopened.len());
     let mut directories: Vec<Arc<Directory>> = Vec::new();
     for given in given {
-        match open_directory(&config, given, directories.len(), (clock, Health::new(count))) {
+        match open_directory(&config, given, directories.len(), (clock.clone(), Health::new(count))) {
             Ok(directory) => directories.push(Arc::new(directory)),
             Err(error) if directories.is_empty() => return Err(error),
             Err(error) => unopened.push(DirectoryStatus::offline(
@@ -117,7 +117,7 @@ fn make_shared(
     }
     let ids: Vec<DirectoryId> = directories.iter().map(|directory| directory.id).collect();
     let healths = directories.iter().map(|directory| Arc::clone(&directory.health));
-    let (workers, inbox_bytes_max) = (config.data_threads.count(), config.inbox_bytes_max);
+    let workers = config.data_threads.count();
     let (roster, healths) = match count {
         1 => (Roster::new(config.node), Vec::new()),
         _ => (Roster::with_directories(config.node, &ids), healths.collect()),
@@ -131,7 +131,7 @@ fn make_shared(
         moves: Default::default(),
         producers_active_until: 0.into(),
         hosting: Hosting::new(roster),
-        workers: Workers::new(workers, healths, inbox_bytes_max),
+        workers: Workers::new(&config, healths),
         checks: Checks::start(workers).map_err(StartError::Threads)?,
         streams: Streams {
             identity: RwLock::default(),
@@ -236,7 +236,7 @@ fn recover(
         let id = partition.id;
         if shared.has_several_directories() {
             assigned.found.insert((id, directory.id), opened);
-        } else if opened.is_ok() {
+        } else {
             let hosted = Command::Hosted(Box::new(HostedLog { partition, opened }));
             shared.workers.send(id, hosted);
         }
@@ -295,6 +295,7 @@ fn open_logs(
         directory.remove_leftover(path);
     }
     let (sender, receiver) = mpsc::channel();
+    let total = scan.partitions.len();
     for partition in scan.partitions {
         let (sender, recovery) = (sender.clone(), recovery.clone());
         let (shared, here) = (Arc::clone(shared), Arc::clone(directory));
@@ -306,7 +307,7 @@ fn open_logs(
         });
     }
     drop(sender);
-    Ok(receiver.iter().collect())
+    Ok(recovery_progress::collect(&receiver, total, &directory.data.path))
 }
 
 fn open_log(shared: &Shared, directory: &Directory, recovery: &Recovery, partition: &NamedPartition) -> Opened {
@@ -321,7 +322,7 @@ fn open_log(shared: &Shared, directory: &Directory, recovery: &Recovery, partiti
             tracing::error!(error = chain(&error), "releasing the reserved disk space failed");
         }
     };
-    let (mut log, mut state) = recovery.open(partition, config, wall(), &make_room)?;
+    let (mut log, mut state) = recovery.open(partition, config, shared.clock.wall().time, &make_room)?;
     if shared.has_several_directories() {
         log.flush()?;
         log.release_files();

@@ -18,7 +18,6 @@ use super::Partitions;
 use super::state::command::{Command, Visitor};
 use super::state::health::Patience;
 use super::state::shared::Shared;
-use crate::clock::wall;
 use crate::controllers::Controllers;
 use crate::tier::{Replicas, Tier};
 
@@ -82,9 +81,10 @@ impl Replicas for Port {
             let job = self.visit(partition, move |replica| Some(start_build(replica, epoch, order)));
             let job = job.await?;
             let (reply, built) = oneshot::channel();
+            let now = self.0.upgrade()?.clock.wall().time;
             let run = move || {
                 if !reply.is_closed() {
-                    let _ = reply.send(job.and_then(|job| job.run(wall())));
+                    let _ = reply.send(job.and_then(|job| job.run(now)));
                 }
             };
             let directory = Arc::clone(self.0.upgrade()?.directory_of(partition));

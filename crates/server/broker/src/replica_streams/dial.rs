@@ -1,6 +1,6 @@
 //! Runs one link: connects to the leader twice, opens a stream on each connection, and passes on what it receives.
 //!
-//! Reading never waits for a worker: the credit that the follower has granted limits what a leader sends.
+//! Reading waits while a worker has too many unwritten batches. HTTP/2's window then stops the leader.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -87,8 +87,12 @@ impl LinkError {
 type Connection = (Channel, Arc<Traffic>);
 
 /// Makes a connection for each stream.
-pub async fn connect(dialer: &Dialer, target: &Target) -> Result<(Connection, Connection), LinkError> {
-    let dial = || grpc::dial_data(dialer, target.leader, &target.address, CONNECT_TIMEOUT);
+pub async fn connect(
+    dialer: &Dialer,
+    target: &Target,
+    window_bytes: usize,
+) -> Result<(Connection, Connection), LinkError> {
+    let dial = || grpc::dial_data(dialer, target.leader, &target.address, CONNECT_TIMEOUT, window_bytes);
     tokio::try_join!(dial(), dial()).map_err(|error| LinkError::Connect {
         address: target.address.clone(),
         cause: error.into(),
@@ -140,7 +144,7 @@ async fn carry(
         let message = message.map_err(|status| LinkError::Stream(Box::new(status)))?;
         let message = message.ok_or(LinkError::Ended)?;
         let events = read(link.target.leader, lane, message, &mut joiner, &mut answers)?;
-        host.tell(events);
+        host.tell_replicated(events).await;
         if let Some(receiving) = joiner.tell(Instant::now()) {
             link.outbox(lane).put(|queue| queue.push_receiving(receiving));
         }

@@ -13,6 +13,7 @@ use klamm_types::{BrokerEpoch, NodeId, TopicPartition};
 use parking_lot::Mutex;
 
 use super::outbox::{Outbox, ToFollower};
+use super::queued::QueuedBytes;
 
 /// The two streams of one follower.
 pub struct FollowerPair {
@@ -20,27 +21,54 @@ pub struct FollowerPair {
     /// As given when the streams were opened.
     pub broker_epoch: BrokerEpoch,
     number: u64,
-    in_sync: Arc<Outbox<ToFollower>>,
-    catch_up: Arc<Outbox<ToFollower>>,
+    in_sync: Stream,
+    catch_up: Stream,
     subscriptions: Mutex<HashMap<TopicPartition, SubscriptionNumber>>,
     ended: AtomicBool,
 }
 
+struct Stream {
+    outbox: Arc<Outbox<ToFollower>>,
+    queued: Arc<QueuedBytes>,
+}
+
+impl Stream {
+    fn new(leader: NodeId) -> Stream {
+        let queue = ToFollower::new(Opened { node_id: leader.0 });
+        Stream {
+            queued: Arc::clone(&queue.queued),
+            outbox: Arc::new(Outbox::new(queue)),
+        }
+    }
+
+    fn close(&self) {
+        self.outbox.close();
+        self.queued.end();
+    }
+}
+
 impl FollowerPair {
     fn new(leader: NodeId, follower: NodeId, broker_epoch: BrokerEpoch, number: u64) -> Self {
-        let outbox = || Arc::new(Outbox::new(ToFollower::new(Opened { node_id: leader.0 })));
         Self {
             follower,
             broker_epoch,
             number,
-            in_sync: outbox(),
-            catch_up: outbox(),
+            in_sync: Stream::new(leader),
+            catch_up: Stream::new(leader),
             subscriptions: Mutex::default(),
             ended: AtomicBool::new(false),
         }
     }
 
     pub fn outbox(&self, lane: Lane) -> &Arc<Outbox<ToFollower>> {
+        &self.stream(lane).outbox
+    }
+
+    pub fn queued(&self, lane: Lane) -> &Arc<QueuedBytes> {
+        &self.stream(lane).queued
+    }
+
+    fn stream(&self, lane: Lane) -> &Stream {
         match lane {
             Lane::InSync => &self.in_sync,
             Lane::CatchUp => &self.catch_up,

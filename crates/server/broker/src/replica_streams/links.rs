@@ -293,11 +293,12 @@ async fn run<H: StreamHost>(host: Arc<H>, link: Arc<LeaderLink>, mut pause: Dura
     let began = Instant::now();
     let outcome = loop {
         tokio::time::sleep(pause).await;
-        let (outcome, next_pause) = match dial::connect(host.links().dialer(), &link.target).await {
-            Ok(connections) => (dial::run(&host, &link, connections).await, None),
-            Err(error) if began.elapsed() < DIAL_TIME_MAX => (Err(error), host.links().redial(&link, pause)),
-            Err(error) => (Err(error), None),
-        };
+        let (outcome, next_pause) =
+            match dial::connect(host.links().dialer(), &link.target, host.stream_bytes_max()).await {
+                Ok(connections) => (dial::run(&host, &link, connections).await, None),
+                Err(error) if began.elapsed() < DIAL_TIME_MAX => (Err(error), host.links().redial(&link, pause)),
+                Err(error) => (Err(error), None),
+            };
         if let Err(error) = &outcome {
             log(&link.target, error, pause.is_zero());
         }
@@ -367,6 +368,12 @@ mod tests {
 
         fn tell(&self, events: Vec<(TopicPartition, Event)>) {
             self.1.send(events).unwrap();
+        }
+
+        async fn tell_replicated(&self, _: Vec<(TopicPartition, Event)>) {}
+
+        fn stream_bytes_max(&self) -> usize {
+            1 << 20
         }
 
         async fn tell_admitted(&self, _: Vec<(TopicPartition, Event)>, _: &Arc<FollowerPair>, _: usize) {}

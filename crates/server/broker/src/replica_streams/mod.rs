@@ -2,7 +2,7 @@
 //!
 //! * `service`, `followers`: the leader's side. * `links`, `dial`: the follower's side.
 //! * `outbox`: messages waiting to be sent, on either side. * `parts`: batches too large for one message.
-//! * `answer_parts`: producer state too large for one message.
+//! * `answer_parts`: producer state too large for one message. * `queued`: the bytes that a leader has not sent yet.
 //! * `convert`: converts between messages and the core's types. * `framing`: gRPC's framing, without copies.
 
 pub(crate) mod answer_parts;
@@ -13,6 +13,7 @@ mod framing;
 pub(crate) mod links;
 pub(crate) mod outbox;
 mod parts;
+pub(crate) mod queued;
 mod service;
 
 use std::future::Future;
@@ -59,6 +60,12 @@ pub trait StreamHost: Send + Sync + 'static {
 
     /// Hands events to the partitions, in order.
     fn tell(&self, events: Vec<(TopicPartition, Event)>);
+
+    /// Hands a leader's events to the partitions. Waits while there is no room for their batches.
+    fn tell_replicated(&self, events: Vec<(TopicPartition, Event)>) -> impl Future<Output = ()> + Send;
+
+    /// The bytes that one stream may queue on either side.
+    fn stream_bytes_max(&self) -> usize;
 
     /// Hands events that a follower sent over `pair` to the partitions. Waits while there is no room for `bytes`.
     fn tell_admitted(

@@ -1,13 +1,15 @@
 //! Messages waiting to be sent on one replica stream, on either side.
 //!
 //! Workers add messages and never wait. The stream takes the next message when the connection has room for it, so
-//! messages added meanwhile are sent together. The follower's credit limits the batches. Of acknowledgements and high
+//! messages added meanwhile are sent together. Workers stop adding batches while too many are queued.
+//! Of acknowledgements and high
 //! watermarks, only the newest for each partition is kept, so a slow connection holds one of each. An outbox decides
 //! only the order: messages that start or end subscriptions go first. High watermarks wait for the next batches of their
 //! partition, which carry them, but at most for `HIGH_WATERMARK_WAIT_MAX`. Batches that are sent in parts take turns with
 //! the others.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use foldhash::HashMap;
@@ -22,6 +24,7 @@ use prost::Message as _;
 use tokio::sync::Notify;
 
 use super::parts::{self, Splitter};
+use super::queued::QueuedBytes;
 
 /// If a stream has sent nothing for this long, it sends a heartbeat.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
@@ -81,6 +84,10 @@ impl<Q: Queue> Outbox<Q> {
         }
     }
 
+    pub fn inspect<T>(&self, look: impl FnOnce(&Q) -> T) -> T {
+        look(&self.state.lock().queue)
+    }
+
     /// Ends the stream, and drops what was not sent.
     pub fn close(&self) {
         self.state.lock().closed = true;
@@ -130,6 +137,7 @@ pub struct ToFollower {
     /// Sends batches that are too large for one message, if the follower accepts parts.
     splitter: Option<Splitter>,
     was_part: bool,
+    pub queued: Arc<QueuedBytes>,
     high_watermarks: HashMap<TopicPartition, HighWatermarkUpdate>,
     /// When the oldest of them has waited long enough; `None` until the stream has looked at it.
     high_watermarks_due: Option<Instant>,
@@ -144,6 +152,7 @@ impl ToFollower {
             batches: VecDeque::new(),
             splitter: None,
             was_part: false,
+            queued: Arc::default(),
             high_watermarks: HashMap::default(),
             high_watermarks_due: None,
             last_sent: Instant::now(),
@@ -151,6 +160,7 @@ impl ToFollower {
     }
 
     pub fn push_batches(&mut self, partition: TopicPartition, batches: PartitionBatches) {
+        self.queued.add(parts::size(&batches));
         // The batches carry the newest high watermark themselves.
         self.high_watermarks.remove(&partition);
         let splitter = self
@@ -168,6 +178,11 @@ impl ToFollower {
         self.batches = others;
         before.into_iter().for_each(|one| splitter.push(partition, one));
         splitter.push(partition, batches);
+    }
+
+    /// The queued pushes that are not sent in parts.
+    pub fn whole_count(&self) -> usize {
+        self.batches.len()
     }
 
     /// Sends large batches in parts, because the follower accepts them. Must be called before anything is pushed.
@@ -226,6 +241,7 @@ impl Queue for ToFollower {
                 updates: drain(&mut self.high_watermarks),
             })
         } else if let Some(message) = self.next_batches() {
+            self.queued.remove(parts::size_in(&message));
             message
         } else if let Some(due) = self.high_watermarks_due {
             return Err(due);

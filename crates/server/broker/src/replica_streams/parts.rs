@@ -28,6 +28,14 @@ pub fn size(batches: &PartitionBatches) -> usize {
     batches.records.iter().map(Bytes::len).sum()
 }
 
+pub fn size_in(message: &leader_message::Message) -> usize {
+    match message {
+        leader_message::Message::Batches(batches) => batches.partitions.iter().map(size).sum(),
+        leader_message::Message::Part(part) => part.batches.as_ref().map_or(0, size),
+        _ => 0,
+    }
+}
+
 /// The leader's side: partitions with batches that are too large, in the order of their turns.
 #[derive(Debug, Default)]
 pub struct Splitter {

@@ -13,7 +13,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::rate::RateLimit;
 use super::{Tier, TierError};
-use crate::clock::wall;
 
 /// Consumers' cold reads use the same threads.
 const BUILDS_MAX: usize = 2;
@@ -81,7 +80,7 @@ impl Tier {
             producer_expiration: Duration::ZERO,
         };
         let built = self.build(partition, epoch, order).await?;
-        let entry = built.entry(Address::own(key(built.base, built.end)), wall());
+        let entry = built.entry(Address::own(key(built.base, built.end)), self.0.clock.wall().time);
         self.store_object(&entry.address.key, built.bytes).await?;
         Ok(entry)
     }

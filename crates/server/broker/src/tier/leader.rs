@@ -12,7 +12,6 @@ use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
 use super::{LeaderShared, Tier, TierError};
-use crate::clock::Clock;
 
 const TICK: Duration = Duration::from_secs(1);
 
@@ -56,7 +55,7 @@ impl Task {
 
     /// Returns when the writer has ended. Its requests are cancelled then.
     async fn drive(&self, mut writer: Writer) {
-        let (clock, mut known) = (Clock::new(), Known::default());
+        let (clock, mut known) = (&self.tier.0.clock, Known::default());
         let (mut effects, mut running) = (Vec::new(), JoinSet::new());
         let mut ticks = tokio::time::interval(TICK.min(self.tier.0.config.limits.upload_interval));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -94,7 +93,11 @@ impl Task {
         if known.applied_index.replace(image.applied_index()) != Some(image.applied_index()) {
             known.policy = Arc::new(policy(&image, partition)?);
         }
-        let policy = Arc::clone(&known.policy);
+        let mut policy = Arc::clone(&known.policy);
+        if self.tier.0.clock.wall().pauses_expiry {
+            let paused = Arc::make_mut(&mut policy);
+            (paused.retention.ms, paused.holds_deletions) = (None, true);
+        }
         Some(Event::Tick { policy, log })
     }
 

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use klamm_bucket::Operation;
 
 use super::Tier;
-use crate::clock::wall;
 use crate::metrics::{Definition, Family, Value};
 
 crate::metrics! {
@@ -66,7 +65,7 @@ pub fn definitions() -> impl Iterator<Item = &'static Definition> {
 impl Tier {
     /// The current values.
     pub fn families(&self) -> Vec<Family> {
-        let (statuses, image, now) = (self.statuses(), self.image(), wall());
+        let (statuses, image, now) = (self.statuses(), self.image(), self.0.clock.wall().time);
         let mut topics: BTreeMap<&str, [f64; 3]> = BTreeMap::new();
         for (partition, status) in &statuses {
             let Some(topic) = image.as_ref().and_then(|image| image.topic(partition.topic)) else {

@@ -25,6 +25,7 @@ use klamm_hosting::tier::Term;
 use klamm_metadata::Image;
 use klamm_partition::ReadFailure;
 use klamm_tiering::{Address, FormatError, Manifest};
+use klamm_transport::WallClock;
 use klamm_types::{NodeId, TopicPartition};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -32,6 +33,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 
+use crate::clock::Clock;
 use crate::controllers::Controllers;
 pub use klamm_tiering::writer::{Limits, Status};
 pub use metrics::definitions;
@@ -57,6 +59,7 @@ pub struct Tier(Arc<Inner>);
 
 struct Inner {
     config: TierConfig,
+    clock: Clock,
     buckets: Buckets,
     bucket: Bucket,
     runtime: Handle,
@@ -114,10 +117,11 @@ impl Tier {
     ///
     /// # Errors
     /// The bucket's threads cannot start.
-    pub fn new(config: TierConfig, buckets: Buckets) -> std::io::Result<Option<Tier>> {
+    pub fn new(config: TierConfig, buckets: Buckets, wall_clock: WallClock) -> std::io::Result<Option<Tier>> {
         let Some(bucket) = buckets.own().cloned() else {
             return Ok(None);
         };
+        let clock = Clock::new(wall_clock);
         Ok(Some(Tier(Arc::new(Inner {
             config,
             buckets,
@@ -128,7 +132,8 @@ impl Tier {
             access: access::Access::default(),
             commits: commits::Commits::default(),
             copies: copy::Copies::new(config.upload_bytes_max),
-            reads: read::Reads::new(config.cache_bytes_max),
+            reads: read::Reads::new(config.cache_bytes_max, clock.clone()),
+            clock,
             leaders: Mutex::default(),
             loads: Mutex::default(),
             metrics: metrics::Metrics::default(),

@@ -20,7 +20,6 @@ use klamm_types::Uuid;
 
 use super::commits::CONTROLLER_TIMEOUT;
 use super::{Tier, TierError};
-use crate::clock::wall;
 
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -38,7 +37,8 @@ pub(super) async fn run(tier: Tier, purge: Arc<TierPurge>) {
     let purge = Purge { tier, purge, pause };
     purge.complete(Step::Mark).await;
     let is_due = |image: Arc<Image>| {
-        !image.has_recovery_hold() && limits.may_delete(purge.purge.since, wall(), backup_hold(&image))
+        let now = purge.tier.0.clock.wall().for_expiry();
+        !image.has_recovery_hold() && limits.may_delete(purge.purge.since, now, backup_hold(&image))
     };
     while !purge.tier.image().is_some_and(is_due) {
         tokio::time::sleep(pause).await;

@@ -43,10 +43,10 @@ pub(super) struct Reads {
 }
 
 impl Reads {
-    pub fn new(cache_bytes_max: usize) -> Reads {
+    pub fn new(cache_bytes_max: usize, clock: Clock) -> Reads {
         Reads {
             cache: Mutex::new(Cache::new(cache_bytes_max)),
-            clock: Clock::new(),
+            clock,
             rate: RateLimit::default(),
             stripes: (0..STRIPES).map(|_| Notify::new()).collect(),
             hasher: RandomState::new(),

@@ -27,6 +27,7 @@ use crate::raft::convert::{Malformed, member_from_wire, member_to_wire};
 use crate::raft::{Member, Raft, RaftId, StateMachine};
 
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
+/// Founding and joining wait for several writes to disks whose speed is not known yet.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(12);
 /// The pause doubles from the first to the second value, because the nodes of a new cluster often start together.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(3);
@@ -149,14 +150,14 @@ async fn attempt(node: &Arc<Node>, told: &mut Told) {
 /// Asks every other known controller about its store.
 async fn ask_all(node: &Node, told: &mut BTreeMap<NodeId, Option<Instant>>) -> BTreeMap<NodeId, wire::HelloReply> {
     let asked = node.contacts.iter().map(|(id, address)| async move {
-        let channel = node.config.dialer.lazy(*id, address).ok()?;
+        let channel = node.config.dialer.kept(*id, address).ok()?;
         let cluster_id = node.config.identity.cluster_bytes();
         let request = wire::HelloRequest {
             node_id: node.node_id().0,
             cluster_id,
             store: None,
         };
-        let answer = timeout(ASK_TIMEOUT, client(channel).hello(request)).await;
+        let answer = timeout(ASK_TIMEOUT + node.allowance(*id), client(channel).hello(request)).await;
         Some((*id, answer.ok()?.map(Response::into_inner)))
     });
     let mut replies = BTreeMap::new();
@@ -185,9 +186,9 @@ async fn found(node: &Arc<Node>, replies: &BTreeMap<NodeId, wire::HelloReply>) -
         if *id == node.node_id() {
             continue;
         }
-        let channel = node.config.dialer.lazy(*id, address);
+        let channel = node.config.dialer.kept(*id, address);
         let channel = channel.map_err(|error| error.to_string())?;
-        let told = timeout(ASK_TIMEOUT, client(channel).found(founding.clone())).await;
+        let told = timeout(JOIN_TIMEOUT, client(channel).found(founding.clone())).await;
         told.map_err(|_| format!("node {id} did not answer"))?
             .map_err(|status| format!("node {id}: {status}"))?;
     }
@@ -298,7 +299,7 @@ pub async fn ask_to_join(node: &Node, member: NodeId, address: &str) -> Result<(
         features: klamm_metadata::feature::supported(),
     };
     let failed = |reason: &dyn std::fmt::Display| JoinError::Failed(reason.to_string());
-    let channel = node.config.dialer.lazy(member, address);
+    let channel = node.config.dialer.kept(member, address);
     let channel = channel.map_err(|error| failed(&error))?;
     let reply = timeout(JOIN_TIMEOUT, client(channel).join(request)).await;
     let reply = reply.map_err(|_| failed(&"no answer"))?;
@@ -333,17 +334,18 @@ async fn start(node: &Arc<Node>, raft_id: RaftId, cluster_id: ClusterId) -> Resu
     let failed = |error: String| FoundError::Raft(error);
     let config = node.config.timing.to_openraft(cluster_id.to_string());
     let config = Arc::new(config.validate().map_err(|error| failed(error.to_string()))?);
+    let log = node.log().ok_or_else(|| failed("the store is closed".into()))?;
     let peers = Peers {
         cluster_id,
         own: raft_id,
         addresses: Arc::new(node.config.voters.clone()),
         dialer: node.config.dialer.clone(),
+        sync_time: log.sync_time.clone(),
         promises: node.promises.clone(),
         transfers: Transfers::default(),
     };
     let machine = StateMachine::new(node.feed.clone(), node.config.folder.clone());
     let machine = machine.with_transfers(peers.transfers.clone());
-    let log = node.log().ok_or_else(|| failed("the store is closed".into()))?;
     let raft = Raft::new(raft_id, config, peers.clone(), log, machine).await;
     let raft = raft.map_err(|error| failed(error.to_string()))?;
     node.set_running(Running {

@@ -64,7 +64,7 @@ pub async fn describe(node: &Arc<Node>) -> Result<QuorumDescription, DescribeErr
     {
         let cluster_id = node.config.identity.cluster_bytes();
         let asked = timeout(
-            LEADER_TIMEOUT,
+            LEADER_TIMEOUT + node.allowance(member.node_id),
             client(channel).describe(wire::DescribeRequest { cluster_id }),
         )
         .await;

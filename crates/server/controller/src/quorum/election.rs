@@ -4,9 +4,11 @@
 //! keeps a watch stream open to the leader. When the stream ends, the member connects to the leader's address. If the
 //! process is dead, the member drops *its own* lease (by a transfer to the dead member, which only turns the lease off)
 //! and campaigns with a pre-vote: the survivor with the longest log first, the others staggered behind it. A refused
-//! pre-vote changes no term, so a wrong order only costs the stagger. Raft's timers remain as the fallback.
+//! pre-vote changes no term, so a wrong order only costs the stagger. The election timeout remains as the fallback.
 //!
 //! No member relies on another's word: a hint only makes it check for itself.
+//!
+//! The times below are for a local network with fast disks, and grow with the round trip and the sync time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +41,7 @@ const CAMPAIGN_TIME: Duration = Duration::from_millis(80);
 const PRE_VOTE_PAUSE: Duration = Duration::from_millis(30);
 /// How long the other survivors may take to report their last log id. If one does not, its log counts as equal.
 const RANK_TIMEOUT: Duration = Duration::from_millis(15);
-/// Campaigns after one death. After that, Raft's timers take over.
+/// Campaigns after one death. After that, the election timeout takes over.
 const CAMPAIGNS_MAX: u32 = 12;
 /// The pause before a new watch is opened on a leader that is alive.
 const WATCH_PAUSE: Duration = Duration::from_millis(20);
@@ -116,7 +118,8 @@ impl Watch<'_> {
     async fn until_end(&self, hints: &mut mpsc::Receiver<RaftId>) -> Verdict {
         let mut metrics = self.running.raft.server_metrics();
         let mut known: Option<Incarnation> = None;
-        let mut stream = match timeout(WATCH_OPEN_TIMEOUT, self.open()).await {
+        let limit = WATCH_OPEN_TIMEOUT + self.running.peers.dialer.round_trips().allowance(self.member.node_id);
+        let mut stream = match timeout(limit, self.open()).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(_)) | Err(_) => return self.verdict(Suspicion::Hint, known).await,
         };
@@ -232,26 +235,27 @@ async fn elect(running: &Running, dead: RaftId) {
         return;
     }
     let rank = rank(running, &metrics.membership_config, dead, last).await;
-    let mut turn = Instant::now() + STAGGER * rank;
+    let stagger = || (STAGGER + running.allowance()) * rank;
+    let mut turn = Instant::now() + stagger();
     let mut seen = vote;
     for _ in 0..CAMPAIGNS_MAX {
         if wait_for_leader(running, &vote, turn).await {
             return;
         }
-        let now = raft.server_metrics().borrow_watched().vote;
+        let Some((now, _)) = running.vote().await else { return };
         if now != seen {
             // A vote is under way, for this member or another. Wait until it is over.
             seen = now;
-            turn = Instant::now() + CAMPAIGN_TIME + STAGGER * rank;
+            turn = Instant::now() + CAMPAIGN_TIME + running.allowance() + stagger();
             continue;
         }
         tracing::info!(dead, rank, "starting an election because the leader is down");
         if raft.trigger().elect(true).await.is_err() {
             return;
         }
-        turn = Instant::now() + PRE_VOTE_PAUSE;
+        turn = Instant::now() + PRE_VOTE_PAUSE + running.round_trip();
     }
-    // Raft's timers take over from here.
+    // The election timeout takes over from here.
     wait_for_leader(running, &vote, turn).await;
 }
 
@@ -269,7 +273,8 @@ async fn rank(running: &Running, membership: &crate::raft::StoredMembership, dea
                 envelope,
                 suspect_raft_id: dead,
             };
-            match timeout(RANK_TIMEOUT, client(connection).suspect(request)).await {
+            let limit = RANK_TIMEOUT + running.peers.dialer.round_trips().to(member.node_id) * 2;
+            match timeout(limit, client(connection).suspect(request)).await {
                 Ok(Ok(reply)) => Some((id, reply.into_inner().last_log_id.as_ref().map(log_id_from_wire))),
                 // Unreachable, or no longer in this quorum.
                 Ok(Err(_)) => None,

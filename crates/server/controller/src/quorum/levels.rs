@@ -42,8 +42,9 @@ impl Program {
 }
 
 async fn identify(dialer: &Dialer, address: &str, expected: Expected) -> Option<wire::IdentifyReply> {
-    let mut client = IdentityClient::new(dialer.lazy_plain(address).ok()?);
-    let answer = timeout(ANSWER_TIMEOUT, client.identify(wire::IdentifyRequest {})).await;
+    let mut client = IdentityClient::new(dialer.lazy_plain(expected.node, address).ok()?);
+    let limit = ANSWER_TIMEOUT + dialer.round_trips().allowance(expected.node);
+    let answer = timeout(limit, client.identify(wire::IdentifyRequest {})).await;
     let reply = answer.ok()?.ok()?.into_inner();
     let meant = reply.node_id == expected.node.0 && reply.cluster_id.as_ref() == expected.cluster.as_bytes();
     meant.then_some(reply)

@@ -34,7 +34,7 @@ pub async fn run(node: Arc<Node>, running: Running) {
     let (mut led, mut told) = (Instant::now(), None);
     let mut state = running.raft.server_metrics();
     loop {
-        let follows = running.leadership().is_none() && node.earliest_election().is_some();
+        let follows = running.leadership().is_none() && node.hears_leader(&running);
         tokio::select! {
             () = node.stopped() => return,
             _ = tick.tick(), if !follows => {}
@@ -130,7 +130,12 @@ async fn replace_lost_stores(running: &Running, metrics: &Metrics) {
         {
             continue;
         }
-        match timeout(REPLACE_TIMEOUT, voters::replace(running, lost, *fresh)).await {
+        match timeout(
+            REPLACE_TIMEOUT + running.allowance() * 2,
+            voters::replace(running, lost, *fresh),
+        )
+        .await
+        {
             Ok(Ok(())) => tracing::info!(node = %member.node_id, lost, fresh, "replaced a voter that lost its store"),
             Ok(Err(error)) => tracing::info!(node = %member.node_id, %error, "cannot replace a lost voter yet"),
             Err(_) => tracing::info!(node = %member.node_id, "replacing a lost voter is taking a long time"),

@@ -26,7 +26,10 @@ pub async fn confirm(running: &Running, old: &BTreeSet<RaftId>, new: &BTreeSet<R
         return Ok(());
     }
     let leadership = running.leadership().ok_or(VotersError::NotLeader)?;
-    let (asked_at, deadline) = (InstantOf::<Types>::now(), Instant::now() + RESPONSE_TIMEOUT);
+    let (asked_at, deadline) = (
+        InstantOf::<Types>::now(),
+        Instant::now() + RESPONSE_TIMEOUT + running.allowance(),
+    );
     let mut changes = running.raft.metrics();
     let last_index = changes.borrow_watched().last_log_index;
     running

@@ -223,13 +223,13 @@ struct Answer {
 
 async fn ask(node: &Node, addresses: &BTreeMap<NodeId, String>, age: StoreAge) -> Vec<Answer> {
     let asked = addresses.iter().map(|(id, address)| async move {
-        let channel = node.config.dialer.lazy(*id, address).ok()?;
+        let channel = node.config.dialer.kept(*id, address).ok()?;
         let request = wire::HelloRequest {
             node_id: node.node_id().0,
             cluster_id: node.config.identity.cluster_bytes(),
             store: Some(age.to_wire()),
         };
-        let reply = timeout(ASK_TIMEOUT, client(channel).hello(request))
+        let reply = timeout(ASK_TIMEOUT + node.allowance(*id), client(channel).hello(request))
             .await
             .ok()?
             .ok()?

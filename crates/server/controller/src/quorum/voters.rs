@@ -274,7 +274,7 @@ async fn remove(running: &Running, change: VoterChange) -> Result<(), VotersErro
 pub async fn forget_observer(running: &Running, node: NodeId) -> Result<(), VotersError> {
     let (_turn, membership) = turn(running).await?;
     let is_meant = |id: &RaftId| membership.get_node(id).is_some_and(|member| member.node_id == node);
-    let lost = membership.learner_ids().filter(is_meant).collect();
+    let lost = membership.non_write_voter_ids().filter(is_meant).collect();
     perform(running, Step::Forget { lost }).await
 }
 
@@ -300,7 +300,7 @@ pub fn is_alive(running: &Running, metrics: &Metrics, id: RaftId) -> bool {
         .heartbeat
         .as_ref()
         .and_then(|heartbeat| heartbeat.get(&id).cloned().flatten());
-    answered.is_some_and(|at| at.elapsed() <= ALIVE)
+    answered.is_some_and(|at| at.elapsed() <= ALIVE + running.allowance())
 }
 
 /// How long the entry that finishes a change may take before the next check.
@@ -335,7 +335,7 @@ fn lost_learners(membership: &Membership, answering: &BTreeSet<RaftId>) -> BTree
             .nodes()
             .any(|(other, member)| *other > id && Some(member.node_id) == node)
     };
-    let silent = membership.learner_ids().filter(|id| !answering.contains(id));
+    let silent = membership.non_write_voter_ids().filter(|id| !answering.contains(id));
     silent.filter(|id| has_later_store(*id)).collect()
 }
 
@@ -372,10 +372,10 @@ impl Unfinished {
         };
         let answering = membership.nodes().map(|(id, _)| *id);
         let answering = answering.filter(|id| is_alive(running, metrics, *id)).collect();
-        let Some(step) = next_step(&membership, &answering, since.elapsed() > ALIVE) else {
+        let Some(step) = next_step(&membership, &answering, since.elapsed() > ALIVE + running.allowance()) else {
             return membership.get_joint_config().len() == 1;
         };
-        match timeout(STEP_TIMEOUT, perform(running, step.clone())).await {
+        match timeout(STEP_TIMEOUT + running.allowance(), perform(running, step.clone())).await {
             Ok(Ok(())) => tracing::info!(?step, "finished an interrupted change of the quorum's members"),
             Ok(Err(error)) => {
                 tracing::debug!(?step, %error, "could not finish an interrupted change of the members yet")

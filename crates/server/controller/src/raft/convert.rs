@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_metadata_records::id_bytes;
 use klamm_proto::quorum::v1 as wire;
-use klamm_proto::quorum::v1::append_entries_reply::{Partial, Result as AppendResult};
+use klamm_proto::quorum::v1::append_entries_reply::Result as Appended;
 use klamm_types::NodeId;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
+};
 use openraft::vote::RaftLeaderId;
 use prost::Message;
 
@@ -186,26 +188,29 @@ pub fn append_from_wire(request: wire::AppendEntriesRequest) -> Result<AppendEnt
     })
 }
 
-pub fn append_reply_to_wire(reply: &AppendEntriesResponse<Types>) -> wire::AppendEntriesReply {
+/// openraft accepts either all entries of a request or none.
+pub fn append_reply_to_wire(reply: &AppendResult<Types>) -> wire::AppendEntriesReply {
     let result = match reply {
-        AppendEntriesResponse::Success => AppendResult::Success(wire::Blank {}),
-        AppendEntriesResponse::PartialSuccess(matching) => AppendResult::Partial(Partial {
-            matching: matching.as_ref().map(log_id_to_wire),
-        }),
-        AppendEntriesResponse::Conflict => AppendResult::Conflict(wire::Blank {}),
-        AppendEntriesResponse::HigherVote(vote) => AppendResult::HigherVote(vote_to_wire(vote)),
+        Ok(_) => Appended::Success(wire::Blank {}),
+        Err(AppendError::Conflict { .. }) => Appended::Conflict(wire::Blank {}),
+        Err(AppendError::HigherVote(vote)) => Appended::HigherVote(vote_to_wire(vote)),
     };
     wire::AppendEntriesReply { result: Some(result) }
 }
 
-pub fn append_reply_from_wire(reply: wire::AppendEntriesReply) -> Result<AppendEntriesResponse<Types>, Malformed> {
+/// A reply does not repeat the log ids of its request.
+pub fn append_reply_from_wire(
+    reply: wire::AppendEntriesReply,
+    request: &AppendEntriesRequest<Types>,
+) -> Result<AppendResult<Types>, Malformed> {
     Ok(match reply.result.ok_or(Malformed("result"))? {
-        AppendResult::Success(_) => AppendEntriesResponse::Success,
-        AppendResult::Partial(partial) => {
-            AppendEntriesResponse::PartialSuccess(partial.matching.as_ref().map(log_id_from_wire))
-        }
-        AppendResult::Conflict(_) => AppendEntriesResponse::Conflict,
-        AppendResult::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote_from_wire(Some(vote))?),
+        Appended::Success(_) => Ok(request.last_log_id()),
+        Appended::Partial(partial) => Ok(partial.matching.as_ref().map(log_id_from_wire)),
+        Appended::Conflict(_) => Err(AppendError::Conflict {
+            log_id: request.prev_log_id.ok_or(Malformed("conflict"))?,
+            hint: None,
+        }),
+        Appended::HigherVote(vote) => Err(AppendError::HigherVote(vote_from_wire(Some(vote))?)),
     })
 }
 
@@ -215,14 +220,17 @@ pub fn vote_request_to_wire(request: &VoteRequest<Types>, envelope: wire::Envelo
         vote: Some(vote_to_wire(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(log_id_to_wire),
         // Without this flag, a transferred leadership would have to wait for the old leader's lease to end.
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
-pub fn vote_request_from_wire(request: wire::VoteRequest) -> Result<VoteRequest<Types>, Malformed> {
+/// `own` is the receiver's vote. A successor campaigns in the term after its predecessor's, so a delayed transfer does not
+/// end the lease of a later term.
+pub fn vote_request_from_wire(request: wire::VoteRequest, own: Vote) -> Result<VoteRequest<Types>, Malformed> {
     let last_log_id = request.last_log_id.as_ref().map(log_id_from_wire);
-    let mut vote = VoteRequest::new(vote_from_wire(request.vote)?, last_log_id);
-    vote.leadership_transfer = request.leadership_transfer;
+    let mut vote = VoteRequest::<Types>::new(vote_from_wire(request.vote)?, last_log_id);
+    let is_next_term = own.leader_id.term.checked_add(1) == Some(vote.vote.leader_id.term);
+    vote.leadership_transfer_from = (request.leadership_transfer && is_next_term).then_some(own);
     Ok(vote)
 }
 
@@ -329,24 +337,26 @@ mod tests {
     }
 
     #[test]
-    fn the_transfer_flag_survives_the_wire() {
-        let mut request = VoteRequest::new(vote(), Some(id(9)));
-        request.leadership_transfer = true;
+    fn a_transfer_ends_only_the_lease_of_the_previous_term() {
+        let mut request = VoteRequest::new(Vote::new(3, 2), Some(id(9)));
+        request.leadership_transfer_from = Some(vote());
         let message = vote_request_to_wire(&request, wire::Envelope::default());
-        assert_eq!(vote_request_from_wire(message), Ok(request));
+        assert_eq!(vote_request_from_wire(message.clone(), vote()), Ok(request));
+        let delayed = vote_request_from_wire(message, Vote::new_committed(3, 1));
+        assert_eq!(delayed.unwrap().leadership_transfer_from, None);
     }
 
     #[test]
     fn replies_survive_the_wire() {
-        let replies = [
-            AppendEntriesResponse::Success,
-            AppendEntriesResponse::PartialSuccess(Some(id(3))),
-            AppendEntriesResponse::PartialSuccess(None),
-            AppendEntriesResponse::Conflict,
-            AppendEntriesResponse::HigherVote(vote()),
-        ];
-        for reply in replies {
-            assert_eq!(append_reply_from_wire(append_reply_to_wire(&reply)), Ok(reply));
+        let conflict = AppendError::Conflict {
+            log_id: id(4),
+            hint: None,
+        };
+        for reply in [Ok(Some(id(6))), Err(conflict), Err(AppendError::HigherVote(vote()))] {
+            assert_eq!(
+                append_reply_from_wire(append_reply_to_wire(&reply), &request(&[5, 6])),
+                Ok(reply)
+            );
         }
         let reply = VoteResponse::new(vote(), Some(id(1)), true);
         assert_eq!(vote_reply_from_wire(vote_reply_to_wire(&reply)), Ok(reply));
@@ -357,9 +367,8 @@ mod tests {
         );
     }
 
-    #[test]
-    fn entries_with_a_hole_are_refused() {
-        let request = |indexes: &[u64]| AppendEntriesRequest::<Types> {
+    fn request(indexes: &[u64]) -> AppendEntriesRequest<Types> {
+        AppendEntriesRequest {
             vote: vote(),
             prev_log_id: Some(id(4)),
             entries: indexes
@@ -370,7 +379,11 @@ mod tests {
                 })
                 .collect(),
             leader_commit: None,
-        };
+        }
+    }
+
+    #[test]
+    fn entries_with_a_hole_are_refused() {
         let over_the_wire = |indexes| append_from_wire(append_to_wire(&request(indexes), wire::Envelope::default()));
         assert_eq!(over_the_wire(&[5, 6]).map(|request| request.entries.len()), Ok(2));
         assert!(over_the_wire(&[6]).is_err());

@@ -143,7 +143,7 @@ impl ControllerClient {
                 let request = wire::DescribeRequest {
                     cluster_id: self.identity().cluster_bytes(),
                 };
-                let limit = until.min(Instant::now() + ASK_TIMEOUT);
+                let limit = until.min(Instant::now() + ASK_TIMEOUT + self.round_trips().allowance(node));
                 match timeout_at(limit, client(channel).describe(request)).await {
                     Ok(Ok(reply)) => {
                         let reply = reply.into_inner();
@@ -202,16 +202,16 @@ impl ControllerClient {
 
     /// Tells the active controller that a broker seems to have died, so that it checks. Attempted only once.
     pub async fn suspect(&self, broker: NodeId, broker_epoch: klamm_types::BrokerEpoch) {
-        let Some(mut client) = self.candidates().first().and_then(|node| self.client(*node)) else {
-            return;
-        };
+        let Some(&node) = self.candidates().first() else { return };
+        let Some(mut client) = self.client(node) else { return };
+        let limit = ASK_TIMEOUT + self.round_trips().allowance(node);
         let request = klamm_proto::controller::v1::SuspectBrokerRequest {
             cluster_id: self.identity().cluster_bytes(),
             broker: broker.0,
             broker_epoch: broker_epoch.0,
         };
         // If this fails, the controller has other ways to notice.
-        drop(tokio::time::timeout(ASK_TIMEOUT, client.suspect(request)).await);
+        drop(tokio::time::timeout(limit, client.suspect(request)).await);
     }
 }
 

@@ -103,9 +103,10 @@ impl Follow {
     }
 
     async fn follow(&mut self, node: NodeId) -> Left {
+        let limit = CONNECT_TIMEOUT + self.client.round_trips().allowance(node);
         let opened = tokio::select! {
             () = self.events.closed() => return Left::Over,
-            opened = timeout(CONNECT_TIMEOUT, self.open(node)) => opened,
+            opened = timeout(limit, self.open(node)) => opened,
         };
         let (mut stream, traffic) = match opened {
             Ok(Ok(stream)) => stream,
@@ -117,9 +118,10 @@ impl Follow {
         let mut progress = Instant::now();
         loop {
             let before = self.applied;
+            let silence_max = SOURCE_TIMEOUT + self.client.round_trips().to(node) * 2;
             let message = tokio::select! {
                 () = self.events.closed() => return Left::Over,
-                message = traffic.unless_silent(SOURCE_TIMEOUT, stream.message()) => message,
+                message = traffic.unless_silent(silence_max, stream.message()) => message,
             };
             let update = match message {
                 Err(_) => return Left::Source("it is silent".into()),
@@ -138,7 +140,7 @@ impl Follow {
             }
             if self.applied >= self.committed || self.applied > before || !parts.is_empty() {
                 progress = Instant::now();
-            } else if progress.elapsed() > SOURCE_TIMEOUT {
+            } else if progress.elapsed() > silence_max {
                 return Left::Source("it is behind the quorum".into());
             }
         }

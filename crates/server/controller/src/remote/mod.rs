@@ -17,7 +17,7 @@ use std::time::Duration;
 use klamm_proto::controller::v1::controller_client::ControllerClient as GrpcClient;
 use klamm_transport::channel::{self, BadAddress, MESSAGE_BYTES_MAX};
 use klamm_transport::traffic::Traffic;
-use klamm_transport::{Dialer, NodeIdentity};
+use klamm_transport::{Dialer, NodeIdentity, RoundTrips};
 use klamm_types::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -59,6 +59,7 @@ struct RemoteController {
 
 impl RemoteController {
     fn new(dialer: &Dialer, node: NodeId, address: &str) -> Result<RemoteController, BadAddress> {
+        dialer.track(node, address);
         Ok(RemoteController {
             address: address.to_owned(),
             channel: dialer.lazy(node, address)?,
@@ -67,7 +68,7 @@ impl RemoteController {
 }
 
 /// How much a controller may send on a stream before this node has read it. Sessions share the link with the metadata,
-/// and wait behind it.
+/// and wait behind it. The bytes in flight to a distant controller are added.
 const WINDOW_BYTES: u32 = 64 * 1024;
 /// How often HTTP/2 checks whether the other end of a stream is alive. This is rare, because on a slow link the answer
 /// would wait behind a large message, and would be taken for a message of the stream.
@@ -76,8 +77,7 @@ const STREAM_KEEPALIVE: Duration = Duration::from_secs(30);
 const LEARNED_MAX: usize = 64;
 
 impl ControllerClient {
-    /// `addresses`: the gRPC addresses (`host:port`) of all controllers. Connects to none yet, but must be called
-    /// inside a runtime.
+    /// `addresses`: the gRPC addresses (`host:port`) of all controllers. Must be called inside a runtime.
     pub fn new(
         addresses: BTreeMap<NodeId, String>,
         identity: NodeIdentity,
@@ -126,6 +126,10 @@ impl ControllerClient {
         nodes
     }
 
+    fn round_trips(&self) -> &RoundTrips {
+        self.inner.dialer.round_trips()
+    }
+
     fn client(&self, node: NodeId) -> Option<GrpcClient<Channel>> {
         self.channel(node).map(grpc_client)
     }
@@ -144,9 +148,10 @@ impl ControllerClient {
     /// the process. The reader of a stream decides by the traffic whether the other end is silent.
     async fn connect(&self, node: NodeId) -> Result<(GrpcClient<Channel>, Arc<Traffic>), String> {
         let RemoteController { address, .. } = self.remote(node).ok_or("it is not among the controllers")?;
+        self.inner.dialer.track(node, &address);
         let endpoint = channel::endpoint(&address).map_err(|error| error.to_string())?;
         let endpoint = endpoint
-            .initial_stream_window_size(WINDOW_BYTES)
+            .initial_stream_window_size(WINDOW_BYTES + self.round_trips().bytes_in_flight(node))
             .http2_keep_alive_interval(STREAM_KEEPALIVE)
             .keep_alive_timeout(STREAM_KEEPALIVE);
         let connected = self.inner.dialer.connect_watched(node, &endpoint).await;
@@ -176,7 +181,7 @@ impl ControllerClient {
         }
         let mut learned = self.inner.learned.lock();
         match learned.get(&node) {
-            Some(remote) if remote.address == address => return,
+            Some(remote) if remote.address == address => return self.inner.dialer.track(node, address),
             None if learned.len() >= LEARNED_MAX => return,
             _ => {}
         }

@@ -1,8 +1,11 @@
 //! A broker's session with the active controller. The broker sends heartbeats. The controller answers with the
 //! committed index, and with whether the broker is fenced.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use klamm_metadata_records::requests::session_request::Request;
 use klamm_metadata_records::requests::{SessionGoodbye, SessionHeartbeat, SessionOpen, SessionReply, SessionRequest};
 use klamm_proto::controller::v1::SessionMessage;
@@ -62,37 +65,49 @@ pub struct Session {
 impl ControllerClient {
     /// Opens a session with the active controller, and searches for that controller until `deadline` has passed. The
     /// answer to the opening is the first message that [`Session::next`] returns.
+    ///
+    /// All controllers are asked at once. Asking distant or silent ones in turn could take longer than a session timeout.
     pub async fn open_session(&self, open: SessionOpen, deadline: Duration) -> Result<Session, SessionError> {
         let until = Instant::now() + deadline;
         let mut last = String::from("no controllers are known");
+        let mut asked = BTreeSet::new();
+        let mut attempts = FuturesUnordered::new();
         loop {
-            for node in self.candidates() {
-                let limit = until.min(Instant::now() + OPEN_TIMEOUT);
-                match timeout_at(limit, self.open_with(node, open.clone())).await {
-                    Ok(Ok(session)) => {
-                        self.heard_active(node.0, "");
-                        return Ok(session);
-                    }
-                    Ok(Err(Failure::Final(error))) => return Err(error),
-                    Ok(Err(Failure::Next(text))) => last = format!("node {node}: {text}"),
-                    Err(_) => {
-                        self.not_active(node);
-                        last = format!("node {node}: no answer");
-                    }
-                }
-                if Instant::now() >= until {
-                    return Err(SessionError::Deadline { last });
-                }
+            for node in self.candidates().into_iter().filter(|&node| asked.insert(node)) {
+                attempts.push(self.attempt(node, open.clone(), Duration::ZERO));
             }
-            sleep(RETRY_PAUSE).await;
-            if Instant::now() >= until {
+            let Ok(Some((node, outcome))) = timeout_at(until, attempts.next()).await else {
                 return Err(SessionError::Deadline { last });
+            };
+            match outcome {
+                Ok(session) => {
+                    self.heard_active(node.0, "");
+                    return Ok(session);
+                }
+                Err(Failure::Final(error)) => return Err(error),
+                Err(Failure::Next(text)) => last = format!("node {node}: {text}"),
             }
+            attempts.push(self.attempt(node, open.clone(), RETRY_PAUSE));
         }
     }
 
+    async fn attempt(&self, node: NodeId, open: SessionOpen, pause: Duration) -> (NodeId, Result<Session, Failure>) {
+        if !pause.is_zero() {
+            sleep(pause).await;
+        }
+        let limit = OPEN_TIMEOUT + self.round_trips().allowance(node);
+        let outcome = timeout(limit, self.open_with(node, open)).await.unwrap_or_else(|_| {
+            self.not_active(node);
+            Err(Failure::Next("no answer".into()))
+        });
+        (node, outcome)
+    }
+
     async fn open_with(&self, node: NodeId, open: SessionOpen) -> Result<Session, Failure> {
-        let (mut client, _) = self.connect(node).await.map_err(|text| {
+        // The handshake finishes even if another controller answers first: the peer would count an aborted one as a refusal.
+        let this = self.clone();
+        let connected = tokio::spawn(async move { this.connect(node).await }).await;
+        let (mut client, _) = connected.map_err(|error| error.to_string()).flatten().map_err(|text| {
             self.not_active(node);
             Failure::Next(text)
         })?;
@@ -167,15 +182,16 @@ impl Session {
     }
 
     /// The controller's next message, or how the session ended. The controller answers each heartbeat; if it is silent
-    /// for a second, it counts as gone. The future may be dropped while it waits.
+    /// for about a second, it counts as gone. The future may be dropped while it waits.
     pub async fn next(&mut self) -> Result<SessionReply, SessionEnd> {
         if let Some(first) = self.first.take() {
             return Ok(first);
         }
-        let Ok(message) = timeout_at(self.heard + SILENCE_MAX, self.replies.message()).await else {
+        let silence_max = SILENCE_MAX + self.client.round_trips().to(self.controller) * 2;
+        let Ok(message) = timeout_at(self.heard + silence_max, self.replies.message()).await else {
             self.client.not_active(self.controller);
             return Err(SessionEnd::Stream(format!(
-                "the controller was silent for {SILENCE_MAX:?}"
+                "the controller was silent for {silence_max:.1?}"
             )));
         };
         match message {
@@ -201,13 +217,14 @@ impl Session {
         let request = SessionRequest {
             request: Some(Request::Goodbye(SessionGoodbye {})),
         };
+        let limit = GOODBYE_TIMEOUT + self.client.round_trips().allowance(self.controller);
         let said = async {
             if self.requests.send(request).await.is_ok() {
                 // The controller ends the stream when it receives a goodbye.
                 while let Ok(Some(_)) = self.replies.message().await {}
             }
         };
-        if timeout(GOODBYE_TIMEOUT, said).await.is_err() {
+        if timeout(limit, said).await.is_err() {
             tracing::info!(controller = %self.controller, "the controller did not confirm this broker's shutdown");
         }
     }

@@ -34,6 +34,11 @@ impl ControllerClient {
         tokio::spawn(keep_current(folder, stored, self.inner.voters.subscribe()));
     }
 
+    /// The voters that the metadata stream has last named; none before the stream has begun.
+    pub fn voters(&self) -> Addresses {
+        self.inner.voters.borrow().clone()
+    }
+
     /// Replaces the learned controllers. An empty list means that the sender does not know the voters.
     pub(super) fn heard_voters(&self, voters: Vec<Voter>) {
         let voters = voters.into_iter().take(LEARNED_MAX);

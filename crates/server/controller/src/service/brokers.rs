@@ -165,7 +165,12 @@ impl BrokerService {
         if let Some(context) = trace {
             spans::send(request.metadata_mut(), context);
         }
-        match tokio::time::timeout(limit, client.submit(request)).await {
+        let answer = tokio::select! {
+            answer = tokio::time::timeout(limit, client.submit(request)) => answer,
+            // A kept connection to a vanished leader takes seconds to fail.
+            () = running.until_deposed(raft_id) => return Err(Status::aborted("the active controller has changed")),
+        };
+        match answer {
             Ok(answer) => answer.map(Response::into_inner),
             Err(_) => Err(Status::deadline_exceeded(
                 "the active controller did not answer in time",

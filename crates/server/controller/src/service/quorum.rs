@@ -14,8 +14,9 @@ use klamm_proto::quorum::v1::quorum_client::QuorumClient;
 use klamm_proto::quorum::v1::quorum_server::Quorum;
 use klamm_transport::tls::{caller, check_sender};
 use klamm_types::{ErrorCode, NodeId, Uuid};
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::RaftError;
-use openraft::raft::AppendEntriesResponse;
+use openraft::raft::AppendError;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tonic::transport::Channel;
@@ -132,7 +133,7 @@ impl Quorum for QuorumService {
         let request = convert::append_from_wire(request).map_err(malformed)?;
         let arrived = Instant::now();
         let reply = raft.append_entries(request).await.map_err(fatal)?;
-        if !matches!(reply, AppendEntriesResponse::HigherVote(_)) {
+        if !matches!(reply, Err(AppendError::HigherVote(_))) {
             // A heartbeat may have overtaken a call that waited for the disk.
             self.node
                 .leader_contact
@@ -144,7 +145,8 @@ impl Quorum for QuorumService {
     async fn vote(&self, request: Request<wire::VoteRequest>) -> Answer<wire::VoteReply> {
         let (caller, request) = (caller(&request), request.into_inner());
         let (raft, _call) = self.raft(caller, request.envelope.as_ref())?;
-        let request = convert::vote_request_from_wire(request).map_err(malformed)?;
+        let own = raft.server_metrics().borrow_watched().vote;
+        let request = convert::vote_request_from_wire(request, own).map_err(malformed)?;
         let reply = raft.vote(request).await.map_err(fatal)?;
         Ok(Response::new(convert::vote_reply_to_wire(&reply)))
     }
@@ -152,7 +154,8 @@ impl Quorum for QuorumService {
     async fn pre_vote(&self, request: Request<wire::VoteRequest>) -> Answer<wire::VoteReply> {
         let (caller, request) = (caller(&request), request.into_inner());
         let (raft, _call) = self.raft(caller, request.envelope.as_ref())?;
-        let request = convert::vote_request_from_wire(request).map_err(malformed)?;
+        let own = raft.server_metrics().borrow_watched().vote;
+        let request = convert::vote_request_from_wire(request, own).map_err(malformed)?;
         let reply = raft.pre_vote(request).await.map_err(fatal)?;
         Ok(Response::new(convert::vote_reply_to_wire(&reply)))
     }

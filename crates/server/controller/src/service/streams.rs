@@ -230,7 +230,7 @@ impl Stream {
 
     /// A controller without a leader reports no voters, because it may have been removed long ago.
     fn voters(&self, metrics: &Metrics) -> Vec<Voter> {
-        if self.node.acting.borrow().is_none() && self.node.earliest_election().is_none() {
+        if self.node.acting.borrow().is_none() && !self.node.hears_leader(&self.running) {
             return Vec::new();
         }
         let members = &metrics.membership_config;

@@ -13,6 +13,7 @@ use klamm_types::{ErrorCode, NodeId};
 use openraft::ReadPolicy;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
+use openraft::raft::linearizable_read::LinearizerOption;
 use prost::Message;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -63,13 +64,15 @@ impl Shell {
         // Without a permit the node is stopping: the caller asks another controller.
         let Some(call) = self.running.begin_call() else { return };
         let raft = self.running.raft.clone();
+        let limit = READ_TIMEOUT + self.running.allowance();
         tokio::spawn(async move {
             let _call = call;
             #[cfg(test)]
             if crate::test_simulation::is_planted(crate::test_simulation::Planted::ReadWithoutQuorum) {
                 return drop(waiting.send(reply));
             }
-            let read = timeout(READ_TIMEOUT, raft.ensure_linearizable(ReadPolicy::ReadIndex)).await;
+            let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(limit);
+            let read = timeout(limit, raft.ensure_linearizable(option)).await;
             let reply = match read {
                 Ok(Ok(_)) => reply,
                 // The outcome is unknown: the decision may have been written as an entry of its own.
@@ -169,10 +172,11 @@ impl Shell {
         if write.responder(responder).await.is_err() {
             return self.proposal_ended(proposal, Outcome::Unknown);
         }
+        let limit = PROPOSAL_TIMEOUT + self.running.allowance();
         let (inputs, mut acting) = (self.node.inputs.clone(), self.node.acting.subscribe());
         tokio::spawn(async move {
             let outcome = tokio::select! {
-                ended = tokio::time::timeout(PROPOSAL_TIMEOUT, ended) => match ended {
+                ended = timeout(limit, ended) => match ended {
                     Ok(Ok(Ok(written))) => Outcome::Applied { index: written.log_id.index },
                     // Raft refuses a proposal before it appends it.
                     Ok(Ok(Err(ClientWriteError::<Types>::ForwardToLeader(_)))) => Outcome::Rejected,

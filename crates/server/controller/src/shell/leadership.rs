@@ -1,8 +1,8 @@
 //! Whether this node acts as the active controller: it leads in Raft, and a majority has answered it recently.
 //!
 //! openraft lets a leader that is cut off stay leader, and brokers on its side of the network would still accept it as
-//! the controller. So the shell stops acting after one second without the quorum, and starts again when the quorum is
-//! back.
+//! the controller. So the shell stops acting after about a second without the quorum, and starts again when the quorum
+//! is back.
 
 use std::time::Duration;
 
@@ -162,7 +162,7 @@ impl Shell {
         // None: just elected, and no heartbeat has been due yet.
         metrics
             .last_quorum_acked
-            .is_some_and(|at| at.elapsed() > QUORUM_SILENCE_MAX)
+            .is_some_and(|at| at.elapsed() > QUORUM_SILENCE_MAX + self.running.allowance())
     }
 
     /// Handles the result of the entry that was written to prove a leadership.

@@ -163,6 +163,8 @@ impl Shell {
                 },
                 _ = tick.tick(), if self.leadership.needs_ticks() => {
                     self.look_at_quorum().await?;
+                    let brokers = self.core.image().brokers().keys();
+                    self.core.set_allowances(brokers.map(|&broker| (broker, node.allowance(broker))).collect());
                     self.step(Event::Tick).await?;
                 }
             }
@@ -283,9 +285,15 @@ impl Shell {
     }
 
     fn now(&self) -> Now {
+        let wall = self
+            .node
+            .config
+            .wall_clock
+            .check(Timestamp(now_millis()), std::time::Instant::now());
         Now {
             moment: Moment(u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX)),
-            timestamp: Timestamp(now_millis()),
+            timestamp: wall.time,
+            pauses_expiry: wall.pauses_expiry,
             random: crate::system::random_number(),
         }
     }

@@ -17,6 +17,7 @@ use prost::Message;
 use tokio::sync::{mpsc, oneshot};
 
 use super::database::{Batch, Database};
+use super::sync_time::SyncTime;
 use super::view::View;
 use super::writer::{self, Change, Disk, Done, GROUP_BYTES_MAX};
 use super::{codec, rows};
@@ -58,17 +59,20 @@ pub struct LogStore {
     db: Database,
     view: Arc<Mutex<View>>,
     changes: mpsc::Sender<Change>,
+    pub sync_time: SyncTime,
 }
 
 impl LogStore {
     pub fn start(disk: Disk, recovered: Recovered) -> io::Result<LogStore> {
         let db = disk.db.clone();
+        let sync_time = disk.sync_time.clone();
         let written = Arc::new(AtomicU64::new(recovered.next_index()));
         let changes = writer::start(disk, written.clone())?;
         Ok(LogStore {
             db,
             view: Arc::new(Mutex::new(View::new(recovered, written))),
             changes,
+            sync_time,
         })
     }
 

@@ -21,8 +21,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use openraft::storage::IOFlushed;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
 use super::database::{self, Batch, Database, from_sled};
+use super::sync_time::SyncTime;
 use super::{codec, rows};
 use crate::raft::{StoreId, Types};
 use crate::system::sync_folder;
@@ -72,6 +74,7 @@ pub struct Disk {
     pub db: Database,
     /// `None` in the model, which has no files.
     files: Option<Files>,
+    pub sync_time: SyncTime,
 }
 
 struct Files {
@@ -91,6 +94,7 @@ impl Disk {
         Ok(Disk {
             db: Database::Sled(db),
             files: Some(Files { data, mark }),
+            sync_time: SyncTime::default(),
         })
     }
 
@@ -99,6 +103,7 @@ impl Disk {
         Disk {
             db: Database::Model(model),
             files: None,
+            sync_time: SyncTime::default(),
         }
     }
 
@@ -154,7 +159,8 @@ async fn run_simulated(disk: Disk, mut changes: mpsc::Receiver<Change>, next_ind
         }
         test_simulation::disk_time().await;
         if let Database::Model(model) = &disk.db {
-            tokio::time::sleep(model.slowness()).await;
+            let sync_time = test_simulation::sync_time() * u32::from(group.needs_sync());
+            tokio::time::sleep(model.slowness() + sync_time).await;
         }
         guarded(|| group.sync(&disk)).expect("the model flushes");
         group.tell(None, &next_index);
@@ -165,6 +171,7 @@ async fn run_simulated(disk: Disk, mut changes: mpsc::Receiver<Change>, next_ind
 struct Group {
     batches: Vec<(Batch, Range<u64>)>,
     waiting: Vec<Done>,
+    began: Instant,
     next_index: Option<u64>,
 }
 
@@ -173,6 +180,7 @@ impl Group {
         let mut group = Group {
             batches: Vec::new(),
             waiting: Vec::new(),
+            began: Instant::now(),
             next_index: None,
         };
         let (mut next, mut bytes) = (Some(first), 0);
@@ -197,11 +205,16 @@ impl Group {
         })
     }
 
+    fn needs_sync(&self) -> bool {
+        !self.waiting.iter().all(|done| matches!(done, Done::Lazy))
+    }
+
     fn sync(&self, disk: &Disk) -> io::Result<()> {
-        match self.waiting.iter().all(|done| matches!(done, Done::Lazy)) {
-            true => Ok(()),
-            false => disk.sync(),
+        if self.needs_sync() {
+            disk.sync()?;
+            disk.sync_time.record(self.began.elapsed());
         }
+        Ok(())
     }
 
     /// `failed`: the error after which nothing more is written.

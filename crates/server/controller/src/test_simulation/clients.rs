@@ -45,7 +45,8 @@ impl Client {
             broker += 1;
             let (kind, request) = self.draw(broker);
             let asked = self.history.borrow_mut().ask(kind);
-            let answer = client.submit(request, Duration::from_millis(500 + below(2_000))).await;
+            let deadline = Duration::from_millis(500 + below(2_000)) + super::sync_time() * 4;
+            let answer = client.submit(request, deadline).await;
             let Ok(reply) = answer else { continue };
             let decided = match &reply.reply {
                 Some(Reply::RegisterBroker(_) | Reply::UnregisterBroker(_)) => reply.error_code == 0,

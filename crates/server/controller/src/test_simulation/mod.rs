@@ -6,6 +6,7 @@
 //! and calls [`is_running`]; a release does not contain it.
 
 mod clients;
+mod environment;
 mod judge;
 mod network;
 mod node;
@@ -63,6 +64,8 @@ struct Context {
     /// The previous content of files that were replaced but are not on disk. Only a planted bug leaves any.
     unsynced_files: BTreeMap<PathBuf, Option<Vec<u8>>>,
     truncations: Truncations,
+    /// What the environment adds to each sync of a store.
+    sync_time: Duration,
 }
 
 /// How often logs were truncated, and the most entries that were removed at once.
@@ -107,6 +110,7 @@ impl Simulation {
             databases: BTreeMap::new(),
             unsynced_files: BTreeMap::new(),
             truncations: Truncations::default(),
+            sync_time: Duration::ZERO,
         };
         CONTEXT.with(|slot| *slot.borrow_mut() = Some(context));
         Simulation
@@ -148,6 +152,11 @@ pub fn wall_millis() -> i64 {
 /// The time that it takes to read or write a small file.
 pub async fn disk_time() {
     tokio::time::sleep(Duration::from_micros(500 + below(2_000))).await;
+}
+
+/// The time that the environment's disk needs to make a change durable.
+pub fn sync_time() -> Duration {
+    with(|context| context.sync_time).unwrap_or_default()
 }
 
 /// Opens the simulated database at `path`. `None` if no simulation is running.

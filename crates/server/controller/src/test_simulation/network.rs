@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, stream};
-use klamm_transport::channel::CONNECT_TIMEOUT;
 use klamm_transport::{Dialer, Network, Socket};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
@@ -151,8 +150,7 @@ impl Network for Simulated {
         Box::pin(async move {
             DIALS.set(DIALS.get() + 1);
             let host = uri.host().unwrap_or_default().to_owned();
-            let dialled = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect((host, PORT))).await;
-            let stream = dialled.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+            let stream = TcpStream::connect((host, PORT)).await?;
             Ok(Box::new(Connection::new(stream, send_buffer)?) as Box<dyn Socket>)
         })
     }

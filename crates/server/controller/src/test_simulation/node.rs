@@ -79,6 +79,7 @@ pub fn address(id: NodeId) -> String {
 pub async fn run(setup: Setup) -> turmoil::Result {
     let identity = NodeIdentity::new(setup.id, Incarnation::from_u128(super::number()), None);
     let config = ControllerConfig {
+        wall_clock: klamm_transport::WallClock::unchecked(),
         identity: identity.clone(),
         folder: setup.folder.clone(),
         voters: setup.founders.clone(),

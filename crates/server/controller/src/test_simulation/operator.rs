@@ -72,7 +72,9 @@ impl Client {
         join_all(changes.into_iter().map(|change| self.request(&client, change))).await;
         let write = registration(1_000 * self.number as i32, number(), "nowhere:1");
         loop {
-            let answer = client.submit(write.clone(), Duration::from_secs(1)).await;
+            let answer = client
+                .submit(write.clone(), Duration::from_secs(1) + super::sync_time() * 4)
+                .await;
             if answer.is_ok_and(|reply| reply.error_code == 0) {
                 self.history.borrow_mut().operator_is_done = true;
                 return Ok(());

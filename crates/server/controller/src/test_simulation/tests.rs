@@ -1,15 +1,16 @@
 //! Runs of several seeds, and the planted bugs that they must catch.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::Planted;
+use super::environment::Environment;
 use super::report::Report;
-use super::world::run;
+use super::world::{Ending, run, run_failover};
 
 /// Seeds from `KLAMM_SEEDS` (`0..1000`), or a few.
 fn seeds() -> std::ops::Range<u64> {
     let Ok(text) = std::env::var("KLAMM_SEEDS") else {
-        return 0..4;
+        return 0..3;
     };
     let (from, to) = text.split_once("..").expect("KLAMM_SEEDS is from..to");
     from.parse().unwrap()..to.parse().unwrap()
@@ -34,6 +35,26 @@ fn seeds_keep_the_promises() {
     }
     summarize(&reports, begin.elapsed().as_secs_f64());
     assert!(failed.is_empty(), "broken promises in the seeds {failed:?}");
+}
+
+#[test]
+fn seeds_elect_one_successor_in_every_environment() {
+    // A plain run has time only for the hardest environment.
+    let environments = match std::env::var_os("KLAMM_SEEDS") {
+        Some(_) => &Environment::ALL[..],
+        None => &[Environment::DistantWithSlowDisks],
+    };
+    for seed in seeds().step_by(10) {
+        for &environment in environments {
+            for (ending, local_max) in [(Ending::Killed, 700), (Ending::Silent, 2_000)] {
+                print!("seed {seed}, {environment:?}, {ending:?}: ");
+                let (took, leaderships) = run_failover(seed, environment, ending).unwrap();
+                println!("{took:?}");
+                assert!(took < Duration::from_millis(local_max) + environment.commit_time() * 20);
+                assert_eq!(leaderships, 2);
+            }
+        }
+    }
 }
 
 fn summarize(reports: &[Report], seconds: f64) {

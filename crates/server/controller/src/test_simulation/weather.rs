@@ -136,7 +136,7 @@ impl World {
         self.weather.slow.insert(id, until);
     }
 
-    fn leader(&self) -> Option<NodeId> {
+    pub fn leader(&self) -> Option<NodeId> {
         let mut nodes = self.nodes.iter();
         let found = nodes.find(|(_, setup)| {
             let observed = setup.observed.borrow();

@@ -11,12 +11,13 @@ use tempfile::TempDir;
 use turmoil::Sim;
 
 use super::clients::{Client, History};
+use super::environment::Environment;
 use super::judge::Judge;
 use super::node::{self, Setup, address, name};
 use super::plan::Plan;
 use super::report::{Failure, Report, Timeline, Watchdog};
 use super::weather::{Links, Weather};
-use super::{Planted, Simulation, network};
+use super::{Loss, Planted, Simulation, network};
 use crate::Timing;
 
 const CLIENTS: u32 = 3;
@@ -25,6 +26,8 @@ const TICK_MS: u64 = 2;
 /// How long the founding may take, and how long the cluster may take to recover after the faults.
 const FOUNDING_MS: u64 = 10_000;
 pub const HEALING_MS: u64 = 20_000;
+/// Each of these limits grows by the time of this many commits in the run's environment.
+const COMMITS_PER_WAIT: u64 = 30;
 /// The most connections that all hosts together may attempt in a second: far more than nodes without an answer do.
 const DIALS_MAX: u64 = 3_000;
 /// Writes that must be acknowledged after the faults.
@@ -36,12 +39,35 @@ pub fn run(seed: u64, planted: Option<Planted>) -> Result<Report, Failure> {
     let timeline = Timeline::default();
     let plan = Plan::draw();
     let mut world = World::new(seed, &plan, timeline.clone());
+    // The ambushes for the planted bugs are timed for a local network.
+    world.enter(planted.map_or(Environment::of_seed(seed), |_| Environment::OneRack));
     let result = world.live(&plan);
     result.map_err(|broken| Failure {
         seed,
         broken,
         timeline: timeline.lines(),
     })
+}
+
+/// How a leader fails.
+#[derive(Clone, Copy, Debug)]
+pub enum Ending {
+    Killed,
+    Silent,
+}
+
+/// Founds a quorum of three, and lets its leader fail. Returns the time of the failover, and the number of leaderships.
+pub fn run_failover(seed: u64, environment: Environment, ending: Ending) -> Result<(Duration, usize), String> {
+    let _simulation = Simulation::begin(seed, None);
+    let plan = Plan {
+        founders: 3,
+        joining: 0,
+        voters_min: 3,
+        ..Plan::draw()
+    };
+    let mut world = World::new(seed, &plan, Timeline::default());
+    world.enter(environment);
+    Ok((world.fail_over(ending)?, world.judge.leaderships()))
 }
 
 pub struct World {
@@ -53,6 +79,7 @@ pub struct World {
     pub at_ms: u64,
     pub weather: Weather,
     pub history: Rc<RefCell<History>>,
+    environment: Environment,
     stopping: Rc<Cell<bool>>,
     judge: Judge,
     watchdog: Watchdog,
@@ -103,6 +130,7 @@ impl World {
             at_ms: 0,
             weather: Weather::default(),
             history: Rc::new(RefCell::new(history)),
+            environment: Environment::OneRack,
             stopping: Rc::default(),
             judge: Judge::new(timeline.clone()),
             watchdog: Watchdog::begin(seed, timeline.clone()),
@@ -114,6 +142,41 @@ impl World {
         }
         world.add_clients(&founders, plan.voters_min);
         world
+    }
+
+    fn enter(&mut self, environment: Environment) {
+        self.timeline.say(format!("{environment:?}"));
+        environment.apply(&self.sim, &self.links.nodes);
+        self.environment = environment;
+    }
+
+    /// Kills the leader or cuts it off, and waits for its successor's first write. Returns the time until then.
+    fn fail_over(&mut self, ending: Ending) -> Result<Duration, String> {
+        self.until_written(WRITES_AFTER)?;
+        let old = self.leader().ok_or("no controller is active")?;
+        let began = self.at_ms;
+        match ending {
+            Ending::Killed => self.crash(old, HEALING_MS, Loss::All),
+            Ending::Silent => {
+                for other in self.nodes.keys().filter(|other| **other != old) {
+                    self.sim.hold(name(old), name(*other));
+                }
+            }
+        }
+        self.until(HEALING_MS, "no successor", |world| {
+            world.leader().is_some_and(|leader| leader != old)
+        })?;
+        self.until_written(1)?;
+        let took = Duration::from_millis(self.at_ms - began);
+        self.until_written(WRITES_AFTER)?;
+        Ok(took)
+    }
+
+    fn until_written(&mut self, writes: u64) -> Result<(), String> {
+        let enough = self.history.borrow().writes_acknowledged + writes;
+        self.until(HEALING_MS, "no progress", |world| {
+            world.history.borrow().writes_acknowledged >= enough
+        })
     }
 
     fn add_clients(&mut self, controllers: &BTreeMap<NodeId, String>, voters_min: usize) {
@@ -148,10 +211,7 @@ impl World {
         }
         self.heal();
         let healed = self.at_ms;
-        let enough = self.history.borrow().writes_acknowledged + WRITES_AFTER;
-        self.until(HEALING_MS, "no progress after the faults", |world| {
-            world.history.borrow().writes_acknowledged >= enough
-        })?;
+        self.until_written(WRITES_AFTER)?;
         self.stopping.set(true);
         self.until(HEALING_MS, "the controllers do not come to agree", World::is_whole)?;
         let healed_in_ms = self.at_ms - healed;
@@ -183,6 +243,7 @@ impl World {
     }
 
     pub fn until(&mut self, limit_ms: u64, or: &str, reached: impl Fn(&World) -> bool) -> Result<(), String> {
+        let limit_ms = limit_ms + COMMITS_PER_WAIT * self.environment.commit_time().as_millis() as u64;
         let until = self.at_ms + limit_ms;
         while !reached(self) {
             if self.at_ms > until {

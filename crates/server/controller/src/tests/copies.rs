@@ -208,7 +208,7 @@ fn a_stranger_cannot_tell_of_a_stores_age() {
         };
         let address = &cluster.addresses[&NodeId(1)];
         let telling = async {
-            client(Dialer::default().lazy_plain(address).unwrap())
+            client(Dialer::default().lazy(NodeId(1), address).unwrap())
                 .hello(hello)
                 .await
         };

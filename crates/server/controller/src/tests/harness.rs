@@ -159,6 +159,7 @@ impl Cluster {
         let node = self.nodes.get_mut(&id).unwrap();
         let identity = NodeIdentity::new(id, Incarnation::from_u128(rand::random()), cluster_id);
         let config = ControllerConfig {
+            wall_clock: klamm_transport::WallClock::unchecked(),
             identity: identity.clone(),
             folder: node.folder.path().to_owned(),
             voters,

@@ -94,7 +94,7 @@ fn a_store_joins_only_with_a_program_that_knows_the_level() {
         };
         let address = &cluster.addresses[&NodeId(1)];
         cluster.runtime.block_on(async {
-            client(Dialer::default().lazy_plain(address).unwrap())
+            client(Dialer::default().lazy(NodeId(1), address).unwrap())
                 .join(request)
                 .await
         })

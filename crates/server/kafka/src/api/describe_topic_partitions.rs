@@ -7,11 +7,11 @@ use klamm_metadata::Image;
 use klamm_metadata::access::Operation;
 use klamm_metadata::config::is_internal_topic;
 use klamm_metadata::image::{PartitionState, Topic};
-use klamm_types::{ErrorCode, validate_topic_name};
+use klamm_types::{ErrorCode, PartitionId, validate_topic_name};
 use klamm_wire::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 use klamm_wire::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponse, DescribeTopicPartitionsResponsePartition,
-    DescribeTopicPartitionsResponseTopic,
+    DescribeTopicPartitionsResponseTopic, WriteObstacle,
 };
 
 use crate::access::{Access, Resource};
@@ -40,6 +40,7 @@ pub(crate) fn answer(client: &Client, request: &Request) -> Answer {
         left: limit.min(client.shared.settings.describe_partitions_max).max(1),
         topics: Vec::new(),
         next: None,
+        obstacles: asked.include_write_obstacles.then(Vec::new),
     };
     let (from, first) = match &asked.cursor {
         Some(cursor) => (cursor.topic_name, usize::try_from(cursor.partition_index).unwrap_or(0)),
@@ -70,8 +71,19 @@ pub(crate) fn answer(client: &Client, request: &Request) -> Answer {
         topic_name,
         partition_index,
     });
+    let obstacles = pager
+        .obstacles
+        .iter()
+        .flatten()
+        .map(|(topic_name, partition, obstacle)| WriteObstacle {
+            topic_name,
+            partition_index: partition.0,
+            cause: &obstacle.cause,
+            advice: &obstacle.advice,
+        });
     request.answer(&DescribeTopicPartitionsResponse {
         topics: pager.topics,
+        write_obstacles: obstacles.collect(),
         next_cursor,
         ..Default::default()
     })
@@ -106,6 +118,8 @@ struct Pager<'a> {
     topics: Vec<DescribeTopicPartitionsResponseTopic<'a>>,
     /// Where the next page starts.
     next: Option<(&'a str, i32)>,
+    /// `None` unless the client has asked for them.
+    obstacles: Option<Vec<(&'a str, PartitionId, klamm_metadata::image::WriteObstacle)>>,
 }
 
 impl<'a> Pager<'a> {
@@ -140,6 +154,10 @@ impl<'a> Pager<'a> {
     fn topic(&mut self, topic: &'a Topic, first: usize) {
         let states = topic.partitions.iter().enumerate().skip(first).take(self.left);
         let described: Vec<_> = states.map(|(index, state)| self.partition(index, state)).collect();
+        if let Some(obstacles) = &mut self.obstacles {
+            let numbers = described.iter().map(|one| PartitionId(one.partition_index));
+            obstacles.extend(numbers.filter_map(|id| Some((&*topic.name, id, self.image.write_obstacle(topic, id)?))));
+        }
         let end = first + described.len();
         self.left -= described.len();
         if end < topic.partitions.len() {

@@ -36,6 +36,10 @@ const REPLICA_STATE_FROM: i16 = 15;
 /// Sessions of more partitions reserve memory while a request is answered, as a request that lists them all would.
 const SMALL_SESSION: usize = 2048;
 const BYTES_PER_PARTITION: usize = 512;
+/// A fetch of more partitions reserves memory for them, because every connection may have a fetch waiting.
+const SMALL_FETCH: usize = 128;
+/// While that memory is scarce, its holders wait at most this long for records, so that other requests get their turn.
+const SCARCE_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The fields of the request that apply to all its partitions.
 struct Limits {
@@ -55,7 +59,7 @@ pub(crate) async fn answer(client: &Client, request: &Request) -> Answer {
         Ok(opened) => opened,
         Err(code) => return refuse_session(request, code),
     };
-    let Some(limits) = limits(client, &fetch) else {
+    let Some(mut limits) = limits(client, &fetch) else {
         return refuse(request, &fetch, ErrorCode::UnknownServerError);
     };
     let unlisted = if matches!(context, Context::Incremental { .. }) {
@@ -66,6 +70,12 @@ pub(crate) async fn answer(client: &Client, request: &Request) -> Answer {
     let Ok(_memory) = reserve_for_session(client, unlisted).await else {
         return refuse_session(request, ErrorCode::FetchSessionIdNotFound);
     };
+    if asked.len() > SMALL_FETCH && unlisted <= SMALL_SESSION {
+        request.entry_memory.reserve(asked.len()).await?;
+        if client.shared.entry_budget.is_scarce() {
+            limits.max_wait = limits.max_wait.min(SCARCE_WAIT_MAX);
+        }
+    }
     let (mut parts, wanted) = resolve(client, request.version, &fetch, &asked);
     let any_refused = parts.iter().any(|part| part.partition.is_none());
     let fetched = client
@@ -79,6 +89,7 @@ pub(crate) async fn answer(client: &Client, request: &Request) -> Answer {
             isolation: limits.isolation,
             followers: follower_reads(request.version, fetch.rack_id),
             nearby: brokers::in_rack(client, fetch.rack_id),
+            memory: client.response_memory.clone(),
         })
         .await;
     let mut fetched = fetched.into_iter();
@@ -185,11 +196,15 @@ fn limits(client: &Client, fetch: &FetchRequest<'_>) -> Option<Limits> {
     let max_wait = Duration::from_millis(u64::try_from(fetch.max_wait_ms).unwrap_or(0));
     let quota_bytes = client.account.get().and_then(|account| account.fetch_bytes_max());
     let quota_bytes = quota_bytes.unwrap_or(usize::MAX);
+    let min_bytes_max = client.shared.responses.min_bytes_max().min(settings.fetch_bytes_max);
     Some(Limits {
         isolation,
         // A longer wait could look like an idle connection.
         max_wait: max_wait.min(client.idle_max / 2),
-        min_bytes: usize::try_from(fetch.min_bytes).unwrap_or(0).min(quota_bytes),
+        min_bytes: usize::try_from(fetch.min_bytes)
+            .unwrap_or(0)
+            .min(min_bytes_max)
+            .min(quota_bytes),
         max_bytes: usize::try_from(fetch.max_bytes)
             .unwrap_or(0)
             .min(settings.fetch_bytes_max)

@@ -16,7 +16,7 @@ use klamm_metadata::image::{PartitionState, Topic};
 use klamm_metadata_records::requests::{CreatableTopic, CreateTopicsRequest, controller_reply, controller_request};
 use klamm_types::{ErrorCode, Uuid, validate_topic_name};
 use klamm_wire::DescribeClusterRequest;
-use klamm_wire::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
+use klamm_wire::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse, DescribedClock};
 use klamm_wire::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use klamm_wire::metadata_response::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -335,6 +335,19 @@ const FENCED_FROM: i16 = 2;
 const ENDPOINT_BROKERS: i8 = 1;
 const ENDPOINT_CONTROLLERS: i8 = 2;
 
+fn clocks(client: &Client) -> Vec<DescribedClock> {
+    if client.access().check(Operation::Describe, Resource::Cluster).is_err() {
+        return Vec::new();
+    }
+    let described = client.local_node().clocks().into_iter().map(|clock| DescribedClock {
+        node_id: clock.node.0,
+        has_majority: clock.skew_ms.is_some(),
+        skew_ms: clock.skew_ms.unwrap_or(0),
+        pauses_expiry: clock.pauses_expiry,
+    });
+    described.collect()
+}
+
 pub(crate) fn describe_cluster(client: &Client, request: &Request) -> Answer {
     let body = request.body();
     let asked: DescribeClusterRequest = request.decode(&body)?;
@@ -368,6 +381,7 @@ pub(crate) fn describe_cluster(client: &Client, request: &Request) -> Answer {
         cluster_id: &cluster_id,
         controller_id,
         brokers: listed.collect(),
+        clocks: if asked.wants_clocks { clocks(client) } else { Vec::new() },
         cluster_authorized_operations: cluster_operations(
             &client.access(),
             asked.include_cluster_authorized_operations,

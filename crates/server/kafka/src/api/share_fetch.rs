@@ -118,6 +118,7 @@ async fn perform_fetch(client: &Client, asked: ShareFetchRequest<'_>) -> Result<
     });
     let mut parts: Vec<SharePart> = parts.collect();
     parts.extend(without_fetch(listed));
+    let limits = wait_for_memory(client, &parts, limits).await;
     let mut results = perform_within_quota(client, &header, parts, limits).await;
     refuse_withdrawn(client, &header.key, &mut results);
     let outcomes: Vec<_> = results
@@ -158,6 +159,18 @@ async fn perform_acknowledge(client: &Client, asked: ShareAcknowledgeRequest<'_>
         }
     }
     Ok(perform(client, &header, without_fetch(listed).collect(), ShareLimits::NONE).await)
+}
+
+/// Waits for the memory that the connection's previous fetch has lacked, unless that would delay acknowledgements.
+async fn wait_for_memory(client: &Client, parts: &[SharePart], mut limits: ShareLimits) -> ShareLimits {
+    if let Some(bytes) = client.response_memory.take_refusal()
+        && parts.iter().all(|part| part.acknowledgements.is_empty())
+    {
+        Box::pin(client.response_memory.wait_for(bytes, limits.max_wait)).await;
+        // The memory must not stay reserved for long if other members have taken the records.
+        limits.max_wait = limits.max_wait.min(WITHHELD_WAIT_MAX);
+    }
+    limits
 }
 
 /// Acquires nothing while the client is over its quota, but always applies the acknowledgements at once.
@@ -219,6 +232,7 @@ async fn perform(
         member,
         partitions,
         limits,
+        memory: client.response_memory.clone(),
     });
     if header.epoch == CLOSING_EPOCH {
         // The acknowledgements are already queued, so they apply before the locks are released.

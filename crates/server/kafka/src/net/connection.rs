@@ -22,6 +22,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use klamm_broker::connection_limit::ConnectionPermit;
+use klamm_broker::memory::{Hold, Priority};
 use klamm_security::sasl::token::TOKEN_BYTES_MAX;
 use klamm_wire::ApiKey;
 use tokio::time::{Instant, Sleep};
@@ -31,12 +32,12 @@ use crate::context::Client;
 use crate::dispatch;
 use crate::quotas::{self, Account};
 
+use super::closed::{Closed, LOGIN_MAX};
 use super::faults::Watched;
 use super::frame::{Filled, FrameReader, ReadError};
-use super::memory::{Exhausted, Hold};
 use super::outgoing::{Outgoing, WriteError};
 use super::request::{Answer, Reply, Request, RequestError, Served, Started};
-use super::transport::{HandshakeError, Transport};
+use super::transport::Transport;
 
 /// Bytes that may be read ahead while the next request cannot start yet: enough to notice that the peer has closed.
 const READ_AHEAD_BYTES: usize = 4096;
@@ -44,49 +45,15 @@ const READ_AHEAD_BYTES: usize = 4096;
 const QUOTA_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The largest request before the login. With its length it fits into a buffer that takes no memory from others.
 const LOGIN_BYTES_MAX: usize = 4092;
-/// How long a client may take to log in, however much it sends meanwhile.
-const LOGIN_MAX: Duration = Duration::from_secs(30);
-
-/// Why a connection ended.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Closed {
-    #[error("closed by the peer")]
-    ByPeer,
-    #[error("idle for too long")]
-    Idle,
-    #[error("the peer stopped sending in the middle of a request")]
-    Stalled,
-    #[error("the node is stopping")]
-    Stopping,
-    #[error("the address has exceeded its connection_creation_rate")]
-    OverQuota,
-    #[error("throttled connections already hold a quarter of request_memory_bytes_max")]
-    PausedMemory,
-    #[error("the client has not logged in within {LOGIN_MAX:?}")]
-    NotLoggedIn,
-    #[error("the login was refused")]
-    LoginRefused,
-    #[error(transparent)]
-    Handshake(#[from] HandshakeError),
-    #[error(transparent)]
-    Read(#[from] ReadError),
-    #[error(transparent)]
-    Write(#[from] WriteError),
-    #[error(transparent)]
-    Request(#[from] RequestError),
-}
-
-impl From<Exhausted> for Closed {
-    fn from(exhausted: Exhausted) -> Self {
-        Closed::Read(ReadError::Memory(exhausted))
-    }
-}
+/// A full node closes the connections that have sent nothing this long after they were opened.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// What the connection waits for.
 enum Event {
     Answered(Answer),
     Filled(Result<Filled, ReadError>),
     Timer,
+    Crowded,
     Stop,
 }
 
@@ -114,6 +81,8 @@ pub(crate) struct Connection {
     /// Why no more requests are read: the connection closes once everything in flight has been answered.
     ending: Option<Closed>,
     last_active: Instant,
+    /// When the connection was opened. `None` once a request has arrived.
+    silent_since: Option<Instant>,
     /// Until when the client must have logged in. `None` once it has.
     login_until: Option<Instant>,
     /// Lets the client send a token of more than `LOGIN_BYTES_MAX`, until it has logged in.
@@ -140,6 +109,7 @@ impl Connection {
             paused_memory: None,
             ending: None,
             last_active: Instant::now(),
+            silent_since: Some(Instant::now()),
             login_until,
             token_permit: None,
         }
@@ -191,6 +161,10 @@ impl Connection {
                 Event::Filled(Err(error)) => self.ending = Some(error.into()),
                 Event::Timer if self.paused_until.is_some() => self.refresh_quotas(),
                 Event::Timer => self.check_patience(timer.as_mut())?,
+                Event::Crowded if self.silent_since.is_some_and(|since| since.elapsed() >= SILENCE_MAX) => {
+                    return Err(Closed::Silent);
+                }
+                Event::Crowded => {}
                 Event::Stop => return Err(self.stop().await),
             }
         }
@@ -237,6 +211,7 @@ impl Connection {
             Some(answer) = self.in_flight.next(), if !self.in_flight.is_empty() => Event::Answered(answer),
             filled = self.reader.fill(&mut self.stream), if may_read => Event::Filled(filled),
             () = timer => Event::Timer,
+            () = self.client.shared.crowded.notified(), if self.silent_since.is_some() => Event::Crowded,
             () = stop => Event::Stop,
         }
     }
@@ -288,6 +263,7 @@ impl Connection {
         let Some(frame) = self.reader.next_frame()? else {
             return Ok(None);
         };
+        self.silent_since = None;
         self.client.shared.metrics.received_bytes.add(frame.bytes.len() as u64);
         if self.client.session.awaits_raw_message() {
             self.alone = Some(ApiKey::SaslAuthenticate);
@@ -300,6 +276,7 @@ impl Connection {
             .session
             .admits(request.key, self.last_active.into_std())
             .map_err(RequestError::from)?;
+        request.entries_max = self.client.shared.settings.request_entries_max;
         request.account = Account::for_request(&self.client, request.key, request.client_id());
         if request.key == ApiKey::Produce && !self.update_pause() {
             self.start_produce(request).await?;
@@ -346,6 +323,7 @@ impl Connection {
 
     /// Sends a response, together with the following ones that are ready.
     async fn send(&mut self, answer: Answer) -> Result<(), Closed> {
+        let is_fetch = matches!(self.alone, Some(ApiKey::Fetch | ApiKey::ShareFetch));
         let mut next = Some(answer);
         while let Some(answer) = next {
             self.alone = None;
@@ -361,6 +339,13 @@ impl Connection {
             next = ready(&mut self.in_flight).await;
         }
         self.flush().await?;
+        if is_fetch {
+            // A request that has already arrived does not show that the client has read this response.
+            let is_pipelined = self.reader.buffered() > 0;
+            self.client
+                .response_memory
+                .finish(if is_pipelined { Priority::Low } else { Priority::High });
+        }
         self.last_active = Instant::now();
         if self.client.session.is_refused() {
             return Err(Closed::LoginRefused);
@@ -395,7 +380,15 @@ impl Connection {
     async fn flush(&mut self) -> Result<(), WriteError> {
         let idle_max = self.client.idle_max;
         let patience = self.login_until.map_or(idle_max, |_| LOGIN_MAX.min(idle_max));
-        self.outgoing.send(&mut self.stream, patience).await
+        if self.outgoing.send_now(&mut self.stream)? {
+            return Ok(());
+        }
+        let memory = &self.client.shared.responses;
+        Box::pin(
+            self.outgoing
+                .send_within(&mut self.stream, patience, memory, &self.client.response_memory),
+        )
+        .await
     }
 
     /// The peer sends no more requests. A waiting Fetch is dropped; a Produce is still performed.

@@ -5,9 +5,8 @@
 //! other, and requests with few entries never use it.
 
 use bytes::Bytes;
+use klamm_broker::memory::{Budget, Exhausted, Hold};
 use parking_lot::Mutex;
-
-use super::memory::{Budget, Exhausted, Hold};
 
 /// A request with at most this many entries needs no reservation.
 const FREE_ENTRIES: usize = 1024;
@@ -41,7 +40,11 @@ impl EntryMemory {
         hold.is_some()
     }
 
+    /// Waits for the memory, unless the request already has its reservation.
     pub async fn reserve(&self, entries: usize) -> Result<(), Exhausted> {
+        if self.hold.lock().is_some() {
+            return Ok(());
+        }
         let mut hold = self.budget.hold();
         hold.grow_to(self.cost(entries)).await?;
         *self.hold.lock() = Some(hold);

@@ -6,10 +6,10 @@
 use std::future::poll_fn;
 
 use bytes::{Buf, Bytes, BytesMut};
+use klamm_broker::memory::{Budget, Exhausted, Hold};
 use tokio::io::AsyncRead;
 use tokio::net::TcpStream;
 
-use super::memory::{Budget, Exhausted, Hold};
 use super::transport::{Transport, poll_read};
 
 const LENGTH_BYTES: usize = 4;
@@ -203,8 +203,9 @@ impl FrameReader {
         let have = self.buffer.len();
         // Slightly more than the last frame, because the sizes of a producer's frames vary a little.
         let usual = (self.last_frame_bytes + self.last_frame_bytes / 8).max(FREE_BYTES);
-        let wanted = match self.announced()? {
-            None if usual > GUESSED_BYTES_MAX => FREE_BYTES,
+        let announced = self.announced()?;
+        let wanted = match announced {
+            None if usual > GUESSED_BYTES_MAX || self.budget.is_scarce() => FREE_BYTES,
             None => usual,
             Some(length) => {
                 let missing = (LENGTH_BYTES + length).saturating_sub(have).max(1);
@@ -214,7 +215,10 @@ impl FrameReader {
         if self.buffer.capacity() - have >= wanted.min(ROOM_BYTES_MIN) {
             return Ok(());
         }
-        self.hold.grow_to((have + wanted).saturating_sub(FREE_BYTES)).await?;
+        // If parts of frames filled the budget, none of the frames could be completed.
+        let whole = announced.filter(|_| self.budget.is_scarce());
+        let reserved = whole.map_or(0, |length| LENGTH_BYTES + length).max(have + wanted);
+        self.hold.grow_to(reserved.saturating_sub(FREE_BYTES)).await?;
         self.buffer.reserve(wanted);
         self.allocated = self.buffer.capacity();
         Ok(())

@@ -6,14 +6,22 @@ use std::io::IoSlice;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use futures_util::FutureExt as _;
+use klamm_broker::memory::{Lease, Priority, ResponseMemory};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::transport::Transport;
 
 /// Chunks per system call. Linux allows 1024, but few responses have more than a dozen.
 const SLICES_MAX: usize = 64;
+/// How often a response that waits for its client checks whether other clients need its memory.
+const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// A response has stalled if its client reads less than this between two checks.
+const PROGRESS_BYTES_MIN: usize = 16 << 10;
+/// A response that has stalled for this long also gives way to connections with a low priority.
+const LONG_STALL: Duration = Duration::from_secs(10);
 
 /// Why sending a response failed.
 #[derive(Debug, thiserror::Error)]
@@ -22,21 +30,76 @@ pub(crate) enum WriteError {
     Io(#[from] std::io::Error),
     #[error("the peer read nothing for {0:?}")]
     Stalled(Duration),
+    #[error("the peer is not reading its response, and response_memory_bytes_max is used up")]
+    NoMemory,
 }
 
 /// Data that is still to be sent, in order.
 #[derive(Debug, Default)]
 pub(crate) struct Outgoing {
     chunks: VecDeque<Bytes>,
+    /// The size of the queued responses, including the parts that have been sent.
+    queued_bytes: usize,
 }
 
 impl Outgoing {
     /// Queues one whole response.
     pub fn push(&mut self, chunks: Vec<Bytes>) {
+        self.queued_bytes += chunks.iter().map(Bytes::len).sum::<usize>();
         self.chunks.extend(chunks.into_iter().filter(|chunk| !chunk.is_empty()));
     }
 
-    /// Sends everything. Gives up if the peer reads nothing for as long as `patience`.
+    /// Sends as much as the socket takes at once, and returns whether that was everything.
+    pub fn send_now(&mut self, stream: &mut Transport) -> Result<bool, WriteError> {
+        Ok(self.send(stream, CHECK_INTERVAL).now_or_never().transpose()?.is_some())
+    }
+
+    /// Like [`Outgoing::send`], but counts the responses against `memory`, and gives up if they stall while other
+    /// clients lack memory.
+    pub async fn send_within(
+        &mut self,
+        stream: &mut Transport,
+        patience: Duration,
+        memory: &ResponseMemory,
+        lease: &Lease,
+    ) -> Result<(), WriteError> {
+        let _hold = memory.cover(lease, self.queued_bytes).ok_or(WriteError::NoMemory)?;
+        let mut read_at = Instant::now();
+        let mut progressed_at = read_at;
+        let mut is_copied = false;
+        loop {
+            let unsent = self.unsent_bytes();
+            let [low, high] = [Priority::Low, Priority::High].map(|priority| memory.shortages(priority));
+            if let Ok(sent) = timeout(CHECK_INTERVAL, self.send(stream, patience)).await {
+                return sent;
+            }
+            let sent = unsent - self.unsent_bytes();
+            if sent > 0 {
+                read_at = Instant::now();
+            } else if read_at.elapsed() >= patience {
+                return Err(WriteError::Stalled(patience));
+            }
+            if sent >= PROGRESS_BYTES_MIN {
+                progressed_at = Instant::now();
+            } else if memory.shortages(Priority::High) > high
+                || (memory.shortages(Priority::Low) > low && progressed_at.elapsed() >= LONG_STALL)
+            {
+                return Err(WriteError::NoMemory);
+            }
+            // A chunk may keep a much larger buffer, such as a block that the cache of tiered records has dropped.
+            if !std::mem::replace(&mut is_copied, true) {
+                for chunk in &mut self.chunks {
+                    *chunk = Bytes::copy_from_slice(chunk);
+                }
+            }
+        }
+    }
+
+    fn unsent_bytes(&self) -> usize {
+        self.chunks.iter().map(Bytes::len).sum()
+    }
+
+    /// Sends everything. Gives up if the peer reads nothing for as long as `patience`. Cancel safe.
     pub async fn send(&mut self, stream: &mut Transport, patience: Duration) -> Result<(), WriteError> {
         match stream {
             Transport::Plain(stream) => self.send_plain(stream, patience).await?,
@@ -44,7 +107,7 @@ impl Outgoing {
             Transport::Node(stream) => Box::pin(self.send_to(stream, patience)).await?,
         }
         // Release the queue's memory, because the connection may be idle from now on.
-        self.chunks = VecDeque::new();
+        *self = Outgoing::default();
         Ok(())
     }
 
@@ -132,6 +195,22 @@ mod tests {
         client.read_to_end(&mut received).await.unwrap();
         sender.await.unwrap();
         assert!(received == expected);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stalled_response_is_dropped_only_when_another_client_needs_its_memory() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let mut server = Transport::Plain(listener.accept().await.unwrap().0);
+        let memory = ResponseMemory::new(64 << 20);
+        let [stalled, other] = [(); 2].map(|()| memory.lease());
+        assert!(stalled.take(30 << 20));
+        let mut outgoing = Outgoing::default();
+        outgoing.push(vec![Bytes::from(vec![0; 30 << 20])]);
+        let mut sending = Box::pin(outgoing.send_within(&mut server, Duration::from_secs(600), &memory, &stalled));
+        assert!(timeout(Duration::from_secs(100), &mut sending).await.is_err());
+        assert!(!other.take(30 << 20));
+        assert!(matches!(sending.await, Err(WriteError::NoMemory)));
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
+use klamm_broker::memory::{Budget, Exhausted, Hold};
 use klamm_wire::{ApiKey, Decode, DecodeError, EncodeError, Reader, RequestHeader, Response};
 
 use crate::advertised;
@@ -12,7 +13,6 @@ use crate::quotas::Account;
 use crate::session::NotAdmitted;
 
 use super::entries::EntryMemory;
-use super::memory::{Budget, Exhausted, Hold};
 
 /// Requests other than Produce take more memory decoded than encoded. Above this size, the budget accounts for that.
 const PLAIN_REQUEST_BYTES: usize = 64 * 1024;
@@ -31,6 +31,7 @@ pub(crate) struct Request {
     /// `None` if the request is not subject to quotas.
     pub account: Option<Arc<Account>>,
     pub entry_memory: EntryMemory,
+    pub entries_max: usize,
 }
 
 /// Why a connection is closed instead of sending a response. Kafka has no general error response.
@@ -51,6 +52,8 @@ pub(crate) enum RequestError {
     },
     #[error("the request names too many partitions")]
     TooManyPartitions,
+    #[error("the request's {entries} entries are too many for this node's memory limit")]
+    TooManyEntries { entries: usize },
     /// The caller reserves the memory and then decodes the request again.
     #[error("no memory is reserved for the request's {entries} entries")]
     NeedsMemory { entries: usize },
@@ -137,6 +140,7 @@ impl Request {
                 hold,
                 account: None,
                 entry_memory,
+                entries_max: usize::MAX,
             };
             return Ok((request, Served::UnknownApiVersions));
         }
@@ -167,6 +171,7 @@ impl Request {
                 hold,
                 account: None,
                 entry_memory,
+                entries_max: usize::MAX,
             },
             Served::Yes,
         ))
@@ -218,6 +223,9 @@ impl Request {
             source,
         })?;
         let entries = reader.elements_read();
+        if entries > self.entries_max {
+            return Err(RequestError::TooManyEntries { entries });
+        }
         match self.entry_memory.try_reserve(entries) {
             true => Ok(message),
             false => Err(RequestError::NeedsMemory { entries }),

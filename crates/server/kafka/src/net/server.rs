@@ -12,9 +12,7 @@ use klamm_broker::data_threads::DataThreads;
 use klamm_broker::grpc::kafka::{ByteStream, KafkaServer, Requester};
 use klamm_security::tls::TlsError;
 use klamm_security::{Certificates, Principal};
-use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -26,18 +24,17 @@ use crate::metrics::Metrics;
 use crate::session::Session;
 use crate::settings::{ListenerSettings, Settings};
 
-use super::connection::{Closed, Connection};
+use super::closed::Closed;
+use super::connection::Connection;
 use super::listener::{Listener, distinct, shared_limit};
+use super::outgoing::WriteError;
+use super::socket::{limit_buffers, moved, prepare};
 use super::transport::Transport;
 
 /// Connections that the kernel completes before the broker accepts them.
 const BACKLOG: u32 = 1024;
 /// Pause after a failed accept. The usual cause is a lack of file descriptors, so an immediate retry would fail too.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
-/// Refused connections that each listener closes gracefully at the same time; further ones are dropped at once.
-const REFUSALS_MAX: usize = 256;
 
 /// Why the front end cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -164,13 +161,14 @@ impl Bound {
             tasks.spawn(stop.clone().run_until_cancelled_owned(keys.watch()));
         }
         let shared = Arc::new(Shared::new(backend, self.settings, self.metrics));
+        let refusals = Arc::new(Semaphore::new(shared.settings.refusals_max));
         let acceptor = |listener: Arc<Listener>| {
             Arc::new(Acceptor {
                 shared: shared.clone(),
                 limit: self.limit.clone(),
                 own_limit: ConnectionLimit::new(listener.limits.connections_max.unwrap_or(usize::MAX), usize::MAX),
                 listener,
-                refusals: Arc::new(Semaphore::new(REFUSALS_MAX)),
+                refusals: refusals.clone(),
                 stop: stop.clone(),
                 tasks: tasks.clone(),
                 threads: threads.clone(),
@@ -271,7 +269,10 @@ impl Acceptor {
         // The overrides spare clients inside nodes, so that the console can undo a limit that locks everyone out.
         match self.limit.take_with(address, &self.shared.overrides()) {
             Ok(shared) => Ok([own, shared]),
-            Err(Exceeded::Total) => Err("connections_max"),
+            Err(Exceeded::Total) => {
+                self.shared.crowded.notify_waiters();
+                Err("connections_max")
+            }
             Err(Exceeded::PerAddress) => Err("max_connections_per_ip or its override"),
         }
     }
@@ -292,7 +293,12 @@ impl Acceptor {
         let Ok((stream, local)) = prepare(&stream).and_then(|local| Ok((moved(stream, runtime)?, local))) else {
             return;
         };
-        self.shared.metrics.connections.add(1);
+        let metrics = &self.shared.metrics;
+        let open = metrics.connections.get().saturating_sub(metrics.closed.get());
+        if let Err(error) = limit_buffers(&stream, self.shared.settings.socket_memory_bytes_max, open) {
+            tracing::debug!(%peer, %error, "cannot limit a connection's buffers on this system");
+        }
+        metrics.connections.add(1);
         self.tasks
             .spawn_on(self.clone().serve(stream, Ends { local, peer }, permits), runtime);
     }
@@ -311,8 +317,10 @@ impl Acceptor {
         };
         self.log_close(ends.peer, &closed);
         // If writing a response failed, the peer will not read the remaining ones either.
-        if let Some(stream) = stream.filter(|_| !matches!(closed, Closed::Write(_))) {
-            stream.close().await;
+        match (stream, &closed) {
+            (Some(stream), Closed::Write(_) | Closed::Silent) => stream.reset(),
+            (Some(stream), _) => stream.close().await,
+            (None, _) => {}
         }
         drop(permits);
         self.shared.metrics.closed.add(1);
@@ -328,6 +336,7 @@ impl Acceptor {
             local: ends.local,
             peer: ends.peer,
             session,
+            response_memory: self.shared.responses.lease(),
             refused_batches: Default::default(),
             group_activity: Default::default(),
             share_connection: Default::default(),
@@ -393,6 +402,12 @@ impl Acceptor {
 
     fn log_close(&self, peer: SocketAddr, closed: &Closed) {
         match closed {
+            Closed::Silent | Closed::Write(WriteError::NoMemory) => {
+                self.shared.metrics.evicted.add(1);
+                if let Some(missed) = self.log.may_log() {
+                    tracing::warn!(listener = self.listener.name, %peer, reason = %closed, missed, "connection closed");
+                }
+            }
             Closed::ByPeer | Closed::Idle | Closed::OverQuota | Closed::Stopping | Closed::Write(_) => {
                 tracing::debug!(listener = self.listener.name, %peer, reason = %closed, "connection closed");
             }
@@ -459,24 +474,4 @@ async fn bind(listener: &ListenerSettings) -> Result<(TcpListener, SocketAddr), 
         address,
         source,
     })
-}
-
-/// Hands a connection to another thread. A socket is watched by the runtime in which it was created.
-fn moved(stream: TcpStream, runtime: &Handle) -> std::io::Result<TcpStream> {
-    if Handle::current().id() == runtime.id() {
-        return Ok(stream);
-    }
-    let stream = stream.into_std()?;
-    let _guard = runtime.enter();
-    TcpStream::from_std(stream)
-}
-
-/// Sets the options of a new connection and returns the local address at which it arrived.
-fn prepare(stream: &TcpStream) -> std::io::Result<SocketAddr> {
-    stream.set_nodelay(true)?;
-    let keepalive = TcpKeepalive::new()
-        .with_time(KEEPALIVE_IDLE)
-        .with_interval(KEEPALIVE_INTERVAL);
-    SockRef::from(stream).set_tcp_keepalive(&keepalive)?;
-    stream.local_addr()
 }

@@ -65,6 +65,17 @@ impl Transport {
         }
     }
 
+    /// Closes the connection, and frees the kernel's buffers at once.
+    pub fn reset(self) {
+        let stream = match self {
+            Transport::Plain(stream) => stream,
+            Transport::Tls(stream) => stream.into_inner().0.into_inner(),
+            Transport::Node(_) => return,
+        };
+        // If this fails, the kernel frees the buffers after its own timeout.
+        let _ = socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO));
+    }
+
     /// Sends what the kernel has kept, and closes the connection in order.
     pub async fn close(self) {
         let stream = match self {

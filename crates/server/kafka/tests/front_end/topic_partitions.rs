@@ -23,6 +23,7 @@ fn asked<'a>(names: &[&'a str], limit: i32, cursor: Option<(&'a str, i32)>) -> D
     DescribeTopicPartitionsRequest {
         topics: names.iter().map(|&name| TopicRequest { name }).collect(),
         response_partition_limit: limit,
+        include_write_obstacles: false,
         cursor: cursor.map(|(topic_name, partition_index)| Cursor {
             topic_name,
             partition_index,

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::{StreamExt, TryStreamExt, stream};
 use klamm_client::{Cluster, IsolationLevel, TopicPartition};
 use klamm_mirroring::promotion::{Observed, last_copied_epoch};
 use klamm_mirroring::topics::is_same_topic;
 use klamm_types::{ErrorCode, LeaderEpoch, Offset};
 
-use super::cluster::Offsets;
+use super::cluster::{CONCURRENCY, Offsets, Peer};
 use super::error::Error;
 use super::task::Round;
 
@@ -46,6 +47,14 @@ pub(super) async fn observe(round: &Round, names: &[String]) -> Result<Vec<Obser
         source.ends(&cluster, IsolationLevel::ReadCommitted),
         source.epoch_ends(&cluster, &epochs)
     );
+    let starts = source.starts(&cluster).await;
+    let mut emptied = Vec::new();
+    for (key, _) in &keys {
+        if starts.get(key)? >= copied.get(key)?.max(Offset(1)) {
+            emptied.push(open_transaction(local, key.clone()));
+        }
+    }
+    let hidden: BTreeMap<_, _> = stream::iter(emptied).buffered(CONCURRENCY).try_collect().await?;
     // The high watermarks are read last, which leaves producers the least time to write unnoticed.
     let ends = source.ends(&cluster, IsolationLevel::ReadUncommitted).await;
     let observed = |(key, stored): (TopicPartition, _)| {
@@ -53,6 +62,7 @@ pub(super) async fn observe(round: &Round, names: &[String]) -> Result<Vec<Obser
             copied: copied.get(&key)?,
             source_end: ends.get(&key)?,
             source_stable: stable.get(&key)?,
+            hidden_transaction: hidden.get(&key).copied().flatten(),
             epoch_end: match epochs.contains_key(&key) {
                 true => epoch_end(&cluster, &epoch_ends, &key)?,
                 false => None,
@@ -63,6 +73,15 @@ pub(super) async fn observe(round: &Round, names: &[String]) -> Result<Vec<Obser
         })
     };
     keys.into_iter().map(observed).collect()
+}
+
+async fn open_transaction(local: &Peer, key: TopicPartition) -> Result<(TopicPartition, Option<Offset>), Error> {
+    let admin = local.client.admin();
+    let producers = local.ask(admin.describe_producers(&key.topic, key.partition)).await?;
+    Ok((
+        key,
+        producers.iter().filter_map(|producer| producer.transaction_start).min(),
+    ))
 }
 
 /// `None` if the source cannot look epochs up. The copier then checks the log's history by other means.

@@ -115,7 +115,7 @@ settings! {
     /// The initial voters of the controller quorum, as ID@HOST:PORT with their gRPC addresses.
     controllers: Vec<ControllerAddress> = Vec::new(), "", "at least one", |list| !list.is_empty();
     /// The longest time that a controller waits for a silent active controller before it starts an election. A killed
-    /// process is detected at once. Use the same value on all controllers.
+    /// process is detected at once. Distance and slow disks extend the wait. Use the same value on all controllers.
     controller_quorum_fetch_timeout_ms: u64 = 800, "ms", "800 to 10000", |&ms| (800..=10_000).contains(&ms);
     /// Whether this node is the whole cluster. If true, it refuses a data directory whose metadata lists other nodes.
     /// A node started without any controllers sets this itself.
@@ -264,13 +264,16 @@ settings! {
     /// The size of a reserve file that is released when the disk fills up, so that writes in progress can finish.
     /// Capped at a fiftieth of the disk.
     disk_reserve_bytes: u64 = 32 << 20, "bytes", "0 or more", |_| true;
-    /// Threads for partitions and for client and replica connections. 0 means one per two cores, up to
-    /// four.
+    /// The memory limit from which the node derives its budgets. 0 means the lowest of the cgroup's limit, the physical
+    /// memory and half of an address space limit. Set it if the node shares that memory with other programs.
+    memory_bytes_max: usize = 0, "bytes", "0, or 134217728 or more", |&bytes| bytes == 0 || bytes >= 128 << 20;
+    /// Threads for partitions and for client and replica connections. 0 means one per two cores, up to 32, as far as
+    /// the limits on memory and open files allow.
     partition_threads: usize = 0, "threads", "0 to 64", |&count| count <= 64;
-    /// Threads that flush logs to disk.
-    flush_threads: usize = 4, "threads", "1 to 64", |&count| (1..=64).contains(&count);
-    /// The size of each data thread's journal, which makes small batches durable. Capped at 1/64 of the disk. With 0,
-    /// each partition's file is synced instead.
+    /// Threads that flush logs to disk. 0 means one per data thread, and at least four.
+    flush_threads: usize = 0, "threads", "0 to 64", |&count| count <= 64;
+    /// The size of each data thread's journal, which makes small batches durable. Capped at 1/64 of the disk, and at
+    /// 1/16 for all journals together. With 0, each partition's file is synced instead.
     journal_bytes: u64 = 128 << 20, "bytes", "0, or 1048576 or more", |&bytes| bytes == 0 || bytes >= 1 << 20;
     /// The maximum total rate at which this node's replicas catch up after downtime. 0 means no limit. A replica is not
     /// throttled if that would make it fall further behind.
@@ -280,17 +283,20 @@ settings! {
     /// The maximum rate at which compaction reads on this node, which also bounds its writes. New data is read twice. 0
     /// means no limit, which can stall producers for hundreds of milliseconds.
     compaction_bytes_per_second_max: u64 = 32 << 20, "bytes/s", "0, or 1048576 or more", |&rate| rate == 0 || rate >= 1 << 20;
-    /// Threads for cold reads, recovery and retention.
-    background_threads: usize = 2, "threads", "1 to 64", |&count| (1..=64).contains(&count);
-    /// The maximum size of the produced batches queued for one worker. Further batches wait in their connections.
-    partition_queue_bytes_max: usize = 64 << 20, "bytes", "1048576 or more", |&bytes| bytes >= 1 << 20;
-    /// The maximum size of the replicated batches queued for one worker, across all leaders.
-    replica_queue_bytes_max: usize = 64 << 20, "bytes", "1048576 or more", |&bytes| bytes >= 1 << 20;
+    /// Threads for recovery, retention and followers' cold reads; consumers get as many again.
+    /// 0 means one per data thread, and at least two.
+    background_threads: usize = 0, "threads", "0 to 64", |&count| count <= 64;
+    /// The maximum size of the produced batches queued for one worker. 0 derives it from the memory limit. Further
+    /// batches wait in their connections.
+    partition_queue_bytes_max: usize = 0, "bytes", "0, or 1048576 or more", |&bytes| bytes == 0 || bytes >= 1 << 20;
+    /// The memory for each of the three stages of replication: batches that this broker has yet to send, to receive, and
+    /// to write. 0 derives it from the memory limit.
+    replica_queue_bytes_max: usize = 0, "bytes", "0, or 1048576 or more", |&bytes| bytes == 0 || bytes >= 1 << 20;
     /// The size of each partition's cache of recent batches for consumers. Batches that followers still need may exceed it.
     tail_bytes_per_partition: usize = 1 << 20, "bytes", "65536 or more", |&bytes| bytes >= 65_536;
-    /// The total size of the caches of recent batches. With many busy partitions each cache shrinks, but not below 128
-    /// KiB. The same shares limit the batches that wait to be written to their segments.
-    tail_bytes_max: usize = 128 << 20, "bytes", "1048576 or more", |&bytes| bytes >= 1 << 20;
+    /// The total size of the caches of recent batches. 0 derives it from the memory limit. Busy partitions get equal
+    /// shares, which also limit the batches that wait to be written to their segments.
+    tail_bytes_max: usize = 0, "bytes", "0, or 1048576 or more", |&bytes| bytes == 0 || bytes >= 1 << 20;
     /// The bucket for tiered storage and backups, the same on all brokers. A folder must be shared by all brokers.
     bucket_url: Option<Url> = None, "", "s3://BUCKET/PREFIX or file:///PATH", |_| true;
     /// The address of an S3-compatible store. Defaults to Amazon S3.
@@ -322,26 +328,35 @@ settings! {
     tier_object_bytes: usize = 32 << 20, "bytes", "1024 to 33554432", |&bytes| (1024..=32 << 20).contains(&bytes);
     /// The longest time that a record waits for its object to fill up.
     tier_upload_interval_ms: u64 = 3_600_000, "ms", "100 or more", |&ms| ms >= 100;
-    /// The memory for uploads in progress.
-    tier_upload_bytes_max: usize = 128 << 20, "bytes", "1048576 or more", |&bytes| bytes >= 1 << 20;
+    /// The memory for uploads in progress. 0 derives it from the memory limit.
+    tier_upload_bytes_max: usize = 0, "bytes", "0, or 1048576 or more", |&bytes| bytes == 0 || bytes >= 1 << 20;
     /// How long an expired object stays in the bucket, so that reads in progress can finish.
     tier_delete_delay_ms: u64 = 600_000, "ms", "0 or more", |_| true;
-    /// The memory for data that has been read from the bucket. The cache grows on demand.
-    tier_cache_bytes_max: usize = 256 << 20, "bytes", "8388608 or more", |&bytes| bytes >= 8 << 20;
+    /// The memory for data that has been read from the bucket. 0 derives it from the memory limit. The cache grows on
+    /// demand.
+    tier_cache_bytes_max: usize = 0, "bytes", "0, or 8388608 or more", |&bytes| bytes == 0 || bytes >= 8 << 20;
     /// The maximum rate at which this node uploads to the bucket. 0 means no limit.
     tier_copy_bytes_per_second_max: u64 = 0, "bytes/s", "0 or more", |_| true;
     /// The maximum rate at which this node downloads from the bucket for consumers. 0 means no limit.
     tier_fetch_bytes_per_second_max: u64 = 0, "bytes/s", "0 or more", |_| true;
     /// How long a timestamp search may wait for the bucket. A request's own timeout can only shorten the wait.
     tier_list_offsets_timeout_ms: u64 = 30_000, "ms", "1 or more", |&ms| ms > 0;
-    /// The largest request a client may send.
-    socket_request_bytes_max: usize = 104_857_600, "bytes", "1024 to 1073741824",
-        |&bytes| (1024..=1_073_741_824).contains(&bytes);
-    /// The memory for requests in progress, across all connections. Requests with more than 1,024 array entries also
-    /// draw on a second budget of the same size.
-    request_memory_bytes_max: usize = 512 << 20, "bytes", "1048576 or more", |&bytes| bytes >= 1 << 20;
-    /// The maximum number of client connections across all listeners. Further connections are closed immediately.
-    connections_max: usize = 20_000, "connections", "0 or more", |_| true;
+    /// The largest request a client may send. 0 means 100 MiB, or 1/16 of the memory limit if that is less.
+    socket_request_bytes_max: usize = 0, "bytes", "0, or 1024 to 1073741824",
+        |&bytes| bytes == 0 || (1024..=1_073_741_824).contains(&bytes);
+    /// The memory for requests in progress, across all connections. 0 derives it from the memory limit. Requests with
+    /// more than 1,024 array entries also draw on a second budget of the same size.
+    request_memory_bytes_max: usize = 0, "bytes", "0, or 1048576 or more", |&bytes| bytes == 0 || bytes >= 1 << 20;
+    /// The memory for responses that have not been sent yet. 0 derives it from the memory limit. As it fills, fetches
+    /// shrink and then wait.
+    response_memory_bytes_max: usize = 0, "bytes", "0, or 1048576 or more", |&bytes| bytes == 0 || bytes >= 1 << 20;
+    /// The maximum size of the records in a fetch response, except that the first batch is always returned whole.
+    fetch_max_bytes: usize = 57_671_680, "bytes", "1024 or more", |&bytes| bytes >= 1024;
+    /// The memory for the state of idempotent producers, across all replicas. 0 derives it from the memory limit.
+    producer_memory_bytes_max: usize = 0, "bytes", "0, or 1048576 or more", |&bytes| bytes == 0 || bytes >= 1 << 20;
+    /// The maximum number of client connections across all listeners. Further connections are closed immediately. The
+    /// default stands for as many as the limits on open files and memory allow, up to 20,000.
+    connections_max: usize = i32::MAX as usize, "connections", "0 or more", |_| true;
     /// The maximum number of client connections from one IP address. Further connections are closed immediately.
     max_connections_per_ip: usize = i32::MAX as usize, "connections", "0 or more", |_| true;
     /// Replaces max_connections_per_ip for some addresses or host names. Names are looked up at startup.
@@ -356,6 +371,8 @@ settings! {
     max_incremental_fetch_session_cache_slots: usize = 1_000, "sessions", "0 or more", |_| true;
     /// How often logs are checked for segments past their retention.
     retention_check_interval_ms: u64 = 300_000, "ms", "100 or more", |&ms| ms >= 100;
+    /// A node whose clock differs more from the majority's deletes nothing for its age.
+    clock_skew_ms_max: u64 = 30_000, "ms", "2000 or more", |&ms| ms >= 2_000;
     /// How often the recovery point and the other checkpoints are written.
     checkpoint_interval_ms: u64 = 3_000, "ms", "50 or more", |&ms| ms >= 50;
     /// The initial partition count of `__consumer_offsets`.

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use klamm_broker::space::{Marks, SpaceConfig};
 use klamm_broker::tier::{Limits, TierConfig};
 use klamm_bucket::{BadUrl, Buckets, Credentials, Encryption, OpenError, Settings, Url};
 use klamm_security::Secret;
@@ -35,7 +36,19 @@ impl NodeConfig {
         }
     }
 
+    pub(crate) fn space_config(&self) -> SpaceConfig {
+        SpaceConfig {
+            marks: Marks {
+                low: self.disk_low_bytes,
+                full: self.disk_full_bytes,
+                read_only: self.disk_read_only_bytes,
+            },
+            reserve_bytes: self.disk_reserve_bytes,
+        }
+    }
+
     pub(crate) fn tier_config(&self) -> TierConfig {
+        let budgets = self.budgets();
         TierConfig {
             node: klamm_types::NodeId(self.node_id),
             limits: Limits {
@@ -44,11 +57,11 @@ impl NodeConfig {
                 delete_delay: Duration::from_millis(self.tier_delete_delay_ms),
                 ..Limits::default()
             },
-            upload_bytes_max: self.tier_upload_bytes_max,
+            upload_bytes_max: budgets.tier_upload_bytes,
             copy_bytes_per_second: self.tier_copy_bytes_per_second_max,
             fetch_bytes_per_second: self.tier_fetch_bytes_per_second_max,
             list_offsets_timeout: Duration::from_millis(self.tier_list_offsets_timeout_ms),
-            cache_bytes_max: self.tier_cache_bytes_max,
+            cache_bytes_max: budgets.tier_cache_bytes,
         }
     }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use klamm_broker::partitions::{DirectoryConfig, DirectoryStatus, LastStop, chain};
-use klamm_log::RealDisk;
+use klamm_log::PooledDisk;
 use klamm_types::{DirectoryId, NodeId};
 use tokio::sync::oneshot;
 
@@ -129,12 +129,12 @@ impl DataDirectories {
         1 + self.others.len() + self.offline.len()
     }
 
-    /// The online directories, as the data path needs them.
-    pub(crate) fn for_partitions(&self) -> Vec<DirectoryConfig> {
+    /// The online directories, as the data path needs them. Each gets an equal share of `log_files`.
+    pub(crate) fn for_partitions(&self, log_files: usize) -> Vec<DirectoryConfig> {
         let config = |one: &DataDirectory| DirectoryConfig {
             id: one.id,
             path: absolute(one.path()),
-            disk: Arc::new(RealDisk),
+            disk: Arc::new(PooledDisk::new(log_files / self.online().count())),
             last_stop: match one.last_run {
                 LastRun::Clean => LastStop::Clean,
                 LastRun::DiedSameBoot | LastRun::DiedOtherBoot => LastStop::Unclean,

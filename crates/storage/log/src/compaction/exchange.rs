@@ -44,7 +44,10 @@ impl Log {
             done.discard();
             return Err(ChangeError::Failed(Failure::Flush));
         }
-        if done.generation != self.shared.generation() || self.config.compaction.is_none() {
+        if done.generation != self.shared.generation()
+            || self.config.compaction.is_none()
+            || self.check_descriptors().is_err()
+        {
             return Ok(done.given_up());
         }
         let Some(rewritten) = done.rewritten.pop_front() else {

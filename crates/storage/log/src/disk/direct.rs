@@ -12,10 +12,10 @@ use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::fs::OFlags;
-use rustix::io::Errno;
 
 use super::BLOCK;
 use super::buffer::{Buffer, HUGE_PAGE_BYTES};
+use super::shortage::{is_shortage, of_open};
 
 /// For fewer bytes, the additional request to the device costs more than the page cache.
 const BYTES_MIN: u64 = 128 << 10;
@@ -44,7 +44,10 @@ impl Writer {
         let Some(blocks) = blocks.filter(|_| !self.is_refused.load(Ordering::Relaxed)) else {
             return Ok(false);
         };
-        let refusal = match reopen(file).map(|direct| write((file, &direct), buffers, position, blocks)) {
+        let refusal = match reopen(file)
+            .map_err(of_open)
+            .map(|direct| write((file, &direct), buffers, position, blocks))
+        {
             // The device needs a larger alignment.
             Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => error,
             Ok(written) => return written.map(|()| true),
@@ -55,10 +58,6 @@ impl Writer {
         self.is_refused.store(true, Ordering::Relaxed);
         Ok(false)
     }
-}
-
-fn is_shortage(error: &io::Error) -> bool {
-    Errno::from_io_error(error).is_some_and(|errno| [Errno::MFILE, Errno::NFILE, Errno::NOMEM].contains(&errno))
 }
 
 /// The whole blocks within `bytes`, if they are worth a direct write.
@@ -111,6 +110,8 @@ fn fill(mut piece: &mut [u8], buffers: &[IoSlice<'_>]) {
 
 #[cfg(test)]
 mod tests {
+    use rustix::io::Errno;
+
     use super::*;
 
     #[test]

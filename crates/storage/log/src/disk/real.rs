@@ -14,6 +14,7 @@ use klamm_types::Timestamp;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags, fadvise, fallocate, flock, statvfs};
 use rustix::io::{Errno, ReadWriteFlags};
 
+use super::shortage::of_open;
 use super::{DirectoryEntry, Disk, DiskFile, EntryKind, OpenMode, Space, direct};
 
 /// How many buffers the system accepts in one call (IOV_MAX).
@@ -27,20 +28,7 @@ pub struct RealDisk;
 
 impl Disk for RealDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let mut options = OpenOptions::new();
-        options.read(true);
-        match mode {
-            OpenMode::Read => &mut options,
-            OpenMode::Write => options.write(true),
-            OpenMode::Create => options.write(true).create(true).truncate(false),
-            OpenMode::New => options.write(true).create_new(true),
-        };
-        Ok(Arc::new(RealFile {
-            file: options.open(path)?,
-            trusts_write_flags: true,
-            direct_writer: direct::Writer::default(),
-            keeps_reservations: OnceLock::new(),
-        }))
+        Ok(Arc::new(RealFile::open(path, mode)?))
     }
 
     fn open_direct(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
@@ -52,9 +40,10 @@ impl Disk for RealDisk {
             .open(path);
         let file = match direct {
             // Some file systems have no direct access.
-            Err(error) if error.raw_os_error() == Some(Errno::INVAL.raw_os_error()) => options.open(path)?,
-            opened => opened?,
+            Err(error) if error.raw_os_error() == Some(Errno::INVAL.raw_os_error()) => options.open(path),
+            opened => opened,
         };
+        let file = file.map_err(of_open)?;
         lock(&file, path)?;
         Ok(Arc::new(RealFile {
             trusts_write_flags: !is_on_fuse(&file),
@@ -91,7 +80,7 @@ impl Disk for RealDisk {
 
     fn set_modified(&self, path: &Path, time: Timestamp) -> io::Result<()> {
         let since = Duration::from_millis(u64::try_from(time.0).unwrap_or(0));
-        File::open(path)?.set_modified(UNIX_EPOCH + since)
+        File::open(path).map_err(of_open)?.set_modified(UNIX_EPOCH + since)
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
@@ -104,7 +93,7 @@ impl Disk for RealDisk {
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirectoryEntry>> {
         let mut entries = Vec::new();
-        for entry in fs::read_dir(path)? {
+        for entry in fs::read_dir(path).map_err(of_open)? {
             let entry = entry?;
             let kind = match entry.file_type()? {
                 kind if kind.is_dir() => EntryKind::Directory,
@@ -118,8 +107,12 @@ impl Disk for RealDisk {
         Ok(entries)
     }
 
+    fn has_dir(&self, path: &Path) -> bool {
+        path.is_dir()
+    }
+
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        File::open(path)?.sync_all()
+        File::open(path).map_err(of_open)?.sync_all()
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {
@@ -152,8 +145,8 @@ fn lock(file: &File, path: &Path) -> io::Result<()> {
 }
 
 #[derive(Debug)]
-struct RealFile {
-    file: File,
+pub(super) struct RealFile {
+    pub file: File,
     /// Whether a write with `RWF_DSYNC` is durable. Only [`Disk::open_direct`] checks the file system for that.
     trusts_write_flags: bool,
     direct_writer: direct::Writer,
@@ -174,6 +167,23 @@ fn keeps_reservations(file: &File) -> bool {
 }
 
 impl RealFile {
+    pub fn open(path: &Path, mode: OpenMode) -> io::Result<RealFile> {
+        let mut options = OpenOptions::new();
+        options.read(true);
+        match mode {
+            OpenMode::Read => &mut options,
+            OpenMode::Write => options.write(true),
+            OpenMode::Create => options.write(true).create(true).truncate(false),
+            OpenMode::New => options.write(true).create_new(true),
+        };
+        Ok(RealFile {
+            file: options.open(path).map_err(of_open)?,
+            trusts_write_flags: true,
+            direct_writer: direct::Writer::default(),
+            keeps_reservations: OnceLock::new(),
+        })
+    }
+
     /// Writes the rest after the kernel took only `written` bytes of the buffers, which is rare.
     fn write_rest(&self, buffers: &[IoSlice<'_>], mut skip: usize, mut position: u64) -> io::Result<()> {
         for buffer in buffers {

@@ -218,6 +218,10 @@ impl Disk for SimDisk {
         })
     }
 
+    fn has_dir(&self, path: &Path) -> bool {
+        self.state.lock().list(path).is_ok()
+    }
+
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
         match state.begin(Operation::SyncDir, path)? {

@@ -242,6 +242,11 @@ impl Journal {
         self.held[1 - self.half].keys().copied()
     }
 
+    /// The partitions whose segments must be synced before the whole journal can be made void. Some may appear twice.
+    pub fn holding(&self) -> impl Iterator<Item = TopicPartition> {
+        self.held.iter().flat_map(HashMap::keys).copied()
+    }
+
     /// Like [`Journal::owing`], but only once for each half.
     pub fn take_owing(&mut self) -> Vec<TopicPartition> {
         match std::mem::replace(&mut self.is_owing_told, true) {

@@ -11,7 +11,7 @@ use klamm_types::{LeaderEpoch, Offset, Timestamp, TopicPartition};
 
 use super::format::{BLOCK, FileHeader, PartAt, ROUND_HEADER, RoundHeader, first_of, parts};
 use super::{Journal, ROUND_BYTES_MAX};
-use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::disk::{Disk, DiskFile, OpenMode, is_shortage};
 use crate::error::{AppendError, DiskError, FlushError};
 use crate::log::Log;
 
@@ -60,10 +60,15 @@ impl JournalContent {
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
                 opened => drop(opened?),
             }
-            let header = match FileHeader::read(disk, path) {
+            let header = FileHeader::read(disk, path).and_then(|header| match header {
+                None if !is_blank(disk, path)? => Ok(Some(FileHeader::UNREADABLE)),
+                header => Ok(header),
+            });
+            let header = match header {
                 Ok(Some(header)) => header,
-                Ok(None) if is_blank(disk, path).unwrap_or(false) => return Ok(None),
-                Ok(None) | Err(_) => FileHeader::UNREADABLE,
+                Ok(None) => return Ok(None),
+                Err(error) if is_shortage(&error) => return Err(error),
+                Err(_) => FileHeader::UNREADABLE,
             };
             let file = disk.open(path, OpenMode::Read)?;
             let mut content = JournalContent {
@@ -114,6 +119,9 @@ impl JournalContent {
                     break;
                 }
                 self.is_damaged = true;
+            }
+            if let Some(error) = walk.shortage {
+                return Err(error);
             }
             self.is_damaged |= walk.is_unreadable;
         }
@@ -266,6 +274,8 @@ struct Walk {
     buffer: Vec<u8>,
     /// The disk has refused to read a part.
     is_unreadable: bool,
+    /// The file could not be opened again for a read, which says nothing about its content.
+    shortage: Option<std::io::Error>,
 }
 
 impl Walk {
@@ -278,6 +288,7 @@ impl Walk {
             position: 0,
             buffer: Vec::new(),
             is_unreadable: false,
+            shortage: None,
         }
     }
 
@@ -300,7 +311,8 @@ impl Walk {
         self.buffer.resize(size, 0);
         let read = self.file.read_at(&mut self.buffer, self.begin + self.position);
         self.is_unreadable |= read.is_err();
-        self.buffer.truncate(read.unwrap_or(0));
+        self.buffer.truncate(*read.as_ref().unwrap_or(&0));
+        self.shortage = self.shortage.take().or(read.err().filter(is_shortage));
     }
 
     /// Goes to the next newer round behind the place where the walk has ended; false if there is none. If there is one,

@@ -127,19 +127,19 @@ fn load_times(segment: &mut Segment, config: &LogConfig) -> Result<bool, ReadFau
     }
 }
 
-/// Reads a whole segment, checks every batch and rebuilds the indexes. The segment ends before the first invalid batch;
-/// later ones are not read. Batches that reach past `flushed` are written again.
+/// Reads the file beyond the end of `segment`, checks every batch and extends the indexes. The segment ends before the
+/// first invalid batch; later ones are not read. Batches that reach past `flushed` are written again.
 pub(super) fn scan(
-    files: &Arc<SegmentFiles>,
+    mut segment: Segment,
     config: &LogConfig,
     epochs: &mut EpochCache,
     flushed: Offset,
 ) -> Result<(Loaded, Option<Stop>), DiskError> {
+    let files = &Arc::clone(&segment.files);
     let mut rewrite = Rewrite::new(files, flushed);
-    let mut segment = Segment::new(files.clone());
     let mut view = segment.view(config);
     view.size = measure(files)?;
-    let extent = match view.extent(0, Wait::Allowed) {
+    let extent = match view.extent(segment.size, Wait::Allowed) {
         Ok(extent) => extent,
         Err(ReadFault::Disk(error)) => return Err(error),
         Err(ReadFault::Scan(_)) => {
@@ -148,7 +148,7 @@ pub(super) fn scan(
             ));
         }
     };
-    let mut batches = BatchScan::new(extent, Some(segment.base));
+    let mut batches = BatchScan::new(extent, Some(segment.end));
     let (mut last_epoch, mut has_markers) = (None, false);
     let (position, kind) = loop {
         match batches.next() {

@@ -109,3 +109,20 @@ fn an_idle_log_frees_its_reserved_space() {
     assert!((1..=log.size_bytes() / 7).contains(&(available() - before)));
     assert_eq!(read_all(&log, 0, 1 << 20).len(), 211);
 }
+
+#[test]
+fn batches_that_a_read_fails_to_write_survive_the_reopening() {
+    let disk = SimDisk::new();
+    let (log, batches) = busy(&disk);
+    disk.inject(Fault {
+        times: 2,
+        ..Fault::next(Operation::Write, ".log", Effect::Torn { keep: 50 })
+    });
+    let Ok(Read::Cold(read)) = log.read(Offset(5), 1 << 20, Offset(11)) else {
+        panic!("the batch is not in the file")
+    };
+    assert!(matches!(read.run(), Err(crate::ReadError::Disk(_))));
+    assert!(log.prepare_reopening().is_err());
+    assert_eq!(log.prepare_reopening().unwrap(), Offset(11));
+    assert_eq!(read_all(&open(&disk).0, 0, 1 << 20), batches);
+}

@@ -6,7 +6,7 @@ use std::path::Path;
 use super::content;
 use crate::disk::sim::{Effect, Fault, Operation, PageCache};
 use crate::disk::{read_small, remove_dir_all, write_atomically};
-use crate::{DirectoryEntry, Disk, DiskFile, EntryKind, OpenMode, RealDisk, SimDisk};
+use crate::{DirectoryEntry, Disk, DiskFile, EntryKind, OpenMode, PooledDisk, RealDisk, SimDisk};
 
 fn kind<T>(result: std::io::Result<T>) -> ErrorKind {
     match result {
@@ -130,6 +130,13 @@ fn the_real_disk_behaves() {
     let root = tempfile::tempdir().unwrap();
     files_behave(&RealDisk, root.path());
     directories_behave(&RealDisk, root.path());
+}
+
+#[test]
+fn a_disk_with_one_descriptor_behaves() {
+    let root = tempfile::tempdir().unwrap();
+    files_behave(&PooledDisk::new(1), root.path());
+    directories_behave(&PooledDisk::new(1), root.path());
 }
 
 #[test]

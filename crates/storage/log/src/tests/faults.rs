@@ -248,3 +248,57 @@ fn what_was_flushed_is_not_written_again() {
     let opened = crate::Log::open(std::sync::Arc::new(disk.clone()), &dir(), config(), unclean(1));
     assert!(opened.is_err(), "a disk that cannot be written is no disk to start on");
 }
+
+#[test]
+fn a_lack_of_descriptors_only_postpones_rolls_and_flushes() {
+    let disk = SimDisk::new();
+    let (mut log, _) = open(&disk);
+    assert!(log.open_for_append());
+    disk.inject(Fault {
+        operation: None,
+        times: u64::MAX,
+        ..Fault::next(Operation::Open, "", Effect::Shortage)
+    });
+    let mut batches = append_some(&mut log, 1, 5, config().segment_bytes as usize / 2);
+    assert!(matches!(log.flush(), Err(crate::FlushError::Disk(error)) if error.is_shortage()));
+    assert_eq!((log.segments.len(), log.failure()), (1, None));
+
+    disk.take_faults();
+    batches.extend(append_some(&mut log, 1, 1, 100));
+    assert_eq!(log.segments.len(), 2);
+    log.flush().unwrap();
+    disk.crash(&mut |_| 0);
+    assert_eq!(read_all(&open_with(&disk, config(), unclean(6)).0, 0, 1 << 20), batches);
+}
+
+/// Found by simulation: the journal counted as damaged, and its acknowledged batches were lost.
+#[test]
+fn a_lack_of_descriptors_is_not_taken_for_a_damaged_journal() {
+    let (disk, path) = (SimDisk::new(), std::path::Path::new("/journal.0"));
+    drop(crate::Journal::create(&disk, path, (32 << 10, 1), &mut || ()).unwrap());
+    for skip in 0..3 {
+        disk.inject(Fault {
+            skip,
+            ..Fault::next(Operation::Open, "", Effect::Shortage)
+        });
+        assert!(
+            crate::JournalContent::read(&disk, path).unwrap_err().is_shortage(),
+            "open {skip}"
+        );
+    }
+}
+
+/// Found by simulation: the closed segment ended in a part of a batch, which recovery took for damage.
+#[test]
+fn a_postponed_roll_on_a_full_disk_leaves_no_partial_batch() {
+    let disk = SimDisk::new();
+    let (mut log, _) = open(&disk);
+    let size = config().segment_bytes as usize / 2 + 1;
+    let mut batches = append_some(&mut log, 1, 1, size);
+    disk.inject(Fault::next(Operation::Open, "01.log", Effect::Shortage));
+    disk.inject(Fault::next(Operation::Write, ".log", Effect::Full { keep: 100 }));
+    batches.push(batch(1, 1, 1, size));
+    log.append_with_room(&batches[1..], NOW, |_| ()).unwrap();
+    assert_eq!((log.segments.len(), disk.take_faults().len()), (2, 0));
+    assert_eq!(disk.file_size(&segment_path(0, ".log")), Some(batches[0].size() as u64));
+}

@@ -11,7 +11,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::disk::sim::{Effect, Fault};
-use crate::{ChangeError, Log, LogConfig, Read, Recovery};
+use crate::{ChangeError, Log, LogConfig, Read, Recovery, ResumeJob};
 
 /// How many steps each process takes.
 const STEPS: usize = 25;
@@ -20,12 +20,16 @@ const STEPS: usize = 25;
 struct World {
     machine: Machine,
     log: Option<Log>,
+    /// Small segments roll often, and large ones get several resume points.
+    segment_bytes: u64,
     /// Everything that may be in the log; the first batch is at `start`.
     history: Vec<Batch>,
     start: i64,
     epoch: i32,
     /// The log may also be empty, because it was being restarted.
     starting_anew: bool,
+    /// Runs some steps after it was taken, so that truncations and restarts overtake it.
+    resume_job: Option<ResumeJob>,
 }
 
 /// An abort marker. The model takes it for a transaction of its own, so that its entry in the index follows from it.
@@ -45,8 +49,9 @@ fn aborted(batches: &[Batch]) -> Vec<AbortedTransaction> {
     markers.map(entry).collect()
 }
 
-fn twin_config() -> LogConfig {
+fn twin_config(segment_bytes: u64) -> LogConfig {
     LogConfig {
+        segment_bytes,
         tail_bytes_max: 3000,
         retention_ms: None,
         retention_bytes: Some(4000),
@@ -59,10 +64,12 @@ impl World {
         World {
             machine: Machine::new(seed),
             log: None,
+            segment_bytes: [1000, 1000, 8000][seed as usize % 3],
             history: Vec::new(),
             start: 0,
             epoch: 1,
             starting_anew: false,
+            resume_job: None,
         }
     }
 
@@ -89,7 +96,7 @@ impl World {
     }
 
     fn open(&mut self) -> Step {
-        let Some((mut log, recovery)) = self.machine.open(twin_config()) else {
+        let Some((mut log, recovery)) = self.machine.open(twin_config(self.segment_bytes)) else {
             return Step::Dead;
         };
         // Faults must not affect these checks.
@@ -183,6 +190,13 @@ impl World {
 
     fn step(&mut self) -> Step {
         let mut log = self.log.take().expect("the process lives");
+        if self.machine.below(2) == 0 {
+            if self.resume_job.take().is_some_and(|job| job.run().is_err()) {
+                return Step::Dead;
+            }
+            log.prepare_resume_point(self.digest(self.end()).into());
+            self.resume_job = log.take_resume_job();
+        }
         let kind = self.machine.below(100);
         let step = match kind {
             0..45 => self.append(&mut log),

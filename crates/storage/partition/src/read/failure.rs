@@ -1,11 +1,11 @@
 //! What a failed read means for the client, for a follower's stream, and for the replica itself.
 
 use klamm_log::ReadError;
-use klamm_replication::{Event, PushFailure};
+use klamm_replication::{Event, IoFault, PushFailure};
 use klamm_tiering::read::Failure;
 use klamm_types::ErrorCode;
 
-use crate::chain;
+use crate::{chain, fault_of};
 
 /// Why a read returns no records.
 #[derive(Debug, thiserror::Error)]
@@ -37,7 +37,8 @@ impl ReadFailure {
     pub fn report(&self, partition: &str) -> Option<Event> {
         let event = match self {
             Self::Log(ReadError::Corrupt(damage)) => Event::DamageFound { from: damage.offset },
-            Self::Log(ReadError::Disk(_)) => Event::DiskFailed,
+            Self::Log(ReadError::Disk(error)) if error.is_shortage() => return None,
+            Self::Log(ReadError::Disk(error)) => Event::DiskFailed(fault_of(error)),
             Self::Refused(_) | Self::Tier(_) | Self::Log(ReadError::OutOfRange { .. } | ReadError::Changed) => {
                 return None;
             }
@@ -50,7 +51,8 @@ impl ReadFailure {
     pub fn for_push(&self, partition: &str) -> PushFailure {
         let failure = match self {
             Self::Log(ReadError::Corrupt(damage)) => PushFailure::Damaged { from: damage.offset },
-            Self::Log(ReadError::Disk(_)) => PushFailure::Disk,
+            Self::Log(ReadError::Disk(error)) if error.is_shortage() => return PushFailure::Disk(IoFault::Shortage),
+            Self::Log(ReadError::Disk(error)) => PushFailure::Disk(fault_of(error)),
             // The leader tells the follower to subscribe again, and then compares the logs.
             Self::Log(ReadError::OutOfRange { .. } | ReadError::Changed) => return PushFailure::OutOfRange,
             Self::Refused(_) | Self::Tier(_) => return PushFailure::Stream,

@@ -47,6 +47,15 @@ pub struct FetchedData {
     pub tier: TierProgress,
 }
 
+impl FetchedData {
+    /// Leaves the records to a later fetch.
+    pub fn omit_records(&mut self) {
+        self.records.clear();
+        self.aborted.clear();
+        self.tier = TierProgress::Unused;
+    }
+}
+
 /// What the bucket has to do with a result.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum TierProgress {
@@ -211,7 +220,8 @@ impl TieredFetch {
 impl ColdFetch {
     /// Keeps room for this partition, so that the partitions after it do not use up the response.
     pub fn reserve(&self, budget: &mut Budget) {
-        budget.spend(self.draft.bytes_max.max(1));
+        let remaining = usize::try_from(self.read.read.remaining_bytes()).unwrap_or(usize::MAX);
+        budget.spend(self.draft.bytes_max.min(remaining).max(1));
     }
 
     /// Reads, and waits for the disk. `budget` is what the partitions before this one have left.
@@ -219,6 +229,9 @@ impl ColdFetch {
     /// # Errors
     /// As [`ColdRead::run`].
     pub fn run(self, budget: Budget) -> Result<Fetched, ReadFailure> {
+        if budget.is_used_up() {
+            return Ok(Fetched::Data(self.draft.data));
+        }
         self.draft.complete(self.read.run()?, budget)
     }
 }

@@ -160,6 +160,11 @@ impl Budget {
         self.is_untouched &= bytes == 0;
     }
 
+    /// Lowers the bytes that are left.
+    pub fn limit(&mut self, bytes_max: usize) {
+        self.bytes = self.bytes.min(bytes_max);
+    }
+
     /// Whether the response has no records yet.
     pub fn is_untouched(self) -> bool {
         self.is_untouched

@@ -173,6 +173,10 @@ impl Fitting {
         fitting
     }
 
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub fn headers(&self) -> &[BatchHeader] {
         &self.headers
     }

@@ -179,7 +179,7 @@ impl Leader {
         let later = Timestamp(NOW.0 + 3_600_000);
         let expired = delete_expired(&mut self.log, NAME, &self.replica, later, Pressure::None)?;
         self.feed(expired.event);
-        expired.remove.run(&mut || ()).unwrap();
+        expired.remove?.run(&mut || ()).unwrap();
         Some((expired.segments, expired.has_more))
     }
 }

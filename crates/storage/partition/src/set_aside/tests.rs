@@ -132,7 +132,7 @@ fn a_full_disk_postpones_the_truncation() {
     let before = disk.list(Path::new("/")).unwrap();
     let free_bytes_min = disk.space(Path::new("/")).unwrap().available - 100;
     let refused = stage.cut(Cut::To(Offset(2)), Protection { free_bytes_min, ..ALL });
-    assert!(refused.unwrap_err().needs_space());
+    assert!(refused.unwrap_err().is_postponed());
     assert_eq!(disk.list(Path::new("/")).unwrap(), before);
     stage.cut(Cut::To(Offset(2)), ALL).unwrap();
     assert_eq!(stage.saved(), [2, 3, 4, 5]);

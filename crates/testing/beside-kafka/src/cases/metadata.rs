@@ -218,6 +218,7 @@ fn describe(
         &DescribeTopicPartitionsRequest {
             topics,
             response_partition_limit: limit,
+            include_write_obstacles: false,
             cursor,
         },
     )

@@ -112,6 +112,7 @@ pub const CHECKLIST: &[Entry] = &[
     entry(58, "one of a broker's two disks dies", "its partitions get new leaders as after a kill; those on the other disk are untouched"),
     entry(59, "one of a broker's two disks hangs", "its partitions get new leaders, and the disk goes offline; those on the other disk are untouched"),
     entry(60, "the bucket, a shared folder, hangs or fails", "writes, recent reads, failovers and restarts continue; afterwards uploads resume, and every offset is readable"),
+    entry(61, "a firewall drops traffic to a leader's gRPC port, but its heartbeats pass", "leadership moves to a replica that the others can reach"),
 ];
 
 #[cfg(test)]
@@ -244,6 +245,6 @@ mod tests {
     #[test]
     fn every_number_is_there_once() {
         let numbers: Vec<u32> = CHECKLIST.iter().map(|line| line.number).collect();
-        assert_eq!(numbers, (0..=60).collect::<Vec<_>>());
+        assert_eq!(numbers, (0..=61).collect::<Vec<_>>());
     }
 }

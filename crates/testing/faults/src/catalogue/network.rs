@@ -188,4 +188,17 @@ pub const FAULTS: &[Fault] = &[
         )
         .within(2000)
     },
+    of_network(
+        61,
+        "block-leader-port",
+        Target::Leader,
+        &[
+            Step::Weather(Ways::TowardsVictims, Weather::GrpcPortBlocked),
+            Step::LeadersMoved,
+            Step::WritesBack,
+            seconds(3),
+            Step::Clear,
+            Step::InSync,
+        ],
+    ),
 ];

@@ -16,6 +16,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
 use rustix::fs::{FallocateFlags, Mode, OFlags, RenameFlags, fstatvfs};
 
 use super::node::{Changes, inode_at};
+use super::speed::{Access, Pacer};
 use super::tree::Tree;
 use super::trouble::{Operation, Troubles, Verdict};
 
@@ -28,6 +29,8 @@ const GENERATION: Generation = Generation(0);
 pub struct Controls {
     troubles: Mutex<Troubles>,
     changed: Condvar,
+    /// `None` if the disk's speed is not limited.
+    pub pacer: RwLock<Option<Pacer>>,
 }
 
 /// The file system of one mount.
@@ -47,6 +50,14 @@ impl Controls {
     pub fn heal(&self) {
         self.troubles().heal();
         self.changed.notify_all();
+    }
+
+    /// Replies when the disk's speed allows it.
+    fn paced(&self, access: Access, reply: impl FnOnce() + Send + 'static) {
+        match &*self.pacer.read() {
+            Some(pacer) => pacer.delay(access, Box::new(reply)),
+            None => reply(),
+        }
     }
 
     /// Waits until a stall is over.
@@ -72,11 +83,28 @@ impl Shell {
         work(&self.tree)
     }
 
-    /// Runs an operation that a trouble may delay or fail. A stalled one waits in its own thread, so that others are
-    /// still served.
-    fn judged<T: 'static>(
+    /// Like [`Shell::transfer`], for an operation without data.
+    fn judged<T: Send + 'static>(
         &self,
         operation: Operation,
+        place: (INodeNo, Option<&OsStr>),
+        work: impl FnOnce(&Tree) -> io::Result<T> + Send + 'static,
+        answer: impl FnOnce(io::Result<T>) + Send + 'static,
+    ) {
+        let access = if operation == Operation::Sync {
+            Access::Sync
+        } else {
+            Access::Cached(0)
+        };
+        self.transfer(operation, access, place, work, answer);
+    }
+
+    /// Runs an operation that a trouble may delay or fail. A stalled one waits in its own thread, so that others are
+    /// still served.
+    fn transfer<T: Send + 'static>(
+        &self,
+        operation: Operation,
+        access: Access,
         (inode, name): (INodeNo, Option<&OsStr>),
         work: impl FnOnce(&Tree) -> io::Result<T> + Send + 'static,
         answer: impl FnOnce(io::Result<T>) + Send + 'static,
@@ -84,7 +112,10 @@ impl Shell {
         let path = || self.tree.path(inode, name);
         let verdict = self.controls.troubles().judge(Instant::now(), operation, path);
         match verdict {
-            Verdict::Pass => answer(self.on_tree(work)),
+            Verdict::Pass => {
+                let result = self.on_tree(work);
+                self.controls.paced(access, move || answer(result));
+            }
             Verdict::Fail => answer(Err(rustix::io::Errno::IO.into())),
             Verdict::Full => answer(Err(rustix::io::Errno::NOSPC.into())),
             Verdict::Stall { trouble, until } => {
@@ -289,7 +320,9 @@ impl Filesystem for Shell {
             return reply.error(Errno::EIO);
         }
         match self.on_tree(|tree| tree.files.read(fh.0, offset, size as usize)) {
-            Ok(content) => reply.data(&content),
+            Ok(content) => self
+                .controls
+                .paced(Access::Direct(content.len() as u32), move || reply.data(&content)),
             Err(error) => reply.error(errno(&error)),
         }
     }
@@ -302,16 +335,28 @@ impl Filesystem for Shell {
         offset: u64,
         data: &[u8],
         _write_flags: WriteFlags,
-        _flags: OpenFlags,
+        flags: OpenFlags,
         _lock_owner: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
         let (content, length) = (data.to_vec(), data.len() as u32);
+        let is_direct = flags.0.cast_unsigned() & OFlags::DIRECT.bits() != 0;
+        let access = if is_direct {
+            Access::Direct(length)
+        } else {
+            Access::Cached(length)
+        };
         let work = move |tree: &Tree| tree.files.write(fh.0, offset, &content);
-        self.judged(Operation::Write, (ino, None), work, move |result| match result {
-            Ok(()) => reply.written(length),
-            Err(error) => reply.error(errno(&error)),
-        });
+        self.transfer(
+            Operation::Write,
+            access,
+            (ino, None),
+            work,
+            move |result| match result {
+                Ok(()) => reply.written(length),
+                Err(error) => reply.error(errno(&error)),
+            },
+        );
     }
 
     fn fallocate(

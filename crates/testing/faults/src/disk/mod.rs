@@ -49,6 +49,7 @@ mod files;
 mod filesystem;
 mod node;
 mod restore;
+mod speed;
 mod tree;
 mod trouble;
 mod unsynced;
@@ -71,6 +72,7 @@ use filesystem::{Controls, Shell};
 use tree::Tree;
 
 pub use restore::{Lost, Survivors};
+pub use speed::Speed;
 pub use tree::NamesLast;
 pub use trouble::{Blow, Counters, Operation, Trouble};
 
@@ -120,6 +122,12 @@ impl Disk {
     /// and sizes take up to a second to show in the mount.
     pub fn content(&self) -> PathBuf {
         self.backing.join("tree")
+    }
+
+    /// Limits the disk's speed. The limit outlasts [`Disk::heal`] and power losses.
+    pub fn limit(&self, speed: Speed) -> anyhow::Result<()> {
+        *self.controls.pacer.write() = Some(speed::Pacer::start(speed).context("limiting the disk's speed")?);
+        Ok(())
     }
 
     /// Adds a fault to those already active.

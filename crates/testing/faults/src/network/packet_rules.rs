@@ -15,6 +15,8 @@ use super::packet::{RST, SYN, Segment, header_bytes, port_unreachable};
 pub struct Link {
     /// Drops everything, even packets in transit.
     pub cut: bool,
+    /// Drops the TCP segments to this port. The receiver's own connections still work.
+    pub blocked_port: Option<u16>,
     /// The share of packets that are lost, 0 to 1.
     pub loss: f64,
     /// The latency of each packet.
@@ -192,7 +194,8 @@ impl PacketRules {
     /// Decides about a packet from one host to another: returns what arrives where, and when.
     pub fn judge(&mut self, now: Duration, from: i32, to: i32, packet: Vec<u8>) -> Vec<Delivery> {
         let way = self.ways.entry((from, to)).or_default();
-        if way.link.cut {
+        let goes_to = |port| Segment::of(&packet).is_some_and(|segment| segment.destination.1 == port);
+        if way.link.cut || way.link.blocked_port.is_some_and(goes_to) {
             way.counters.cut += 1;
             return Vec::new();
         }

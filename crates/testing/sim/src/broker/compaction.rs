@@ -2,7 +2,7 @@
 
 use klamm_invariants::{Broken, no_false_alarm};
 use klamm_log::{CompactionRules, Exchanged, Log, ReadError};
-use klamm_partition::{expired_tombstones, start_compaction, store_recopy_offset};
+use klamm_partition::{expired_tombstones, fault_of, start_compaction, store_recopy_offset};
 use klamm_replication::{Event, Now};
 use klamm_types::{Offset, Timestamp};
 
@@ -56,7 +56,7 @@ impl World {
                 here.own.checked = here.own.log.log_start_offset();
             }
             Ok(Exchanged::Wholly(outcome)) => self.counts.compacted_segments += outcome.segments as u64,
-            Err(_) => self.feed(here, Event::DiskFailed),
+            Err(error) => self.feed(here, Event::DiskFailed(fault_of(&error))),
         }
         if let Some(event) = expired_tombstones(&mut here.own.log) {
             self.feed(here, event);

@@ -288,6 +288,7 @@ impl World {
         At {
             moment: here.host.moment(self.now),
             wall: self.wall(here.broker),
+            pauses_expiry: false,
             draw: self.random(),
         }
     }

@@ -5,7 +5,7 @@ use std::fmt;
 use klamm_invariants::core_orderings;
 use klamm_log::{AppendError, Log, LogConfig, Read, ReadError};
 use klamm_partition::set_aside::Protection;
-use klamm_partition::{Cut, Marks};
+use klamm_partition::{Cut, Marks, fault_of};
 use klamm_record::{AbortedTransaction, Batch, CheckRules};
 use klamm_replication::{AppendId, Event};
 use klamm_types::{LogStartOffset, Offset};
@@ -44,7 +44,10 @@ impl World {
                 if let AppendError::NotContiguous { .. } | AppendError::FallingEpoch { .. } = &error {
                     self.hold(Err(core_orderings(format!("the log has refused an append: {error}"))));
                 }
-                Event::AppendFailed { append }
+                Event::AppendFailed {
+                    append,
+                    fault: fault_of(&error),
+                }
             }
         }
     }
@@ -55,7 +58,7 @@ impl World {
         let protection = Protection::of(&here.own.replica, clean_since, 0);
         let (data, old_end) = (&here.own.data, here.own.log.log_end_offset());
         let events = data.cut(&here.own.named, &mut here.own.log, cut.clone(), protection, wall);
-        if events.as_ref().is_err_and(klamm_partition::CutError::needs_space) {
+        if events.as_ref().is_err_and(klamm_partition::CutError::is_postponed) {
             let retry = AtReplica::CutDone(here.own.opened_at, Box::new(cut));
             return self.tell_replica(replica_id, self.now + 100 * MS, retry);
         }
@@ -81,12 +84,13 @@ impl World {
         files.written = here.own.log.log_end_offset();
         files.flushed = files.flushed.min(kept).min(here.own.log.log_end_offset());
         let events = events.unwrap_or_else(|error| {
+            let fault = fault_of(&error);
             let error = klamm_partition::chain(&error);
             self.say(
                 format_args!("{replica_id}"),
                 format_args!("fails to cut its log: {error}"),
             );
-            vec![Event::DiskFailed]
+            vec![Event::DiskFailed(fault)]
         });
         for event in events {
             self.feed(here, event);
@@ -127,6 +131,9 @@ impl World {
             }
             if world.rng.per_mille(100) {
                 world.feed(here, Event::FlushDue);
+            }
+            if world.plan.setup.passing_faults && world.storage_rng.per_mille(200) {
+                here.own.log.release_files();
             }
             world.compact(here);
             world.schedule_retention(here);

@@ -54,7 +54,7 @@ impl Process {
 }
 
 impl World {
-    /// Gives a directory of a starting process its journal, unless the disk fails.
+    /// Gives a directory  its journal, unless the disk fails.
     pub(super) fn open_journal(&self, process: &mut Process, drive: usize, journal: UsableJournal) {
         let Some(data) = process.host.data(drive) else { return };
         let (disk, now) = (data.disk.as_ref(), process.host.moment(self.now));
@@ -90,6 +90,11 @@ impl World {
         for drive in 0..self.plan.setup.disks {
             if let Some((flusher, logs)) = process.flusher(drive) {
                 flusher.sync_overdue(now, &logs);
+                if flusher.release_failed_journal()
+                    && let Some(data) = process.host.data(drive)
+                {
+                    self.open_journal(process, drive, UsableJournal::void(&data, 0));
+                }
             }
             self.run_flush_tasks((broker, drive), process);
         }

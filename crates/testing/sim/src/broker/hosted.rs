@@ -1,6 +1,6 @@
 //! The state of a broker's process while it runs: its own, and that of each replica it hosts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -95,6 +95,8 @@ pub struct Host {
     pub found: BTreeMap<(usize, TopicPartition), Opened>,
     /// With several disks: the disk that gets each partition's orders.
     pub routes: BTreeMap<usize, usize>,
+    /// The partitions whose logs could not be opened.
+    pub unopened: BTreeSet<usize>,
     pub may_stop_cleanly: bool,
     /// The number of released replicas that wait for their rename.
     pub retiring: usize,
@@ -270,6 +272,7 @@ fn limits() -> Limits {
         credit_bytes: 6_000,
         ahead_bytes_max: 2_000,
         unflushed_bytes_max: 3_000,
+        reopen_delay: Duration::from_millis(20),
         ..Limits::default()
     }
 }

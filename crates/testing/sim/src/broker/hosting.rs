@@ -2,7 +2,7 @@
 //! and faults, and checks the results.
 
 use std::error::Error;
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use klamm_hosting::{Disposal, ImageSource, NamedPartition, Order, RenameOutcome};
@@ -10,8 +10,8 @@ use klamm_invariants::{Broken, Invariant, core_orderings, no_false_alarm};
 use klamm_log::Log;
 use klamm_log::disk::sim::PageCache;
 use klamm_log::disk::sim::{Effect, Fault, Operation};
-use klamm_partition::{DataDir, JournalLayout, LastStop, Opened, Recovery, chain};
-use klamm_replication::{Event, PartitionView};
+use klamm_partition::{DataDir, JournalLayout, LastStop, Opened, Recovery, chain, fault_of};
+use klamm_replication::{Event, IoFault, PartitionView};
 use klamm_types::Offset;
 
 use super::hosted::{Here, Host, Hosted, Process, ReplicaId};
@@ -47,14 +47,24 @@ impl Retiring {
 impl Broker {
     /// Whether a fault of the plan is the cause of this error.
     pub fn explains(&self, error: &(dyn Error + 'static)) -> bool {
-        let mut causes = std::iter::successors(Some(error), |&cause| cause.source());
-        match self.disk_state {
-            DiskState::Whole if self.drives.iter().all(|drive| !drive.has_failed) => false,
-            DiskState::Whole | DiskState::FailsOnce => {
-                causes.any(|cause| cause.downcast_ref().and_then(std::io::Error::raw_os_error) == Some(EIO))
-            }
-            DiskState::Broken => true,
+        let may_fail = self.disk_state != DiskState::Whole
+            || self.had_write_errors
+            || self.drives.iter().any(|drive| drive.has_failed);
+        match fault_of(error) {
+            IoFault::Shortage => true,
+            IoFault::Os(EIO) => may_fail,
+            IoFault::Os(_) | IoFault::Unknown => self.disk_state == DiskState::Broken,
         }
+    }
+
+    /// Reads for an invariant. Such a read may open a file or write deferred batches, but must not meet a planned fault.
+    pub fn without_faults<T>(&self, read: impl FnOnce() -> T) -> T {
+        let planned: Vec<_> = self.drives.iter().map(|drive| drive.disk.take_faults()).collect();
+        let result = read();
+        for (drive, faults) in self.drives.iter().zip(planned) {
+            faults.into_iter().for_each(|fault| drive.disk.inject(fault));
+        }
+        result
     }
 }
 
@@ -64,12 +74,6 @@ impl Host {
         self.directories
             .get(&drive)
             .map(|directory| Arc::clone(&directory.data))
-    }
-
-    pub(super) fn remove(&self, drive: usize, path: &Path) {
-        if let Some(data) = self.data(drive) {
-            data.remove(path, &mut || ());
-        }
     }
 }
 
@@ -105,7 +109,7 @@ impl World {
         let recovery = Recovery::begin(Arc::clone(&data), last_stop, &layout)?;
         let scan = recovery.scan()?;
         for path in scan.leftovers {
-            data.remove(&path, &mut || ());
+            self.remove_folder((broker, drive), &process.host, path);
         }
         // The disk reserve is large enough for the journal's batches.
         let make_room = || {
@@ -161,6 +165,8 @@ impl World {
             Ok(opened) => opened,
             Err(error) if self.brokers[broker].explains(&error) => {
                 self.counts.unopened_logs += 1;
+                process.host.unopened.insert(partition);
+                self.host_later(replica_id, fault_of(&error));
                 return self.say(
                     format_args!("{replica_id}"),
                     format_args!("cannot open its log: {}", chain(&error)),
@@ -168,6 +174,7 @@ impl World {
             }
             Err(error) => return self.hold(Err(core_orderings(chain(&error)).at(replica_id))),
         };
+        process.host.unopened.remove(&partition);
         let (end, flushed, damage) = (log.log_end_offset(), log.flushed_offset(), state.damaged_from);
         self.say(
             format_args!("{replica_id}"),
@@ -316,6 +323,7 @@ impl World {
             directory.flusher.forget(named.id);
         }
         process.host.throttles.forget(named.id);
+        process.host.unopened.remove(&partition);
         // A replica that was removed and added again in one image may belong on another disk.
         let stays = process.host.roster.directory_of(named.id).is_some();
         self.counts.spare_logs += u64::from(stays && disposal == Disposal::Stray);
@@ -329,6 +337,12 @@ impl World {
         self.start_retiring(broker, &mut process.host, retiring);
     }
 
+    pub(super) fn remove_folder(&mut self, (broker, drive): (usize, usize), host: &Host, path: PathBuf) {
+        if host.data(drive).is_some_and(|data| data.remove(&path, &mut || ())) {
+            self.tell_process(broker, self.now + 20 * MS, AtProcess::Remove(drive, path));
+        }
+    }
+
     pub(super) fn start_retiring(&mut self, broker: usize, host: &mut Host, retiring: Retiring) {
         host.retiring += 1;
         let at = self.now + self.disk_delay(broker, 2 * MS, 40 * MS);
@@ -340,9 +354,13 @@ impl World {
         let replica_id = ReplicaId { broker, partition };
         if let Some(data) = process.host.data(place.1) {
             let files = self.files(replica_id);
-            (files.flushed, files.expired_below) = (Offset(0), Offset(0));
+            let is_new = !process.host.unopened.contains(&partition);
+            if is_new {
+                (files.flushed, files.expired_below) = (Offset(0), Offset(0));
+            }
             let opened = data.create(&named, self.log_config(partition), self.wall(broker));
             if let Ok((log, _)) = &opened
+                && is_new
                 && log.log_end_offset() > Offset(0)
             {
                 self.hold(Err(Broken {
@@ -404,6 +422,8 @@ impl World {
         if let Some(planned) = planned {
             disk.take_faults();
             planned.into_iter().for_each(|fault| disk.inject(fault));
+            self.files(replica_id).rename_failed = true;
+        } else if self.plan.setup.passing_faults && data.has_failed_to_retire() {
             self.files(replica_id).rename_failed = true;
         } else if !retiring.is_spare && successor.is_none() {
             let files = self.files(replica_id);

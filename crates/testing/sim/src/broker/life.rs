@@ -91,6 +91,7 @@ impl World {
             recovered: Vec::new(),
             found: BTreeMap::new(),
             routes: BTreeMap::new(),
+            unopened: Default::default(),
             may_stop_cleanly: true,
             retiring: 0,
             roster: match broker.drives.len() {

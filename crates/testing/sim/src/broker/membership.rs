@@ -34,6 +34,7 @@ impl World {
             let replica = RecoveredReplica {
                 partition: own.named.id,
                 damage: None,
+                is_unopened: false,
                 highest_leader_epoch: highest.max(last_epoch),
                 last_epoch,
                 log_end_offset: own.log.log_end_offset(),

@@ -15,6 +15,7 @@ mod membership;
 mod moving;
 mod outbound;
 mod process;
+mod reopening;
 mod requests;
 mod retention;
 mod serving;
@@ -59,6 +60,10 @@ pub struct Broker {
     /// The marker of a clean stop: written last on stopping, and deleted first on starting.
     pub clean_stop: bool,
     pub disk_state: DiskState,
+    /// Writes or syncs have failed for a while. A replica may notice that much later.
+    pub had_write_errors: bool,
+    /// Until this time, followers cannot connect to the broker.
+    pub unreachable_until: Time,
     /// The disk has no free space, so nothing is accepted.
     pub is_full: bool,
     /// A disk that is filled on purpose stays full until this time.
@@ -141,6 +146,8 @@ impl Broker {
             last_run: LastRun::Clean,
             clean_stop: false,
             disk_state: DiskState::Whole,
+            had_write_errors: false,
+            unreachable_until: 0,
             is_full: false,
             full_until: 0,
             wall_offset: 0,

@@ -222,7 +222,7 @@ impl World {
         }
         let name = future.partition().name.clone();
         if let Some(path) = future.discard() {
-            process.host.remove(drive, &path);
+            self.remove_folder((broker, drive), &process.host, path);
         }
         let directory = self.brokers[broker].drives[drive].directory;
         let orders = process.host.roster.released(directory, &name);

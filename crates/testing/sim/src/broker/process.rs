@@ -44,9 +44,10 @@ impl World {
             AtProcess::Entry => self.entry(index, &mut process),
             AtProcess::Registered { epoch } => self.registered(index, &mut process, epoch),
             AtProcess::Create(drive, named) => self.create_replica((index, drive), &mut process, named),
+            AtProcess::HostAgain(partition, fault) => self.host_again(of(partition), &mut process, fault),
             AtProcess::Rename(drive, named) => self.rename_replica((index, drive), &mut process, &named),
             AtProcess::Retire(retiring) => self.retire_replica(index, &mut process, *retiring),
-            AtProcess::Remove(drive, path) => process.host.remove(drive, &path),
+            AtProcess::Remove(drive, path) => self.remove_folder((index, drive), &process.host, path),
             // Files that cannot be removed now are removed at the next start.
             AtProcess::RemoveSegments(job) => drop(job.run(&mut || ())),
             AtProcess::Grant => self.update_throttles(index, &mut process.host, |_, _| {}),
@@ -86,11 +87,13 @@ impl World {
             // A broker ends a replica's disk jobs before it releases the replica.
             AtReplica::LogStartDone(opened_at, _)
             | AtReplica::CutDone(opened_at, _)
+            | AtReplica::Reopen(opened_at)
             | AtReplica::ColdFetch(opened_at, _)
                 if opened_at != here.own.opened_at => {}
             AtReplica::LogStartDone(_, log_start) => self.log_start_done(here, log_start),
             AtReplica::CutDone(_, cut) => self.cut_done(here, *cut),
             AtReplica::ColdFetch(_, read) => self.finish_cold_fetch(here, read.0, read.1),
+            AtReplica::Reopen(_) => self.reopen(here),
             AtReplica::Retain => self.retain(here),
             AtReplica::ReadDone(wish) => {
                 let event = self.push(here, *wish);

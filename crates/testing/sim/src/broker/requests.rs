@@ -1,7 +1,7 @@
 //! Requests from a broker to the controller. They take time, sometimes very long.
 
 use klamm_hosting::view_of;
-use klamm_replication::{AlterAttempt, AlterOutcome, AlterPartition};
+use klamm_replication::{AlterAttempt, AlterOutcome, AlterPartition, ReplaceReason};
 use klamm_types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch};
 
 use super::hosted::{Here, LOOKS, Process};
@@ -48,13 +48,13 @@ impl World {
     }
 
     /// The leader proposes an ISR without itself.
-    pub fn ask_to_be_replaced(&mut self, here: &Here<'_>, leader_epoch: LeaderEpoch) {
+    pub fn ask_to_be_replaced(&mut self, here: &Here<'_>, leader_epoch: LeaderEpoch, reason: ReplaceReason) {
         let at = self.request_arrives(here);
         let me = self.brokers[here.broker].node;
         let Some(view) = &here.own.view else {
             return;
         };
-        if let Some(isr) = view.isr_without(me) {
+        if let Some(isr) = view.successors(me, reason) {
             self.send_alter(here, replacement((leader_epoch, view.partition_epoch), isr), at);
         }
     }

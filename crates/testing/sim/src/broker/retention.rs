@@ -71,14 +71,18 @@ impl World {
                 permitted
             };
             self.hold(permitted.map_err(|broken| broken.at(replica_id)));
-            self.files(replica_id).expired_below = after;
+            if segments > 0 {
+                self.files(replica_id).expired_below = after;
+            }
         }
         let Some(expired) = expired else { return };
         if expired.has_more {
             self.tell_replica(replica_id, self.now, AtReplica::Retain);
         }
-        let at = self.now + expired.remove.delay_ms * MS;
-        self.tell_process(here.broker, at, AtProcess::RemoveSegments(expired.remove));
+        if let Some(remove) = expired.remove {
+            let at = self.now + remove.delay_ms * MS;
+            self.tell_process(here.broker, at, AtProcess::RemoveSegments(remove));
+        }
         self.feed(here, expired.event);
     }
 

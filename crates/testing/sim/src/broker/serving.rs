@@ -221,7 +221,8 @@ impl World {
         next
     }
 
-    /// Reports damage to the replica. Only a flipped bit, a failing store or an outdated pointer may make a read fail.
+    /// Reports damage to the replica. Only a flipped bit, a failing disk or store, or an outdated pointer may
+    /// make a read fail.
     pub fn read_failed(&mut self, here: &mut Here<'_>, failure: &ReadFailure) {
         let is_retriable = matches!(
             failure,
@@ -232,6 +233,14 @@ impl World {
             return;
         }
         let what = || format!("a read failed without a fault: {}", chain(failure));
+        if let ReadFailure::Log(ReadError::Disk(error)) = failure
+            && self.brokers[here.broker].explains(error)
+        {
+            if let Some(event) = failure.report(&here.own.named.name) {
+                self.feed(here, event);
+            }
+            return;
+        }
         match failure.report(&here.own.named.name) {
             Some(event @ Event::DamageFound { .. }) if self.files(here.replica_id()).bits_flipped => {
                 self.feed(here, event)

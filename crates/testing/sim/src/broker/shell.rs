@@ -2,7 +2,7 @@
 
 use klamm_invariants::core_orderings;
 use klamm_log::UnflushedMark;
-use klamm_partition::{Cut, Shell, advance_log_start};
+use klamm_partition::{Cut, Shell, advance_log_start, fault_of};
 use klamm_replication::{Effect, Event, Now, ProduceError, Produced, RequestId};
 
 use super::describe;
@@ -50,20 +50,33 @@ impl Shell for Step<'_, '_> {
     }
 }
 
+/// The simulated segments have a few thousand bytes.
+const RESUME_GAIN_MIN: u64 = 1_000;
+
 impl World {
     /// Passes an event to the replica, and then all events that follow from it immediately.
     pub fn feed(&mut self, here: &mut Here<'_>, event: Event) {
         if let Some(waiting) = &mut here.own.held {
             return waiting.push(event);
         }
+        let (event, is_refused) = klamm_partition::admit(&here.own.log, event);
+        self.counts.postponed_writes += u64::from(is_refused);
         klamm_partition::step(&mut Step { world: self, here }, event, &mut Vec::new());
         klamm_partition::keep_producers(&mut here.own.log, &here.own.named.name, here.own.replica.producers());
+        klamm_partition::prepare_resume_point(&mut here.own.log, here.own.replica.producers(), RESUME_GAIN_MIN);
+        if let Some(job) = here.own.log.take_resume_job()
+            && let Err(error) = job.run()
+            && error.has_failed_log()
+        {
+            return self.feed(here, Event::DiskFailed(fault_of(&error)));
+        }
         self.check_replica(here);
         self.set_tick(here);
         self.wake_share_partition(here);
     }
 
     fn perform(&mut self, here: &mut Here<'_>, effect: Effect) -> Option<Event> {
+        let mark_failed = |error: klamm_log::DiskError| Event::UnflushedMarkFailed(fault_of(&error));
         match effect {
             Effect::Append {
                 append,
@@ -80,11 +93,11 @@ impl World {
             Effect::SetUnflushedMark => {
                 let log = &here.own.log;
                 let set = (log.write_deferred()).and_then(|()| UnflushedMark::set(log.disk().as_ref(), log.dir()));
-                return Some(set.map_or(Event::DiskFailed, |()| Event::UnflushedMarkSet));
+                return Some(set.map_or_else(mark_failed, |()| Event::UnflushedMarkSet));
             }
             Effect::RemoveUnflushedMark => {
                 let removed = UnflushedMark::remove(here.own.log.disk().as_ref(), here.own.log.dir());
-                return Some(removed.map_or(Event::DiskFailed, |()| Event::UnflushedMarkRemoved));
+                return Some(removed.map_or_else(mark_failed, |()| Event::UnflushedMarkRemoved));
             }
             Effect::Truncate { to } => self.start_cut(here, Cut::To(to)),
             Effect::RestartLog { at, producers } => self.start_cut(here, Cut::RestartAt(at, producers)),
@@ -123,8 +136,11 @@ impl World {
             Effect::UnsubscribeFrom(from) => self.send_to_leader(here, from.leader, Message::Unsubscribe(from)),
 
             Effect::AlterPartition(alter) => self.ask_for_isr(here, alter),
-            Effect::AskToBeReplaced { leader_epoch, .. } => self.ask_to_be_replaced(here, leader_epoch),
-            Effect::ReportDamage { .. } | Effect::ReportDiskFailure => self.report_damage(here),
+            Effect::AskToBeReplaced { leader_epoch, reason } => self.ask_to_be_replaced(here, leader_epoch, reason),
+            Effect::ReportDamage { .. } => self.report_damage(here),
+            Effect::ReportDiskFailure(fault) => self.report_stop(here.replica_id(), here.host.broker_epoch, fault),
+            Effect::ReportLog(report) => self.report_log(here, report),
+            Effect::Reopen => self.start_reopening(here),
             Effect::RoleChanged { role } => {
                 self.role_changed(here, role);
                 self.coordinate(here, role);

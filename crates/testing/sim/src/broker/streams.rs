@@ -28,7 +28,8 @@ impl World {
         let alive = self.brokers[target].process.is_some();
         // A follower without disk space opens no connection, since it couldn't store the records.
         let is_full = self.brokers[here.broker].is_full;
-        if !alive || is_full || !self.is_link_up(here.broker, target) {
+        let is_walled = self.now < self.brokers[target].unreachable_until;
+        if !alive || is_full || is_walled || !self.is_link_up(here.broker, target) {
             let lost = Event::StreamLost {
                 leader,
                 subscription: subscribe.subscription,

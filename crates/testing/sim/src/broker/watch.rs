@@ -48,6 +48,7 @@ impl World {
         match alarm {
             Alarm::DiskFailed if self.brokers[here.broker].drives[here.own.drive].has_failed => {}
             Alarm::DiskFailed if self.brokers[here.broker].disk_state == DiskState::FailsOnce => {}
+            Alarm::DiskFailed if self.plan.setup.passing_faults => {}
             Alarm::DiskFailed => self.brokers[here.broker].disk_state = DiskState::Broken,
             Alarm::Damaged { .. } => {}
             _ if excused => {}
@@ -100,7 +101,8 @@ impl World {
         here.own.checked = here.own.checked.min(bound).max(start);
         let (before, now) = (self.ledgers[here.partition].committed_end(), self.true_wall());
         while here.own.checked < bound && self.violation.is_none() {
-            match read_batches(&here.own.log, here.own.checked, 4_000, bound) {
+            let read = || read_batches(&here.own.log, here.own.checked, 4_000, bound);
+            match self.brokers[here.broker].without_faults(read) {
                 Ok(batches) if !batches.is_empty() => {
                     for batch in &batches {
                         let is_new = batch.base_offset() >= self.ledgers[here.partition].committed_end();

@@ -9,12 +9,12 @@ use klamm_metadata_records::requests::{
     AlterPartitionRequest, AlterReassignmentsRequest, AlterableConfig, CommitDirectoriesRequest,
     ControlledShutdownRequest, CreatableTopic, CreateTopicsRequest, DamagedReplica, DeletableTopic,
     DeleteTopicsRequest, DirectoryMove, DirectoryPath, DirectoryReport, ElectLeadersRequest,
-    IncrementalAlterConfigsRequest, IsrMember, LastRun, PartitionReassignment, RegisterBrokerRequest,
-    ReplicaAssignment, ReplicaLog, ReportDamageRequest, ReportDiskFullRequest, TopicSetting,
+    IncrementalAlterConfigsRequest, IsrMember, LastRun, LogReport as LogMessage, PartitionReassignment,
+    RegisterBrokerRequest, ReplicaAssignment, ReplicaLog, ReportDamageRequest, ReportDiskFullRequest, TopicSetting,
 };
 use klamm_metadata_records::{Bytes, id_bytes};
 use klamm_partition::RecoveredReplica;
-use klamm_replication::{AlterOutcome, AlterPartition, Durability};
+use klamm_replication::{AlterOutcome, AlterPartition, Durability, IoFault, LogReport};
 use klamm_types::{BrokerEpoch, DirectoryId, ErrorCode, Incarnation, NodeId, PartitionEpoch, TopicPartition};
 
 use super::Partition;
@@ -82,6 +82,7 @@ pub fn register(registration: &Registration, setup: &Setup) -> Request {
                 directory_id: place.clone(),
             });
             request.damaged.extend(replica.damage.as_ref().map(|_| DamagedReplica {
+                stopped: replica.is_unopened,
                 directory_id: place.clone(),
                 ..damaged_replica(replica.partition)
             }));
@@ -217,7 +218,37 @@ pub fn report_failures(
         broker: node.0,
         broker_epoch: epoch.0,
         replicas: replicas.iter().copied().map(damaged_replica).collect(),
+        logs: Vec::new(),
         failed_directories: directories.iter().map(|id| id_bytes(id.as_bytes())).collect(),
+    })
+}
+
+pub fn report_stop(node: NodeId, epoch: BrokerEpoch, partition: TopicPartition, fault: IoFault) -> Request {
+    Request::ReportDamage(ReportDamageRequest {
+        broker: node.0,
+        broker_epoch: epoch.0,
+        replicas: vec![DamagedReplica {
+            stopped: true,
+            reason: fault.to_string(),
+            ..damaged_replica(partition)
+        }],
+        ..Default::default()
+    })
+}
+
+pub fn report_log(node: NodeId, epoch: BrokerEpoch, partition: TopicPartition, report: LogReport) -> Request {
+    Request::ReportDamage(ReportDamageRequest {
+        broker: node.0,
+        broker_epoch: epoch.0,
+        logs: vec![LogMessage {
+            topic_id: id_bytes(partition.topic.as_bytes()),
+            partition: partition.partition.0,
+            leader_epoch: report.leader_epoch.0,
+            last_epoch: report.last_epoch.0,
+            log_end_offset: report.end.0,
+            overdue: report.is_overdue,
+        }],
+        ..Default::default()
     })
 }
 

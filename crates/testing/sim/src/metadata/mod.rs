@@ -36,7 +36,7 @@ use crate::plan::{REPLICAS, Setup};
 
 pub use messages::{
     Registration, ReportedDrive, alter_directory, commit_directory, create_topic, delete_topic, drive_path,
-    elect_preferred, reassign, report_failures, set_cluster, set_topic,
+    elect_preferred, reassign, report_failures, report_log, report_stop, set_cluster, set_topic,
 };
 pub use quorum::AtController;
 pub use requests::Sent;
@@ -107,6 +107,7 @@ pub struct Metadata {
     partitions: Vec<Partition>,
     /// The elections that may have lost records: the partition and the cause.
     risky_elections: Vec<(usize, Cause)>,
+    pub handovers: u64,
     /// The partitions whose logs an operator has given up.
     given_up: BTreeSet<usize>,
     purged: BTreeSet<TopicId>,
@@ -324,10 +325,11 @@ impl Metadata {
             let Some(Record::PartitionChange(change)) = &record.record else {
                 continue;
             };
+            let cause = change.decision.as_ref().map(|decision| decision.cause());
+            self.handovers += u64::from(cause == Some(Cause::LeaderUnreachable));
             if !change.possible_loss {
                 continue;
             }
-            let cause = change.decision.as_ref().map(|decision| decision.cause());
             let topic = Uuid::from_slice(&change.topic_id).map(TopicId);
             let is_it = |known: &Partition| Some(known.topic) == topic && known.number.0 == change.partition;
             let partition = self.partitions.iter().position(is_it);

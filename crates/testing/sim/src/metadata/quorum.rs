@@ -109,6 +109,7 @@ impl World {
         let now = Now {
             moment: Moment(self.now + (node as u64 + 1) * 1_000_000_000),
             timestamp: Timestamp(1_700_000_000_000 + (self.now / MS) as i64),
+            pauses_expiry: false,
             random: self.random(),
         };
         let known = &mut self.controller.nodes[node];

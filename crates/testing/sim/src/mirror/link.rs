@@ -226,6 +226,8 @@ impl World {
         );
         let leader = self.brokers[self.acting_leader(partition)?].process.as_ref()?;
         let copied = Offset::from(leader.replica(partition)?.high_watermark());
+        let producers = leader.replica(partition)?.producers().iter();
+        let open = producers.filter_map(|(_, entry)| entry.transaction_start).min();
         let stored = self.brokers[broker].image.mirrored_partition(key)?;
         let epoch_end = match last_copied_epoch(&stored.source_epochs, copied) {
             Some(epoch) => Some(source.end_of_epoch(epoch)?),
@@ -237,6 +239,7 @@ impl World {
             copied,
             source_end: source.end,
             source_stable: source.last_stable_offset(),
+            hidden_transaction: open.filter(|_| source.start >= copied),
             epoch_end,
             stored: stored.clone(),
         })

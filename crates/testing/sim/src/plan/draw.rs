@@ -34,6 +34,7 @@ impl Weather {
             What::ElectStraggler => plan.setup.tiering && plan.setup.changes.contains(&Change::Unclean),
             What::MoveDirectory | What::FailDisk => plan.setup.disks > 1,
             What::BreakDisk | What::FailSync => plan.setup.disks == 1,
+            What::FailOpens | What::FailWrites | What::Firewall => plan.setup.passing_faults,
             _ => true,
         };
         Weather {
@@ -87,7 +88,8 @@ impl Weather {
             What::StoreOutage | What::HangStore => self.rng.between(20 * MS, 300 * MS),
             What::ElectStraggler => self.rng.between(60 * MS, 300 * MS),
             What::BreakDisk | What::FailDisk => self.rng.between(10 * MS, 600 * MS),
-            What::FailSync => self.rng.between(20 * MS, 150 * MS),
+            What::Firewall => self.rng.between(300 * MS, 4000 * MS),
+            What::FailOpens | What::FailWrites | What::FailSync => self.rng.between(20 * MS, 150 * MS),
             What::RecoverQuorum | What::RestoreBackup => self.rng.between(25 * MS, 80 * MS),
             What::Reset
             | What::Administer

@@ -76,6 +76,9 @@ whats! {
     ElectStraggler "elect-straggler" 20 "A follower falls behind the bucket, and then wins an unclean election."
     MoveDirectory "move-directory" 90 "A replica is told to move to a random disk of its broker."
     FailDisk "fail-disk" 10 "One of a broker's disks fails, and later returns or is replaced."
+    FailOpens "fail-opens" 15 "A process runs out of file descriptors for a while."
+    FailWrites "fail-writes" 15 "A few writes or syncs fail on one broker or on all, and the processes keep running."
+    Firewall "firewall" 10 "No follower can reach a broker, whose own connections still work."
 }
 
 /// The target of a fault.

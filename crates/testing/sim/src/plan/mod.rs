@@ -42,6 +42,8 @@ pub struct Options {
     pub tiering: Option<Switch>,
     /// The same for brokers with several disks.
     pub disks: Option<Switch>,
+    /// The same for the faults that pass by themselves.
+    pub passing_faults: Option<Switch>,
     /// A known bug to put back into the cores.
     #[cfg(feature = "planted-bugs")]
     pub bug: Option<klamm_types::planted::Bug>,
@@ -62,6 +64,7 @@ impl Default for Options {
             careless: None,
             tiering: None,
             disks: None,
+            passing_faults: None,
             #[cfg(feature = "planted-bugs")]
             bug: None,
         }

@@ -69,6 +69,8 @@ pub struct Setup {
     pub retention: RetentionPolicy,
     /// Segments are never in the page cache, so reads behind the log's tail wait for the disk.
     pub cold_reads: bool,
+    /// Opens and writes fail for a while, and leaders become unreachable.
+    pub passing_faults: bool,
     /// An operator sends random requests, and rebuilds the quorum from old metadata.
     pub careless: bool,
     /// The brokers have a bucket.
@@ -150,6 +152,7 @@ impl Setup {
             careless: !mirroring && is_on(options.careless, seed ^ 0xca7e_0000, 167),
             retention: draw_retention(seed, options.retention),
             cold_reads: Rng::new(seed ^ 0xc01d_0000).per_mille(200),
+            passing_faults: is_on(options.passing_faults, seed ^ 0x9a55_0000, 200),
             tiering: false,
             tiered_from_start: false,
             local_retention: RetentionPolicy::default(),
@@ -276,6 +279,7 @@ impl Setup {
             ("retention-bytes", limit(self.retention.bytes)),
             ("careless", u8::from(self.careless).to_string()),
             ("cold-reads", u8::from(self.cold_reads).to_string()),
+            ("passing-faults", u8::from(self.passing_faults).to_string()),
             ("tiering", u8::from(self.tiering).to_string()),
             ("tiered-from-start", u8::from(self.tiered_from_start).to_string()),
             ("local-retention-ms", limit(self.local_retention.ms)),
@@ -318,6 +322,7 @@ impl Setup {
             "retention-bytes" => self.retention.bytes = limit()?,
             "careless" => self.careless = number()? > 0,
             "cold-reads" => self.cold_reads = number()? > 0,
+            "passing-faults" => self.passing_faults = number()? > 0,
             "tiering" => self.tiering = number()? > 0,
             "tiered-from-start" => self.tiered_from_start = number()? > 0,
             "local-retention-ms" => self.local_retention.ms = limit()?,

@@ -72,6 +72,7 @@ impl World {
         At {
             moment: Moment(self.now),
             wall: Timestamp(1_700_000_000_000 + (self.now / 1000) as i64),
+            pauses_expiry: false,
             draw: self.random(),
         }
     }

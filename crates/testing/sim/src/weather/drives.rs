@@ -41,15 +41,19 @@ impl World {
         }
     }
 
+    /// After the loss of the only electable replica, a partition rightly waits for an operator.
+    pub(super) fn is_indispensable(&self, broker: usize) -> bool {
+        let node = self.brokers[broker].node;
+        let mut states = (0..self.ledgers.len()).filter_map(|partition| self.controller.state(partition));
+        states.any(|state| state.isr.iter().chain(state.elr.iter()).eq([&node]))
+    }
+
     /// Every write to one disk fails. The process notices that a little later, and runs on with its other disks.
     pub(super) fn fail_drive(&mut self, victim: usize, drive: usize, lasts: Time) {
         if self.disk_losses >= self.plan.setup.disk_losses_max || self.brokers[victim].process.is_none() {
             return;
         }
-        // After the loss of the only electable replica, a partition rightly waits for an operator.
-        let node = self.brokers[victim].node;
-        let mut states = (0..self.ledgers.len()).filter_map(|partition| self.controller.state(partition));
-        if states.any(|state| state.isr.iter().chain(state.elr.iter()).eq([&node])) {
+        if self.is_indispensable(victim) {
             return;
         }
         self.disk_losses += 1;

@@ -6,6 +6,7 @@ mod disks;
 mod drives;
 mod links;
 mod moves;
+mod passing;
 mod plans;
 mod settings;
 mod topics;
@@ -64,6 +65,7 @@ impl World {
             What::FullDisk => self.fill_disk(victim, lasts, rng),
             What::BreakDisk => self.break_disk(victim, lasts, rng),
             What::FailSync => self.fail_sync(victim, lasts, rng),
+            What::FailOpens | What::FailWrites | What::Firewall => self.begin_passing_fault(victim, &fault, rng),
             What::FlipBit => self.flip_bit(victim, rng),
             What::LoseCaches => self.lose_caches(victim, lasts, rng),
             What::KillMember | What::PauseMember | What::MemberLeaves => self.trouble_member(&fault),

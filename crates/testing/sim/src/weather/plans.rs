@@ -62,7 +62,7 @@ impl World {
             return;
         }
         let leaver = *self.leaver.get_or_insert(victim);
-        if !self.brokers[leaver].is_gone {
+        if !self.brokers[leaver].is_gone && !self.is_indispensable(leaver) {
             self.disk_losses += 1;
             self.counts.lost_brokers += 1;
             self.switch_off(leaver);

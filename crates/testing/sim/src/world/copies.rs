@@ -87,6 +87,10 @@ impl World {
 
     /// The end of the committed records that a broker's disk has; `None` without a log.
     pub fn end_on_disk(&self, replica_id: ReplicaId) -> Option<Offset> {
+        self.brokers[replica_id.broker].without_faults(|| self.read_end(replica_id))
+    }
+
+    fn read_end(&self, replica_id: ReplicaId) -> Option<Offset> {
         let (broker, ledger) = (&self.brokers[replica_id.broker], &self.ledgers[replica_id.partition]);
         let (disk, directory) = self.directory_on_disk(replica_id)?;
         let end = self.end_in_segments(replica_id, disk, &directory);

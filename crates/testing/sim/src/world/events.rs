@@ -8,7 +8,7 @@ use klamm_log::RemoveJob;
 use klamm_partition::{ColdFetch, Cut, DiskJob, FutureReplica};
 use klamm_record::Batch;
 use klamm_replication::effect::Push;
-use klamm_replication::{Acks, AlterAttempt, AlterOutcome, AlterPartition, Event, Lane};
+use klamm_replication::{Acks, AlterAttempt, AlterOutcome, AlterPartition, Event, IoFault, Lane};
 use klamm_tiering::read::Download;
 use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, LogStartOffset, Moment, Offset};
 
@@ -131,6 +131,9 @@ pub enum SimEvent {
     DiskUsedAgain {
         broker: usize,
     },
+    DiskFaultPasses {
+        broker: usize,
+    },
     DriveRepaired {
         broker: usize,
     },
@@ -169,6 +172,8 @@ pub enum AtProcess {
     },
     /// A background thread creates the log of a new replica on this disk.
     Create(usize, NamedPartition),
+    /// The next attempt at a log that could not be opened.
+    HostAgain(usize, IoFault),
     /// A background thread renames the directory of a released replica.
     Retire(Box<Retiring>),
     /// The directory of a running replica gets this name.
@@ -252,6 +257,7 @@ impl AtProcess {
             | AtProcess::Ended { .. }
             | AtProcess::Registered { .. }
             | AtProcess::Create(..)
+            | AtProcess::HostAgain(..)
             | AtProcess::Retire(_)
             | AtProcess::Rename(..)
             | AtProcess::Remove(..)
@@ -276,6 +282,7 @@ pub enum AtReplica {
     /// Disk jobs identify their replica by the moment when it was opened.
     LogStartDone(Moment, LogStartOffset),
     CutDone(Moment, Box<Cut>),
+    Reopen(Moment),
     ColdFetch(Moment, Box<(Fetch, ColdFetch)>),
     ReadDone(Box<Push>),
     /// Retention checks the log.

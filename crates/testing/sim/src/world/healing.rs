@@ -45,6 +45,7 @@ impl World {
             self.brokers[broker].take_faults();
             self.repair_drive(broker);
             self.brokers[broker].is_full = false;
+            self.brokers[broker].unreachable_until = 0;
             self.use_disk_again(broker);
             self.replace_disk(broker);
             self.write_ends(broker);

@@ -245,6 +245,7 @@ impl World {
         self.counts.acknowledged = self.ledgers.iter().map(|ledger| ledger.acknowledged).sum();
         self.counts.committed_batches = self.ledgers.iter().map(Ledger::batches_committed).sum();
         self.counts.unclean_elections = self.controller.count_elections(Cause::UncleanElection);
+        self.counts.handovers = self.controller.handovers;
         self.counts.forced_elections = self.controller.count_elections(Cause::OperatorElection);
         self.plan.faults = Some(self.happened);
         Outcome {
@@ -331,6 +332,7 @@ impl World {
             SimEvent::LinkBack { one, other } => self.link_back(one, other),
             SimEvent::DiskReplaced { broker } => self.replace_disk(broker),
             SimEvent::DiskUsedAgain { broker } => self.use_disk_again(broker),
+            SimEvent::DiskFaultPasses { broker } => self.end_disk_fault(broker),
             SimEvent::DriveRepaired { broker } => self.repair_drive(broker),
             SimEvent::MachineDies { broker } => self.machine_dies(broker),
             SimEvent::RoomAgain { broker } => {

@@ -86,6 +86,12 @@ counts! {
     redirected_fetches
     /// Logs that a failing disk kept from being recovered or created.
     unopened_logs
+    /// Stopped replicas that returned without a restart.
+    reopened_logs
+    /// Appends that were refused for lack of file descriptors.
+    postponed_writes
+    /// Partitions that an unreachable leader handed over.
+    handovers
     member_faults
     coordinator_loads
     /// New generations of groups.

@@ -261,6 +261,7 @@ impl Shell {
         let now = Now {
             moment: self.now,
             timestamp: Timestamp(i64::try_from(self.now.0 / 1_000).unwrap()),
+            pauses_expiry: false,
             random: u128::from(self.now.0) * 31 + u128::from(self.index),
         };
         let is_part =

@@ -1,5 +1,7 @@
 //! Sessions, probes and timeouts: when brokers are fenced and unfenced.
 
+use std::time::Duration;
+
 use klamm_types::{NodeId, Timestamp};
 
 use super::harness::Shell;
@@ -30,6 +32,44 @@ fn a_fence_says_how_late_it_came() {
     shell.run("wait 2100 beating=3");
     let fence = "broker 2 fenced: its session timed out (no heartbeat for 2010 ms)";
     assert_eq!(last_fence(&shell, NodeId(2)), fence);
+}
+
+#[test]
+fn a_distant_broker_has_a_longer_session() {
+    let mut shell = Shell::new();
+    shell.run("start 3");
+    shell
+        .controller
+        .set_allowances([(NodeId(2), Duration::from_secs(1))].into());
+    for (command, alive) in [
+        ("wait 2500 beating=3", [false, true]),
+        ("wait 1000 beating=3", [false, false]),
+    ] {
+        shell.run(command);
+        assert_eq!(
+            [1, 2].map(|broker| shell.controller.image().is_alive(NodeId(broker))),
+            alive
+        );
+    }
+}
+
+#[test]
+fn an_unanswered_probe_fences_only_the_broker_of_the_dead_controller() {
+    let mut shell = Shell::new();
+    shell.run("start 3");
+    shell.run("depose");
+    shell.ended = Some(Ended {
+        node: NodeId(2),
+        last_contact: Timestamp(0),
+        evidence: "its connection closed".into(),
+    });
+    for command in ["elected", "blank", "probe 1 silent", "probe 2 silent"] {
+        shell.run(command);
+    }
+    assert_eq!(
+        [1, 2].map(|broker| shell.controller.image().is_alive(NodeId(broker))),
+        [true, false]
+    );
 }
 
 #[test]

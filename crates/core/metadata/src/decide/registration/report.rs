@@ -29,6 +29,8 @@ pub(super) struct Report {
     pub states: Vec<Directory>,
     /// Each damaged replica, with its directory if the broker named one.
     damage: BTreeSet<(TopicPartition, Option<DirectoryId>)>,
+    /// The entries of `damage` whose logs an I/O error has kept closed.
+    stopped: BTreeSet<(TopicPartition, Option<DirectoryId>)>,
     /// A crash during a move leaves two copies of a replica.
     copies: BTreeMap<TopicPartition, Vec<ReportedLog>>,
 }
@@ -55,6 +57,8 @@ pub(super) struct ReportedLog {
 pub(super) struct Found {
     pub log: Option<ReportedLog>,
     pub is_damaged: bool,
+    /// The log only counts as damaged because it could not be opened.
+    pub is_stopped: bool,
     /// The working directory that holds the log, or in which the broker will create it.
     pub directory: DirectoryId,
 }
@@ -84,6 +88,7 @@ impl Report {
             directories: BTreeMap::new(),
             states: Vec::new(),
             damage: BTreeSet::new(),
+            stopped: BTreeSet::new(),
             copies: BTreeMap::new(),
         };
         let (working, offline) = (&request.directories, &request.offline_directories);
@@ -140,8 +145,11 @@ impl Report {
     fn read_logs(&mut self, request: &RegisterBrokerRequest) -> Result<(), Refusal> {
         for damaged in &request.damaged {
             let key = read_partition(&damaged.topic_id, damaged.partition).map_err(malformed)?;
-            self.damage
-                .insert((key, DirectoryId::from_slice(&damaged.directory_id)));
+            let copy = (key, DirectoryId::from_slice(&damaged.directory_id));
+            self.damage.insert(copy);
+            if damaged.stopped {
+                self.stopped.insert(copy);
+            }
         }
         for log in &request.replica_logs {
             if log.highest_leader_epoch > LEADER_EPOCH_MAX || log.last_epoch > log.highest_leader_epoch {
@@ -206,7 +214,13 @@ impl Report {
 
     /// Whether the replica stays in an offline directory and waits for the disk.
     pub fn waits_for_disk(&self, key: TopicPartition, assigned: DirectoryId, isr: &[NodeId]) -> bool {
-        let has_other_copy = || self.find(key, Some(assigned), Basis::Metadata).log.is_some();
+        // A broker that is left with one directory creates an empty log for each of its replicas.
+        let has_records = |log: ReportedLog| log.end != LogEnd::EMPTY;
+        let has_other_copy = || {
+            self.find(key, Some(assigned), Basis::Metadata)
+                .log
+                .is_some_and(has_records)
+        };
         let state = self.states.iter().find(|directory| directory.id == assigned);
         state.is_some_and(|state| state.offline && (!state.removed || (self.is_alone_in(isr) && !has_other_copy())))
     }
@@ -235,6 +249,7 @@ impl Report {
         Found {
             log,
             is_damaged: unopened.is_some() || [None, directory].iter().any(is_damaged),
+            is_stopped: [None, directory].iter().any(|id| self.stopped.contains(&(key, *id))),
             directory: directory.or(unopened).unwrap_or_else(|| self.spare_directory(key)),
         }
     }

@@ -254,6 +254,7 @@ fn new_partition(topic: TopicId, partition: i32, replicas: [i32; 2]) -> Record {
             isr: replicas.to_vec(),
             elr: vec![],
             last_known_elr: vec![],
+            reported_logs: vec![],
             leader_epoch: 0,
             partition_epoch: 0,
         }),

@@ -3,6 +3,7 @@
 //! A line that is not indented is a command; the indented lines after it are its outcome: an error, a granted epoch,
 //! and every partition that changed. The invariants are checked after each command.
 
+mod faults;
 mod output;
 mod storage;
 
@@ -232,6 +233,7 @@ impl World {
                 self.decide(|overlay| recover_quorum(overlay, 100));
                 vec![]
             }
+            "stop" | "report" | "doctor" | "wait" => self.fault_command(arguments),
             _ => self.storage_command(arguments).unwrap_or_else(|| {
                 let request = self.read_request(arguments);
                 outcome(&self.request(request))
@@ -250,6 +252,7 @@ impl World {
             () => r::LastRun::Clean,
         };
         let damaged = arguments.list("damaged").map(|place| self.damaged(place));
+        let unopened = arguments.list("unopened").map(|place| self.stopped(place));
         let logs = arguments.list("log").map(|log| {
             let mut fields = log.split(':');
             let (topic_id, partition) = self.place(fields.next().expect("a place"));
@@ -285,7 +288,7 @@ impl World {
                 ..Default::default()
             }],
             last_run: last_run.into(),
-            damaged: damaged.collect(),
+            damaged: damaged.chain(unopened).collect(),
             replica_logs: logs.collect(),
             features: supported(),
             ..Default::default()
@@ -334,13 +337,13 @@ impl World {
                 broker: number(1),
                 broker_epoch: self.epoch(number(1)),
                 replicas: vec![self.damaged(word(2))],
-                failed_directories: vec![],
+                ..Default::default()
             }),
             "fail" => Request::ReportDamage(r::ReportDamageRequest {
                 broker: number(1),
                 broker_epoch: self.epoch(number(1)),
-                replicas: vec![],
                 failed_directories: vec![id_bytes(directory_id(number(1), 0).as_bytes())],
+                ..Default::default()
             }),
             "prefer" => {
                 let (topic_id, partition) = self.place(word(1));

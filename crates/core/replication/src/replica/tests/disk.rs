@@ -4,15 +4,22 @@ use klamm_types::{BrokerEpoch, ErrorCode, HighWatermark, LeaderEpoch, LogStartOf
 
 use super::{Stage, completions, failed, flush, plain, restart, subscribed, truncated};
 use crate::{
-    Acks, Alarm, AppendId, Durability, Effect, Event, FlushId, OpenedLog, ProducerTable, PushFailure, Role,
+    Acks, Alarm, AppendId, Durability, Effect, Event, FlushId, IoFault, OpenedLog, ProducerTable, PushFailure, Role,
     SubscriptionNumber, event,
 };
 
 #[test]
 fn a_failed_write_or_flush_stops_the_replica() {
+    let fault = IoFault::Os(5);
     for failure in [
-        Event::AppendFailed { append: AppendId(2) },
-        Event::FlushFailed { flush: FlushId(1) },
+        Event::AppendFailed {
+            append: AppendId(2),
+            fault,
+        },
+        Event::FlushFailed {
+            flush: FlushId(1),
+            fault,
+        },
     ] {
         let mut stage = Stage::leading();
         stage.produce(1, plain(1), Acks::All);
@@ -23,17 +30,21 @@ fn a_failed_write_or_flush_stops_the_replica() {
             Effect::Raise(Alarm::DiskFailed),
             failed(1, ErrorCode::KafkaStorageError, -1, -1),
             failed(2, ErrorCode::KafkaStorageError, -1, -1),
-            Effect::ReportDiskFailure,
+            Effect::ReportDiskFailure(fault),
             Effect::RoleChanged { role: Role::Stopped },
         ];
         assert_eq!(effects, expected);
         let refusal = failed(3, ErrorCode::KafkaStorageError, -1, -1);
         assert_eq!(stage.produce(3, plain(1), Acks::All), [refusal]);
         stage.lead(6);
-        assert_eq!(stage.replica.role(), Role::Stopped, "nothing brings it back");
+        assert_eq!(
+            stage.replica.role(),
+            Role::Stopped,
+            "an election does not bring it back"
+        );
         assert_eq!(
             stage.pass_ticking(500),
-            [Effect::ReportDiskFailure],
+            [Effect::ReportDiskFailure(fault)],
             "repeated until an image shows it"
         );
         stage.image(|view| {
@@ -41,8 +52,52 @@ fn a_failed_write_or_flush_stops_the_replica() {
             view.leader_epoch = LeaderEpoch(7);
             view.isr.remove(&NodeId(1));
         });
-        assert_eq!(stage.pass_ticking(5000), []);
+        for delay in [1000, 2000, 4000, 8000, 16_000, 16_000] {
+            assert_eq!(stage.pass_ticking(delay - 1), []);
+            assert_eq!(stage.pass_ticking(60_000), [Effect::Reopen]);
+            stage.step(Event::Reopened(None));
+        }
+        assert_eq!(stage.pass_ticking(16_000), [Effect::Reopen]);
+        let effects = stage.step(Event::Reopened(Some(Box::default())));
+        assert_eq!(subscribed(&effects).1, Offset(0));
     }
+}
+
+#[test]
+fn a_flush_that_cannot_open_a_file_is_repeated() {
+    let mut stage = Stage::leading();
+    stage.produce(1, plain(1), Acks::None);
+    stage.written(1);
+    let failure = Event::FlushFailed {
+        flush: FlushId(1),
+        fault: IoFault::Shortage,
+    };
+    assert_eq!(stage.step(failure), []);
+    assert_eq!(stage.pass_ticking(1000), [flush(1, 1)]);
+}
+
+#[test]
+fn a_recovery_does_not_hide_known_damage() {
+    let mut stage = Stage::with_log(10, 8);
+    stage.view.isr.remove(&NodeId(1));
+    stage.follow(2, 5);
+    stage.step(Event::DiskFailed(IoFault::Unknown));
+    stage.step(Event::DamageFound { from: Offset(4) });
+    stage.step(Event::DamageReported);
+    assert_eq!(stage.pass_ticking(1000), [Effect::Reopen]);
+    let opened = OpenedLog {
+        log_end: Offset(10),
+        flushed: Offset(10),
+        ..OpenedLog::default()
+    };
+    let effects = stage.step(Event::Reopened(Some(Box::new(opened))));
+    assert_eq!(
+        effects,
+        [
+            Effect::ReportDamage { from: Offset(4) },
+            Effect::RoleChanged { role: Role::None }
+        ]
+    );
 }
 
 #[test]
@@ -246,7 +301,10 @@ fn a_mark_that_cannot_be_set_stops_the_replica() {
     let mut stage = Stage::with_log(0, 0).leading_replicated();
     stage.produce(1, plain(1), Acks::All);
     stage.written(1);
-    let effects = stage.step(Event::DiskFailed);
+    stage.step(Event::UnflushedMarkFailed(IoFault::Shortage));
+    assert!(stage.pass_ticking(100).contains(&Effect::SetUnflushedMark));
+    stage.produce(1, plain(1), Acks::All);
+    let effects = stage.step(Event::UnflushedMarkFailed(IoFault::Unknown));
     assert_eq!(completions(&effects), [failed(1, ErrorCode::KafkaStorageError, -1, -1)]);
     assert_eq!(stage.step(Event::UnflushedMarkSet), []);
     assert_eq!(stage.replica.role(), Role::Stopped);

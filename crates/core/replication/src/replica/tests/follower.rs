@@ -204,6 +204,27 @@ fn a_log_that_parts_at_its_own_start_begins_anew() {
     assert_eq!(effects, [restart(12)]);
 }
 
+/// Found by simulation: the follower forgot an open transaction, and its last stable offset passed it.
+#[test]
+fn a_log_that_begins_anew_at_its_own_start_keeps_its_producers() {
+    let mut producers = ProducerTable::default();
+    producers.replay(&sequenced(0, 3), Timestamp(0));
+    let mut stage = Stage::open(OpenedLog {
+        log_start: LogStartOffset(3),
+        log_end: Offset(5),
+        epochs: [(LeaderEpoch(4), Offset(0))].into_iter().collect(),
+        producers,
+        ..OpenedLog::default()
+    });
+    let (number, ..) = subscribed(&stage.follow(2, 5));
+    stage.flushed(1, 5);
+    let effects = stage.step(answered(number, diverged(4, 3)));
+    assert!(
+        matches!(&effects[..], [Effect::RestartLog { at: Offset(3), producers }] if !producers.is_empty()),
+        "{effects:?}"
+    );
+}
+
 /// Streams from broker 2 in epoch 5. All records of the log, up to offset 12 and of epoch 4, are deleted.
 fn emptied() -> (Stage, SubscriptionNumber) {
     let mut stage = of_one_epoch((4, 10), 12, 12);

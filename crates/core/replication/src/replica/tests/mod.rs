@@ -4,6 +4,7 @@
 mod deletions;
 mod disk;
 mod follower;
+mod isolation;
 mod isr;
 mod leader;
 mod mirroring;

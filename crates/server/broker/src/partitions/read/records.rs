@@ -12,7 +12,7 @@ use klamm_types::{LeaderEpoch, TopicPartition};
 
 use crate::partitions::state::command::Command;
 use crate::partitions::state::context::Context;
-use crate::partitions::state::fetches::{Fetch, FetchPart, size_of};
+use crate::partitions::state::fetches::{Fetch, FetchPart, FetchTerms, size_of};
 use crate::partitions::state::hosted::{Slot, Slots};
 use crate::partitions::state::inbox::Inbox;
 use crate::tier::Tier;
@@ -33,7 +33,20 @@ pub(crate) fn read(
     fetch: &mut Fetch,
     events: &mut Vec<(TopicPartition, Event)>,
 ) -> Vec<ColdPart> {
-    let (mut budget, mut cold) = (Budget::new(fetch.terms.max_bytes), Vec::new());
+    fetch.allowed_bytes = fetch.terms.max_bytes.min(fetch.terms.memory.allowance());
+    let asked_bytes = || {
+        fetch
+            .parts
+            .iter()
+            .map(|part| part.wanted.max_bytes)
+            .fold(0, usize::saturating_add)
+    };
+    if fetch.allowed_bytes < fetch.terms.max_bytes && fetch.allowed_bytes < asked_bytes() {
+        // A client that expects room for all its partitions may never reorder them, and the last ones would starve.
+        let first = rand::random_range(0..fetch.parts.len());
+        fetch.parts.rotate_left(first);
+    }
+    let (mut budget, mut cold) = (Budget::new(fetch.allowed_bytes), Vec::new());
     let mut has_polled = false;
     let consumer = Consumer {
         isolation: fetch.terms.isolation,
@@ -82,6 +95,7 @@ pub(crate) fn read(
             }
         }
         ctx.touch(hosted);
+        charge(&fetch.terms, fetch.allowed_bytes, part, &mut budget);
         spend(&mut budget, part);
     }
     // Not earlier: a download could evict a block that a later partition of this fetch is about to read.
@@ -102,7 +116,7 @@ pub(crate) fn no_bucket() -> ReadFailure {
 
 /// Carries out the reads that [`read`] has returned. Waits for the disk.
 pub(crate) fn read_cold(fetch: &mut Fetch, cold: Vec<ColdPart>, inbox: &Inbox<Command>) {
-    let (mut budget, mut cold) = (Budget::new(fetch.terms.max_bytes), cold.into_iter().peekable());
+    let (mut budget, mut cold) = (Budget::new(fetch.allowed_bytes), cold.into_iter().peekable());
     for part in &mut fetch.parts {
         if let Some(ColdPart { name, read, .. }) = cold.next_if(|cold| cold.index == part.index) {
             match read.run(budget) {
@@ -114,6 +128,7 @@ pub(crate) fn read_cold(fetch: &mut Fetch, cold: Vec<ColdPart>, inbox: &Inbox<Co
                     part.result = Some(Err(failure.code().into()));
                 }
             }
+            charge(&fetch.terms, fetch.allowed_bytes, part, &mut budget);
         }
         spend(&mut budget, part);
     }
@@ -127,6 +142,19 @@ fn complete(part: &mut FetchPart, fetched: Fetched) {
             part.wanted.fetch_offset = offset;
             part.wanted.last_fetched_epoch = LeaderEpoch::NONE;
         }
+    }
+}
+
+/// Takes response memory for the records that were just read, or leaves them out.
+fn charge(terms: &FetchTerms, allowed_bytes: usize, part: &mut FetchPart, budget: &mut Budget) {
+    let is_behind = part.wanted.fetch_offset < part.seen && !part.is_downloading();
+    let Some(Ok(data)) = &mut part.result else { return };
+    if !terms.memory.take(size_of(data)) {
+        data.omit_records();
+        *budget = Budget::default();
+    } else if is_behind && data.records.is_empty() && !budget.is_untouched() && allowed_bytes < terms.max_bytes {
+        // The next batch did not fit. Every further partition would also read a batch, only to drop it.
+        *budget = Budget::default();
     }
 }
 

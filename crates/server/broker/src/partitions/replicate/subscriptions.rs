@@ -84,10 +84,7 @@ pub(crate) fn push_high_watermark(ctx: &Context, hosted: &Hosted, news: PushHigh
 /// Subscribes to a leader, over new streams if there are none. Returns `StreamLost` if no stream is available now.
 pub(crate) fn subscribe(ctx: &Context, hosted: &mut Hosted, to: SubscribeTo) -> Option<Event> {
     let key = hosted.key(to.subscription, to.leader_epoch);
-    // Credit is granted again for written bytes, so the first grant limits the bytes in flight for the life of the
-    // stream.
-    let credit = to.credit_bytes.min(ctx.shared.credit_share());
-    let message = convert::to_subscription(key, to.next_offset, to.last_epoch, credit);
+    let message = convert::to_subscription(key, to.next_offset, to.last_epoch, to.credit_bytes);
     let target = ctx.shared.target(to.leader);
     // No link is opened while the disk is too full to store new batches.
     let target = target.filter(|_| ctx.directory.space.level() < Level::ReadOnly);

@@ -70,6 +70,6 @@ fn grant_bytes_max(shared: &Shared) -> u64 {
     let marks = shared.working().map(|directory| directory.space.room().marks);
     let narrowest = marks.map(|marks| marks.low.saturating_sub(marks.full)).min();
     let margin = narrowest.unwrap_or(0) / 2 / shared.hosting.roles.count().max(1) as u64;
-    let credit = shared.credit_share().min(shared.config.limits.credit_bytes);
+    let credit = shared.config.limits.credit_bytes;
     credit.min(margin.max(GRANT_LIMIT_BYTES_MIN))
 }

@@ -7,11 +7,10 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use klamm_types::ErrorCode;
+use klamm_types::{ErrorCode, Timestamp};
 use tokio::sync::oneshot;
 
 use crate::api::PartitionError;
-use crate::clock::wall;
 use crate::disk_threads::DiskThreads;
 use crate::partitions::state::threads::Checks;
 use crate::partitions::topic::check::{self, Accepted, ProduceRules};
@@ -23,10 +22,15 @@ const ORDINARY_BYTES_MAX: usize = 8 << 20;
 /// After a longer check, the other tasks of the data thread get their turn.
 const YIELD_AFTER: Duration = Duration::from_micros(200);
 
-pub(super) async fn accept(threads: &Checks, records: &Bytes, rules: ProduceRules) -> Result<Accepted, PartitionError> {
+pub(super) async fn accept(
+    threads: &Checks,
+    records: &Bytes,
+    rules: ProduceRules,
+    now: Timestamp,
+) -> Result<Accepted, PartitionError> {
     if !check::recompresses(records, &rules) {
         let start = Instant::now();
-        let outcome = check::accept_within(records.clone(), &rules, wall(), INLINE_BYTES_MAX);
+        let outcome = check::accept_within(records.clone(), &rules, now, INLINE_BYTES_MAX);
         if start.elapsed() > YIELD_AFTER {
             tokio::task::yield_now().await;
         }
@@ -35,10 +39,10 @@ pub(super) async fn accept(threads: &Checks, records: &Bytes, rules: ProduceRule
         }
     }
     let (first, second) = (records.clone(), records.clone());
-    let ordinary = move || check::accept_within(first, &rules, wall(), ORDINARY_BYTES_MAX);
+    let ordinary = move || check::accept_within(first, &rules, now, ORDINARY_BYTES_MAX);
     match run(&threads.ordinary, ordinary).await? {
         Some(accepted) => Ok(accepted),
-        None => run(&threads.large, move || check::accept(second, &rules, wall())).await?,
+        None => run(&threads.large, move || check::accept(second, &rules, now)).await?,
     }
 }
 

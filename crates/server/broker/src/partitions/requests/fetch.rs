@@ -35,10 +35,10 @@ impl Partitions {
     pub async fn fetch(&self, mut request: FetchRequest) -> Vec<FetchedPartition> {
         request.partitions = last_of_each(request.partitions);
         let Some(tier) = &self.shared.tier else {
-            return self.fetch_once(&request).await;
+            return self.fetch_within_memory(&mut request).await;
         };
         let (began, is_one_look) = (self.shared.clock.moment(), request.max_wait.is_zero());
-        let mut answer = self.fetch_once(&request).await;
+        let mut answer = self.fetch_within_memory(&mut request).await;
         if lacks_downloads(&answer) {
             let patience = if is_one_look {
                 ONE_LOOK_WAIT_MAX
@@ -47,7 +47,7 @@ impl Partitions {
             };
             (request.min_bytes, request.max_wait) = (1, (began + patience).since(self.shared.clock.moment()));
             if !request.max_wait.is_zero() {
-                answer = self.fetch_once(&request).await;
+                answer = self.fetch_within_memory(&mut request).await;
             }
         }
         let (is_misleading, mut has_delivered) = (is_one_look && lacks_downloads(&answer), false);
@@ -70,6 +70,33 @@ impl Partitions {
         answer
     }
 
+    /// Waits for memory and reads again if not even the first batch has fitted.
+    async fn fetch_within_memory(&self, request: &mut FetchRequest) -> Vec<FetchedPartition> {
+        let mut answer = self.fetch_once(request).await;
+        let is_empty = |fetched: &FetchedPartition| !fetched.result.as_ref().is_ok_and(|data| size_of(data) > 0);
+        let Some(bytes) = request.memory.take_refusal().filter(|_| answer.iter().all(is_empty)) else {
+            return answer;
+        };
+        let max_wait = std::mem::take(&mut request.max_wait);
+        let patience = if max_wait.is_zero() {
+            ONE_LOOK_WAIT_MAX
+        } else {
+            max_wait
+        };
+        if Box::pin(request.memory.wait_for(bytes, patience)).await {
+            answer = self.fetch_once(request).await;
+            if request.memory.take_refusal().is_none() {
+                return answer;
+            }
+        }
+        if max_wait.is_zero() && answer.iter().all(is_empty) {
+            for fetched in answer.iter_mut().filter(|fetched| fetched.result.is_ok()) {
+                fetched.result = Err(ErrorCode::ReplicaNotAvailable.into());
+            }
+        }
+        answer
+    }
+
     async fn fetch_once(&self, request: &FetchRequest) -> Vec<FetchedPartition> {
         let terms = FetchTerms {
             id: RequestId(NEXT_FETCH.fetch_add(1, Ordering::Relaxed)),
@@ -81,6 +108,7 @@ impl Partitions {
             },
             min_bytes: request.min_bytes,
             max_bytes: request.max_bytes,
+            memory: request.memory.clone(),
             deadline: self.shared.clock.moment() + request.max_wait,
             trace: klamm_trace::current(),
             found_bytes: AtomicUsize::new(0),
@@ -130,6 +158,7 @@ impl<'a> Pending<'a> {
                 terms: Arc::clone(&terms),
                 parts,
                 counted_bytes: 0,
+                allowed_bytes: terms.max_bytes,
                 parked_at: None,
                 wakes_at: terms.deadline,
                 reply,
@@ -215,9 +244,7 @@ fn bounded(mut answer: Vec<FetchedPartition>, max_bytes: usize) -> Vec<FetchedPa
         if let Ok(data) = &mut fetched.result {
             let size = size_of(data);
             if bytes > 0 && size > 0 && bytes + size > max_bytes {
-                data.records.clear();
-                data.aborted.clear();
-                data.tier = TierProgress::Unused;
+                data.omit_records();
             } else {
                 bytes += size;
             }

@@ -106,6 +106,7 @@ impl Partitions {
             isolation,
             followers: FollowerReads::Refused,
             nearby: Vec::new(),
+            memory: Default::default(),
         };
         let fetched = self
             .fetch(request)

@@ -136,7 +136,9 @@ impl Partitions {
         let Some(settings) = self.shared.hosting.topic_settings(partition.topic) else {
             return self.refuse(done, self.shared.hosting.not_hosted(partition));
         };
-        let accepted = match checking::accept(&self.shared.checks, &request.records, settings.produce).await {
+        // When a laptop wakes up, all clocks jump together, and new records must not be refused as future ones.
+        let now = self.shared.clock.wall().latest();
+        let accepted = match checking::accept(&self.shared.checks, &request.records, settings.produce, now).await {
             Ok(accepted) => accepted,
             Err(error) if check::is_one_batch(request.records) => {
                 return self.refuse(done, self.explain(partition, error).await);

@@ -33,8 +33,6 @@ use crate::partitions::state::shares::{ShareCommand, ShareKey};
 const LOADED_MAX: usize = 50_000;
 /// A share-partition is unloaded after this time without a request.
 const UNUSED_MAX: Duration = Duration::from_secs(300);
-/// The memory per worker for the batches of share-partitions with key order.
-const CACHED_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Default)]
 pub(crate) struct SharePartitions {
@@ -236,7 +234,8 @@ impl SharePartitions {
             return self.unload(ctx, key);
         }
         self.cached_bytes -= loaded.cached_bytes;
-        if self.cached_bytes + loaded.core.cached_bytes() > CACHED_BYTES_MAX {
+        let cached_bytes_max = ctx.shared.config.capacity.share_cache_bytes / ctx.shared.workers.inboxes().len();
+        if self.cached_bytes + loaded.core.cached_bytes() > cached_bytes_max {
             loaded.core.drop_cache();
         }
         loaded.cached_bytes = loaded.core.cached_bytes();

@@ -22,6 +22,9 @@ use crate::partitions::state::share_call::Progress;
 use crate::partitions::state::shared::Shared;
 use crate::partitions::state::shares::{Finished, ShareCommand};
 
+/// With key order, the size of a delivery is known only once its records are locked.
+const ORDERED_BYTES_EXPECTED: usize = 256 << 10;
+
 impl Step<'_> {
     pub fn reader(&self) -> Reader<'_> {
         Reader::new(&self.hosted.replica, self.log)
@@ -71,7 +74,7 @@ impl Step<'_> {
             (Ok(Searched::Done(found)), _) => finish(Ok(found)),
             (Err(failure), _) => finish(Err(failure)),
         };
-        if self.ctx.directory.threads.background.submit(job).is_err() {
+        if self.ctx.directory.threads.reads.submit(job).is_err() {
             self.feed(Event::Close(ErrorCode::OffsetNotAvailable));
         }
     }
@@ -109,7 +112,7 @@ impl Step<'_> {
                 self.ctx.shared.metrics.cold_reads.add(1);
                 let finish = self.finisher();
                 let job = move || finish(Finished::ColdRead(id, read.run().and_then(Records::for_share)));
-                if self.ctx.directory.threads.background.submit(job).is_err() {
+                if self.ctx.directory.threads.reads.submit(job).is_err() {
                     self.fail_fetch(id, ErrorCode::OffsetNotAvailable);
                 }
             }
@@ -173,7 +176,7 @@ impl Step<'_> {
             let opened = Opened::of(read.batches());
             finish(Finished::Opened(id, opened, read.aborted));
         };
-        if self.ctx.directory.threads.background.submit(job).is_err() {
+        if self.ctx.directory.threads.reads.submit(job).is_err() {
             self.fail_fetch(id, ErrorCode::OffsetNotAvailable);
         }
         None
@@ -183,6 +186,10 @@ impl Step<'_> {
         let loaded = &mut *self.loaded;
         let Some(waiter) = loaded.fetches.get(&id) else { return };
         let has_left_queue = waiter.call.update(|progress| {
+            progress.shrink_room();
+            if !progress.room.is_used_up() {
+                progress.check_memory(ORDERED_BYTES_EXPECTED);
+            }
             let (room, now) = (progress.room, self.ctx.now.moment);
             let offer = room.budget.offer(id, opened, aborted, room.records);
             let Some(found) = loaded
@@ -203,7 +210,11 @@ impl Step<'_> {
         let loaded = &mut *self.loaded;
         let (waiter, mut end) = (loaded.fetches.get(&id)?, None);
         let has_left_queue = waiter.call.update(|progress| {
-            let fitting = Fitting::of(read, progress.room.budget);
+            progress.shrink_room();
+            let mut fitting = Fitting::of(read, progress.room.budget);
+            if !progress.check_memory(fitting.bytes()) {
+                fitting = Fitting::default();
+            }
             let offer = Read {
                 id,
                 batches: fitting.headers(),

@@ -24,6 +24,7 @@ use crate::partitions::state::produce_trace::ProduceTrace;
 use crate::partitions::state::replies::Reply;
 use crate::partitions::state::shares::ShareCommand;
 use crate::replica_streams::followers::FollowerPair;
+use crate::replica_streams::queued::{Expected, QueuedBytes};
 
 /// Held by everything that an image has triggered. When the last holder drops it, the image has been applied.
 pub(crate) type Applying = Arc<ApplyingGuard>;
@@ -102,7 +103,8 @@ pub(crate) enum Command {
     Journal(Box<Journal>),
     /// The worker's ring may have written a round of the journal.
     RingReady,
-    PushRead(Box<PushReadOutcome>),
+    Push(Box<PendingPush>),
+    StreamHasRoom(Arc<QueuedBytes>),
     Statuses {
         reply: oneshot::Sender<Vec<PartitionStatus>>,
     },
@@ -117,6 +119,8 @@ pub(crate) enum Command {
     Retain(TopicPartition),
     /// Tries a cut again that lacked disk space.
     RetryCut(TopicPartition),
+    /// Tries again to open a log that could not be opened.
+    HostAgain(TopicPartition),
     /// Look for logs that are worth a compaction.
     Compact,
     /// A compaction run has ended, or its files have been exchanged only in part.
@@ -178,7 +182,7 @@ pub(crate) struct Events {
     pub events: VecDeque<(TopicPartition, Event)>,
     /// The streams on which subscriptions among the events arrived.
     pub pair: Option<Arc<FollowerPair>>,
-    #[allow(dead_code, reason = "held until the events are handled")]
+    /// Held until the events are handled.
     pub admission: Option<Admission>,
 }
 
@@ -241,8 +245,9 @@ pub(crate) struct CompactionResult {
     pub result: Result<CompactedTo, ReadError>,
 }
 
-pub(crate) struct PushReadOutcome {
+pub(crate) struct PendingPush {
     pub partition: TopicPartition,
     pub push: Push,
-    pub result: Result<Records, ReadFailure>,
+    /// `None` until the batches have been read.
+    pub read: Option<(Result<Records, ReadFailure>, Expected)>,
 }

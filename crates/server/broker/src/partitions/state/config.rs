@@ -7,7 +7,7 @@ use std::time::Duration;
 use klamm_log::Disk;
 use klamm_partition::LastStop;
 use klamm_replication::Limits;
-use klamm_transport::Dialer;
+use klamm_transport::{Dialer, WallClock};
 use klamm_types::{DirectoryId, NodeId};
 use tokio::runtime::Handle;
 
@@ -24,6 +24,22 @@ pub struct DirectoryConfig {
     pub last_stop: LastStop,
     /// Directories with the same number share their space.
     pub file_system: u64,
+}
+
+/// Limits that follow from the size of the machine. Sizes are totals for the broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Capacity {
+    /// With many busy partitions, their tails may exceed `tails_bytes_max` up to this size.
+    pub small_tails_bytes: usize,
+    pub producer_bytes: usize,
+    /// For the batches of share-partitions with key order.
+    pub share_cache_bytes: usize,
+    /// For the keys of compaction runs.
+    pub compaction_bytes: usize,
+    /// Per data directory.
+    pub sync_threads: usize,
+    /// Per data directory.
+    pub compaction_threads: usize,
 }
 
 /// The configuration of one broker's data path.
@@ -56,12 +72,14 @@ pub struct PartitionsConfig {
     pub checkpoint_interval: Duration,
     pub retention_interval: Duration,
     pub space: SpaceConfig,
+    pub capacity: Capacity,
     pub limits: Limits,
     /// For what must go on while a disk holds up the data threads.
     pub control_runtime: Handle,
     pub data_threads: DataThreads,
     /// Connects to other brokers.
     pub dialer: Dialer,
+    pub wall_clock: WallClock,
     /// `None` without a bucket.
     pub tier: Option<Tier>,
 }

@@ -18,10 +18,11 @@ use crate::partitions::state::fetches::WaitingFetches;
 use crate::partitions::state::hosted::Hosted;
 use crate::partitions::state::inbox::Inbox;
 use crate::partitions::state::shared::Shared;
+use crate::partitions::state::waiting_pushes::WaitingPushes;
 
 /// Deadlines are rounded up to this, so that several of them share one tick.
 const TICK_GRAIN: Duration = Duration::from_millis(5);
-/// A partition's share of `tail_bytes_max` is never smaller than this.
+/// A partition's share of `tail_bytes_max` is raised to this size, as far as the memory allows.
 const TAIL_BYTES_MIN: usize = 128 << 10;
 /// After a fetch, a replica caches its batches for this long.
 const CONSUMER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -44,6 +45,7 @@ pub(crate) struct Context {
     /// `None` if a thread writes the journal.
     pub ring: Option<WorkerRing>,
     pub fetches: WaitingFetches,
+    pub waiting_pushes: WaitingPushes,
     /// The partitions that have changed since their share-partitions last looked.
     pub share_news: BTreeSet<TopicPartition>,
     pub broker_epoch: BrokerEpoch,
@@ -69,6 +71,7 @@ impl Context {
             flusher: Flusher::new(syncs::Limits::default()),
             ring: None,
             fetches: WaitingFetches::default(),
+            waiting_pushes: WaitingPushes::default(),
             share_news: BTreeSet::new(),
             broker_epoch: BrokerEpoch::NONE,
             turns: VecDeque::new(),
@@ -123,13 +126,14 @@ impl Context {
     /// Who needs the partition's recent batches. The busy partitions share the memory equally.
     pub fn cache_demand(&self, hosted: &Hosted) -> CacheDemand {
         let shares = self.shared.workers.inboxes().len() * self.touched.len().max(self.touched_before).max(1);
+        let floor = TAIL_BYTES_MIN.min(self.shared.config.capacity.small_tails_bytes / shares);
         let is_leader = matches!(hosted.replica.role(), Role::Leader { .. });
         CacheDemand {
             unreplicated_from: is_leader.then(|| hosted.replica.high_watermark().into()),
             has_consumers: hosted
                 .fetched_at
                 .is_some_and(|at| self.now.moment.since(at) < CONSUMER_TIMEOUT),
-            bytes_max: (self.shared.config.tails_bytes_max / shares).max(TAIL_BYTES_MIN),
+            bytes_max: (self.shared.config.tails_bytes_max / shares).max(floor),
         }
     }
 

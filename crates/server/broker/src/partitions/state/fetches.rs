@@ -13,6 +13,7 @@ use klamm_types::{Moment, NodeId, Offset, TopicPartition};
 use tokio::sync::oneshot;
 
 use crate::api::{FetchPartition, FetchedData, PartitionError, TierProgress};
+use crate::memory::Lease;
 
 /// The terms of a fetch, and its progress over all workers.
 pub(crate) struct FetchTerms {
@@ -24,6 +25,7 @@ pub(crate) struct FetchTerms {
     pub nearby: Vec<NodeId>,
     pub min_bytes: usize,
     pub max_bytes: usize,
+    pub memory: Lease,
     pub deadline: Moment,
     /// Set if the request is sampled.
     pub trace: Option<Parent>,
@@ -39,6 +41,8 @@ pub(crate) struct Fetch {
     pub parts: Vec<FetchPart>,
     /// This worker's contribution to [`FetchTerms::found_bytes`].
     pub counted_bytes: usize,
+    /// [`FetchTerms::max_bytes`], or less if memory was short at the last read.
+    pub allowed_bytes: usize,
     /// Set while replicas may have the fetch parked.
     pub parked_at: Option<Instant>,
     /// When a parked fetch continues by itself.
@@ -99,7 +103,7 @@ impl Fetch {
             .fetch_add(change, Ordering::Relaxed)
             .wrapping_add(change);
         let may_wait = now < terms.deadline && !terms.is_over.load(Ordering::Relaxed);
-        match may_wait && !is_urgent && found < terms.min_bytes {
+        match may_wait && !is_urgent && found < terms.min_bytes && !terms.memory.must_not_wait() {
             true => Next::Wait,
             false => Next::Reply,
         }
@@ -149,10 +153,16 @@ impl WaitingFetches {
         self.waiting.insert(fetch.terms.id, fetch);
     }
 
+    /// Queues a fetch that can be read now.
+    pub fn enqueue(&mut self, fetch: Box<Fetch>) {
+        self.ready.push_back(fetch);
+    }
+
     /// Ends a wait because a partition has new records or a new role. The fetch's results are outdated.
     pub fn wake(&mut self, id: RequestId) {
         if let Some(mut fetch) = self.remove(id) {
-            fetch.parts.iter_mut().for_each(|part| part.result = None);
+            let outdated = fetch.parts.iter_mut().filter_map(|part| part.result.take()?.ok());
+            fetch.terms.memory.give_back(outdated.map(|data| size_of(&data)).sum());
             self.ready.push_back(fetch);
         }
     }
@@ -192,7 +202,7 @@ impl WaitingFetches {
         self.deadlines.first().map(|&(deadline, _)| deadline)
     }
 
-    /// Takes a fetch whose wait has ended.
+    /// Takes a fetch that is new, or whose wait has ended.
     pub fn next_ready(&mut self) -> Option<Box<Fetch>> {
         self.ready.pop_front()
     }

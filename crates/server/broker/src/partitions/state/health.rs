@@ -4,14 +4,20 @@
 //! only directory is never judged: it has no other disk to protect.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::OnceLock;
 use std::thread::Thread;
+use std::time::{Duration, Instant};
 
 use klamm_hosting::Condition;
+use klamm_log::disk::is_shortage;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
-const ENFILE: i32 = 23;
-const EMFILE: i32 = 24;
+/// A directory fails once its errors have gone on for this long. Until then, only the affected replicas stop.
+const ERRORS_TIME_MIN: Duration = Duration::from_millis(1500);
+/// Errors that are further apart are unrelated.
+const ERRORS_GAP_MAX: Duration = Duration::from_secs(10);
 
 /// How long a caller waits for a worker whose disk hangs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +46,8 @@ pub(crate) struct Health {
     can_fail: bool,
     condition: watch::Sender<Condition>,
     failure: OnceLock<String>,
+    /// The times of the first and the latest error of a series.
+    errors: Mutex<Option<RangeInclusive<Instant>>>,
     /// The thread that probes the disk.
     pub prober: OnceLock<Thread>,
 }
@@ -50,6 +58,7 @@ impl Health {
             can_fail: directories > 1,
             condition: watch::Sender::default(),
             failure: OnceLock::new(),
+            errors: Mutex::default(),
             prober: OnceLock::new(),
         }
     }
@@ -69,14 +78,24 @@ impl Health {
         }
     }
 
-    /// Fails the directory, unless the error only shows a lack of space, memory or file descriptors.
+    /// Fails the directory if it has vanished, or if errors persist. A lack of space, memory or descriptors never counts.
     pub fn fail_for(&self, act: &str, error: &io::Error) {
-        use io::ErrorKind::{OutOfMemory, QuotaExceeded, StorageFull};
-        let is_shortage = matches!(error.kind(), StorageFull | QuotaExceeded | OutOfMemory)
-            || matches!(error.raw_os_error(), Some(ENFILE | EMFILE));
-        if !is_shortage {
+        use io::ErrorKind::{NotFound, OutOfMemory, QuotaExceeded, StorageFull};
+        if matches!(error.kind(), StorageFull | QuotaExceeded | OutOfMemory) || is_shortage(error) {
+            return;
+        }
+        if error.kind() == NotFound || self.errors_persist(Instant::now()) {
             self.fail(format!("{act} failed: {error}"));
         }
+    }
+
+    /// Notes an error.
+    fn errors_persist(&self, now: Instant) -> bool {
+        let mut errors = self.errors.lock();
+        let series = errors.take().filter(|series| now - *series.end() <= ERRORS_GAP_MAX);
+        let first = series.map_or(now, |series| *series.start());
+        *errors = Some(first..=now);
+        now - first >= ERRORS_TIME_MIN
     }
 
     /// Probes the disk now, because an operation on one log has failed.
@@ -116,5 +135,17 @@ pub(crate) async fn patiently<T>(
         biased;
         done = work => Some(done),
         () = health.exhausted(patience) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_series_of_errors_fails_a_directory() {
+        let (health, start) = (Health::new(2), Instant::now());
+        let verdicts = [0, 1, 60, 61, 62].map(|seconds| health.errors_persist(start + Duration::from_secs(seconds)));
+        assert_eq!(verdicts, [false, false, false, false, true]);
     }
 }

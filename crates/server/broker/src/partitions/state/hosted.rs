@@ -21,6 +21,7 @@ use crate::api::{LeaderHint, PartitionError, PartitionRole, PartitionStatus};
 use crate::partitions::state::command::{
     Command, DeleteRecordsReply, MirrorCommand, ProduceCommand, ProduceReply, Release,
 };
+use crate::partitions::state::inbox::Admission;
 use crate::partitions::state::produce_trace::ProduceTrace;
 use crate::replica_streams::convert::{SubscriptionKey, topic_bytes};
 use crate::replica_streams::followers::FollowerPair;
@@ -31,7 +32,7 @@ pub(crate) enum Slot {
     /// Its log is being opened.
     Opening(Waiting),
     Ready(Box<Hosted>, Box<Log>),
-    /// A background thread is cutting its log.
+    /// A background thread is cutting or recovering its log.
     Cutting(Box<Hosted>, Waiting),
 }
 
@@ -85,7 +86,10 @@ pub(crate) struct Waiting {
 pub(crate) enum Incoming {
     Produced(ProduceCommand),
     Mirrored(Box<MirrorCommand>),
-    Replicated(ReplicaBatches),
+    Replicated {
+        batches: ReplicaBatches,
+        _admission: Option<Admission>,
+    },
 }
 
 impl Incoming {
@@ -96,7 +100,7 @@ impl Incoming {
                 MirrorAction::Append(source) => source.size(),
                 MirrorAction::AwaitCommit { .. } | MirrorAction::Seal { .. } => 0,
             },
-            Incoming::Replicated(message) => message.batches.iter().map(|batch| batch.size()).sum(),
+            Incoming::Replicated { batches, .. } => batches.size(),
         }
     }
 }
@@ -107,7 +111,7 @@ pub(crate) struct Hosted {
     /// The name of the directory, for messages. Files are reached through the log.
     pub name: Arc<str>,
     pub replica: Replica,
-    /// Batches that the core has not seen yet. Admissions and the leader's credit bound their size.
+    /// Batches that the core has not seen yet. Admissions bound their size.
     pub backlog: VecDeque<Incoming>,
     /// The partition is queued in the worker's turns.
     pub has_turn: bool,
@@ -124,6 +128,8 @@ pub(crate) struct Hosted {
     pub cut: Option<Cut>,
     /// A cut that is running, or that waits for the disk space to set its records aside.
     pub started_cut: Option<Cut>,
+    /// The log is to be recovered after the effects of this step.
+    pub must_reopen: bool,
     /// The deadline as the worker has recorded it.
     pub deadline: Option<Moment>,
     /// Written to since the last checkpoint.
@@ -189,6 +195,7 @@ impl Hosted {
             link: None,
             cut: None,
             started_cut: None,
+            must_reopen: false,
             deadline: None,
             touched: true,
             fetched_at: None,

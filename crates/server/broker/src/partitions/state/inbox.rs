@@ -27,23 +27,37 @@ pub struct Closed;
 /// Reserved space in the queue. Dropping it releases the space.
 #[derive(Debug)]
 pub struct Admission {
-    _space: OwnedSemaphorePermit,
+    space: OwnedSemaphorePermit,
     _share: Option<OwnedSemaphorePermit>,
 }
 
+impl Admission {
+    /// Splits off the space of so many bytes, or all that is left.
+    pub fn split(&mut self, bytes: usize) -> Option<Admission> {
+        let permits = bytes.div_ceil(BYTES_PER_PERMIT).min(self.space.num_permits());
+        let space = self.space.split(permits)?;
+        Some(Admission { space, _share: None })
+    }
+}
+
 #[derive(Debug)]
-struct Space {
+pub struct Space {
     permits: Arc<Semaphore>,
     permits_max: usize,
 }
 
 impl Space {
-    fn new(bytes_max: usize) -> Space {
+    pub fn new(bytes_max: usize) -> Space {
         let permits_max = (bytes_max / BYTES_PER_PERMIT).clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));
         Space {
             permits: Arc::new(Semaphore::new(permits_max)),
             permits_max,
         }
+    }
+
+    pub async fn admit(&self, bytes: usize) -> Result<Admission, Closed> {
+        let space = self.reserve(bytes).await?;
+        Ok(Admission { space, _share: None })
     }
 
     async fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Closed> {
@@ -85,17 +99,14 @@ impl<T> Inbox<T> {
 
     /// Waits until the queue has room for `bytes`. An item larger than the whole queue waits until the queue is empty.
     pub async fn admit(&self, bytes: usize) -> Result<Admission, Closed> {
-        Ok(Admission {
-            _space: self.internal.reserve(bytes).await?,
-            _share: None,
-        })
+        self.internal.admit(bytes).await
     }
 
     /// Like `admit`, for a producer's batch to the partition with this hash.
     pub async fn admit_produced(&self, hash: u64, bytes: usize) -> Result<Admission, Closed> {
         let share = self.shares[(hash % SHARES) as usize].reserve(bytes).await?;
         Ok(Admission {
-            _space: self.producers.reserve(bytes).await?,
+            space: self.producers.reserve(bytes).await?,
             _share: Some(share),
         })
     }

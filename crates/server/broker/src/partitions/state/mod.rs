@@ -24,6 +24,7 @@ pub(crate) mod command;
 pub(crate) mod hosted;
 pub(crate) mod hosting;
 pub(crate) mod threads;
+pub(crate) mod waiting_pushes;
 pub(crate) mod workers;
 
 // The state of one data directory, and of the moves between directories.

@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 
 use crate::api::PartitionError;
 use crate::backend::{ShareFetch, ShareLimits, ShareRequest, ShareResult, SharedRecords};
+use crate::memory::Lease;
 
 /// How long a fetch waits for the coordinator or the disk, even if its maximum wait is shorter.
 const PREPARATION_MAX: Duration = Duration::from_secs(5);
@@ -48,6 +49,7 @@ pub(crate) struct Progress {
     pub results: Vec<ShareResult>,
     pub stages: Vec<Stage>,
     pub room: Room,
+    memory: Lease,
     max_wait: Duration,
     open_acknowledgements: usize,
     preparing: usize,
@@ -96,9 +98,10 @@ impl ShareCall {
             results: results.collect(),
             stages: stages.collect(),
             room: Room {
-                budget: Budget::new(limits.max_bytes),
+                budget: Budget::new(limits.max_bytes.min(request.memory.allowance())),
                 records: limits.max_records,
             },
+            memory: request.memory.clone(),
             max_wait: if can_deliver { limits.max_wait } else { Duration::ZERO },
             open_acknowledgements: parts.iter().filter(|part| !part.acknowledgements.is_empty()).count(),
             preparing: route.len(),
@@ -163,10 +166,30 @@ impl Progress {
         }
     }
 
+    /// Shrinks the room to the memory that is free now.
+    pub fn shrink_room(&mut self) {
+        self.room.budget.limit(self.memory.allowance());
+    }
+
+    /// Whether there is memory for this many more bytes. If not, the response counts as full.
+    pub fn check_memory(&mut self, bytes: usize) -> bool {
+        let fits = self.memory.take(bytes);
+        if fits {
+            self.memory.give_back(bytes);
+        } else {
+            self.room.budget = Budget::default();
+        }
+        fits
+    }
+
     /// Ends the wait, and adds `count` acquired records to the response.
     pub fn deliver(&mut self, index: usize, records: SharedRecords, count: u32) {
         let bytes = records.records.iter().map(|piece| piece.len()).sum();
         self.room.budget.spend(bytes);
+        // The records are locked, so they are sent even if another fetch has taken the memory since the check.
+        if !self.memory.take(bytes) {
+            self.room.budget = Budget::default();
+        }
         self.room.records = self.room.records.saturating_sub(count);
         self.max_wait = Duration::ZERO;
         self.results[index].fetched = Ok(records);

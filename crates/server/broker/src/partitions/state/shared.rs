@@ -33,8 +33,9 @@ use crate::replica_streams::{Identity, StreamHost, Streams};
 use crate::space::{Level, Room};
 use crate::tier::Tier;
 
-/// The least credit for one partition, however many there are: enough for an ordinary batch or two.
-const CREDIT_BYTES_MIN: usize = 64 << 10;
+/// The limits of one replica stream's share of `replica_bytes_max`.
+pub(crate) const STREAM_BYTES_MIN: usize = 1 << 20;
+const STREAM_BYTES_MAX: usize = 64 << 20;
 
 /// A subscription that gets credit.
 pub(crate) type Grantee = (TopicPartition, SubscriptionNumber);
@@ -93,12 +94,6 @@ impl Shared {
             node,
             broker_epoch,
         })
-    }
-
-    /// One partition's share of the bytes that leaders may have in flight to this broker.
-    pub(crate) fn credit_share(&self) -> u64 {
-        let share = self.config.replica_bytes_max / self.hosting.roles.count().max(1);
-        share.max(CREDIT_BYTES_MIN) as u64
     }
 
     /// Calls `then` after `delay`; it must not block. If the broker stops first, it is not called.
@@ -169,6 +164,15 @@ impl StreamHost for Shared {
 
     fn tell(&self, events: Vec<(TopicPartition, Event)>) {
         self.workers.send_events(events, None, None);
+    }
+
+    async fn tell_replicated(&self, events: Vec<(TopicPartition, Event)>) {
+        self.workers.send_replicated(events).await;
+    }
+
+    fn stream_bytes_max(&self) -> usize {
+        let streams = 2 * self.hosting.image.load().brokers().len().saturating_sub(1).max(1);
+        (self.config.replica_bytes_max / streams).clamp(STREAM_BYTES_MIN, STREAM_BYTES_MAX)
     }
 
     async fn tell_admitted(&self, events: Vec<(TopicPartition, Event)>, pair: &Arc<FollowerPair>, bytes: usize) {

@@ -17,6 +17,8 @@ use crate::partitions::state::inbox::Inbox;
 const BACKGROUND_OPEN_MAX: usize = 65_536;
 /// Limit on logs queued for compaction. The others are checked again a little later.
 const COMPACTIONS_OPEN_MAX: usize = 64;
+/// Limit on resume points that wait to be stored.
+const RESUME_POINTS_OPEN_MAX: usize = 256;
 
 /// A flush, ready to be run by any thread.
 pub(crate) struct Flushing {
@@ -33,12 +35,15 @@ pub(crate) struct Threads {
     /// Syncs segments whose batches are in a journal.
     pub syncs: DiskThreads,
     pub catch_up_flushes: Mutex<Rounds<Flushing>>,
-    /// Cold reads, recovery and cuts.
+    /// The cold reads of consumers, which must not delay replication.
+    pub reads: DiskThreads,
+    /// Other cold reads, recovery and cuts.
     pub background: DiskThreads,
     /// One thread, because nobody waits for it: deleted files are no longer in use.
     pub removals: DiskThreads,
-    /// One thread, because compaction is never urgent and its memory is then limited to that of one run.
+    /// The runs share the memory, the disk space and the pace.
     pub compactions: DiskThreads,
+    pub resume_points: DiskThreads,
     pub background_pace: Mutex<BackgroundPace>,
     /// Set when the broker stops or the directory fails: compaction and removals end early.
     pub ending: AtomicBool,
@@ -49,11 +54,17 @@ impl Threads {
         Ok(Threads {
             flushes: pool("klamm-flush", config.flush_threads, usize::MAX)?,
             journal: pool("klamm-journal", workers, usize::MAX)?,
-            syncs: pool("klamm-sync", 2, usize::MAX)?,
+            syncs: pool("klamm-sync", config.capacity.sync_threads, usize::MAX)?,
             catch_up_flushes: Mutex::new(Rounds::new(config.flush_threads, config.catch_up_disk_percent)),
+            reads: pool("klamm-read", config.background_threads, BACKGROUND_OPEN_MAX)?,
             background: pool("klamm-background", config.background_threads, BACKGROUND_OPEN_MAX)?,
             removals: pool("klamm-removal", 1, usize::MAX)?,
-            compactions: pool("klamm-compaction", 1, COMPACTIONS_OPEN_MAX)?,
+            resume_points: pool("klamm-resume", 1, RESUME_POINTS_OPEN_MAX)?,
+            compactions: pool(
+                "klamm-compaction",
+                config.capacity.compaction_threads,
+                COMPACTIONS_OPEN_MAX,
+            )?,
             background_pace: Mutex::new(BackgroundPace::new(config.compaction_bytes_per_second)),
             ending: AtomicBool::new(false),
         })

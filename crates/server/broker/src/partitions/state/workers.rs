@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use foldhash::HashMap;
+use klamm_partition::without_room;
 use klamm_replication::Event;
 use klamm_types::{Moment, TopicPartition};
 use parking_lot::RwLock;
@@ -16,8 +17,9 @@ use tokio::sync::oneshot;
 
 use crate::api::PartitionStatus;
 use crate::partitions::state::command::{Command, Events, ProduceCommand};
+use crate::partitions::state::config::PartitionsConfig;
 use crate::partitions::state::health::{Health, Patience, patiently};
-use crate::partitions::state::inbox::{Admission, Closed, Inbox};
+use crate::partitions::state::inbox::{Admission, Closed, Inbox, Space};
 use crate::replica_streams::followers::FollowerPair;
 
 /// The number of each hosted replica's data directory. The first directory answers for all other partitions.
@@ -25,6 +27,8 @@ type Routes = HashMap<TopicPartition, usize>;
 
 pub(crate) struct Workers {
     inboxes: Vec<Arc<Inbox<Command>>>,
+    /// For each worker, the space of the batches from leaders that it has not appended yet.
+    replicated: Vec<Space>,
     pulses: Vec<Pulse>,
     writes: Vec<Pulse>,
     per_directory: usize,
@@ -36,11 +40,14 @@ pub(crate) struct Workers {
 }
 
 impl Workers {
-    /// `inbox_bytes_max`: the most bytes of produced batches that may wait in front of one worker.
-    pub fn new(per_directory: usize, healths: Vec<Arc<Health>>, inbox_bytes_max: usize) -> Workers {
+    pub fn new(config: &PartitionsConfig, healths: Vec<Arc<Health>>) -> Workers {
+        let (per_directory, inbox_bytes_max) = (config.data_threads.count(), config.inbox_bytes_max);
         let count = per_directory * healths.len().max(1);
         Workers {
             inboxes: (0..count).map(|_| Arc::new(Inbox::new(inbox_bytes_max))).collect(),
+            replicated: (0..count)
+                .map(|_| Space::new(config.replica_bytes_max / count))
+                .collect(),
             pulses: (0..count).map(|_| Pulse::default()).collect(),
             writes: (0..count).map(|_| Pulse::default()).collect(),
             per_directory,
@@ -234,6 +241,36 @@ impl Workers {
             statuses = joined(statuses, self.reply(worker, patience, answer).await?);
         }
         Some(statuses)
+    }
+
+    /// Sends a leader's events to each worker once that worker has room for their batches.
+    pub async fn send_replicated(&self, mut events: Vec<(TopicPartition, Event)>) {
+        let size = |(_, event): &(_, Event)| match event {
+            Event::ReplicaBatches(batches) => batches.size(),
+            _ => 0,
+        };
+        while let Some((worker, others)) = self.split_by_owner(&mut events) {
+            let own = std::mem::replace(&mut events, others);
+            let admitted = self.replicated[worker].admit(own.iter().map(size).sum());
+            match patiently(self.health(worker).map(Arc::as_ref), Patience::Read, admitted).await {
+                Some(admission) => self.send_events(own, None, admission.ok()),
+                // The stream also serves other disks. The replicas of a stalled one subscribe again later.
+                None => self.send_events(own.into_iter().map(|(id, event)| (id, without_room(event))), None, None),
+            }
+        }
+    }
+
+    /// Keeps the events of the first event's worker. Returns that worker and the other events.
+    fn split_by_owner<T>(&self, events: &mut Vec<(TopicPartition, T)>) -> Option<(usize, Vec<(TopicPartition, T)>)> {
+        let routes = self.routes.as_ref().map(RwLock::read);
+        let owner = |partition| self.owner_by(routes.as_deref(), partition);
+        let worker = owner(events.first()?.0);
+        Some((
+            worker,
+            events
+                .extract_if(.., |(partition, _)| owner(*partition) != worker)
+                .collect(),
+        ))
     }
 
     /// Sends events to the workers that own their partitions, in order. `pair`: the streams on which they arrived.

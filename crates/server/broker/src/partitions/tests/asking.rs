@@ -52,6 +52,7 @@ pub fn fetch_request(at: TopicPartition, offset: i64, max_wait: Duration) -> Fet
         isolation: Isolation::ReadUncommitted,
         followers: FollowerReads::Allowed,
         nearby: Vec::new(),
+        memory: Default::default(),
     }
 }
 

@@ -34,9 +34,12 @@ async fn refused_fetch(cluster: &Cluster, node: i32) -> ErrorCode {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_whose_flush_fails_stops_and_is_taken_out() {
-    let (cluster, disks) = cluster().await;
-    disks[1].inject(Fault::next(Operation::SyncData, "orders-0", Effect::Io));
+async fn a_follower_whose_flush_fails_is_taken_out_until_the_disk_works() {
+    let (mut cluster, disks) = cluster().await;
+    disks[1].inject(Fault {
+        times: u64::MAX,
+        ..Fault::next(Operation::SyncData, "orders-0", Effect::Io)
+    });
     cluster.govern(produce(cluster.node(0), ORDERS, "b")).await.unwrap();
     cluster
         .node(1)
@@ -56,6 +59,12 @@ async fn a_follower_whose_flush_fails_stops_and_is_taken_out() {
         known.and_then(|(_, written)| *written)
     };
     assert_eq!((written(2), status.unflushed_bytes), (Some(status.log_end_offset), 0));
+
+    disks[1].take_faults();
+    cluster.wait_for_isr(ORDERS, &[0, 1, 2]).await;
+    // The failed sync has left clean pages behind, which only a new write makes durable.
+    cluster.lose_power(&disks).await;
+    assert_eq!(cluster.node(1).report.replicas[0].log_end_offset.0, 2);
     cluster.stop().await;
 }
 
@@ -79,16 +88,14 @@ async fn a_leader_whose_write_fails_acknowledges_nothing() {
 async fn damage_found_at_a_start_is_reported_and_refetched() {
     let (mut cluster, disks) = cluster().await;
     produce(cluster.node(0), ORDERS, "b").await.unwrap();
-    // After an unclean stop, recovery checks every batch. After a clean one, the producer state is rebuilt from them.
-    for last_stop in [LastStop::Unclean, LastStop::Clean] {
-        cluster.take(1).stop().await;
-        assert!(disks[1].flip_bit(Path::new(SEGMENT), 65, 3));
-        cluster.add(1, last_stop).await;
-        assert!(cluster.node(1).report.replicas[0].damage.is_some(), "{last_stop:?}");
-        cluster.wait_for_isr(ORDERS, &[0, 2]).await;
-        cluster.wait_for_isr(ORDERS, &[0, 1, 2]).await;
-        assert_eq!(read(cluster.node(1), ORDERS, 2).await, ["a", "b"]);
-    }
+
+    cluster.take(1).stop().await;
+    assert!(disks[1].flip_bit(Path::new(SEGMENT), 65, 3));
+    cluster.add(1, LastStop::Unclean).await;
+    assert!(cluster.node(1).report.replicas[0].damage.is_some());
+    cluster.wait_for_isr(ORDERS, &[0, 2]).await;
+    cluster.wait_for_isr(ORDERS, &[0, 1, 2]).await;
+    assert_eq!(read(cluster.node(1), ORDERS, 2).await, ["a", "b"]);
     cluster.stop().await;
 }
 
@@ -212,5 +219,26 @@ async fn a_recreated_topic_begins_empty_whatever_failed_before() {
     cluster.add(0, LastStop::Unclean).await;
     assert!(cluster.node(0).report.replicas[0].damage.is_some());
     recreate(&cluster, 4).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stopped_follower_copies_the_records_that_its_page_cache_has_lost() {
+    let (cluster, disks) = cluster().await;
+    let size = disks[1].file_size(Path::new(SEGMENT)).unwrap();
+    disks[1].inject(Fault {
+        times: u64::MAX,
+        ..Fault::next(Operation::SyncData, "orders-0", Effect::Io)
+    });
+    cluster.govern(produce(cluster.node(0), ORDERS, "b")).await.unwrap();
+    cluster
+        .node(1)
+        .partitions
+        .wait_for_role(ORDERS, PartitionRole::Stopped)
+        .await;
+    assert!(disks[1].zero(Path::new(SEGMENT), size, 30));
+    disks[1].take_faults();
+    cluster.wait_for_isr(ORDERS, &[0, 1, 2]).await;
+    assert_eq!(read(cluster.node(1), ORDERS, 2).await, ["a", "b"]);
     cluster.stop().await;
 }

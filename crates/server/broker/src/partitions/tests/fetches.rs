@@ -6,6 +6,7 @@ use klamm_types::{ErrorCode, TopicPartition};
 
 use super::harness::*;
 use crate::api::{FetchRequest, FetchedPartition};
+use crate::memory::{Priority, ResponseMemory};
 
 const NEVER: Duration = Duration::from_secs(86_400);
 
@@ -98,5 +99,30 @@ async fn abandoned_fetches_do_not_use_up_the_limit_of_a_replica() {
         produce(node, one, "a").await.unwrap();
     };
     assert_eq!(values(&fetch_during(node, request, write).await[0]), ["a"]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fetch_waits_for_memory_and_then_shrinks_to_one_batch() {
+    let (cluster, both, mut request) = two_workers().await;
+    let node = cluster.node(0);
+    let value = "x".repeat(300_000);
+    for _ in 0..2 {
+        produce(node, both[0], &value).await.unwrap();
+    }
+    let memory = ResponseMemory::new(1 << 20);
+    let other = memory.lease();
+    assert!(other.take(1 << 20));
+    request.memory = memory.lease();
+    let release = async {
+        while memory.shortages(Priority::Low) == 0 {
+            tokio::task::yield_now().await;
+        }
+        drop(other);
+    };
+    let (answer, ()) = tokio::join!(node.partitions.fetch(request.clone()), release);
+    assert!(values(&answer[0]) == [value] && memory.used_bytes() > 0);
+    request.memory.finish(Priority::High);
+    assert_eq!(memory.used_bytes(), 0);
     cluster.stop().await;
 }

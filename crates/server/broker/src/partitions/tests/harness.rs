@@ -201,11 +201,13 @@ impl Node {
             inbox_bytes_max: 16 << 20,
             tail_bytes_max: 1 << 20,
             tails_bytes_max: 128 << 20,
-            replica_bytes_max: 64 << 20,
+            replica_bytes_max: 4 << 20,
+            capacity: super::storage::CAPACITY,
             checkpoint_interval: storage.checkpoint_interval,
             retention_interval: Duration::from_secs(3600),
             space: SpaceConfig::SMALL,
             limits: Limits::default(),
+            wall_clock: klamm_transport::WallClock::unchecked(),
             control_runtime: Handle::current(),
             data_threads: DataThreads::new(Handle::current(), vec![Handle::current(); storage.data_threads - 1]),
             dialer: Dialer::default(),
@@ -227,6 +229,7 @@ impl Node {
         let (shutdown, stopping) = watch::channel(false);
         let coordinators = Started::default();
         let services = grpc::Services {
+            pending_connections_max: 256,
             open: Routes::default(),
             control: Routes::default(),
             data: Some(

@@ -13,6 +13,7 @@ mod mirroring;
 mod moves;
 mod orders;
 mod overload;
+mod passing;
 mod replicated;
 mod shares;
 mod single;

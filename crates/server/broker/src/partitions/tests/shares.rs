@@ -14,6 +14,7 @@ use klamm_types::{ErrorCode, Offset, Timestamp, TopicPartition};
 use super::harness::*;
 use super::mirroring::{copy, first_batch};
 use crate::backend::{ShareFetch, ShareLimits, SharePart, ShareRequest, ShareResult};
+use crate::memory::ResponseMemory;
 use crate::partitions::{LastStop, Partitions};
 
 #[derive(Default)]
@@ -54,6 +55,7 @@ fn fetch(member: &str, partitions: &[TopicPartition], max_records: u32) -> Share
         group: "workers".into(),
         member: member.into(),
         partitions: partitions.iter().map(part).collect(),
+        memory: Default::default(),
         limits: ShareLimits {
             max_wait: Duration::from_secs(86_400),
             max_bytes: 1 << 20,
@@ -292,5 +294,26 @@ async fn key_order_sends_only_the_free_records_of_a_large_compressed_batch() {
         let results = coordinator.call(leader, accept(fetch("a", &all, 9), accepted)).await;
         assert_eq!(delivered(&results[0]), [next]);
     }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fetch_without_memory_locks_nothing() {
+    let cluster = one_broker().await;
+    let all = filled(&cluster, 1, 0).await;
+    produce(cluster.node(0), all[0], &"x".repeat(300_000)).await.unwrap();
+    let leader = &cluster.node(0).partitions;
+    let mut coordinator = Coordinator::default();
+    let memory = ResponseMemory::new(1 << 20);
+    let other = memory.lease();
+    assert!(other.take(1 << 20));
+    let request = ShareRequest {
+        memory: memory.lease(),
+        ..fetch("a", &all, 1)
+    };
+    assert!(delivered(&coordinator.call(leader, request.clone()).await[0]).is_empty());
+    drop(other);
+    assert_eq!(delivered(&coordinator.call(leader, request.clone()).await[0]), [0]);
+    assert!(memory.used_bytes() > 0);
     cluster.stop().await;
 }

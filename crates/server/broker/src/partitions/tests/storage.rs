@@ -61,3 +61,12 @@ impl Storage {
         }
     }
 }
+
+pub const CAPACITY: crate::partitions::Capacity = crate::partitions::Capacity {
+    small_tails_bytes: 128 << 20,
+    producer_bytes: 64 << 20,
+    share_cache_bytes: 128 << 20,
+    compaction_bytes: 96 << 20,
+    sync_threads: 2,
+    compaction_threads: 1,
+};

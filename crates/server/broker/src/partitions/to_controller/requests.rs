@@ -10,9 +10,9 @@ use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::metadata::Leadership;
 use klamm_metadata_records::requests::{
     AlterPartition as AlterMessage, AlterPartitionReply, AlterPartitionRequest, AlterPartitionResult, DamagedReplica,
-    IsrMember, ReportDamageRequest,
+    IsrMember, LogReport as LogMessage, ReportDamageRequest,
 };
-use klamm_replication::{AlterOutcome, AlterPartition, ReplaceReason};
+use klamm_replication::{AlterOutcome, AlterPartition, IoFault, LogReport, ReplaceReason};
 use klamm_types::{
     BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionId, TopicId, TopicPartition,
 };
@@ -35,6 +35,7 @@ pub struct ControllerRequests {
     pub alter: HashMap<TopicPartition, AlterPartition>,
     pub replace: HashMap<TopicPartition, ReplaceRequest>,
     pub damage: HashMap<TopicPartition, Damage>,
+    pub logs: HashMap<TopicPartition, LogReport>,
 }
 
 /// Why a replica must no longer be used.
@@ -42,13 +43,15 @@ pub struct ControllerRequests {
 pub enum Damage {
     /// Its log is damaged from this offset on.
     From(Offset),
-    /// Its disk has failed.
+    /// Its log was lost with a data directory.
     Disk,
+    /// An I/O error has stopped it. Its log may be whole.
+    Stopped(IoFault),
 }
 
 impl ControllerRequests {
     pub fn is_empty(&self) -> bool {
-        self.alter.is_empty() && self.replace.is_empty() && self.damage.is_empty()
+        self.alter.is_empty() && self.replace.is_empty() && self.damage.is_empty() && self.logs.is_empty()
     }
 
     /// One request with all ISR changes, including those by which leaders ask to be replaced; `None` if there are none.
@@ -81,14 +84,15 @@ impl ControllerRequests {
         })
     }
 
-    /// The damage report; `None` if there is no damage.
+    /// The reports of damage and of log ends; `None` if there are none.
     pub fn damage_request(&self, node: NodeId, broker_epoch: BrokerEpoch) -> Option<ReportDamageRequest> {
         let replicas: Vec<_> = self.damage.iter().map(damaged_replica).collect();
-        (!replicas.is_empty()).then_some(ReportDamageRequest {
+        (!replicas.is_empty() || !self.logs.is_empty()).then_some(ReportDamageRequest {
             broker: node.0,
             broker_epoch: broker_epoch.0,
             replicas,
             failed_directories: Vec::new(),
+            logs: self.logs.iter().map(log_message).collect(),
         })
     }
 
@@ -136,8 +140,21 @@ fn damaged_replica((partition, damage): (&TopicPartition, &Damage)) -> DamagedRe
         reason: match damage {
             Damage::From(from) => format!("the log is damaged from offset {from} on"),
             Damage::Disk => "the disk has failed".to_owned(),
+            Damage::Stopped(fault) => fault.to_string(),
         },
+        stopped: matches!(damage, Damage::Stopped(_)),
         ..Default::default()
+    }
+}
+
+fn log_message((partition, report): (&TopicPartition, &LogReport)) -> LogMessage {
+    LogMessage {
+        topic_id: id_bytes(partition.topic.as_bytes()),
+        partition: partition.partition.0,
+        leader_epoch: report.leader_epoch.0,
+        last_epoch: report.last_epoch.0,
+        log_end_offset: report.end.0,
+        overdue: report.is_overdue,
     }
 }
 
@@ -212,7 +229,14 @@ impl PendingRequests {
     }
 
     pub fn damage(&self, partition: TopicPartition, damage: Damage) {
-        self.requests.lock().damage.insert(partition, damage);
+        let mut requests = self.requests.lock();
+        requests.logs.remove(&partition);
+        requests.damage.insert(partition, damage);
+        self.changed.notify_one();
+    }
+
+    pub fn log(&self, partition: TopicPartition, report: LogReport) {
+        self.requests.lock().logs.insert(partition, report);
         self.changed.notify_one();
     }
 

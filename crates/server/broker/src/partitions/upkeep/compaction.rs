@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use klamm_log::{CompactedTo, CompactionJob, CompactionOutcome, Exchanged, Log, ReadError};
-use klamm_partition::{chain, expired_tombstones, start_compaction};
+use klamm_partition::{chain, expired_tombstones, fault_of, start_compaction};
 use klamm_replication::Event;
 use klamm_types::{Moment, PartitionId, TopicPartition};
 
@@ -28,6 +28,10 @@ const OUT_OF_SPACE_WAIT: Duration = Duration::from_secs(600);
 
 /// Starts compacting the logs that are worth it.
 pub(crate) fn compact(slots: &mut Slots, ctx: &mut Context) {
+    // A run both sets and applies the expiry times of tombstones.
+    if ctx.shared.clock.wall().pauses_expiry {
+        return;
+    }
     let now = ctx.shared.clock.now();
     for partition in compacted_partitions(&ctx.shared) {
         let Some(Slot::Ready(hosted, log)) = slots.get_mut(&partition) else {
@@ -37,7 +41,8 @@ pub(crate) fn compact(slots: &mut Slots, ctx: &mut Context) {
             Compaction::Resting => true,
             Compaction::UnderWay => false,
             Compaction::OutOfSpace { space_bytes, retry_at } => {
-                ctx.now.moment >= retry_at || usable_space(&ctx.directory) > space_bytes.saturating_add(space_bytes / 8)
+                ctx.now.moment >= retry_at
+                    || usable_space(&ctx.shared, &ctx.directory) > space_bytes.saturating_add(space_bytes / 8)
             }
         };
         if may_start
@@ -89,7 +94,9 @@ fn begin(ctx: &Context, partition: TopicPartition, job: CompactionJob) -> bool {
     let (shared, directory, inbox) = (Arc::clone(&ctx.shared), Arc::clone(&ctx.directory), ctx.inbox());
     let submitted = ctx.directory.threads.compactions.submit(move || {
         let pauses = Pauses::new(&shared, &directory);
-        let result = job.within(usable_space(&directory)).run(&|bytes| {
+        let capacity = shared.config.capacity;
+        let job = job.with_memory(capacity.compaction_bytes / capacity.compaction_threads / shared.directories.len());
+        let result = job.within(usable_space(&shared, &directory)).run(&|bytes| {
             pauses.after(bytes);
             // The new files are removed when a run is stopped.
             !directory.threads.ending.load(Ordering::Relaxed) && directory.space.level() < Level::ReadOnly
@@ -101,12 +108,13 @@ fn begin(ctx: &Context, partition: TopicPartition, job: CompactionJob) -> bool {
 }
 
 /// The disk space that a run may use now.
-fn usable_space(directory: &Directory) -> u64 {
+fn usable_space(shared: &Shared, directory: &Directory) -> u64 {
     let room = directory.space.room();
     // The housekeeper's last measurement does not include the files of the previous run.
     let measured = directory.data.disk.space(&directory.data.path);
     room.marks
         .for_compaction(measured.map_or(room.available, |space| space.available))
+        / shared.config.capacity.compaction_threads as u64
 }
 
 /// Pauses a run between its pieces.
@@ -169,7 +177,10 @@ fn exchange(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, done: Compact
             None
         }
         Ok(Exchanged::Wholly(outcome)) if outcome.is_out_of_space && outcome.segments == 0 => {
-            let (space_bytes, retry_at) = (usable_space(&ctx.directory), ctx.now.moment + OUT_OF_SPACE_WAIT);
+            let (space_bytes, retry_at) = (
+                usable_space(&ctx.shared, &ctx.directory),
+                ctx.now.moment + OUT_OF_SPACE_WAIT,
+            );
             hosted.compaction = Compaction::OutOfSpace { space_bytes, retry_at };
             ctx.shared.metrics.compaction_failures.add(1);
             tracing::warn!(
@@ -195,7 +206,7 @@ fn exchange(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, done: Compact
                 "exchanging compacted segments failed"
             );
             // It is unknown which of the two files now has the segment's name.
-            Some(Event::DiskFailed)
+            Some(Event::DiskFailed(fault_of(&error)))
         }
     }
 }

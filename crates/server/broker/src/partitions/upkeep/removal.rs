@@ -20,11 +20,13 @@ const BEHIND_MIN: Duration = Duration::from_secs(30);
 /// The least at half of the highest pace, which is 16 MiB/s; twice as much at a quarter of it, and so on.
 const REST_MIN_SLOW: Duration = Duration::from_millis(250);
 
+const SHORTAGE_PAUSE: Duration = Duration::from_secs(1);
+
 impl Directory {
     /// Removes a folder that was marked deleted. If the broker stops first, the next start removes it.
     pub(crate) fn remove_folder(&self, path: &Path) {
-        if !self.ends() {
-            self.data.remove(path, &mut self.rests());
+        while !self.ends() && self.data.remove(path, &mut self.rests()) {
+            std::thread::sleep(SHORTAGE_PAUSE);
         }
     }
 

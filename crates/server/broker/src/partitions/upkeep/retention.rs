@@ -29,16 +29,18 @@ pub(crate) fn retain(slots: &mut Slots, ctx: &mut Context, partition: TopicParti
         log,
         &hosted.name,
         &hosted.replica,
-        ctx.shared.clock.now().wall,
+        ctx.shared.clock.wall().for_expiry(),
         pressure,
     )?;
     if expired.has_more {
         let _ = ctx.inbox().push(Command::Retain(partition));
     }
     ctx.shared.metrics.segments_deleted.add(expired.segments as u64);
-    let delay = Duration::from_millis(expired.remove.delay_ms);
-    ctx.directory
-        .remove_later(delay, move |directory| directory.remove_segments(expired.remove));
+    if let Some(remove) = expired.remove {
+        let delay = Duration::from_millis(remove.delay_ms);
+        ctx.directory
+            .remove_later(delay, move |directory| directory.remove_segments(remove));
+    }
     ctx.touch(hosted);
     Some(expired.event)
 }

@@ -75,7 +75,7 @@ impl Worker {
         match incoming {
             Incoming::Produced(produce) => self.produce(produce),
             Incoming::Mirrored(command) => self.mirror(*command),
-            Incoming::Replicated(batches) => self.feed(partition, Event::ReplicaBatches(batches)),
+            Incoming::Replicated { batches, .. } => self.feed(partition, Event::ReplicaBatches(batches)),
         }
     }
 }

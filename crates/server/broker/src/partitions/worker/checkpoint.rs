@@ -10,10 +10,12 @@ impl Worker {
     /// Hands the partitions' marks to the checkpoints, and has the cores flush the rest so that recovery points
     /// advance. Closes the files of partitions that were not touched since the last call.
     pub(super) fn checkpoint(&mut self, _applying: Applying) {
-        self.report_broken();
+        self.producers.sweep(&mut self.slots, &self.ctx);
         self.shares.evict(&mut self.slots, &mut self.ctx);
+        self.renew_failed_journal();
         self.ctx.flusher.sync_overdue(self.ctx.now.moment, &self.slots);
         let touched = self.ctx.take_touched();
+        self.prepare_resume_points(&touched);
         for partition in std::mem::replace(&mut self.cooling, touched.clone()) {
             if let Some(Slot::Ready(hosted, log)) = self.slots.get_mut(&partition)
                 && !hosted.touched

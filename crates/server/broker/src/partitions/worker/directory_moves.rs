@@ -15,7 +15,6 @@ use klamm_replication::Role;
 use klamm_types::{Moment, TopicPartition};
 
 use super::{Worker, retiring};
-use crate::clock::wall;
 use crate::pace::turns::{Due, Turns};
 use crate::partitions::state::command::Command;
 use crate::partitions::state::directory::{Directory, DirectoryJob};
@@ -271,8 +270,9 @@ impl Worker {
                     let held = HeldLog::of(&hosted.replica, moving.original.insert(log));
                     self.slots.insert(partition, Slot::Cutting(hosted, Waiting::default()));
                     let held = held?;
+                    let now = self.ctx.now.wall;
                     self.start_job(partition, move |future| {
-                        Ok(Done::Complete(Box::new(future.complete(held, wall())?)))
+                        Ok(Done::Complete(Box::new(future.complete(held, now)?)))
                     })?;
                 }
             }

@@ -7,8 +7,8 @@ use klamm_hosting::syncs::FlushOrder;
 use klamm_log::Log;
 use klamm_partition::{Cut, Shell, advance_log_start, store_recopy_offset};
 use klamm_replication::{
-    Alarm, AlterOutcome, AlterPartition, Effect, Event, ProduceError as Refused, ReplaceReason, RequestId, Role,
-    effect, event,
+    Alarm, AlterOutcome, AlterPartition, Effect, Event, IoFault, ProduceError as Refused, ReplaceReason, RequestId,
+    Role, effect, event,
 };
 use klamm_types::{ErrorCode, LeaderEpoch, Timestamp};
 
@@ -28,6 +28,18 @@ pub(super) fn step(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, event:
     if matches!(event, Event::Tick) {
         hosted.replica.share_progress(ctx.now.moment, &mut ctx.throughputs);
     }
+    let (event, is_refused) = klamm_partition::admit(log, event);
+    if is_refused
+        || matches!(
+            event,
+            Event::FlushFailed {
+                fault: IoFault::Shortage,
+                ..
+            }
+        )
+    {
+        note_shortage(ctx);
+    }
     let mut effects = std::mem::take(&mut ctx.effects);
     klamm_partition::step(&mut Step { ctx, hosted, log }, event, &mut effects);
     ctx.effects = effects;
@@ -44,6 +56,18 @@ pub(super) fn step(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, event:
     ctx.note_deadline(hosted);
     ctx.offer_turn(hosted);
     ctx.notify_share_groups(hosted);
+}
+
+/// Warns less and less often, because every retry comes here.
+fn note_shortage(ctx: &Context) {
+    let postponed = &ctx.shared.metrics.writes_postponed;
+    postponed.add(1);
+    if postponed.get().is_power_of_two() {
+        tracing::warn!(
+            count = postponed.get(),
+            "writes are waiting because the broker is out of file descriptors or memory"
+        );
+    }
 }
 
 struct Step<'a> {
@@ -114,7 +138,13 @@ fn perform(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, effect: Effect
         Effect::AlterPartition(alter) => return alter_partition(ctx, hosted, alter),
         Effect::AskToBeReplaced { leader_epoch, reason } => ask_to_be_replaced(ctx, hosted, leader_epoch, reason),
         Effect::ReportDamage { from } => ctx.shared.to_controller.requests.damage(hosted.id, Damage::From(from)),
-        Effect::ReportDiskFailure => ctx.shared.to_controller.requests.damage(hosted.id, Damage::Disk),
+        Effect::ReportDiskFailure(fault) => ctx
+            .shared
+            .to_controller
+            .requests
+            .damage(hosted.id, Damage::Stopped(fault)),
+        Effect::ReportLog(report) => ctx.shared.to_controller.requests.log(hosted.id, report),
+        Effect::Reopen => hosted.must_reopen = true,
 
         Effect::RoleChanged { role } => role_changed(ctx, hosted, role),
         Effect::Raise(alarm) => raise(ctx, hosted, alarm),
@@ -207,7 +237,7 @@ fn ask_to_be_replaced(ctx: &Context, hosted: &Hosted, leader_epoch: LeaderEpoch,
     let Some(view) = hosted.replica.partition_view() else {
         return;
     };
-    let Some(isr) = view.isr_without(ctx.shared.config.node) else {
+    let Some(isr) = view.successors(ctx.shared.config.node, reason) else {
         tracing::warn!(
             partition = &*hosted.name,
             ?reason,
@@ -215,7 +245,14 @@ fn ask_to_be_replaced(ctx: &Context, hosted: &Hosted, leader_epoch: LeaderEpoch,
         );
         return;
     };
-    tracing::warn!(partition = &*hosted.name, ?reason, "asking to be replaced as leader");
+    if reason == ReplaceReason::Unreachable {
+        tracing::warn!(
+            partition = &*hosted.name,
+            "no follower can reach this leader, so it asks to be replaced; check the firewall and MTU of its gRPC port"
+        );
+    } else {
+        tracing::warn!(partition = &*hosted.name, ?reason, "asking to be replaced as leader");
+    }
     let request = ReplaceRequest {
         leader_epoch,
         partition_epoch: view.partition_epoch,

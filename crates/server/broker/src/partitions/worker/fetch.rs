@@ -57,7 +57,7 @@ impl Worker {
         let (shared, inbox) = (Arc::clone(&self.ctx.shared), self.ctx.inbox());
         shared.metrics.cold_reads.add(1);
         // If the threads are overloaded or the worker has ended, the fetch is dropped and its caller gets an error.
-        let _ = self.ctx.directory.threads.background.submit(move || {
+        let _ = self.ctx.directory.threads.reads.submit(move || {
             records::read_cold(&mut fetch, cold, &inbox);
             match fetch.advance(shared.clock.moment()) {
                 Next::Reply => reply(&shared, *fetch),

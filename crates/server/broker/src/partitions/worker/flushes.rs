@@ -1,11 +1,11 @@
 //! The worker's side of its flusher: starts the flusher's jobs, and passes their results back.
 
 use klamm_log::Journal;
-use klamm_partition::{DiskResult, FlushTask};
+use klamm_partition::{DiskResult, FlushTask, UsableJournal};
 
-use super::Worker;
+use super::{Worker, resume_points};
 use crate::partitions::state::hosted::Slot;
-use crate::partitions::write::{flush, ring};
+use crate::partitions::write::{flush, journals, ring};
 
 impl Worker {
     /// Starts the flushes that replicas have requested, or that waited for the journal.
@@ -17,6 +17,14 @@ impl Worker {
     pub(super) fn use_journal(&mut self, journal: Journal) {
         ring::prepare(&mut self.ctx);
         self.ctx.flusher.use_journal(self.ctx.now.moment, journal, &self.slots);
+    }
+
+    pub(super) fn renew_failed_journal(&mut self) {
+        if !self.stopping && self.ctx.flusher.release_failed_journal() {
+            let directory = &self.ctx.directory;
+            let journal = UsableJournal::void(&directory.data, self.ctx.index - directory.workers.start);
+            journals::prepare(&self.ctx.shared, directory, journal);
+        }
     }
 
     pub(super) fn ring_ready(&mut self) {
@@ -52,6 +60,7 @@ impl Worker {
             }
             // The recovery point has advanced.
             self.ctx.touch(hosted);
+            resume_points::store(&self.ctx, hosted, log);
         }
         self.run_flush_tasks();
     }

@@ -8,16 +8,14 @@ use std::time::Duration;
 use klamm_hosting::NamedPartition;
 use klamm_log::{Log, LogConfig};
 use klamm_partition::set_aside::Protection;
-use klamm_partition::{Cut, CutError, chain};
+use klamm_partition::{Cut, CutError, chain, fault_of};
 use klamm_replication::{Event, OpenedLog, Replica};
 use klamm_types::TopicPartition;
 
 use super::{Worker, retiring};
-use crate::clock::wall;
 use crate::partitions::state::command::{Applying, Command, Host, HostedLog, LogReturned, Release};
 use crate::partitions::state::directory::{DirectoryJob, Retiring};
 use crate::partitions::state::hosted::{Hosted, Slot, Waiting};
-use crate::partitions::to_controller::requests::Damage;
 
 /// How often a cut is tried while the disk has no space for the records that it must set aside.
 const CUT_RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -26,7 +24,8 @@ impl Worker {
     /// Starts hosting a new partition. A background thread creates its log.
     pub(super) fn host(&mut self, host: Host) {
         let Host { partition, view } = host;
-        if self.stopping {
+        // An order from `host_again` may have crossed a release and a new assignment.
+        if self.stopping || self.slots.contains_key(&partition.id) {
             return;
         }
         let config = view.log_config.clone();
@@ -34,8 +33,9 @@ impl Worker {
         waiting.commands.push_back(Command::View(view));
         self.slots.insert(partition.id, Slot::Opening(waiting));
         let (data, inbox) = (Arc::clone(&self.ctx.directory.data), self.ctx.inbox());
+        let now = self.ctx.now.wall;
         self.ctx.directory.threads.background.submit_owed(move || {
-            let opened = data.create(&partition, config, wall());
+            let opened = data.create(&partition, config, now);
             let _ = inbox.push(Command::Hosted(Box::new(HostedLog { partition, opened })));
         });
     }
@@ -46,23 +46,18 @@ impl Worker {
         // A recovered log has no slot yet.
         let slot = self.slots.remove(&partition.id);
         match opened {
-            Ok((log, state)) => self.begin(partition, log, state),
-            Err(error) => {
-                tracing::error!(
-                    partition = &*partition.name,
-                    error = chain(&error),
-                    "a partition cannot be opened"
-                );
-                self.ctx.shared.metrics.disk_failures.add(1);
-                self.ctx.directory.health.suspect();
-                self.broken.push(partition.id);
-                self.report_broken();
-                self.ctx
-                    .shared
-                    .hosting
-                    .roles
-                    .set(partition.id, klamm_replication::Role::Stopped);
+            Ok((log, state)) => {
+                if self.broken.remove(&partition.id).is_some() {
+                    self.ctx.shared.metrics.replicas_recovered.add(1);
+                    self.ctx
+                        .shared
+                        .hosting
+                        .roles
+                        .set(partition.id, klamm_replication::Role::None);
+                }
+                self.begin(partition, log, state);
             }
+            Err(error) => self.not_opened(&partition, &error),
         }
         if let Some(Slot::Opening(waiting)) = slot {
             self.resume(waiting);
@@ -84,11 +79,14 @@ impl Worker {
         }
     }
 
-    /// Carries out the cut that the last step asked for, if any.
+    /// Carries out the cut or the recovery that the last step asked for, if any.
     pub(super) fn start_cut(&mut self, partition: TopicPartition) {
         let Some(Slot::Ready(hosted, _)) = self.slots.get_mut(&partition) else {
             return;
         };
+        if std::mem::take(&mut hosted.must_reopen) {
+            return self.reopen(partition);
+        }
         let Some(order) = hosted.cut.take() else {
             return;
         };
@@ -116,9 +114,10 @@ impl Worker {
         let protection = Protection::of(&hosted.replica, clean_since, marks.read_only);
         let (data, inbox, named) = (Arc::clone(&self.ctx.directory.data), self.ctx.inbox(), hosted.named());
         self.slots.insert(partition, Slot::Cutting(hosted, Waiting::default()));
+        let now = self.ctx.now.wall;
         self.ctx.directory.threads.background.submit_owed(move || {
             let mut log = *log;
-            let outcome = data.cut(&named, &mut log, order, protection, wall());
+            let outcome = data.cut(&named, &mut log, order, protection, now);
             let _ = inbox.push(Command::LogReturned(Box::new(LogReturned {
                 partition,
                 log,
@@ -136,12 +135,12 @@ impl Worker {
         let Some(Slot::Cutting(mut hosted, waiting)) = self.slots.remove(&partition) else {
             return;
         };
-        if !outcome.as_ref().is_err_and(CutError::needs_space) {
+        if !outcome.as_ref().is_err_and(CutError::is_postponed) {
             hosted.started_cut = None;
         }
         let events = outcome.unwrap_or_else(|error| {
-            if error.needs_space() {
-                self.postpone_cut(&hosted);
+            if error.is_postponed() {
+                self.postpone_cut(&hosted, &error);
                 return Vec::new();
             }
             tracing::error!(
@@ -149,8 +148,9 @@ impl Worker {
                 error = chain(&error),
                 "truncating a log failed"
             );
-            vec![Event::DiskFailed]
+            vec![Event::DiskFailed(fault_of(&error))]
         });
+        self.ctx.touch(&mut hosted);
         self.slots.insert(partition, Slot::Ready(hosted, Box::new(log)));
         for event in events {
             self.feed(partition, event);
@@ -162,10 +162,11 @@ impl Worker {
     }
 
     /// The replica's core keeps waiting for the cut, so the replica neither appends nor takes a new role.
-    fn postpone_cut(&self, hosted: &Hosted) {
+    fn postpone_cut(&self, hosted: &Hosted, error: &CutError) {
         tracing::warn!(
             partition = &*hosted.name,
-            "the replica stays out of sync until the disk has space to set its diverged records aside"
+            error = chain(error),
+            "the replica stays out of sync until it can set its diverged records aside"
         );
         self.ctx.shared.metrics.truncations_postponed.add(1);
         let (inbox, partition) = (self.ctx.inbox(), hosted.id);
@@ -235,7 +236,7 @@ impl Worker {
             self.ctx.shared.throttling.lock().throttles.forget(id);
         }
         // The partition may move back, and its next replica must not inherit these states.
-        self.broken.retain(|&broken| broken != id);
+        self.broken.remove(&id);
         self.ctx
             .directory
             .log_starts
@@ -264,22 +265,6 @@ impl Worker {
         };
         if !self.stopping {
             retiring::add(&self.ctx.shared, &self.ctx.directory, DirectoryJob::Retire(retiring));
-        }
-    }
-
-    /// Reports partitions that could not be opened, for as long as the image has this broker as their leader or in
-    /// their ISR or ELR.
-    pub(super) fn report_broken(&mut self) {
-        let (image, node) = (self.ctx.shared.hosting.image.load_full(), self.ctx.shared.config.node);
-        self.broken
-            .retain(|at| image.partition(at.topic, at.partition).is_some());
-        for at in &self.broken {
-            let counts = image.partition(at.topic, at.partition).is_some_and(|state| {
-                state.isr.contains(&node) || state.elr.contains(&node) || state.leader == Some(node)
-            });
-            if counts {
-                self.ctx.shared.to_controller.requests.damage(*at, Damage::Disk);
-            }
         }
     }
 

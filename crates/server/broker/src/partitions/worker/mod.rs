@@ -14,22 +14,24 @@ mod flushes;
 mod handover;
 mod hosting;
 mod mirror;
+mod producers;
+mod pushes;
+mod reopening;
+mod resume_points;
 pub(super) mod retiring;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_partition::without_room;
-use klamm_replication::{Event, Origin};
+use klamm_replication::{Event, IoFault, Origin};
 use klamm_types::{BrokerEpoch, TopicPartition};
 
 use crate::partitions::read::offsets;
-use crate::partitions::replicate::{push, subscriptions};
+use crate::partitions::replicate::subscriptions;
 use crate::partitions::share::SharePartitions;
-use crate::partitions::state::command::{
-    Applying, Command, DeleteRecordsCommand, Events, ProduceCommand, PushReadOutcome, ViewChange,
-};
+use crate::partitions::state::command::{Applying, Command, DeleteRecordsCommand, Events, ProduceCommand, ViewChange};
 use crate::partitions::state::context::Context;
 use crate::partitions::state::directory::Directory;
 use crate::partitions::state::hosted::{Incoming, PendingProduce, Slot, Slots};
@@ -48,6 +50,7 @@ pub(crate) struct Worker {
     slots: Slots,
     ctx: Context,
     shares: SharePartitions,
+    producers: producers::Producers,
     moves: directory_moves::Moves,
     /// `Stop` was received: logs are being closed, or a background thread still has them.
     stopping: bool,
@@ -55,8 +58,9 @@ pub(crate) struct Worker {
     stopped: Option<Applying>,
     /// Partitions touched before the last checkpoint. If they were not touched since, the next one closes their files.
     cooling: Vec<TopicPartition>,
+    awaiting_resume_point: Vec<TopicPartition>,
     /// Partitions that could not be opened.
-    broken: Vec<TopicPartition>,
+    broken: BTreeMap<TopicPartition, IoFault>,
     /// How many more bytes of the current commands may skip the backlog.
     direct_bytes: usize,
 }
@@ -66,13 +70,15 @@ impl Worker {
         let ctx = Context::new(shared, directory, index);
         Worker {
             slots: Slots::default(),
+            producers: producers::Producers::new(&ctx),
             ctx,
             shares: SharePartitions::default(),
             moves: Default::default(),
             stopping: false,
             stopped: None,
             cooling: Vec::new(),
-            broken: Vec::new(),
+            awaiting_resume_point: Vec::new(),
+            broken: BTreeMap::new(),
             direct_bytes: 0,
         }
     }
@@ -87,7 +93,7 @@ impl Worker {
             let deadline = self.ctx.next_deadline().into_iter().chain(others).min();
             self.ctx.rest();
             // `take_all` waits only if nothing has arrived meanwhile. The thread's other tasks have their turn anyway.
-            let has_backlog = !self.ctx.turns.is_empty();
+            let has_backlog = !self.ctx.turns.is_empty() || self.has_work(&commands);
             if has_backlog || !inbox.is_empty() {
                 tokio::task::yield_now().await;
             }
@@ -124,12 +130,16 @@ impl Worker {
         self.ctx.directory.health.has_failed()
     }
 
-    /// Handles the commands, and the fetches whose waits have ended.
+    /// Handles the commands, and then fetches for at most one more round.
     async fn work_off(&mut self, commands: &mut VecDeque<Command>) {
         while self.has_work(commands) && !self.has_failed() {
+            let is_last = commands.is_empty();
             self.round(commands);
             self.start_flushes();
             self.shares.follow_replicas(&mut self.slots, &mut self.ctx);
+            if is_last {
+                return;
+            }
             if self.has_work(commands) {
                 self.ctx.rest();
                 tokio::task::yield_now().await;
@@ -146,12 +156,14 @@ impl Worker {
         self.ctx.begin();
         let end = self.ctx.now.moment + ROUND_TIME_MAX;
         for _ in 0..ROUND_MAX {
-            // Woken fetches come last, so that one reply carries the records of all these commands.
-            let woken = || self.ctx.fetches.next_ready().map(Command::Fetch);
-            let Some(command) = commands.pop_front().or_else(woken) else {
+            // Fetches come last, so that they delay no write, and one reply carries the records of all these commands.
+            if let Some(command) = commands.pop_front() {
+                self.handle(command);
+            } else if let Some(fetch) = self.ctx.fetches.next_ready() {
+                self.fetch(fetch);
+            } else {
                 return;
-            };
-            self.handle(command);
+            }
             self.ctx.begin();
             if self.ctx.now.moment >= end {
                 return;
@@ -199,7 +211,7 @@ impl Worker {
             Command::MirrorPosition { partition, reply } => {
                 let _ = reply.send(self.mirror_position(partition));
             }
-            Command::Fetch(fetch) => self.fetch(fetch),
+            Command::Fetch(fetch) => self.ctx.fetches.enqueue(fetch),
             Command::EndWait(request) => self.ctx.fetches.end(request),
             Command::Downloaded(partition) => self.downloaded(partition),
             Command::Share(command) => self.shares.handle(&mut self.slots, &mut self.ctx, *command),
@@ -212,7 +224,8 @@ impl Worker {
             Command::Flushed(result) => self.flushed(*result),
             Command::Journal(journal) => self.use_journal(*journal),
             Command::RingReady => self.ring_ready(),
-            Command::PushRead(outcome) => self.push_read(*outcome),
+            Command::Push(pending) => self.continue_push(*pending),
+            Command::StreamHasRoom(stream) => self.stream_has_room(&stream),
             Command::Statuses { reply } => {
                 let _ = reply.send(offsets::statuses(&self.slots));
             }
@@ -223,6 +236,7 @@ impl Worker {
             }
             Command::Checkpoint { applying } => self.checkpoint(applying),
             Command::RetainAll => self.retain_all(),
+            Command::HostAgain(partition) => self.host_again(partition),
             Command::RetryCut(partition) => self.try_cut(partition),
             Command::Retain(partition) => {
                 let event = retention::retain(&mut self.slots, &mut self.ctx, partition);
@@ -280,7 +294,10 @@ impl Worker {
         for (partition, event) in events.events.drain(..) {
             let Some(pair) = &pair else {
                 match event {
-                    Event::ReplicaBatches(batches) => self.receive(partition, Incoming::Replicated(batches)),
+                    Event::ReplicaBatches(batches) => {
+                        let _admission = events.admission.as_mut().and_then(|all| all.split(batches.size()));
+                        self.receive(partition, Incoming::Replicated { batches, _admission });
+                    }
                     event => self.feed(partition, event),
                 }
                 continue;
@@ -376,7 +393,9 @@ impl Worker {
                 metrics.produced_bytes.add(batch.size() as u64);
                 let level = self.ctx.directory.space.level();
                 let disk_full = match origin {
-                    Origin::Client | Origin::Transaction(_) => level >= Level::Full,
+                    Origin::Client | Origin::Transaction(_) => {
+                        level >= Level::Full || !self.producers.admit(&self.ctx, &hosted.replica, &batch)
+                    }
                     Origin::Marker { .. } | Origin::Coordinator { .. } => level >= Level::ReadOnly,
                 };
                 let request = self.ctx.next_request();
@@ -430,27 +449,6 @@ impl Worker {
                 let error = self.ctx.shared.hosting.not_hosted(partition);
                 let _ = command.reply.send(Err(error));
             }
-        }
-    }
-
-    fn push_read(&mut self, outcome: PushReadOutcome) {
-        match self.slots.get_mut(&outcome.partition) {
-            Some(Slot::Ready(hosted, _)) => {
-                let event = push::finish(&self.ctx, hosted, outcome.push, outcome.result);
-                self.feed(outcome.partition, event);
-            }
-            Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
-                waiting.commands.push_back(Command::PushRead(Box::new(outcome)));
-            }
-            // The replica has moved to another data directory, and its core still waits for the read.
-            None if self.ctx.shared.workers.owner(outcome.partition) != self.ctx.index => {
-                let partition = outcome.partition;
-                self.ctx
-                    .shared
-                    .workers
-                    .send(partition, Command::PushRead(Box::new(outcome)));
-            }
-            None => {}
         }
     }
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use klamm_log::Log;
-use klamm_partition::chain;
+use klamm_partition::{chain, fault_of};
 use klamm_record::{AbortedTransaction, Batch};
 use klamm_replication::{Access, AppendId, Event};
 
@@ -49,7 +49,10 @@ pub(crate) fn append(
         Err(error) => {
             tracing::error!(partition = &*hosted.name, error = chain(&error), "appending failed");
             ctx.directory.health.suspect();
-            Event::AppendFailed { append }
+            Event::AppendFailed {
+                append,
+                fault: fault_of(&error),
+            }
         }
     }
 }

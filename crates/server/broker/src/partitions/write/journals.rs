@@ -1,6 +1,7 @@
 //! Prepares the journal file of each worker in the background. Until then, the worker's flushes sync their segments.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use klamm_log::disk::remove_if_present;
@@ -13,7 +14,10 @@ use crate::partitions::state::shared::Shared;
 
 /// A journal may use this part of the disk at most.
 const DISK_SHARE: u64 = 64;
+/// The same for all journals of a directory.
+const TOTAL_DISK_SHARE: u64 = 16;
 const BYTES_MIN: u64 = 1 << 20;
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How many journals a directory has in this run.
 pub(crate) fn count(shared: &Shared, directory: &Directory) -> usize {
@@ -27,7 +31,8 @@ pub(crate) fn count(shared: &Shared, directory: &Directory) -> usize {
 pub(crate) fn prepare(shared: &Arc<Shared>, directory: &Arc<Directory>, journal: UsableJournal) {
     let UsableJournal { worker, path, content } = journal;
     let room = directory.space.room();
-    let bytes = shared.config.journal_bytes.min(room.capacity / DISK_SHARE);
+    let share = DISK_SHARE.max(TOTAL_DISK_SHARE * count(shared, directory) as u64);
+    let bytes = shared.config.journal_bytes.min(room.capacity / share);
     let has_room = room.available
         >= room
             .marks
@@ -38,6 +43,7 @@ pub(crate) fn prepare(shared: &Arc<Shared>, directory: &Arc<Directory>, journal:
         let disk = here.data.disk.as_ref();
         let size = disk.open(&path, OpenMode::Read).and_then(|file| file.size());
         let has_its_room = size.is_ok_and(|size| size >= bytes);
+        let is_void = content.is_none();
         let made = match content {
             Some(content) => content.resume(disk, &path),
             None if bytes < BYTES_MIN || !(has_room || has_its_room) => {
@@ -59,7 +65,19 @@ pub(crate) fn prepare(shared: &Arc<Shared>, directory: &Arc<Directory>, journal:
             Err(error) => {
                 let error = chain(&error);
                 tracing::warn!(error, "there is no journal: every batch is synced with its segment");
+                if is_void {
+                    prepare_later(&shared, here.number, worker);
+                }
             }
+        }
+    });
+}
+
+fn prepare_later(shared: &Arc<Shared>, directory: usize, worker: usize) {
+    shared.after(RETRY_INTERVAL, move |shared| {
+        let directory = &shared.directories[directory];
+        if !directory.threads.ending.load(Ordering::Relaxed) {
+            prepare(shared, directory, UsableJournal::void(&directory.data, worker));
         }
     });
 }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use klamm_log::{Disk, DiskError, Log, UnflushedMark};
-use klamm_partition::chain;
+use klamm_partition::{chain, fault_of};
 use klamm_replication::Event;
 
 use crate::partitions::state::command::Command;
@@ -40,7 +40,7 @@ impl Change {
 pub(crate) fn set(ctx: &Context, hosted: &Hosted, log: &Log) -> Option<Event> {
     if let Err(error) = log.write_deferred() {
         tracing::error!(partition = &*hosted.name, error = chain(&error), "appending failed");
-        return Some(Event::DiskFailed);
+        return Some(Event::DiskFailed(fault_of(&error)));
     }
     change(ctx, hosted, log, Change::Set);
     None
@@ -60,13 +60,14 @@ fn change(ctx: &Context, hosted: &Hosted, log: &Log, change: Change) {
         let changed = gate.pass(|| change.perform(disk.as_ref(), &dir));
         let event = match changed {
             Ok(()) => change.done(),
+            Err(error) if error.is_shortage() => Event::UnflushedMarkFailed(fault_of(&error)),
             Err(error) => {
                 tracing::error!(
                     partition = &*name,
                     error = chain(&error),
                     "updating the marker for unflushed records failed"
                 );
-                Event::DiskFailed
+                Event::UnflushedMarkFailed(fault_of(&error))
             }
         };
         // The worker may have ended.

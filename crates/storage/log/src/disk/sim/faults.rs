@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 
 use super::state::SimState;
+use crate::disk::shortage::of_open;
 
 /// The operations that a fault can name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,6 +35,8 @@ pub enum Effect {
     /// The power fails during the operation: it may or may not have happened, and all later ones fail until
     /// [`SimDisk::crash`](super::SimDisk::crash).
     PowerCut,
+    /// EMFILE. Only the operations that open a file or a directory are affected.
+    Shortage,
 }
 
 /// One planned fault.
@@ -74,7 +77,9 @@ impl Fault {
     }
 
     fn matches(&self, operation: Operation, path: &Path) -> bool {
+        let opens = matches!(operation, Operation::Open | Operation::List | Operation::SyncDir);
         self.operation.is_none_or(|told| told == operation)
+            && (opens || self.effect != Effect::Shortage)
             && (self.path_contains.is_empty() || path.to_string_lossy().contains(&self.path_contains))
     }
 }
@@ -136,6 +141,7 @@ impl SimState {
             Some(Effect::Full { keep }) if operation == Operation::Write => {
                 Verdict::FailAfter { error: enospc(), keep }
             }
+            Some(Effect::Shortage) => Verdict::Fail(of_open(rustix::io::Errno::MFILE.into())),
             Some(Effect::Full { .. }) => Verdict::Fail(enospc()),
             Some(Effect::Io | Effect::Torn { .. }) => Verdict::Fail(eio()),
         })

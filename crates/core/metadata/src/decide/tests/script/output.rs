@@ -87,6 +87,7 @@ pub(crate) fn show(state: &PartitionState) -> String {
     add("isr", list(&state.isr));
     add("elr", list(&state.elr));
     let last_known = state.last_known_elr.iter().map(|known| match known.log_end {
+        Some(_) if state.is_stopped(known.broker) => format!("{}@stopped", known.broker),
         Some(end) if end.is_missing() => format!("{}@missing", known.broker),
         Some(end) => format!("{}@{}:{}", known.broker, end.last_epoch, end.end_offset),
         None => known.broker.to_string(),

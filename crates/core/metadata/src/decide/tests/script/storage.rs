@@ -41,6 +41,7 @@ impl World {
             "break" => Request::ReportDamage(r::ReportDamageRequest {
                 broker,
                 broker_epoch,
+                logs: vec![],
                 replicas: vec![],
                 failed_directories: vec![disk_bytes(broker, word(2))],
             }),

@@ -33,6 +33,7 @@ impl World {
         self.submit(Request::ReportDamage(ReportDamageRequest {
             broker,
             broker_epoch: self.image.broker(NodeId(broker)).unwrap().epoch.0,
+            logs: Vec::new(),
             replicas: Vec::new(),
             failed_directories: vec![id_bytes(disk_id(broker, number).as_bytes())],
         }));

@@ -1,7 +1,4 @@
-//! The memory budget for requests, shared by all connections.
-//!
-//! The first few KiB of each connection are free, so that idle connections and small requests never wait. Memory above
-//! that is reserved before it is allocated, and released when the request is answered.
+//! A memory budget that many connections share. Memory is reserved before it is allocated, and waiters take turns.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,9 +8,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// The unit of the budget, chosen so that the count fits the semaphore.
 const UNIT_BYTES: usize = 1024;
 
-/// The memory available for requests.
+/// The memory available for one purpose.
 #[derive(Clone, Debug)]
-pub(crate) struct Budget {
+pub struct Budget {
     units: Arc<Semaphore>,
     units_total: usize,
     wait_max: Duration,
@@ -22,7 +19,7 @@ pub(crate) struct Budget {
 /// Not enough memory became free in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no memory for a request within {0:?}")]
-pub(crate) struct Exhausted(Duration);
+pub struct Exhausted(Duration);
 
 impl Budget {
     pub fn new(bytes: usize, wait_max: Duration) -> Self {
@@ -55,7 +52,11 @@ impl Budget {
         self.units_total * UNIT_BYTES
     }
 
-    #[cfg(test)]
+    /// Whether more than half of the budget is reserved.
+    pub fn is_scarce(&self) -> bool {
+        self.free_bytes() < self.total_bytes() / 2
+    }
+
     pub fn free_bytes(&self) -> usize {
         self.units.available_permits() * UNIT_BYTES
     }
@@ -63,7 +64,7 @@ impl Budget {
 
 /// A reserved part of the budget, released when dropped.
 #[derive(Debug)]
-pub(crate) struct Hold {
+pub struct Hold {
     budget: Budget,
     permit: Option<OwnedSemaphorePermit>,
 }
@@ -82,11 +83,34 @@ impl Hold {
             Ok(Ok(permit)) => permit,
             Ok(Err(_)) | Err(_) => return Err(Exhausted(wait_max)),
         };
+        self.add(permit);
+        Ok(())
+    }
+
+    /// Grows the reservation only if the memory is free now. Returns whether it has at least this size.
+    pub fn try_grow_to(&mut self, bytes: usize) -> bool {
+        if bytes <= self.bytes() {
+            return true;
+        }
+        let more = self.budget.try_hold(bytes - self.bytes());
+        more.and_then(|more| more.permit)
+            .map(|permit| self.add(permit))
+            .is_some()
+    }
+
+    /// Releases everything above this size.
+    pub fn shrink_to(&mut self, bytes: usize) {
+        let surplus = self.units().saturating_sub(bytes.div_ceil(UNIT_BYTES));
+        if surplus > 0 {
+            self.split(surplus * UNIT_BYTES);
+        }
+    }
+
+    fn add(&mut self, permit: OwnedSemaphorePermit) {
         match &mut self.permit {
             Some(held) => held.merge(permit),
             None => self.permit = Some(permit),
         }
-        Ok(())
     }
 
     /// Splits off up to this many bytes into a reservation of their own.

@@ -1,0 +1,142 @@
+//! A node's time of day, checked against the other nodes' clocks.
+//!
+//! A clock that is ahead would expire data at once. A clock that is behind would stamp new data with an old time, which
+//! the other nodes would then expire. So a node with a skewed clock expires nothing, and stamps with the majority's time.
+//!
+//! The majority's time advances with the monotonic clock, so a jump shows in the very next reading.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+use klamm_types::Timestamp;
+
+const UNKNOWN: i64 = i64::MIN;
+const UNCHECKED: i64 = i64::MAX;
+
+/// Clones share the majority's time.
+#[derive(Clone, Debug)]
+pub struct WallClock {
+    start: Instant,
+    skew_max_ms: u64,
+    /// The majority's time at `start`, or one of the two constants.
+    origin: Arc<AtomicI64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WallTime {
+    /// The system's time, or the majority's if the system's clock is skewed.
+    pub time: Timestamp,
+    /// How far the system's clock is ahead of the majority's. `None` while no majority is known.
+    pub skew_ms: Option<i64>,
+    /// Nothing may be deleted for its age.
+    pub pauses_expiry: bool,
+}
+
+impl WallTime {
+    /// The time against which ages are measured. While expiry is paused, that time is 1970, so nothing is old.
+    pub fn for_expiry(self) -> Timestamp {
+        if self.pauses_expiry { Timestamp(0) } else { self.time }
+    }
+
+    /// The later of the system's and the majority's time.
+    pub fn latest(self) -> Timestamp {
+        let ahead = self.skew_ms.filter(|_| self.pauses_expiry).unwrap_or(0).max(0);
+        Timestamp(self.time.0.saturating_add(ahead))
+    }
+}
+
+impl WallClock {
+    /// Expiry is paused until [`WallClock::follow`] or [`WallClock::trust_system`] is called.
+    pub fn new(skew_max_ms: u64) -> WallClock {
+        WallClock {
+            start: Instant::now(),
+            skew_max_ms,
+            origin: Arc::new(UNKNOWN.into()),
+        }
+    }
+
+    /// The system's clock, without any check.
+    pub fn unchecked() -> WallClock {
+        let clock = WallClock::new(u64::MAX);
+        clock.trust_system();
+        clock
+    }
+
+    pub fn skew_max_ms(&self) -> u64 {
+        self.skew_max_ms
+    }
+
+    pub fn now(&self) -> WallTime {
+        self.check(system_time(), Instant::now())
+    }
+
+    /// Compares a clock that showed `time` at `instant` with the majority's.
+    pub fn check(&self, time: Timestamp, instant: Instant) -> WallTime {
+        let skew_ms = match self.origin.load(Ordering::Relaxed) {
+            UNKNOWN => None,
+            UNCHECKED => Some(0),
+            origin => Some(self.origin_of(time, instant).0.saturating_sub(origin)),
+        };
+        let correction = skew_ms.filter(|skew| skew.unsigned_abs() > self.skew_max_ms);
+        WallTime {
+            time: Timestamp(time.0.saturating_sub(correction.unwrap_or(0))),
+            skew_ms,
+            pauses_expiry: skew_ms.is_none() || correction.is_some(),
+        }
+    }
+
+    /// The time that a clock showed when this value was created, given that it showed `time` at `instant`.
+    pub fn origin_of(&self, time: Timestamp, instant: Instant) -> Timestamp {
+        let elapsed = instant.saturating_duration_since(self.start).as_millis();
+        Timestamp(time.0.saturating_sub(i64::try_from(elapsed).unwrap_or(i64::MAX)))
+    }
+
+    /// Sets the origin of the majority's clocks.
+    pub fn follow(&self, origin: Timestamp) {
+        self.origin.store(origin.0, Ordering::Relaxed);
+    }
+
+    /// For a node that has no other clock to compare with.
+    pub fn trust_system(&self) {
+        self.origin.store(UNCHECKED, Ordering::Relaxed);
+    }
+
+    /// Ends [`WallClock::trust_system`], so that later jumps pause expiry.
+    pub fn watch_for_jumps(&self) {
+        if self.origin.load(Ordering::Relaxed) == UNCHECKED {
+            self.follow(self.origin_of(system_time(), Instant::now()));
+        }
+    }
+}
+
+/// Milliseconds since 1970, by this machine's clock alone.
+pub fn system_time() -> Timestamp {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_jump_pauses_expiry_at_once_and_leaves_the_stamps_right() {
+        let clock = WallClock::new(100);
+        let read = |system| {
+            let now = clock.check(Timestamp(system), clock.start + Duration::from_secs(1));
+            (now.time.0, now.for_expiry().0, now.latest().0, now.skew_ms)
+        };
+        assert_eq!(read(6_000), (6_000, 0, 6_000, None));
+        clock.follow(Timestamp(5_000));
+        assert_eq!(read(6_100), (6_100, 6_100, 6_100, Some(100)));
+        assert_eq!(read(9_000), (6_000, 0, 9_000, Some(3_000)));
+        assert_eq!(read(1_000), (6_000, 0, 6_000, Some(-5_000)));
+        clock.trust_system();
+        assert_eq!(read(9_000), (9_000, 9_000, 9_000, Some(0)));
+        clock.watch_for_jumps();
+        assert_eq!(read(9_000).1, 0);
+    }
+}

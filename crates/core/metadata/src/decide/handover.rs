@@ -1,0 +1,63 @@
+//! A leader that no follower can reach hands its partition to an eligible replica.
+//!
+//! Both sides must agree. The replica reports that it works but gets no records, so a hung replica never takes over.
+//! The leader confirms that no follower is catching up.
+
+use klamm_metadata_records::metadata::{BrokerStep, Cause};
+use klamm_types::{NodeId, Timestamp, TopicPartition};
+
+use super::leadership::furthest_reported_log;
+use super::overlay::Overlay;
+use crate::history::PartitionEntry;
+use crate::image::PartitionState;
+
+/// If the next leader is unreachable too, the partition returns to an earlier one only after this time.
+const HAND_BACK_DELAY_MS: i64 = 5 * 60_000;
+
+/// Rebalancing leaves an unreachable broker out for this time. Following a leader proves nothing about that broker,
+/// because followers open the connections.
+const REBALANCE_DELAY_MS: i64 = 60 * 60_000;
+
+/// Chooses among the replicas that the leader has proposed.
+pub(super) fn successor(
+    overlay: &Overlay,
+    key: TopicPartition,
+    state: &PartitionState,
+    proposed: &[NodeId],
+) -> Option<NodeId> {
+    let image = overlay.image();
+    let history = image.partition_history(key.topic, key.partition);
+    let outage = history.rsplit(|entry| entry.after.isr.len() > 1).next()?;
+    furthest_reported_log(state, |broker| {
+        proposed.contains(&broker)
+            && state.elr.contains(&broker)
+            && image.may_replica_lead(state, broker)
+            && !image.is_replica_full(state, broker)
+            && !handed_over_at(outage, broker).is_some_and(|at| is_within(overlay, at, HAND_BACK_DELAY_MS))
+    })
+}
+
+/// Whether the broker's current process has recently handed this partition over.
+pub(super) fn was_unreachable(overlay: &Overlay, key: TopicPartition, broker: NodeId) -> bool {
+    let image = overlay.image();
+    handed_over_at(&image.partition_history(key.topic, key.partition), broker).is_some_and(|at| {
+        let has_restarted = image
+            .broker_history()
+            .any(|(id, entry)| id == broker && entry.step == BrokerStep::Registered && entry.reason.at > at);
+        is_within(overlay, at, REBALANCE_DELAY_MS) && !has_restarted
+    })
+}
+
+fn handed_over_at(history: &[PartitionEntry], broker: NodeId) -> Option<Timestamp> {
+    let mut reasons = history.iter().map(|entry| &entry.reason);
+    Some(
+        reasons
+            .rfind(|reason| reason.cause == Cause::LeaderUnreachable && reason.broker == Some(broker))?
+            .at,
+    )
+}
+
+/// Another controller's clock may have been ahead.
+fn is_within(overlay: &Overlay, at: Timestamp, delay_ms: i64) -> bool {
+    overlay.now().0.saturating_sub(at.0).saturating_abs() < delay_ms
+}

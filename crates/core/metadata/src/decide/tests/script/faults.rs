@@ -1,0 +1,53 @@
+//! The commands for stopped replicas, log reports and their explanations.
+
+use klamm_metadata_records::requests as r;
+use klamm_metadata_records::requests::controller_request::Request;
+
+use super::{Arguments, World, outcome};
+
+impl World {
+    /// `stop BROKER t-0`, `report BROKER t-0 end=N [last=EPOCH] [overdue]`, `wait minutes=N` or `doctor`.
+    pub(super) fn fault_command(&mut self, arguments: &Arguments<'_>) -> Vec<String> {
+        let mut request = r::ReportDamageRequest::default();
+        match arguments.words[..] {
+            ["stop", _, place] => request.replicas.push(self.stopped(place)),
+            ["report", _, place, ..] => {
+                let (topic_id, partition) = self.place(place);
+                request.logs.push(r::LogReport {
+                    topic_id,
+                    partition,
+                    leader_epoch: arguments
+                        .number("leader-epoch")
+                        .unwrap_or(self.partition(place).leader_epoch.0),
+                    last_epoch: arguments.number("last").unwrap_or(0),
+                    log_end_offset: arguments.number("end").expect("a log end"),
+                    overdue: arguments.has("overdue"),
+                });
+            }
+            ["wait"] => {
+                self.now.0 += arguments.number::<i64>("minutes").expect("a time") * 60_000;
+                return Vec::new();
+            }
+            _ => {
+                let obstacles = self
+                    .image
+                    .partitions()
+                    .filter_map(|(topic, id, _)| self.image.write_obstacle(topic, id));
+                return obstacles
+                    .flat_map(|one| Vec::from_iter(one.cause.split("; ").map(str::to_owned)))
+                    .collect();
+            }
+        }
+        request.broker = arguments.words[1].parse().expect("a broker");
+        request.broker_epoch = self.epoch(request.broker);
+        outcome(&self.request(Request::ReportDamage(request)))
+    }
+
+    pub(super) fn stopped(&self, place: &str) -> r::DamagedReplica {
+        r::DamagedReplica {
+            stopped: true,
+            reason: "disk error".into(),
+            ..self.damaged(place)
+        }
+    }
+}

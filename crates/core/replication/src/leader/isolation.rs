@@ -1,0 +1,60 @@
+//! A leader that no follower can reach asks to be replaced.
+//!
+//! The ISR is then below its minimum, so the high watermark stands still and every ELR member holds all committed
+//! records.
+
+use std::time::Duration;
+
+use klamm_types::Moment;
+
+use super::Leader;
+use super::peer::{Acked, PATIENCE_TIMES, Peer};
+use crate::effect::{Effect, ReplaceReason};
+use crate::replica::Context;
+
+/// Exists while eligible replicas report that they are cut off.
+#[derive(Debug)]
+pub(super) struct Isolation {
+    /// What each follower had acknowledged when the wait began.
+    acked: Vec<Option<Acked>>,
+    wait: Duration,
+    pub ask_at: Moment,
+}
+
+impl Leader {
+    pub(super) fn watch_isolation(&mut self, ctx: &mut Context<'_>) {
+        if self.view.cut_off.is_empty() {
+            self.isolation = None;
+            return;
+        }
+        let now = ctx.now.moment;
+        if self.isolation.as_ref().is_some_and(|known| now < known.ask_at) {
+            return;
+        }
+        let lag_time_max = self.view.settings.lag_time_max;
+        let acked: Vec<_> = self.peers.values().map(|peer| peer.acked).collect();
+        let is_copying_slowly = |peer: &Peer| {
+            peer.subscription.as_ref().is_some_and(|one| {
+                let is_throttled = one.allowance.is_some() && one.arrived == one.sent;
+                is_throttled || one.receiving.is_some_and(|parts| parts.late_at(lag_time_max) > now)
+            })
+        };
+        let mut wait = lag_time_max;
+        if let Some(known) = &self.isolation
+            && known.acked == acked
+            && self.proposal.is_none()
+            && !self.peers.values().any(is_copying_slowly)
+        {
+            wait = known
+                .wait
+                .saturating_mul(2)
+                .min(lag_time_max.saturating_mul(PATIENCE_TIMES));
+            ctx.effects.push(Effect::AskToBeReplaced {
+                leader_epoch: self.epoch,
+                reason: ReplaceReason::Unreachable,
+            });
+        }
+        let ask_at = now + wait;
+        self.isolation = Some(Box::new(Isolation { acked, wait, ask_at }));
+    }
+}

@@ -1,0 +1,56 @@
+//! Reports the log end while the metadata ask for it.
+
+use klamm_types::{LeaderEpoch, Moment, Offset};
+
+use super::Replica;
+use super::roles::REPORT_INTERVAL;
+use crate::effect::{Effect, LogReport};
+use crate::view::LogDemand;
+
+/// A wait is overdue after this many times `replica.lag.time.max.ms`.
+const OVERDUE_TIMES: u32 = 2;
+
+/// The wait starts again when the demand, the leader epoch or the log end changes.
+#[derive(Debug)]
+pub(super) struct Reporting {
+    subject: (LogDemand, LeaderEpoch, Offset),
+    overdue_at: Moment,
+    pub next_at: Moment,
+}
+
+impl Replica {
+    pub(super) fn report_log(&mut self, now: Moment, effects: &mut Vec<Effect>) {
+        let known = self.reporting.take();
+        let Some(view) = &self.view else { return };
+        let Some(demand) = view.log_demand else { return };
+        let is_working = self.fault.is_none() && self.damaged_from.is_none() && self.log.is_settled();
+        let is_held_back =
+            demand == LogDemand::IfCutOff && (self.log.flushing.is_some() || view.throttles.contains_key(&self.me));
+        if !is_working || is_held_back || view.broker_epoch(self.me) != Some(self.broker_epoch) {
+            return;
+        }
+        let subject = (demand, view.leader_epoch, self.log.written);
+        let mut reporting = match known {
+            Some(known) if known.subject == subject => known,
+            _ => {
+                let overdue_at = now + view.settings.lag_time_max.saturating_mul(OVERDUE_TIMES);
+                let next_at = if demand == LogDemand::Now { now } else { overdue_at };
+                Box::new(Reporting {
+                    subject,
+                    overdue_at,
+                    next_at,
+                })
+            }
+        };
+        if reporting.next_at <= now {
+            reporting.next_at = now + REPORT_INTERVAL.min(view.settings.lag_time_max);
+            effects.push(Effect::ReportLog(LogReport {
+                leader_epoch: view.leader_epoch,
+                last_epoch: self.log.last_epoch(),
+                end: self.log.written,
+                is_overdue: reporting.overdue_at <= now,
+            }));
+        }
+        self.reporting = Some(reporting);
+    }
+}

@@ -1,0 +1,64 @@
+//! Stores the resume points of a worker's logs, so that a recovery reads only their newest batches.
+
+use std::cmp::Reverse;
+
+use klamm_log::Log;
+use klamm_partition::{chain, fault_of, prepare_resume_point};
+use klamm_replication::Event;
+use klamm_types::TopicPartition;
+
+use super::Worker;
+use crate::partitions::state::command::Command;
+use crate::partitions::state::context::Context;
+use crate::partitions::state::hosted::{Hosted, Slot};
+
+/// Reading fewer bytes takes no longer than storing a point.
+const GAIN_BYTES_MIN: u64 = 256 << 10;
+/// The points that a worker prepares at one checkpoint. Each costs at least one sync.
+const POINTS_MAX: usize = 64;
+
+impl Worker {
+    /// Prepares points for the logs that gain most. The other logs compete again at the next checkpoint.
+    pub(super) fn prepare_resume_points(&mut self, touched: &[TopicPartition]) {
+        let with_gain = |&partition| match self.slots.get(&partition)? {
+            Slot::Ready(_, log) => Some((Reverse(log.resume_point_gain()), partition)),
+            _ => None,
+        };
+        let mut due: Vec<_> = self
+            .awaiting_resume_point
+            .iter()
+            .chain(touched)
+            .filter_map(with_gain)
+            .collect();
+        due.retain(|(gain, _)| gain.0 >= GAIN_BYTES_MIN);
+        due.sort_unstable();
+        due.dedup();
+        let mut due = due.into_iter().map(|(_, partition)| partition);
+        let is_behind = self.ctx.directory.threads.resume_points.open() > POINTS_MAX;
+        for partition in due.by_ref().take(if is_behind { 0 } else { POINTS_MAX }) {
+            if let Some(Slot::Ready(hosted, log)) = self.slots.get_mut(&partition) {
+                prepare_resume_point(log, hosted.replica.producers(), GAIN_BYTES_MIN);
+                store(&self.ctx, hosted, log);
+            }
+        }
+        self.awaiting_resume_point = due.collect();
+    }
+}
+
+/// Stores the log's prepared point in the background, if the log is flushed that far.
+pub(super) fn store(ctx: &Context, hosted: &Hosted, log: &mut Log) {
+    let Some(job) = log.take_resume_job() else { return };
+    let (partition, name, inbox) = (hosted.id, hosted.name.clone(), ctx.inbox());
+    // A refused job only makes the next recovery read more.
+    let _ = ctx.directory.threads.resume_points.submit(move || {
+        let Err(error) = job.run() else { return };
+        tracing::warn!(
+            partition = &*name,
+            error = chain(&error),
+            "storing a resume point failed"
+        );
+        if error.has_failed_log() {
+            let _ = inbox.push(Command::event(partition, Event::DiskFailed(fault_of(&error))));
+        }
+    });
+}
