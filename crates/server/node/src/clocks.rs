@@ -53,7 +53,7 @@ pub(crate) struct Clocks {
 
 struct Peer {
     node: NodeId,
-    address: String,
+    /// `None` if the address is malformed.
     channel: Option<Channel>,
     /// The time that the peer has just reported, and when.
     reading: Option<(Timestamp, Instant)>,
@@ -94,10 +94,10 @@ impl Clocks {
         mut stop: watch::Receiver<bool>,
     ) {
         let (began, mut images) = (Instant::now(), published.watch());
-        let (mut peers, mut has_warned) = (Vec::new(), false);
+        let mut has_warned = false;
         loop {
             let image = published.image();
-            peers = self.choose(peers, client.voters(), &image);
+            let mut peers = self.choose(client.voters(), &image);
             // Without metadata, a single controller does not know whether the cluster has brokers.
             let knows_peers = !peers.is_empty() || image.cluster_id().is_some();
             drop(image);
@@ -123,8 +123,8 @@ impl Clocks {
         }
     }
 
-    /// The voters come first, then the live brokers. A peer that stays keeps its connection.
-    fn choose(&self, mut previous: Vec<Peer>, voters: Addresses, image: &Image) -> Vec<Peer> {
+    /// The voters come first, then the live brokers.
+    fn choose(&self, voters: Addresses, image: &Image) -> Vec<Peer> {
         let voters = if voters.is_empty() { &self.controllers } else { &voters };
         let mut brokers: Vec<_> = image
             .brokers()
@@ -134,17 +134,10 @@ impl Clocks {
         brokers.sort_by_key(|(_, broker)| broker.fenced);
         let brokers = brokers.into_iter().map(|(node, broker)| (node, &broker.grpc_address));
         let chosen = voters.iter().chain(brokers).filter(|(node, _)| **node != self.node);
-        let peer = |(&node, address): (&NodeId, &String)| {
-            let known = previous
-                .iter_mut()
-                .find(|peer| peer.node == node && peer.address == *address);
-            let channel = known.and_then(|peer| peer.channel.take());
-            Peer {
-                node,
-                address: address.clone(),
-                channel: channel.or_else(|| self.dialer.lazy(node, address).ok()),
-                reading: None,
-            }
+        let peer = |(&node, address): (&NodeId, &String)| Peer {
+            node,
+            channel: self.dialer.kept(node, address).ok(),
+            reading: None,
         };
         chosen.take(PEERS_MAX).map(peer).collect()
     }
@@ -167,13 +160,12 @@ impl Clocks {
 
 impl Peer {
     async fn ask(&mut self, wall: &WallClock) -> Answer {
-        // A connection that has failed or gone silent is not used again.
-        let Some(channel) = self.channel.take() else {
+        let Some(channel) = self.channel.clone() else {
             return Answer::Silence;
         };
-        let (mut client, sent) = (ReachabilityClient::new(channel.clone()), Instant::now());
+        let (mut client, sent) = (ReachabilityClient::new(channel), Instant::now());
         let asked = client.read_clock(ReadClockRequest { peer_id: self.node.0 });
-        let answer = match tokio::time::timeout(ANSWER_MAX, asked).await {
+        match tokio::time::timeout(ANSWER_MAX, asked).await {
             // After a pause of this process, a stale reply can arrive before the timer fires.
             Ok(Ok(reply)) if sent.elapsed() <= ANSWER_MAX => {
                 let (time, at) = (Timestamp(reply.get_ref().time_ms), sent + sent.elapsed() / 2);
@@ -181,10 +173,8 @@ impl Peer {
                 Answer::Origin(wall.origin_of(time, at))
             }
             Ok(Err(status)) if status.code() == Code::Unimplemented => Answer::Unsupported,
-            _ => return Answer::Silence,
-        };
-        self.channel = Some(channel);
-        answer
+            _ => Answer::Silence,
+        }
     }
 }
 

@@ -1,8 +1,8 @@
 //! Deletes the segments that a topic's retention no longer keeps, and those below the log start.
 //!
 //! Every replica decides for itself, by its own segments and a clock that the majority confirms. A follower also adopts
-//! its leader's log start. In a tiered partition, only the leader's uploader moves the log start, and each replica applies only the
-//! local retention.
+//! its leader's log start. In a tiered partition, only the leader's uploader moves the log start, and each
+//! replica applies only the local retention.
 
 use klamm_log::{Failure, Log, LogConfig, Pressure, RemoveJob, Uploaded};
 use klamm_replication::{Access, Event, Replica};

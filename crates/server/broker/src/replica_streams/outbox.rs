@@ -2,11 +2,10 @@
 //!
 //! Workers add messages and never wait. The stream takes the next message when the connection has room for it, so
 //! messages added meanwhile are sent together. Workers stop adding batches while too many are queued.
-//! Of acknowledgements and high
-//! watermarks, only the newest for each partition is kept, so a slow connection holds one of each. An outbox decides
-//! only the order: messages that start or end subscriptions go first. High watermarks wait for the next batches of their
-//! partition, which carry them, but at most for `HIGH_WATERMARK_WAIT_MAX`. Batches that are sent in parts take turns with
-//! the others.
+//! Of acknowledgements and high watermarks, only the newest for each partition is kept, so a slow connection holds one
+//! of each. An outbox decides only the order: messages that start or end subscriptions go first. High watermarks wait
+//! for the next batches of their partition, which carry them, but at most for `HIGH_WATERMARK_WAIT_MAX`. Batches that
+//! are sent in parts take turns with the others.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -54,7 +54,7 @@ impl Process {
 }
 
 impl World {
-    /// Gives a directory  its journal, unless the disk fails.
+    /// Gives a directory its journal, unless the disk fails.
     pub(super) fn open_journal(&self, process: &mut Process, drive: usize, journal: UsableJournal) {
         let Some(data) = process.host.data(drive) else { return };
         let (disk, now) = (data.disk.as_ref(), process.host.moment(self.now));

@@ -67,7 +67,7 @@ pub struct PartitionsConfig {
     pub tail_bytes_max: usize,
     /// The same for all partitions together.
     pub tails_bytes_max: usize,
-    /// The most bytes that leaders may have in flight to this broker, over all partitions that it follows.
+    /// Applies three times: to the replicated batches that this broker has yet to send, to receive, and to write.
     pub replica_bytes_max: usize,
     pub checkpoint_interval: Duration,
     pub retention_interval: Duration,
