@@ -44,8 +44,12 @@ def find_weed() -> str:
 
 
 def free_ports(count: int) -> list[int]:
+    """Leaves each port in TIME_WAIT, so that a server can bind it but the kernel gives it to no other socket."""
     with ExitStack() as stack:
         listeners = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
+        for listener in listeners:
+            with socket.create_connection(listener.getsockname()):
+                listener.accept()[0].close()
         return [listener.getsockname()[1] for listener in listeners]
 
 

@@ -49,6 +49,7 @@ const ROOMS: &[&str] = &[
     "partitions/state/hosted",
     "partitions/state/hosting",
     "partitions/state/threads",
+    "partitions/state/waiting_pushes",
     "partitions/state/workers",
     "partitions/state/directory",
     "partitions/state/directory_moves",

@@ -16,7 +16,7 @@ use tower::Service;
 
 use crate::channel::{self, BadAddress, endpoint};
 use crate::cut::Cuttable;
-use crate::kept::Kept;
+use crate::kept::{Kept, time_call};
 use crate::names::Name;
 use crate::network::{self, Network};
 use crate::round_trips::RoundTrips;
@@ -125,6 +125,17 @@ impl Dialer {
     /// Starts or continues to measure the round trip to a node. A malformed address is reported when it is used for a call.
     pub fn track(&self, node: NodeId, address: &str) {
         drop(self.kept(node, address));
+    }
+
+    /// Like [`Dialer::track`], but waits until the round trip is known or a call has failed.
+    pub async fn measure(&self, node: NodeId, address: &str) {
+        if let Ok(channel) = self.kept(node, address)
+            && !self.round_trips.is_known(node)
+        {
+            self.round_trips
+                .measure(node, || time_call(channel.clone(), node))
+                .await;
+        }
     }
 
     /// A new channel that connects when it is first used, and again after each failure.

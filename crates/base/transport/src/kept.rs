@@ -82,7 +82,7 @@ async fn measure(kept: Weak<Kept>, peer: Peer, channel: Channel, round_trips: Ro
     round_trips.forget(node);
 }
 
-async fn time_call(channel: Channel, node: NodeId) -> Option<Duration> {
+pub(crate) async fn time_call(channel: Channel, node: NodeId) -> Option<Duration> {
     let began = Instant::now();
     let reply = timeout(CALL_TIMEOUT, IdentityClient::new(channel).identify(IdentifyRequest {})).await;
     (reply.ok()?.ok()?.get_ref().node_id == node.0).then(|| began.elapsed())

@@ -16,24 +16,34 @@ const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
 const ROUND_TRIPS_PER_CALL: u32 = 6;
 /// The calls in a row that must be slow before the round trip rises.
 const CONFIRMATIONS: u32 = 3;
+/// The first few measurements may all have waited behind one large transfer.
+const SETTLED_COUNT: u32 = 20;
 /// Windows grow by the bytes in flight on a link of 20 Mbit/s, so such a link queues no more than a short one.
 const WINDOW_BYTES_PER_MILLISECOND: u32 = 2_500;
 
 /// The round trips from this node to others. Clones share the values.
 #[derive(Clone, Debug, Default)]
 pub struct RoundTrips {
-    measured: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
+    measured: Arc<Mutex<BTreeMap<NodeId, Measured>>>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Measured {
+    last: Duration,
+    shortest: Duration,
+    count: u32,
 }
 
 impl RoundTrips {
     /// The round trip that deadlines allow for; zero until the node has answered.
     pub fn to(&self, node: NodeId) -> Duration {
-        self.last(node).min(ROUND_TRIP_MAX)
+        self.of(node).last.min(ROUND_TRIP_MAX)
     }
 
     /// The last measurement of each node.
     pub fn all(&self) -> BTreeMap<NodeId, Duration> {
-        self.measured.lock().clone()
+        let measured = self.measured.lock();
+        measured.iter().map(|(&node, times)| (node, times.last)).collect()
     }
 
     /// How much longer than on a local network a call to this node may take, including a new connection.
@@ -41,9 +51,19 @@ impl RoundTrips {
         self.to(node) * ROUND_TRIPS_PER_CALL
     }
 
-    /// How much larger than on a local network a window for metadata should be.
+    /// How much larger than on a local network a window for metadata should be. Only the shortest round trip counts:
+    /// a window that grew with the queueing delay would lengthen the queue.
     pub fn bytes_in_flight(&self, node: NodeId) -> u32 {
-        self.to(node).as_millis() as u32 * WINDOW_BYTES_PER_MILLISECOND
+        self.of(node).shortest.min(ROUND_TRIP_MAX).as_millis() as u32 * WINDOW_BYTES_PER_MILLISECOND
+    }
+
+    pub(crate) fn is_known(&self, node: NodeId) -> bool {
+        self.of(node).count > 0
+    }
+
+    /// Whether the shortest round trip is unlikely to include a queueing delay.
+    pub(crate) fn is_settled(&self, node: NodeId) -> bool {
+        self.of(node).count >= SETTLED_COUNT
     }
 
     /// Takes one measurement. `call` returns its duration, or `None` if it failed.
@@ -52,7 +72,7 @@ impl RoundTrips {
         node: NodeId,
         mut call: impl FnMut() -> F,
     ) {
-        let usual_max = self.last(node) * 5 / 4 + Duration::from_millis(1);
+        let usual_max = self.of(node).last * 5 / 4 + Duration::from_millis(1);
         let mut shortest = Duration::MAX;
         for _ in 0..CONFIRMATIONS {
             let Some(took) = call().await else { return };
@@ -61,14 +81,20 @@ impl RoundTrips {
                 break;
             }
         }
-        self.measured.lock().insert(node, shortest);
+        let mut measured = self.measured.lock();
+        let times = measured.entry(node).or_default();
+        if times.count == 0 || shortest < times.shortest {
+            times.shortest = shortest;
+        }
+        times.last = shortest;
+        times.count = times.count.saturating_add(1);
     }
 
     pub(crate) fn forget(&self, node: NodeId) {
         self.measured.lock().remove(&node);
     }
 
-    fn last(&self, node: NodeId) -> Duration {
+    fn of(&self, node: NodeId) -> Measured {
         self.measured.lock().get(&node).copied().unwrap_or_default()
     }
 }
@@ -94,5 +120,6 @@ mod tests {
             round_trips.measure(node, || ready(calls.next())).await;
             assert_eq!(round_trips.to(node), Duration::from_millis(expected), "{what}");
         }
+        assert_eq!(round_trips.bytes_in_flight(node), 2 * WINDOW_BYTES_PER_MILLISECOND);
     }
 }

@@ -35,8 +35,12 @@ pub fn tcp(timeout: Duration) -> Tcp {
 impl Tcp {
     /// These options for the current distance of a node.
     pub(crate) fn towards(&self, node: NodeId, round_trips: &RoundTrips) -> Tcp {
-        // Linux doubles the size of the buffer.
-        let in_flight = round_trips.bytes_in_flight(node) as usize / 2;
+        // The quorum's heartbeats wait behind this buffer, whose size Linux doubles.
+        let in_flight = if round_trips.is_settled(node) {
+            round_trips.bytes_in_flight(node) as usize / 2
+        } else {
+            0
+        };
         Tcp {
             timeout: self.timeout + round_trips.allowance(node),
             send_buffer_bytes: self.send_buffer_bytes.map(|bytes| bytes + in_flight),

@@ -15,9 +15,10 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tonic::service::Routes;
 
 use crate::config::ControllerConfig;
-use crate::node::{CALLS_MAX, Node, Queues, Running, first};
+use crate::node::{CALLS_MAX, Node, Queues, first};
 use crate::quorum::describe::{DescribeError, QuorumDescription, describe};
-use crate::quorum::voters::{VoterChange, is_alive, matched};
+use crate::quorum::handover::hand_over;
+use crate::quorum::voters::VoterChange;
 use crate::quorum::{bootstrap, election, maintenance, recall, timers};
 use crate::service::{controller_server, members_change, quorum_server};
 use crate::shell::Shell;
@@ -25,8 +26,6 @@ use crate::store::identity::Ages;
 use crate::store::{self, Owner, StoreError};
 use crate::system::blocking;
 
-/// How long a leader that shuts down waits for another node to take over.
-const HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a shutdown waits for calls into Raft that have begun. Other members call often, and openraft reports a call
 /// that it can't answer as an error.
@@ -180,40 +179,6 @@ async fn shutdown(node: &Node) {
     let ended = tokio::time::timeout(SHUTDOWN_TIMEOUT, running.raft.shutdown()).await;
     if ended.is_err() {
         tracing::warn!("Raft did not stop in time");
-    }
-}
-
-/// Transfers the leadership to the voter with the longest log among those that are alive.
-pub(crate) async fn hand_over(running: &Running) {
-    let metrics = running.raft.metrics().borrow_watched().clone();
-    let voters = metrics
-        .membership_config
-        .voter_ids()
-        .filter(|id| *id != running.raft_id);
-    let alive = voters.filter(|id| is_alive(running, &metrics, *id));
-    let Some(successor) = alive.max_by_key(|id| (matched(&metrics, *id), std::cmp::Reverse(*id))) else {
-        return;
-    };
-    if running.raft.trigger().transfer_leader(successor).await.is_err() {
-        return;
-    }
-    let mut now = running.raft.server_metrics();
-    let moved = async {
-        while now
-            .borrow_watched()
-            .current_leader
-            .is_none_or(|leader| leader == running.raft_id)
-        {
-            if now.changed().await.is_err() {
-                return;
-            }
-        }
-    };
-    if tokio::time::timeout(HANDOVER_TIMEOUT + running.allowance() * 2, moved)
-        .await
-        .is_err()
-    {
-        tracing::info!("no other controller took over in time");
     }
 }
 

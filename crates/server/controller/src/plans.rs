@@ -20,8 +20,8 @@ use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
-use crate::controller::hand_over;
 use crate::node::{Node, Running};
+use crate::quorum::handover::hand_over;
 use crate::quorum::voters::{self, VoterAction, VoterChange};
 use crate::raft::LeaderId;
 use crate::raft::machine::leader_term;

@@ -133,11 +133,16 @@ mod tests {
             );
             assert!(!name.ends_with("_total"), "{name}: the written form adds it");
             assert!(definition.help.ends_with('.'), "{name}: {}", definition.help);
-            let backup_ages = ["klamm_backup_possible_loss_seconds", "klamm_backup_max_loss_seconds"];
-            let is_age = name.contains("oldest") || backup_ages.contains(&name);
+            let gauges = [
+                "klamm_clock_skew_seconds",
+                "klamm_grpc_round_trip_seconds",
+                "klamm_backup_possible_loss_seconds",
+                "klamm_backup_max_loss_seconds",
+            ];
+            let is_gauge = name.contains("oldest") || gauges.contains(&name);
             assert_eq!(
                 definition.kind == Kind::Histogram,
-                name.ends_with("_seconds") && !is_age,
+                name.ends_with("_seconds") && !is_gauge,
                 "{name}"
             );
         }

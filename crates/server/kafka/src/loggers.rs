@@ -23,6 +23,7 @@ const LOGGERS: &[&str] = &[
     "klamm_registry",
     "klamm_security",
     "klamm_transport",
+    "klamm_trust",
 ];
 
 /// The levels that were set, by logger.

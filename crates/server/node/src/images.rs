@@ -16,6 +16,7 @@ use klamm_broker::published_image::PublishedImage;
 use klamm_controller::{ControllerClient, MetadataEvent, Workload};
 use klamm_metadata::Image;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, timeout_at};
 
 /// Images that may wait until the partitions have applied them.
 const WAITING_MAX: usize = 256;
@@ -60,6 +61,8 @@ pub(crate) fn start(client: &ControllerClient, partitions: Option<Partitions>) -
 struct Waiting {
     image: Arc<Image>,
     taken_up: Option<Applied>,
+    /// Counts from the arrival, so that the waits of several images do not add up.
+    deadline: Instant,
 }
 
 struct Follow {
@@ -99,7 +102,12 @@ impl Follow {
                 .partitions
                 .as_ref()
                 .map(|partitions| Workload::of(&image).run(|| partitions.apply(image.clone(), source)));
-            if self.waiting.send(Waiting { image, taken_up }).await.is_err() {
+            let waiting = Waiting {
+                image,
+                taken_up,
+                deadline: Instant::now() + TAKE_UP_MAX,
+            };
+            if self.waiting.send(waiting).await.is_err() {
                 return "the node is stopping".to_owned();
             }
         }
@@ -110,7 +118,7 @@ impl Follow {
 async fn publish(mut queue: mpsc::Receiver<Waiting>, image: Arc<ArcSwap<Image>>, index: watch::Sender<u64>) {
     while let Some(waiting) = queue.recv().await {
         if let Some(taken_up) = waiting.taken_up
-            && tokio::time::timeout(TAKE_UP_MAX, taken_up.wait()).await.is_err()
+            && timeout_at(waiting.deadline, taken_up.wait()).await.is_err()
         {
             let index = waiting.image.applied_index();
             tracing::warn!(

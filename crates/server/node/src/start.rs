@@ -188,24 +188,21 @@ impl Starting {
         };
         let (stop_grpc, stopping) = watch::channel(false);
         let (coordinators, front_end) = (Started::default(), FrontEnd::default());
-        let shared_metrics = MetricsService::new(id, opened.as_ref().map(|(partitions, _)| partitions.clone()));
+        let partitions = opened.as_ref().map(|(partitions, _)| partitions);
+        let shared_metrics = MetricsService::new(id, partitions.cloned());
         let services = grpc::Services {
             open: Routes::new(IdentityService::server(self.identity.clone(), feature::supported())),
             control: self.control_services(controller.as_ref(), &shared_metrics),
-            data: opened
-                .as_ref()
-                .map(|(partitions, _)| data_routes(partitions, coordinators.clone())),
+            data: partitions.map(|partitions| data_routes(partitions, coordinators.clone())),
             kafka: front_end.clone(),
             pending_connections_max: self.config.budgets().pending_connections,
             data_threads: self.runtimes.data.clone(),
             tls: self.tls.clone(),
         };
         tokio::spawn(grpc::serve(grpc, services, stopping));
-        let client = ControllerClient::new(self.controller_addresses(), self.identity.clone(), self.tls.dialer());
-        let client = client.map_err(|error| StartError::Address(error.to_string()))?;
-        client.store_voters_in(self.quorum_folder());
+        let client = self.controller_client()?;
         let controllers: Arc<dyn Controllers> = Arc::new(QuorumPort(client.clone()));
-        let following = images::start(&client, opened.as_ref().map(|(partitions, _)| partitions.clone()));
+        let following = images::start(&client, partitions.cloned());
         self.watch_for_failure(following.ended, controller.as_ref());
         let parts = Parts {
             client: client.clone(),
@@ -240,6 +237,13 @@ impl Starting {
             clocks: self.clocks,
             shared_metrics,
         })
+    }
+
+    fn controller_client(&self) -> Result<ControllerClient, StartError> {
+        let client = ControllerClient::new(self.controller_addresses(), self.identity.clone(), self.tls.dialer());
+        let client = client.map_err(|error| StartError::Address(error.to_string()))?;
+        client.store_voters_in(self.quorum_folder());
+        Ok(client)
     }
 
     fn set_up(&self, parts: &Parts) -> watch::Receiver<Progress> {
@@ -409,12 +413,8 @@ impl Starting {
                 failure.send_replace(Some(error.to_string()));
             }
         });
-        tokio::spawn(controller_requests::carry(
-            id,
-            epoch.clone(),
-            partitions.clone(),
-            parts.controllers.clone(),
-        ));
+        let requests = controller_requests::carry(id, epoch.clone(), partitions.clone(), parts.controllers.clone());
+        tokio::spawn(requests);
         let reports = DiskReports {
             node: id,
             epoch: epoch.clone(),

@@ -304,16 +304,11 @@ fn settle_partition(
         why.cause = Cause::Directory;
         why.evidence = "the replica's directory is new, missing or older than the broker's last epoch";
     } else if found.is_stopped && found.directory == assigned {
-        let doubted = |end| {
-            if end == LogEnd::STOPPED && loss.is_some() {
-                LogEnd::OFFLINE
-            } else {
-                end
-            }
+        let claim = match claim_of_stopped(state, broker) {
+            Some(LogEnd::STOPPED) if loss.is_some() => Some(LogEnd::OFFLINE),
+            claim => claim,
         };
-        draft
-            .disqualified
-            .insert(broker, claim_of_stopped(state, broker).map(doubted));
+        draft.disqualified.insert(broker, claim);
         (why.cause, why.evidence) = (Cause::ReplicaStopped, "the log could not be opened at startup");
     } else if found.is_damaged {
         draft.disqualified.insert(broker, None);

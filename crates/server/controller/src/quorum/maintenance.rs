@@ -11,6 +11,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::bootstrap::{self, JoinError};
+use super::handover::{hand_over, is_demoted};
 use super::voters::{self, Unfinished};
 use crate::node::{Node, Running};
 use crate::raft::{Metrics, RaftId};
@@ -55,6 +56,9 @@ pub async fn run(node: Arc<Node>, running: Running) {
         }
         if unfinished.look_after(&running, &metrics).await {
             replace_lost_stores(&running, &metrics).await;
+        }
+        if is_demoted(&running, &metrics) {
+            hand_over(&running).await;
         }
         if is_led(&running, &metrics).await {
             led = Instant::now();

@@ -147,6 +147,10 @@ impl Follow {
     }
 
     async fn open(&self, node: NodeId) -> Result<(Streaming<MetadataUpdate>, Arc<Traffic>), String> {
+        // The stream's window depends on the round trip, and cannot change later.
+        if let Some(remote) = self.client.remote(node) {
+            self.client.inner.dialer.measure(node, &remote.address).await;
+        }
         let (client, traffic) = self.client.connect(node).await?;
         let request = FollowMetadataRequest {
             cluster_id: self.client.identity().cluster_bytes(),

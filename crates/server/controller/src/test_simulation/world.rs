@@ -310,7 +310,11 @@ impl World {
             return false;
         }
         known.iter().all(|(index, _, raft_id, id)| {
-            members.get_node(raft_id).is_some() && index == newest && self.judge.applied(*id) >= heard
+            let leads_without_vote = self.leader() == Some(*id) && members.voter_ids().all(|voter| voter != *raft_id);
+            members.get_node(raft_id).is_some()
+                && !leads_without_vote
+                && index == newest
+                && self.judge.applied(*id) >= heard
         })
     }
 

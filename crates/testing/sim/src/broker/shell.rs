@@ -1,7 +1,7 @@
 //! Performs a replica's effects, like the shell of a broker. It makes no decisions.
 
 use klamm_invariants::core_orderings;
-use klamm_log::UnflushedMark;
+use klamm_log::{DiskError, Log, UnflushedMark};
 use klamm_partition::{Cut, Shell, advance_log_start, fault_of};
 use klamm_replication::{Effect, Event, Now, ProduceError, Produced, RequestId};
 
@@ -76,7 +76,6 @@ impl World {
     }
 
     fn perform(&mut self, here: &mut Here<'_>, effect: Effect) -> Option<Event> {
-        let mark_failed = |error: klamm_log::DiskError| Event::UnflushedMarkFailed(fault_of(&error));
         match effect {
             Effect::Append {
                 append,
@@ -90,15 +89,8 @@ impl World {
                 self.tell_replica(here.replica_id(), at, AtReplica::Event(Box::new(paced)));
             }
             Effect::Throttle(throttle, message) => self.use_throttle(here, throttle, message),
-            Effect::SetUnflushedMark => {
-                let log = &here.own.log;
-                let set = (log.write_deferred()).and_then(|()| UnflushedMark::set(log.disk().as_ref(), log.dir()));
-                return Some(set.map_or_else(mark_failed, |()| Event::UnflushedMarkSet));
-            }
-            Effect::RemoveUnflushedMark => {
-                let removed = UnflushedMark::remove(here.own.log.disk().as_ref(), here.own.log.dir());
-                return Some(removed.map_or_else(mark_failed, |()| Event::UnflushedMarkRemoved));
-            }
+            Effect::SetUnflushedMark => return Some(set_mark(&here.own.log).unwrap_or_else(mark_failed)),
+            Effect::RemoveUnflushedMark => return Some(remove_mark(&here.own.log).unwrap_or_else(mark_failed)),
             Effect::Truncate { to } => self.start_cut(here, Cut::To(to)),
             Effect::RestartLog { at, producers } => self.start_cut(here, Cut::RestartAt(at, producers)),
             Effect::RestartAtTier(start) => self.start_cut(here, Cut::RestartAtTier(start)),
@@ -187,4 +179,17 @@ impl World {
             self.tell_replica(here.replica_id(), at, AtReplica::Tick);
         }
     }
+}
+
+fn set_mark(log: &Log) -> Result<Event, DiskError> {
+    log.write_deferred()?;
+    UnflushedMark::set(log.disk().as_ref(), log.dir()).map(|()| Event::UnflushedMarkSet)
+}
+
+fn remove_mark(log: &Log) -> Result<Event, DiskError> {
+    UnflushedMark::remove(log.disk().as_ref(), log.dir()).map(|()| Event::UnflushedMarkRemoved)
+}
+
+fn mark_failed(error: DiskError) -> Event {
+    Event::UnflushedMarkFailed(fault_of(&error))
 }

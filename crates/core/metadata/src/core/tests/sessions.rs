@@ -56,18 +56,20 @@ fn a_distant_broker_has_a_longer_session() {
 #[test]
 fn an_unanswered_probe_fences_only_the_broker_of_the_dead_controller() {
     let mut shell = Shell::new();
-    shell.run("start 3");
-    shell.run("depose");
+    for command in ["start 1", "request register 100", "open 100", "beat 100", "depose"] {
+        shell.run(command);
+    }
+    assert!(shell.controller.image().is_alive(NodeId(100)));
     shell.ended = Some(Ended {
-        node: NodeId(2),
+        node: NodeId(100),
         last_contact: Timestamp(0),
         evidence: "its connection closed".into(),
     });
-    for command in ["elected", "blank", "probe 1 silent", "probe 2 silent"] {
+    for command in ["elected", "blank", "probe 1 silent", "probe 100 silent"] {
         shell.run(command);
     }
     assert_eq!(
-        [1, 2].map(|broker| shell.controller.image().is_alive(NodeId(broker))),
+        [1, 100].map(|broker| shell.controller.image().is_alive(NodeId(broker))),
         [true, false]
     );
 }

@@ -259,7 +259,7 @@ fn an_empty_log_takes_no_older_epoch_than_its_deleted_records() {
     let (mut stage, number) = emptied();
     let same = message(number, 12, vec![batch(12, 1, 4)], 20);
     let effects = stage.step(Event::ReplicaBatches(same));
-    assert!(matches!(effects[..], [Effect::Append { .. }]), "{effects:?}");
+    assert!(matches!(effects[..], [Effect::Append { .. }, ..]), "{effects:?}");
 }
 
 #[test]
@@ -438,18 +438,23 @@ fn what_is_caught_up_is_paced_and_flushed_apart() {
         lane: Lane::CatchUp,
         ..message(number, from, vec![batch(from, 1, 5)], 900)
     };
+    // The window grows with the follower's progress.
+    let credit = bytes + bytes / 4;
     let wait = Effect::PaceCredit {
         subscription: number,
-        bytes,
+        bytes: credit,
     };
-    let paced = |subscription| Event::CreditPaced { subscription, bytes };
+    let paced = |subscription| Event::CreditPaced {
+        subscription,
+        bytes: credit,
+    };
     stage.step(Event::ReplicaBatches(behind(10)));
     stage.step(Event::UnflushedMarkSet);
     let written = stage.written(1);
     assert_eq!(written, [wait.clone(), acknowledgement(number, 11, 10, 0)]);
     let former = SubscriptionNumber(number.0 - 1);
     assert_eq!(stage.step(paced(former)), [], "credit of a former subscription");
-    let granted = acknowledgement(number, 11, 10, bytes);
+    let granted = acknowledgement(number, 11, 10, credit);
     assert_eq!(stage.step(paced(number)), [granted]);
 
     // The topic's durability needs no flush, but the next credit does.

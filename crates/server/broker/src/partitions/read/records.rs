@@ -33,19 +33,7 @@ pub(crate) fn read(
     fetch: &mut Fetch,
     events: &mut Vec<(TopicPartition, Event)>,
 ) -> Vec<ColdPart> {
-    fetch.allowed_bytes = fetch.terms.max_bytes.min(fetch.terms.memory.allowance());
-    let asked_bytes = || {
-        fetch
-            .parts
-            .iter()
-            .map(|part| part.wanted.max_bytes)
-            .fold(0, usize::saturating_add)
-    };
-    if fetch.allowed_bytes < fetch.terms.max_bytes && fetch.allowed_bytes < asked_bytes() {
-        // A client that expects room for all its partitions may never reorder them, and the last ones would starve.
-        let first = rand::random_range(0..fetch.parts.len());
-        fetch.parts.rotate_left(first);
-    }
+    fit_to_memory(fetch);
     let (mut budget, mut cold) = (Budget::new(fetch.allowed_bytes), Vec::new());
     let mut has_polled = false;
     let consumer = Consumer {
@@ -103,6 +91,22 @@ pub(crate) fn read(
         tier.start_downloads();
     }
     cold
+}
+
+fn fit_to_memory(fetch: &mut Fetch) {
+    fetch.allowed_bytes = fetch.terms.max_bytes.min(fetch.terms.memory.allowance());
+    let asked_bytes = || {
+        fetch
+            .parts
+            .iter()
+            .map(|part| part.wanted.max_bytes)
+            .fold(0, usize::saturating_add)
+    };
+    if fetch.allowed_bytes < fetch.terms.max_bytes && fetch.allowed_bytes < asked_bytes() {
+        // A client that expects room for all its partitions may never reorder them, and the last ones would starve.
+        let first = rand::random_range(0..fetch.parts.len());
+        fetch.parts.rotate_left(first);
+    }
 }
 
 pub(crate) fn poll(tier: Option<&Tier>, read: &TieredRead) -> Result<Option<Blocks>, ReadFailure> {

@@ -39,6 +39,8 @@ pub(crate) struct Threads {
     pub reads: DiskThreads,
     /// Other cold reads, recovery and cuts.
     pub background: DiskThreads,
+    /// Creates logs. A new topic can take thousands of syncs, which a failover's truncations must not wait for.
+    pub creations: DiskThreads,
     /// One thread, because nobody waits for it: deleted files are no longer in use.
     pub removals: DiskThreads,
     /// The runs share the memory, the disk space and the pace.
@@ -58,6 +60,7 @@ impl Threads {
             catch_up_flushes: Mutex::new(Rounds::new(config.flush_threads, config.catch_up_disk_percent)),
             reads: pool("klamm-read", config.background_threads, BACKGROUND_OPEN_MAX)?,
             background: pool("klamm-background", config.background_threads, BACKGROUND_OPEN_MAX)?,
+            creations: pool("klamm-creation", config.flush_threads, usize::MAX)?,
             removals: pool("klamm-removal", 1, usize::MAX)?,
             resume_points: pool("klamm-resume", 1, RESUME_POINTS_OPEN_MAX)?,
             compactions: pool(

@@ -34,7 +34,7 @@ impl Worker {
         self.slots.insert(partition.id, Slot::Opening(waiting));
         let (data, inbox) = (Arc::clone(&self.ctx.directory.data), self.ctx.inbox());
         let now = self.ctx.now.wall;
-        self.ctx.directory.threads.background.submit_owed(move || {
+        self.ctx.directory.threads.creations.submit_owed(move || {
             let opened = data.create(&partition, config, now);
             let _ = inbox.push(Command::Hosted(Box::new(HostedLog { partition, opened })));
         });
