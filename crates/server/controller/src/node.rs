@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use klamm_metadata::decide::Ended;
 use klamm_types::{ClusterId, Moment, NodeId};
-use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
+use openraft::{Instant as _, RaftState};
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 use crate::config::ControllerConfig;
 use crate::peers::{Peers, Promises};
 use crate::plans::Plans;
-use crate::raft::{Feed, LeaderId, Member, Membership, Raft, RaftId, Vote};
+use crate::raft::{Feed, LeaderId, Member, Membership, Raft, RaftId, Types, Vote};
 use crate::remote::voter_list::{self, Addresses};
 use crate::shell::Input;
 use crate::store::identity::Ages;
@@ -258,11 +258,9 @@ impl Running {
     /// This member's vote, and the time since it was cast or renewed by a leader. Unlike the metrics, this waits while a
     /// vote is being written. `None` if Raft has stopped.
     pub async fn vote(&self) -> Option<(Vote, Duration)> {
-        let _call = self.begin_call()?;
-        let state = self
-            .raft
-            .with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified()));
-        let (vote, renewed) = state.await.ok()?;
+        let (vote, renewed) = self
+            .read_state(|state| (*state.vote_ref(), state.vote_last_modified()))
+            .await?;
         Some((vote, renewed.map_or(Duration::MAX, |at| at.elapsed())))
     }
 
@@ -273,11 +271,19 @@ impl Running {
 
     /// The current members according to Raft's state. The metrics are updated a little later.
     pub async fn membership(&self) -> Result<Membership, String> {
-        let _call = self.begin_call().ok_or("this controller is stopping")?;
-        let members = self
-            .raft
-            .with_raft_state(|state| state.membership_state.effective().membership().clone());
-        members.await.map_err(|fatal| fatal.to_string())
+        let members = self.read_state(|state| state.membership_state.effective().membership().clone());
+        members.await.ok_or_else(|| "this controller is stopping".to_owned())
+    }
+
+    /// Unlike openraft's `with_raft_state`, this logs no error if the caller gives up.
+    async fn read_state<T: Send + 'static>(&self, read: fn(&RaftState<Types>) -> T) -> Option<T> {
+        let _call = self.begin_call()?;
+        let (sender, value) = oneshot::channel();
+        self.raft
+            .external_request(move |state| drop(sender.send(read(state))))
+            .await
+            .ok()?;
+        value.await.ok()
     }
 
     /// The Raft leader that this member knows of.

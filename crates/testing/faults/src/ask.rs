@@ -76,13 +76,7 @@ impl Asker {
         match ask {
             Ask::NewTopic => self.create(&topic).await,
             Ask::RecreatedTopic => {
-                let mut deletion = Attempts::until(ErrorCode::UnknownTopicOrPartition);
-                while !deletion
-                    .are_over(admin.delete_and_purge_topic(&topic).await)
-                    .context("deleting a topic")?
-                {
-                    sleep(PAUSE).await;
-                }
+                self.delete(&topic).await?;
                 self.create(&topic).await?;
                 self.fill(&topic, "new").await
             }
@@ -165,6 +159,17 @@ impl Asker {
         timeout(PATIENCE, looking).await?
     }
 
+    async fn delete(&self, topic: &str) -> anyhow::Result<()> {
+        let (admin, mut deletion) = (self.client.admin(), Attempts::until(ErrorCode::UnknownTopicOrPartition));
+        while !deletion
+            .are_over(admin.delete_and_purge_topic(topic).await)
+            .context("deleting a topic")?
+        {
+            sleep(PAUSE).await;
+        }
+        Ok(())
+    }
+
     async fn add_voter(&self, node: i32, address: &str) -> anyhow::Result<()> {
         let (host, port) = address.rsplit_once(':').context("the address must be HOST:PORT")?;
         let voter = Voter {
@@ -188,7 +193,7 @@ impl Asker {
                 Ask::ChangedTopic => self.changed_once(&topic).await?,
                 _ => {}
             }
-            self.client.admin().delete_and_purge_topic(&topic).await?;
+            self.delete(&topic).await?;
         }
         let voters = self.asked.iter().filter(|ask| matches!(ask, Ask::AddedVoter)).count();
         if voters > 0 {

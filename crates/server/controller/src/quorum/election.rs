@@ -214,7 +214,7 @@ impl Watch<'_> {
 async fn elect(running: &Running, dead: RaftId) {
     let raft = &running.raft;
     let Some(call) = running.begin_call() else { return };
-    let Ok(vote) = raft.with_raft_state(|state| *state.vote_ref()).await else {
+    let Some((vote, _)) = running.vote().await else {
         return;
     };
     if !vote.committed || vote.leader_id.node_id != dead {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_types::NodeId;
-use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -75,11 +74,10 @@ async fn is_led(running: &Running, metrics: &Metrics) -> bool {
     if running.leadership().is_some() {
         return true;
     }
-    let Some(_call) = running.begin_call() else {
-        return false;
-    };
-    let heard = running.raft.with_raft_state(|state| state.vote_last_modified()).await;
-    let lately = matches!(heard, Ok(Some(at)) if at.elapsed() < LEADERLESS_MAX);
+    let lately = running
+        .vote()
+        .await
+        .is_some_and(|(_, silence)| silence < LEADERLESS_MAX);
     metrics.current_leader.is_some() && lately
 }
 
