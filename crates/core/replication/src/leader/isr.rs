@@ -13,6 +13,7 @@ use klamm_types::{BrokerEpoch, Moment, NodeId, Offset};
 use super::Leader;
 use super::pace::SAMPLES;
 use super::peer::{PATIENCE_TIMES, Peer};
+use super::pursuit::Pursuit;
 use crate::effect::{AlterPartition, Effect, ReplaceReason};
 use crate::event::{AlterAttempt, AlterOutcome};
 use crate::log_state::LogState;
@@ -61,7 +62,30 @@ impl Leader {
                 least = least.min(self.peers.get(&node)?.durable_end(durability)?);
             }
         }
+        for peer in self.peers.values().filter(|peer| peer.awaited_until().is_some()) {
+            least = least.min(peer.durable_end(durability)?);
+        }
         Some(least)
+    }
+
+    pub(super) fn track_pursuits(&mut self, ctx: &Context<'_>) {
+        let (now, high_watermark) = (ctx.now.moment, ctx.log.high_watermark.into());
+        for &node in &self.view.replicas {
+            let end = self.candidate_end(ctx, node);
+            let Some(peer) = self.peers.get_mut(&node) else {
+                continue;
+            };
+            match (end, &mut peer.pursuit) {
+                (None, pursuit) => *pursuit = None,
+                (Some(end), Some(pursuit)) => {
+                    pursuit.advance(now, end, high_watermark, self.view.settings.lag_time_max)
+                }
+                (Some(end), None) if end < high_watermark => {
+                    peer.pursuit = Some(Box::new(Pursuit::new(now, high_watermark)))
+                }
+                (Some(_), None) => {}
+            }
+        }
     }
 
     /// Requests the ISR that the leader wants, if it differs from the committed one and no request is pending.
@@ -255,6 +279,7 @@ impl Leader {
             None => consider(self.propose_after),
         }
         for (node, peer) in &self.peers {
+            consider(peer.awaited_until());
             // A member that is known to be late is already being removed by the proposal.
             if self.view.isr.contains(node) && !self.late.contains(node) {
                 consider(self.late_at(*node, peer));
@@ -280,20 +305,19 @@ impl Leader {
         staying.chain(joining)
     }
 
-    /// A replica may join when its broker is active and it holds everything committed, all records from before this
-    /// leader epoch, the log end of `replica.lag.time.max.ms` ago, and the log start.
     fn may_join(&self, ctx: &Context<'_>, node: NodeId) -> bool {
+        self.candidate_end(ctx, node) >= Some(ctx.log.high_watermark.into())
+    }
+
+    /// The log end of a replica that may join once it holds everything committed. Its broker must be active, and it must
+    /// hold all records from before this leader epoch, the log end of `replica.lag.time.max.ms` ago, and the log start.
+    fn candidate_end(&self, ctx: &Context<'_>, node: NodeId) -> Option<Offset> {
         if node == ctx.me || self.view.isr.contains(&node) {
-            return false;
+            return None;
         }
-        let Some(peer) = self.peers.get(&node) else {
-            return false;
-        };
-        let (Some(subscription), Some(end_offset)) =
-            (&peer.subscription, peer.durable_end(self.view.settings.durability))
-        else {
-            return false;
-        };
+        let peer = self.peers.get(&node)?;
+        let subscription = peer.subscription.as_ref()?;
+        let end_offset = peer.durable_end(self.view.settings.durability)?;
         let active = self
             .view
             .brokers
@@ -301,11 +325,11 @@ impl Leader {
             .is_some_and(|broker| broker.state == BrokerState::Active && broker.epoch == subscription.broker_epoch);
         // Otherwise deleted records might be back after an election.
         let log_start = peer.acked.and_then(|acked| acked.log_start);
-        active
-            && end_offset >= ctx.log.high_watermark.into()
+        let is_candidate = active
             && end_offset >= self.epoch_start
             && self.marks.reaches(Some(end_offset))
-            && log_start.is_none_or(|log_start| log_start >= ctx.log.log_start)
+            && log_start.is_none_or(|log_start| log_start >= ctx.log.log_start);
+        is_candidate.then_some(end_offset)
     }
 
     /// The broker epoch under which the leader knows a member: the one stated on its stream, else the one in the

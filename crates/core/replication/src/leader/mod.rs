@@ -12,6 +12,7 @@ mod mirroring;
 pub(crate) mod pace;
 mod peer;
 mod produce;
+mod pursuit;
 mod recopy;
 mod subscriptions;
 mod tier;
@@ -225,6 +226,7 @@ impl Leader {
         self.restore_lost_seal(ctx);
         self.restore_lost_markers(ctx);
         self.track_progress(ctx);
+        self.track_pursuits(ctx);
         if let Some(offset) = self.committed_offset(ctx) {
             let high_watermark = HighWatermark::from(offset);
             if ctx.log.raise_high_watermark(high_watermark) {

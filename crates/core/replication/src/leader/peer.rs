@@ -9,6 +9,7 @@ use std::time::Duration;
 use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{BrokerEpoch, HighWatermark, LogStartOffset, Moment, Offset};
 
+use super::pursuit::Pursuit;
 use crate::effect::Lane;
 use crate::event::SubscriptionNumber;
 use crate::throttle::Allowance;
@@ -77,6 +78,7 @@ pub(crate) struct Peer {
     pub recopy_offset: Option<Offset>,
     /// Set from the start of a full copy until the follower joins the ISR.
     pub full_copy: Option<FullCopy>,
+    pub pursuit: Option<Box<Pursuit>>,
 }
 
 /// A follower's attempt to copy the whole log.
@@ -100,11 +102,17 @@ impl Peer {
             lost_data: false,
             recopy_offset: None,
             full_copy: None,
+            pursuit: None,
         }
     }
 
     pub fn durable_end(&self, durability: Durability) -> Option<Offset> {
         self.acked.map(|acked| acked.durable_end(durability))
+    }
+
+    /// Until when the high watermark waits for this follower, which is outside the ISR.
+    pub fn awaited_until(&self) -> Option<Moment> {
+        self.pursuit.as_ref()?.awaited_until
     }
 
     pub fn end_subscription(&mut self, now: Moment) -> Option<Subscription> {

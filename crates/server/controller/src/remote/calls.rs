@@ -71,6 +71,7 @@ impl ControllerClient {
                         let reply = answer.reply.unwrap_or_default();
                         if reply.error_code != i32::from(ErrorCode::NotController.code()) {
                             self.heard_active(answer.controller, &answer.controller_address);
+                            self.heard_committed(reply.applied_index);
                             return Ok(reply);
                         }
                         last = format!("node {node}: it is not the active controller");

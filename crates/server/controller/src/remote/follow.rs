@@ -138,7 +138,8 @@ impl Follow {
             if let Err(left) = taken {
                 return left;
             }
-            if self.applied >= self.committed || self.applied > before || !parts.is_empty() {
+            let committed = self.committed.max(self.client.committed());
+            if self.applied >= committed || self.applied > before || !parts.is_empty() {
                 progress = Instant::now();
             } else if progress.elapsed() > silence_max {
                 return Left::Source("it is behind the quorum".into());

@@ -11,7 +11,7 @@ pub(crate) mod voter_list;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use klamm_proto::controller::v1::controller_client::ControllerClient as GrpcClient;
@@ -47,6 +47,9 @@ struct Inner {
     active: watch::Sender<Option<NodeId>>,
     /// Where the next search for the active controller begins.
     turn: AtomicUsize,
+    /// The committed index in the active controller's last reply. A controller that is cut off does not know that it is
+    /// behind, so the metadata stream alone cannot tell.
+    committed: AtomicU64,
 }
 
 /// The address of a controller, and a channel to it.
@@ -98,6 +101,7 @@ impl ControllerClient {
                 voters: watch::Sender::default(),
                 active,
                 turn,
+                committed: AtomicU64::new(0),
             }),
         })
     }
@@ -173,6 +177,14 @@ impl ControllerClient {
             }
             news
         });
+    }
+
+    fn heard_committed(&self, index: u64) {
+        self.inner.committed.store(index, Ordering::Relaxed);
+    }
+
+    fn committed(&self) -> u64 {
+        self.inner.committed.load(Ordering::Relaxed)
     }
 
     fn learn(&self, node: NodeId, address: &str) {

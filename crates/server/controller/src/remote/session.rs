@@ -199,7 +199,10 @@ impl Session {
                 self.heard = Instant::now();
                 let reply = message.reply.unwrap_or_default();
                 match ErrorCode::from_code(reply.error_code as i16).unwrap_or(ErrorCode::UnknownServerError) {
-                    ErrorCode::None => Ok(reply),
+                    ErrorCode::None => {
+                        self.client.heard_committed(reply.committed_index);
+                        Ok(reply)
+                    }
                     code => Err(SessionEnd::ByController {
                         code,
                         message: reply.error_message,

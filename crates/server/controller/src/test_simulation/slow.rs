@@ -1,4 +1,4 @@
-//! Controllers with slow uplinks: large entries and snapshots get through, and no follower loses its leader meanwhile.
+//! Controllers with slow or cut links: large entries and snapshots get through, and nobody is left behind.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use super::world::memory_folder;
 use super::{Planted, Simulation, number};
 use crate::store::codec::ENTRY_BYTES_MAX;
 use crate::tests::harness::registration;
-use crate::{Controller, ControllerClient, Timing};
+use crate::{Controller, ControllerClient, MetadataEvent, Timing};
 
 const LIMIT: Duration = Duration::from_secs(120);
 
@@ -189,5 +189,31 @@ fn a_large_snapshot_gets_through_while_entries_are_written() {
         quorum.wait_for_applied(JOINING, index).await;
         assert!(!acting.has_changed().unwrap(), "the leader was missed");
         assert!(slowest < Duration::from_secs(1), "a write took {slowest:?}");
+    });
+}
+
+#[test]
+fn a_broker_leaves_a_metadata_source_that_is_cut_off_from_the_quorum() {
+    tell(|quorum| async move {
+        quorum.write(10, 1).await;
+        let mut follower = quorum.client.follow_metadata(0);
+        let source = loop {
+            if let Some(MetadataEvent::Committed { source, .. }) = follower.next().await {
+                break source;
+            }
+        };
+        let others = || (1..=3).map(NodeId).filter(|&id| id != source);
+        others().for_each(|other| turmoil::partition(name(source), name(other)));
+        let is_active = |id| quorum.controller(id).is_some_and(|controller| controller.is_active());
+        while is_active(source) || !others().any(is_active) {
+            sleep(Duration::from_millis(10)).await;
+        }
+        let (written, _) = quorum.write(11, 1).await;
+        let arrives = async {
+            while !matches!(follower.next().await, Some(MetadataEvent::Batch { index, .. }) if index >= written) {}
+        };
+        timeout(Duration::from_secs(5), arrives)
+            .await
+            .expect("the entry arrives");
     });
 }

@@ -10,6 +10,7 @@ mod leader;
 mod mirroring;
 mod nearest;
 mod overload;
+mod pursuit;
 mod random;
 mod recopy;
 mod tier;
