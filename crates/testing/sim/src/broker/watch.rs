@@ -179,7 +179,12 @@ impl World {
             return;
         }
         let last_stable = here.own.replica.last_stable_offset();
-        let log_start = here.own.log_start();
+        // A replica that has restarted its log at the tier's log start may not have received that pointer yet.
+        let pointer = self.controller.image().tier_pointer(here.own.named.id);
+        let deleted = pointer.map_or(Offset(0), |pointer| {
+            here.own.log.log_start_offset().min(pointer.log_start.into())
+        });
+        let log_start = here.own.log_start().max(deleted);
         let observer = &self.transactions.observer;
         let stable = observer.stable(here.partition, last_stable, log_start);
         self.hold(stable.map_err(|broken| broken.at(here.replica_id())));

@@ -126,6 +126,15 @@ impl World {
             && is_in_sync(self.controller.offsets_partition())
     }
 
+    pub fn last_share_delivery(&self) -> Time {
+        self.shares
+            .watches
+            .iter()
+            .filter_map(|watch| watch.delivered_at)
+            .max()
+            .unwrap_or(0)
+    }
+
     /// After healing, the stored start offset must reach the end of the readable records.
     pub fn what_the_share_group_lacks(&self) -> Option<String> {
         self.shares.watches.iter().enumerate().find_map(|(partition, watch)| {

@@ -15,9 +15,10 @@ use crate::plan::{MS, Time};
 
 /// The limit for healing. Simulated time costs nothing, so a run that needs longer is stuck.
 const HEALING_TIME_MAX: Time = 10_000 * MS;
-/// A long tier takes longer to read through a tiny cache. The limit grows to this time while such reads go on.
-const TIERED_HEALING_TIME_MAX: Time = 60_000 * MS;
-const TIERED_READ_PAUSE_MAX: Time = 2_000 * MS;
+/// A long backlog takes longer to read through a tiny tier cache, or in key order. The limit grows to this time while
+/// such reads go on.
+const READING_TIME_MAX: Time = 60_000 * MS;
+const READ_PAUSE_MAX: Time = 2_000 * MS;
 
 /// How many bytes of the logs are compared at a time.
 const COMPARED_BYTES: usize = 4_000;
@@ -66,8 +67,9 @@ impl World {
             return self.settle_settings();
         }
         self.settle_settings();
-        let reading = (self.last_tiered_read() + TIERED_READ_PAUSE_MAX).saturating_sub(healed_at);
-        let limit = reading.clamp(HEALING_TIME_MAX, TIERED_HEALING_TIME_MAX);
+        let last_read = self.last_tiered_read().max(self.last_share_delivery());
+        let reading = (last_read + READ_PAUSE_MAX).saturating_sub(healed_at);
+        let limit = reading.clamp(HEALING_TIME_MAX, READING_TIME_MAX);
         match self.what_is_missing() {
             None => {
                 for partition in 0..self.ledgers.len() {
