@@ -26,6 +26,8 @@ use crate::tcp::tcp;
 
 /// How often a connection is attempted while nothing is known.
 const INTERVAL: Duration = Duration::from_millis(20);
+/// The first pause after a connection has broken. A dying process often closes its listener just after its connections.
+const FIRST_RETRY: Duration = Duration::from_millis(1);
 /// How long a probe waits for a process to identify itself, which may be busy.
 const TIMEOUT: Duration = Duration::from_millis(150);
 /// How long a probe waits for the first sign that a machine has the address. Its kernel accepts and refuses connections
@@ -118,8 +120,10 @@ pub fn is_located(dialer: &Dialer, address: &str, incarnation: Incarnation) -> b
 }
 
 async fn ask(dialer: &Dialer, endpoint: &Endpoint, resolved: &[SocketAddr], expected: Expected) -> Probed {
+    let mut pause = FIRST_RETRY;
     loop {
-        let next = Instant::now() + INTERVAL;
+        let next = Instant::now() + pause;
+        pause = INTERVAL.min(pause * 2);
         match knock(dialer, endpoint, resolved, dialer.round_trips().to(expected.node)).await {
             Knocked::Silence => return Probed::NoAnswer,
             Knocked::Refused => return Probed::Refused,
