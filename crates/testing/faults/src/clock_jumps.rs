@@ -1,13 +1,9 @@
 //! Makes the victims' clocks jump, and checks that the jumps cause no election and delete no records.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use anyhow::ensure;
-use klamm_client::admin::{NewTopic, OffsetSpec};
-use klamm_client::{ProducerConfig, ProducerRecord};
+use klamm_client::admin::OffsetSpec;
 use klamm_types::PartitionId;
 
-use crate::ask::create_beside;
 use crate::node_clock;
 use crate::scene::{Scene, eventually};
 
@@ -38,28 +34,15 @@ impl Baseline {
         })
     }
 
-    /// Sets the victims' clocks, and waits until the victims stamp records with the new time.
+    /// Sets the victims' clocks, and waits until the victims report their skew.
     pub async fn jump(&self, scene: Scene<'_>, offset_seconds: i64) -> anyhow::Result<()> {
-        let producer = scene.client.producer(ProducerConfig::default())?;
         for &node in scene.victims {
-            let name = format!("clock-{node}");
-            let topic = NewTopic::new(&name).assignments(vec![vec![node]]);
-            create_beside(
-                &scene.client.admin(),
-                topic.config("message.timestamp.type", "LogAppendTime"),
-            )
-            .await?;
             node_clock::set(&scene.cluster.data(node)?, offset_seconds)?;
             eventually(|| async {
-                let written = producer
-                    .send(ProducerRecord::to(name.as_str()).value("tick"))
-                    .await?
-                    .await?;
-                let real = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs().cast_signed();
-                let offset = written.timestamp.0 / 1000 - real;
+                let skew = scene.metric(node, "klamm_clock_skew_seconds").await? as i64;
                 ensure!(
-                    offset.abs_diff(offset_seconds) < TOLERANCE_SECONDS,
-                    "the clock of node {node} is off by {offset} s"
+                    skew.abs_diff(offset_seconds) < TOLERANCE_SECONDS,
+                    "node {node} reports a clock skew of {skew} s"
                 );
                 Ok(())
             })
