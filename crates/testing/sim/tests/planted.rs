@@ -98,15 +98,16 @@ const NEED_TIERING: [Bug; 5] = [
 const NEED_DISKS: [Bug; 2] = [Bug::SwitchToUnsyncedCopy, Bug::ResumeUnansweredSwitch];
 /// The first seeds that catch the rare bugs, from the table that this test prints. The search begins there and wraps
 /// around, so an outdated entry only costs time.
-const LATE_SEEDS: [(Bug, u64); 8] = [
+const LATE_SEEDS: [(Bug, u64); 9] = [
     (Bug::LeadOnAfterFailedAppend, 172),
     (Bug::TrustEmptyDirectory, 32),
-    (Bug::TrustLostPageCache, 115),
-    (Bug::TrustPageCache, 52),
+    (Bug::TrustLostPageCache, 261),
+    (Bug::TrustPageCache, 53),
     (Bug::AcceptLateCopy, 30),
     (Bug::PromoteAtZeroLag, 70),
-    (Bug::TrustDeposedShareLeader, 116),
-    (Bug::DeliverWithoutLease, 78),
+    (Bug::TrustDeposedShareLeader, 144),
+    (Bug::DeliverWithoutLease, 99),
+    (Bug::TrustSourceLog, 44),
 ];
 const THREADS: usize = 2;
 
