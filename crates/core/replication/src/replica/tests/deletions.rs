@@ -153,6 +153,9 @@ fn a_log_that_begins_anew_begins_with_the_whole_batch() {
     assert_eq!(next, Offset(14), "the leader serves nothing below its log start");
     stage.step(answered_in(5, number, accepted));
     let effects = stage.step(batches(number));
-    assert!(matches!(effects[..], [Effect::Append { .. }, ..]), "{effects:?}");
+    assert!(
+        matches!(effects[..], [Effect::Append { .. }, Effect::AcknowledgeToLeader(_)]),
+        "{effects:?}"
+    );
     assert!(stage.written(1).contains(&advance(14)));
 }

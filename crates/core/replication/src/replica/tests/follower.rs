@@ -259,7 +259,10 @@ fn an_empty_log_takes_no_older_epoch_than_its_deleted_records() {
     let (mut stage, number) = emptied();
     let same = message(number, 12, vec![batch(12, 1, 4)], 20);
     let effects = stage.step(Event::ReplicaBatches(same));
-    assert!(matches!(effects[..], [Effect::Append { .. }, ..]), "{effects:?}");
+    assert!(
+        matches!(effects[..], [Effect::Append { .. }, Effect::AcknowledgeToLeader(_)]),
+        "{effects:?}"
+    );
 }
 
 #[test]
