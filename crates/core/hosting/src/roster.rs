@@ -374,13 +374,11 @@ impl Roster {
             rates: self.rates,
             listed: &configured.throttled,
         };
+        let mirrored = pass.image.mirrored_partition(id);
         let view = PartitionView {
             throttles: rules.throttles(id, state),
             access: access_of(pass.image, id),
-            sealing_epoch: pass
-                .image
-                .mirrored_partition(id)
-                .and_then(|mirrored| mirrored.sealing_epoch),
+            sealing_epoch: mirrored.and_then(|mirrored| mirrored.sealing_epoch),
             tier: tier_of(pass.image, id),
             is_changing_directory: pass.image.directory_target(id, self.node).is_some(),
             log_demand: pass.image.log_request(topic, state, self.node).map(demand_for),

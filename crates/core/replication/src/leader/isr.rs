@@ -309,8 +309,8 @@ impl Leader {
         self.candidate_end(ctx, node) >= Some(ctx.log.high_watermark.into())
     }
 
-    /// The log end of a replica that may join once it holds everything committed. Its broker must be active, and it must
-    /// hold all records from before this leader epoch, the log end of `replica.lag.time.max.ms` ago, and the log start.
+    /// The durable log end of a follower that may join the ISR at the high watermark. The follower needs an active broker,
+    /// all records from before this leader epoch, the log end of `replica.lag.time.max.ms` ago, and the log start.
     fn candidate_end(&self, ctx: &Context<'_>, node: NodeId) -> Option<Offset> {
         if node == ctx.me || self.view.isr.contains(&node) {
             return None;

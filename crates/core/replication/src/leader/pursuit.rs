@@ -1,7 +1,7 @@
 //! Lets a distant follower join the ISR of a busy partition.
 //!
 //! A follower may join only at the high watermark. If the ISR commits faster than the follower's acknowledgements
-//! travel, the follower trails by a constant time and never gets there. The high watermark then waits for it once.
+//! travel, the follower trails by a constant time and never gets there. The high watermark then waits briefly.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use klamm_types::{Moment, Offset};
 /// A follower that lacks nothing but the newest committed records.
 #[derive(Debug)]
 pub(crate) struct Pursuit {
-    /// The high watermark at `since`. The follower's time to reach it is its lag.
+    /// The high watermark at `since`. The lag is the time that the follower needs to reach this offset.
     target: Offset,
     since: Moment,
     shortest_lag: Duration,

@@ -1,4 +1,4 @@
-//! A leader hands over when it shuts down, and when it has been removed from the voters.
+//! Transfers the quorum's leadership before a shutdown, and after the leader's removal from the voters.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub fn is_demoted(running: &Running, metrics: &Metrics) -> bool {
             .all(|members| members.voter_ids().all(|id| id != running.raft_id))
 }
 
-/// Transfers the leadership to the voter with the longest log among those that are alive.
+/// Transfers the leadership to the live voter with the longest log.
 pub async fn hand_over(running: &Running) {
     let metrics = running.raft.metrics().borrow_watched().clone();
     let voters = metrics
