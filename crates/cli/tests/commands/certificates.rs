@@ -97,7 +97,8 @@ async fn nodes_know_each_other_by_certificates() {
     assert_eq!(cli.read("orders"), [lines("before"), lines("meanwhile")].concat());
 
     certificates.replace(EXPIRING, VALID);
-    let expired = Instant::now() + VALID;
+    // A certificate is still valid throughout its last second, and a connection from that second would stay open.
+    let expired = Instant::now() + VALID + Duration::from_secs(1);
     told(&nodes.log(EXPIRING), "new connections use the new certificate").await;
     sleep_until(expired).await;
     // Its open connections go on, but it can't be connected to any node that starts now.
