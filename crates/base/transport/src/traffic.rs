@@ -5,7 +5,7 @@
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -27,6 +27,7 @@ pub struct Traffic {
     /// Bytes that the operating system has accepted for sending.
     written: AtomicU64,
     wrote: Notify,
+    is_admitted: AtomicBool,
 }
 
 /// The other end has sent no byte for longer than allowed.
@@ -41,11 +42,21 @@ impl Default for Traffic {
             received: AtomicU64::new(0),
             written: AtomicU64::new(0),
             wrote: Notify::new(),
+            is_admitted: AtomicBool::new(false),
         }
     }
 }
 
 impl Traffic {
+    /// Notes that the server has recognised the caller of an accepted connection, which is then safe from eviction.
+    pub fn admit(&self) {
+        self.is_admitted.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_admitted(&self) -> bool {
+        self.is_admitted.load(Ordering::Relaxed)
+    }
+
     /// Waits for `future` as long as bytes arrive: from now on, no pause between them may be longer than `silence_max`.
     pub async fn unless_silent<F: Future>(&self, silence_max: Duration, future: F) -> Result<F::Output, Silent> {
         let mut future = pin!(future);

@@ -6,10 +6,12 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use klamm_transport::cut::Cuttable;
+use klamm_transport::traffic::Traffic;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::Sleep;
@@ -34,8 +36,8 @@ pub async fn close(stream: TcpStream) {
 pub struct OrderlyStream {
     stream: Cuttable,
     ending: Option<Ending>,
-    /// A seat in a lobby, and how many more bytes the peer must send to leave the lobby.
-    seat: Option<(Seat, usize)>,
+    /// A seat in a lobby, until the traffic is admitted.
+    seat: Option<(Seat, Arc<Traffic>)>,
 }
 
 /// Set once the write side is shut down.
@@ -56,13 +58,27 @@ impl From<TcpStream> for OrderlyStream {
 }
 
 impl OrderlyStream {
-    /// Keeps the seat until the peer has sent this many bytes. After an eviction, reads fail instead of waiting.
+    /// Keeps the seat until the traffic is admitted. After an eviction, reads and writes fail instead of waiting.
     #[must_use]
-    pub fn seated(self, seat: Seat, bytes: usize) -> Self {
+    pub fn seated(self, seat: Seat, traffic: Arc<Traffic>) -> Self {
         Self {
-            seat: Some((seat, bytes)),
+            seat: Some((seat, traffic)),
             ..self
         }
+    }
+
+    fn is_evicted(&mut self, cx: &mut Context<'_>) -> bool {
+        self.seat.take_if(|(_, traffic)| traffic.is_admitted());
+        self.seat
+            .as_mut()
+            .is_some_and(|(seat, _)| seat.poll_evicted(cx).is_ready())
+    }
+
+    fn unless_evicted<T>(&mut self, cx: &mut Context<'_>, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        if self.is_evicted(cx) && polled.is_pending() {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
+        polled
     }
 
     /// Reads and discards data. Ready when no more comes, or a limit is reached.
@@ -83,23 +99,15 @@ impl OrderlyStream {
 
 impl AsyncRead for OrderlyStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
-        if let Some((seat, missing)) = &mut self.seat {
-            *missing = missing.saturating_sub(buffer.filled().len() - before);
-            if *missing == 0 {
-                self.seat = None;
-            } else if read.is_pending() && seat.poll_evicted(cx).is_ready() {
-                return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
-            }
-        }
-        read
+        self.unless_evicted(cx, read)
     }
 }
 
 impl AsyncWrite for OrderlyStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
+        let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
+        self.unless_evicted(cx, written)
     }
 
     fn poll_write_vectored(
@@ -107,7 +115,8 @@ impl AsyncWrite for OrderlyStream {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
+        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, slices);
+        self.unless_evicted(cx, written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -119,10 +128,10 @@ impl AsyncWrite for OrderlyStream {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Self { stream, ending, seat } = &mut *self;
-        if seat.as_mut().is_some_and(|(seat, _)| seat.poll_evicted(cx).is_ready()) {
+        if self.is_evicted(cx) {
             return Poll::Ready(Ok(()));
         }
+        let Self { stream, ending, .. } = &mut *self;
         if ending.is_none() {
             ready!(Pin::new(&mut *stream).poll_shutdown(cx))?;
         }

@@ -10,12 +10,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use klamm_transport::tls::{self, NodeStream};
-use klamm_transport::traffic::Watched;
+use klamm_transport::traffic::{Traffic, Watched};
 use socket2::SockRef;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
+use tonic::transport::server::Connected;
 
 use super::kafka::{FrontEnd, KAFKA_PREFACE};
 use super::strangers::{Admission, Stranger};
@@ -26,8 +27,6 @@ use crate::lobby::Seat;
 
 /// A connection that has not shown by then which kind it is gets closed.
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(5);
-/// More than HTTP/2's preface and settings, and less than those with a request, or than a TLS handshake.
-const FIRST_REQUEST_BYTES: usize = 110;
 /// The first byte of TLS: the type of a record with a handshake.
 const TLS_HANDSHAKE: u8 = 0x16;
 /// How long the other side may take to set up TLS.
@@ -178,7 +177,8 @@ impl Acceptor {
             Target::Control => drop(self.control.send(Ok(stream)).await),
             Target::Data(server) => drop(server.send(Ok(stream)).await),
             Target::FrontEnd => {
-                if let Err(error) = self.kafka.serve(stream, self.data.are_there()).await {
+                let traffic = stream.connect_info().traffic;
+                if let Err(error) = self.kafka.serve(stream, &traffic, self.data.are_there()).await {
                     tracing::debug!(%peer, %error, "a node's connection to the front end ended early");
                 }
             }
@@ -187,11 +187,10 @@ impl Acceptor {
 
     /// Sets up TLS, if the other side begins it.
     async fn secured(&self, stream: TcpStream, peer: SocketAddr, mut seat: Seat) -> Result<Accepted, Refusal> {
+        let traffic = Arc::new(Traffic::default());
         let watched = |stream: TcpStream, seat| {
-            Watched::new(
-                OrderlyStream::from(stream).seated(seat, FIRST_REQUEST_BYTES),
-                Arc::default(),
-            )
+            let stream = OrderlyStream::from(stream).seated(seat, Arc::clone(&traffic));
+            Watched::new(stream, Arc::clone(&traffic))
         };
         let Some(certificates) = &self.tls.certificates else {
             return Ok(NodeStream::Plain(watched(stream, seat)));
@@ -203,6 +202,8 @@ impl Acceptor {
             return Ok(NodeStream::Plain(watched(stream, seat)));
         }
         let _permit = self.handshakes.take(peer.ip()).ok_or(Refusal::TooMany)?;
+        // From here on, the limits for handshakes and strangers apply.
+        traffic.admit();
         let accepted = timeout(HANDSHAKE_TIMEOUT, tls::accept(certificates, watched(stream, seat))).await;
         accepted.map_err(|_| Refusal::Slow)?.map_err(Refusal::Tls)
     }

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use klamm_security::Principal;
+use klamm_transport::traffic::Traffic;
 use klamm_transport::{Dialer, tcp};
 use klamm_types::NodeId;
 use parking_lot::Mutex;
@@ -164,7 +165,12 @@ impl FrontEnd {
     }
 
     /// Serves a connection of another node until it ends. `is_broker`: whether this node ever will.
-    pub(super) async fn serve<S: ByteStream + 'static>(&self, mut stream: S, is_broker: bool) -> io::Result<()> {
+    pub(super) async fn serve<S: ByteStream + 'static>(
+        &self,
+        mut stream: S,
+        traffic: &Traffic,
+        is_broker: bool,
+    ) -> io::Result<()> {
         let asked = timeout(INTRODUCTION_MAX, read_text(&mut stream)).await??;
         let admitted = match (Requester::from_text(&asked), self.get()) {
             (None, _) => Err(NotServed::NoRequester),
@@ -174,6 +180,7 @@ impl FrontEnd {
         };
         match admitted {
             Ok((requester, server)) => {
+                traffic.admit();
                 write_text(&mut stream, "").await?;
                 server.serve(Box::new(stream), requester).await;
                 Ok(())

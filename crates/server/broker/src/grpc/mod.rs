@@ -29,16 +29,18 @@ use klamm_security::Expiry;
 use klamm_security::node::NodeFiles;
 use klamm_security::tls::TlsError;
 use klamm_transport::Dialer;
-use klamm_transport::tls::{NodeAddresses, NodeCertificates, NodeStream};
+use klamm_transport::tls::{ConnectionInfo, NodeAddresses, NodeCertificates, NodeStream};
 use klamm_transport::traffic::Watched;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::codegen::http::Request;
 use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::transport::server::Connected;
+use tower::util::MapRequestLayer;
 
 use accept::{Acceptor, Servers};
 pub use dial::{data_channel, dial_data};
@@ -73,7 +75,7 @@ pub struct Services {
     pub kafka: FrontEnd,
     pub data_threads: DataThreads,
     pub tls: NodeTls,
-    /// Connections that have not sent a request yet.
+    /// Connections that have not called one of the services yet.
     pub pending_connections_max: usize,
 }
 
@@ -236,6 +238,16 @@ impl DataServers {
     }
 }
 
+/// Other HTTP/2 clients, such as health checks and port scanners, stay in the lobby.
+fn admit<B>(request: Request<B>) -> Request<B> {
+    if request.uri().path().starts_with("/klamm.")
+        && let Some(connection) = request.extensions().get::<ConnectionInfo>()
+    {
+        connection.traffic.admit();
+    }
+    request
+}
+
 async fn run_server<S>(
     mut server: Server,
     routes: Routes,
@@ -247,8 +259,9 @@ async fn run_server<S>(
     let stopped = async move {
         let _ = stop.changed().await;
     };
+    let routes = routes.into_axum_router().layer(MapRequestLayer::new(admit));
     let server = server
-        .add_routes(routes)
+        .add_routes(routes.into())
         .serve_with_incoming_shutdown(ReceiverStream::new(incoming), stopped);
     if let Err(error) = server.await {
         tracing::error!(%error, "the gRPC server stopped");

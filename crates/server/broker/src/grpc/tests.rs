@@ -276,18 +276,50 @@ async fn strangers_do_not_keep_nodes_from_connecting() {
     }
 }
 
+/// Opens an HTTP/2 connection, and sends a request for `path`.
+async fn call_path(address: &str, path: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    let preface_and_settings = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    let length = path.len() as u8;
+    // A HEADERS frame that ends stream 1, with POST, http and the path.
+    let headers = [0, 0, length + 4, 1, 5, 0, 0, 0, 1, 0x83, 0x86, 4, length];
+    stream
+        .write_all(&[preface_and_settings, &headers[..], path.as_bytes()].concat())
+        .await
+        .unwrap();
+    read_until_frame(&mut stream, 1).await;
+    stream
+}
+
+async fn read_until_frame(stream: &mut TcpStream, frame_type: u8) {
+    loop {
+        let length_and_type = stream.read_u32().await.unwrap();
+        stream
+            .read_exact(&mut vec![0; 5 + (length_and_type >> 8) as usize])
+            .await
+            .unwrap();
+        if length_and_type as u8 == frame_type {
+            return;
+        }
+    }
+}
+
 #[tokio::test]
-async fn idle_connections_make_room_for_nodes() {
+async fn idle_connections_and_other_http2_clients_make_room_for_nodes() {
     let (address, _stop) = serve_names(NodeTls::default()).await;
-    let mut idle = Vec::new();
+    let mut node = call_path(&address, "/klamm.quorum.v1.Identity/Identify").await;
+    let mut others = vec![TcpStream::connect(&address).await.unwrap()];
+    others[0].write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
     for _ in 0..2 * STRANGERS_MAX {
-        let mut stream = TcpStream::connect(&address).await.unwrap();
-        stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
-        idle.push(stream);
+        others.push(call_path(&address, &"/health".repeat(15)).await);
     }
     assert_eq!(identified(&address).await, SERVER.0);
-    let closed = tokio::time::timeout(Duration::from_secs(30), idle[0].read_to_end(&mut Vec::new())).await;
-    assert!(closed.is_ok(), "the oldest connection is evicted");
+    for oldest in &mut others[..2] {
+        let closed = tokio::time::timeout(LIMIT, oldest.read_to_end(&mut Vec::new())).await;
+        assert!(closed.is_ok(), "the oldest connections are evicted");
+    }
+    node.write_all(b"\0\0\x08\x06\0\0\0\0\0a ping..").await.unwrap();
+    read_until_frame(&mut node, 6).await;
 }
 
 /// Tells each connection on whose behalf it was made.
