@@ -46,8 +46,8 @@ pub(crate) struct Shared {
     dir_dirty: AtomicBool,
     /// The version of the epochs in the file.
     epochs_saved: AtomicU64,
-    /// Held while the file of the resume point changes. Taken after `syncing`.
-    pub resume_point: Mutex<Option<resume::Stored>>,
+    /// Held while the file of a resume point changes. Taken after `syncing`.
+    pub resume_points: Mutex<resume::ByKind<Option<resume::Stored>>>,
     /// Where the log would end if its failed truncation had succeeded.
     pub failed_cut: OnceLock<Offset>,
 }
@@ -64,7 +64,7 @@ impl Shared {
             layout: AtomicU64::new(0),
             dir_dirty: AtomicBool::new(false),
             epochs_saved: AtomicU64::new(0),
-            resume_point: Mutex::default(),
+            resume_points: Mutex::default(),
             failed_cut: OnceLock::new(),
         }
     }
@@ -106,7 +106,7 @@ impl Shared {
 
     /// Waits for a job that is storing a resume point.
     pub fn next_generation(&self) {
-        let _guard = self.resume_point.lock();
+        let _guard = self.resume_points.lock();
         self.generation.fetch_add(1, Ordering::AcqRel);
         self.next_layout();
     }

@@ -173,6 +173,19 @@ impl<E: Entry> Index<E> {
         Ok(())
     }
 
+    /// Makes the written entries from number `first` on pending again.
+    pub fn read_back(&mut self, file: &dyn DiskFile, first: u64) -> io::Result<()> {
+        let mut bytes = vec![0; (self.written - first) as usize * E::SIZE];
+        if file.read_at(&mut bytes, first * E::SIZE as u64)? < bytes.len() {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        self.pending
+            .splice(..0, bytes.chunks_exact(E::SIZE).filter_map(E::decode));
+        self.written = first;
+        self.last_written = self.read_last_written(file)?;
+        Ok(())
+    }
+
     /// Whether the file still has the last written entry at its place.
     pub fn continues(&self, file: &dyn DiskFile) -> io::Result<bool> {
         Ok(self.read_last_written(file)? == self.last_written)

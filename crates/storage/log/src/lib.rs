@@ -84,7 +84,7 @@ pub use journal::{
 pub use log::{Appended, Log};
 pub use read::{ColdRead, Read};
 pub use recovery::{Cut, Rebuilt, Recovery, RecoveryHint};
-pub use resume::{ResumeError, ResumeJob};
+pub use resume::{ResumeError, ResumeJob, ResumeKind};
 pub use retention::{RemoveJob, Retired};
 pub use salvage::{SegmentFile, segment_files};
 pub use small_files::{

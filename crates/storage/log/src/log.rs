@@ -62,7 +62,7 @@ pub struct Log {
     /// Offsets of the producer snapshots on the disk, rising.
     pub(crate) snapshots: Vec<Offset>,
     pub(crate) snapshot_due: bool,
-    pub(crate) resume: resume::Newest,
+    pub(crate) resume: resume::ByKind<resume::Newest>,
     /// The log is compacted below this offset, as far as this process knows: no key has an older record there.
     pub(crate) compacted_to: Offset,
     pub(crate) recopy: RecopyOffset,

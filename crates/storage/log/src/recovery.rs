@@ -29,7 +29,7 @@ use crate::error::{Damage, DamageKind, DiskError, Failure, OpenError};
 use crate::files::{Part, SegmentFiles, disk_error};
 use crate::flush::Shared;
 use crate::log::Log;
-use crate::resume::{Newest, ResumePoint};
+use crate::resume::{ByKind, Newest, ResumePoint};
 use crate::scan::{HeaderWalk, ScanError, Wait};
 use crate::segment::{ReadFault, Segment};
 use crate::snapshots::{self, ProducerSnapshot, Replay};
@@ -113,6 +113,7 @@ struct Opening {
     config: LogConfig,
     point: Offset,
     resumed: Option<ResumePoint>,
+    resume: ByKind<Newest>,
     segments: Vec<Segment>,
     /// Segments whose batches were read, because their indexes may not have been flushed.
     scanned: Vec<Scanned>,
@@ -132,6 +133,7 @@ impl Opening {
             config,
             point: hint.recovery_point.unwrap_or(Offset(0)),
             resumed: None,
+            resume: ByKind::default(),
             segments: Vec::new(),
             scanned: Vec::new(),
             epochs: EpochCache::default(),
@@ -382,7 +384,7 @@ impl Opening {
             snapshots,
             // The one that was due when the last segment began may have been lost.
             snapshot_due: replayed_from < last_base,
-            resume: self.resumed.as_ref().map(Newest::of).unwrap_or_default(),
+            resume: self.resume,
             replaced: Vec::new(),
             recent: Mutex::default(),
         };

@@ -1,14 +1,16 @@
 //! Writes to a log what its core has decided: batches, producer snapshots, and the log start.
 
-use klamm_log::{AppendError, Appended, ChangeError, Log};
+use klamm_log::{AppendError, Appended, ChangeError, Log, ResumeKind};
 use klamm_record::{AbortedTransaction, Batch};
 use klamm_replication::{Event, ProducerTable};
 use klamm_types::{LogStartOffset, Offset, Timestamp};
 
 use crate::chain;
 
-/// A busy log prepares a resume point after this many bytes, without waiting for its owner's timer.
-const RESUME_INTERVAL_BYTES: u64 = 64 << 20;
+/// A busy log prepares a synced resume point after this many bytes, without waiting for its owner's timer.
+const SYNCED_POINT_BYTES: u64 = 64 << 20;
+/// The same for an unsynced point. Recovery reads this much in about a millisecond.
+const UNSYNCED_POINT_BYTES: u64 = 2 << 20;
 
 /// Appends batches, and adds the transactions that they abort to the transaction index. If the disk is full, `make_room`
 /// is called, and the same bytes are written again: they get the same offsets, which is safe because nobody has read
@@ -35,14 +37,15 @@ pub fn keep_producers(log: &mut Log, name: &str, producers: &ProducerTable) {
     if log.needs_producer_snapshot() && producers.end() == log.log_end_offset() {
         write_snapshot(name, log, producers);
     }
-    prepare_resume_point(log, producers, RESUME_INTERVAL_BYTES);
+    prepare_resume_point(log, producers, ResumeKind::Synced, SYNCED_POINT_BYTES);
+    prepare_resume_point(log, producers, ResumeKind::Unsynced, UNSYNCED_POINT_BYTES);
 }
 
 /// Prepares a resume point if it spares a recovery at least `gain_min` bytes.
 #[inline]
-pub fn prepare_resume_point(log: &mut Log, producers: &ProducerTable, gain_min: u64) {
-    if log.resume_point_gain() >= gain_min && producers.end() == log.log_end_offset() && log.failure().is_none() {
-        log.prepare_resume_point(producers.encode());
+pub fn prepare_resume_point(log: &mut Log, producers: &ProducerTable, kind: ResumeKind, gain_min: u64) {
+    if log.resume_point_gain(kind) >= gain_min && producers.end() == log.log_end_offset() && log.failure().is_none() {
+        log.prepare_resume_point(kind, producers.encode());
     }
 }
 

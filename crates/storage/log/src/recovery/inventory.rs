@@ -8,7 +8,7 @@ use crate::compaction::{finish_joining, progress};
 use crate::disk::EntryKind;
 use crate::error::DiskError;
 use crate::names::{self, FileKind};
-use crate::resume;
+use crate::resume::{self, ByKind, Newest, ResumeKind};
 use crate::tiered::{self, TieredEpochs};
 
 /// The files in the directory.
@@ -20,7 +20,7 @@ pub(super) struct Inventory {
     has_compacted_offset: bool,
     has_recopy_offset: bool,
     has_tiered_epochs: bool,
-    has_resume_point: bool,
+    has_resume_point: ByKind<bool>,
 }
 
 impl Opening {
@@ -42,7 +42,7 @@ impl Opening {
         let has_compacted_offset = entries.iter().any(|entry| entry.name == progress::FILE);
         let has_recopy_offset = entries.iter().any(|entry| entry.name == recopy::FILE);
         let has_tiered_epochs = entries.iter().any(|entry| entry.name == tiered::FILE);
-        let has_resume_point = entries.iter().any(|entry| entry.name == resume::FILE);
+        let has_resume_point = ResumeKind::ALL.map(|kind| entries.iter().any(|entry| entry.name == kind.file()));
         let (mut bases, mut snapshots, mut indexes) = (Vec::new(), Vec::new(), Vec::new());
         for entry in entries.into_iter().filter(|entry| entry.kind == EntryKind::File) {
             match names::kind(&entry.name) {
@@ -72,22 +72,29 @@ impl Opening {
         })
     }
 
-    /// Adopts the stored resume point, or removes it if it does not fit the log.
+    /// Removes the resume points that do not fit the log, and adopts the newest of the others.
     pub(super) fn find_resume_point(&mut self, found: &Inventory) -> Result<(), DiskError> {
-        if !found.has_resume_point {
-            return Ok(());
-        }
-        match resume::load(&*self.disk, &self.dir)? {
-            Some(point)
-                if found.bases.contains(&point.base) && point.fits(&self.files(point.base), &self.config)? =>
-            {
-                self.point = self.point.max(point.end);
-                *self.shared.resume_point.lock() = Some(point.summary());
-                self.resumed = Some(point);
-                Ok(())
+        for kind in ResumeKind::ALL
+            .into_iter()
+            .filter(|&kind| found.has_resume_point[kind as usize])
+        {
+            match resume::load(&*self.disk, &self.dir, kind)? {
+                Some(point)
+                    if found.bases.contains(&point.base) && point.fits(&self.files(point.base), &self.config)? =>
+                {
+                    self.point = self.point.max(point.end);
+                    self.shared.resume_points.lock()[kind as usize] = Some(point.summary());
+                    self.resume[kind as usize] = Newest::of(&point);
+                    self.resumed = self
+                        .resumed
+                        .take()
+                        .filter(|other| other.end >= point.end)
+                        .or(Some(point));
+                }
+                _ => resume::remove(&*self.disk, &self.dir, kind)?,
             }
-            _ => resume::remove(&*self.disk, &self.dir),
         }
+        Ok(())
     }
 
     pub(super) fn recopy_offset(&self, found: &Inventory, compacted_to: Offset) -> Result<RecopyOffset, DiskError> {

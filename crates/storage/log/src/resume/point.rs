@@ -31,8 +31,8 @@ pub(crate) struct ResumePoint {
     first_timestamp: Timestamp,
     max_timestamp: Timestamp,
     max_timestamp_offset: Offset,
-    index: Index<OffsetEntry>,
-    times: Index<TimeEntry>,
+    pub index: Index<OffsetEntry>,
+    pub times: Index<TimeEntry>,
     pub aborted: Option<Entries>,
     /// The epochs of this segment's batches.
     pub epochs: EpochCache,

@@ -11,7 +11,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::disk::sim::{Effect, Fault};
-use crate::{ChangeError, Log, LogConfig, Read, Recovery, ResumeJob};
+use crate::{ChangeError, Log, LogConfig, Read, Recovery, ResumeJob, ResumeKind};
 
 /// How many steps each process takes.
 const STEPS: usize = 25;
@@ -194,8 +194,9 @@ impl World {
             if self.resume_job.take().is_some_and(|job| job.run().is_err()) {
                 return Step::Dead;
             }
-            log.prepare_resume_point(self.digest(self.end()).into());
-            self.resume_job = log.take_resume_job();
+            let kind = ResumeKind::ALL[self.machine.below(2) as usize];
+            log.prepare_resume_point(kind, self.digest(self.end()).into());
+            self.resume_job = log.take_resume_job(kind);
         }
         let kind = self.machine.below(100);
         let step = match kind {

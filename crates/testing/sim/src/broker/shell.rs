@@ -1,7 +1,7 @@
 //! Performs a replica's effects, like the shell of a broker. It makes no decisions.
 
 use klamm_invariants::core_orderings;
-use klamm_log::{DiskError, Log, UnflushedMark};
+use klamm_log::{DiskError, Log, ResumeKind, UnflushedMark};
 use klamm_partition::{Cut, Shell, advance_log_start, fault_of};
 use klamm_replication::{Effect, Event, Now, ProduceError, Produced, RequestId};
 
@@ -51,7 +51,7 @@ impl Shell for Step<'_, '_> {
 }
 
 /// The simulated segments have a few thousand bytes.
-const RESUME_GAIN_MIN: u64 = 1_000;
+const RESUME_GAINS_MIN: [(ResumeKind, u64); 2] = [(ResumeKind::Synced, 1_000), (ResumeKind::Unsynced, 400)];
 
 impl World {
     /// Passes an event to the replica, and then all events that follow from it immediately.
@@ -63,12 +63,14 @@ impl World {
         self.counts.postponed_writes += u64::from(is_refused);
         klamm_partition::step(&mut Step { world: self, here }, event, &mut Vec::new());
         klamm_partition::keep_producers(&mut here.own.log, &here.own.named.name, here.own.replica.producers());
-        klamm_partition::prepare_resume_point(&mut here.own.log, here.own.replica.producers(), RESUME_GAIN_MIN);
-        if let Some(job) = here.own.log.take_resume_job()
-            && let Err(error) = job.run()
-            && error.has_failed_log()
-        {
-            return self.feed(here, Event::DiskFailed(fault_of(&error)));
+        for (kind, gain_min) in RESUME_GAINS_MIN {
+            klamm_partition::prepare_resume_point(&mut here.own.log, here.own.replica.producers(), kind, gain_min);
+            if let Some(job) = here.own.log.take_resume_job(kind)
+                && let Err(error) = job.run()
+                && error.has_failed_log()
+            {
+                return self.feed(here, Event::DiskFailed(fault_of(&error)));
+            }
         }
         self.check_replica(here);
         self.set_tick(here);

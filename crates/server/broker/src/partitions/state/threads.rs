@@ -46,6 +46,8 @@ pub(crate) struct Threads {
     /// The runs share the memory, the disk space and the pace.
     pub compactions: DiskThreads,
     pub resume_points: DiskThreads,
+    /// Unsynced points must not wait behind syncs.
+    pub unsynced_resume_points: DiskThreads,
     pub background_pace: Mutex<BackgroundPace>,
     /// Set when the broker stops or the directory fails: compaction and removals end early.
     pub ending: AtomicBool,
@@ -63,6 +65,7 @@ impl Threads {
             creations: pool("klamm-creation", config.flush_threads, usize::MAX)?,
             removals: pool("klamm-removal", 1, usize::MAX)?,
             resume_points: pool("klamm-resume", 1, RESUME_POINTS_OPEN_MAX)?,
+            unsynced_resume_points: pool("klamm-resume", 1, RESUME_POINTS_OPEN_MAX)?,
             compactions: pool(
                 "klamm-compaction",
                 config.capacity.compaction_threads,

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use klamm_log::Log;
+use klamm_log::{Log, ResumeJob, ResumeKind};
 use klamm_partition::{chain, fault_of, prepare_resume_point};
 use klamm_replication::Event;
 use klamm_types::TopicPartition;
@@ -18,10 +18,10 @@ const GAIN_BYTES_MIN: u64 = 256 << 10;
 const POINTS_MAX: usize = 64;
 
 impl Worker {
-    /// Prepares points for the logs that gain most. The other logs compete again at the next checkpoint.
+    /// Prepares synced points for the logs that gain most. The other logs compete again at the next checkpoint.
     pub(super) fn prepare_resume_points(&mut self, touched: &[TopicPartition]) {
         let with_gain = |&partition| match self.slots.get(&partition)? {
-            Slot::Ready(_, log) => Some((Reverse(log.resume_point_gain()), partition)),
+            Slot::Ready(_, log) => Some((Reverse(log.resume_point_gain(ResumeKind::Synced)), partition)),
             _ => None,
         };
         let mut due: Vec<_> = self
@@ -37,7 +37,7 @@ impl Worker {
         let is_behind = self.ctx.directory.threads.resume_points.open() > POINTS_MAX;
         for partition in due.by_ref().take(if is_behind { 0 } else { POINTS_MAX }) {
             if let Some(Slot::Ready(hosted, log)) = self.slots.get_mut(&partition) {
-                prepare_resume_point(log, hosted.replica.producers(), GAIN_BYTES_MIN);
+                prepare_resume_point(log, hosted.replica.producers(), ResumeKind::Synced, GAIN_BYTES_MIN);
                 store(&self.ctx, hosted, log);
             }
         }
@@ -45,12 +45,23 @@ impl Worker {
     }
 }
 
-/// Stores the log's prepared point in the background, if the log is flushed that far.
+/// Stores the log's prepared points in the background, if the log is flushed that far.
 pub(super) fn store(ctx: &Context, hosted: &Hosted, log: &mut Log) {
-    let Some(job) = log.take_resume_job() else { return };
+    for kind in ResumeKind::ALL {
+        if let Some(job) = log.take_resume_job(kind) {
+            submit(ctx, hosted, kind, job);
+        }
+    }
+}
+
+fn submit(ctx: &Context, hosted: &Hosted, kind: ResumeKind, job: ResumeJob) {
+    let threads = match kind {
+        ResumeKind::Synced => &ctx.directory.threads.resume_points,
+        ResumeKind::Unsynced => &ctx.directory.threads.unsynced_resume_points,
+    };
     let (partition, name, inbox) = (hosted.id, hosted.name.clone(), ctx.inbox());
     // A refused job only makes the next recovery read more.
-    let _ = ctx.directory.threads.resume_points.submit(move || {
+    let _ = threads.submit(move || {
         let Err(error) = job.run() else { return };
         tracing::warn!(
             partition = &*name,
