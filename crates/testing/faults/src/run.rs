@@ -24,6 +24,7 @@ use crate::{catch_up, why};
 /// Acknowledgements of each partition before faults that damage closed segments, so that there are enough such
 /// segments.
 const STEADY_WITH_SEGMENTS: u64 = 1300;
+const WARM_UP_PIECE: u64 = 100;
 /// How often a member of the group leaves and rejoins.
 const REJOIN: Duration = Duration::from_secs(2);
 
@@ -44,7 +45,10 @@ pub async fn run(fault: &Fault, testbed: &mut Testbed, round: usize) -> anyhow::
     let admin = run.client().admin();
     in_sync(&admin, &topic).await?;
     let (first, after) = (warm_up(fault, testbed), testbed.steady.div_ceil(3));
-    steady(&run, first, "the load did not become steady").await?;
+    // Each piece has its own timeout, because a low rate needs minutes to fill several segments.
+    for done in (0..first).step_by(WARM_UP_PIECE as usize) {
+        steady(&run, WARM_UP_PIECE.min(first - done), "the load did not become steady").await?;
+    }
     let mut workloads = Workloads::start(fault, &run).await?;
     let victims = coordinator(fault.target, &admin, &topic, &mut workloads)
         .await?
