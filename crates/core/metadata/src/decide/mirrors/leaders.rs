@@ -10,7 +10,7 @@ use klamm_types::{BrokerEpoch, ErrorCode, NodeId, Offset, PartitionId, Timestamp
 use super::{edit_partition, fail_partition, invalid, next_phase, partitions_of, result};
 use crate::decide::overlay::{Overlay, Refusal, error_fields};
 use crate::feature::SAFEGUARDS_LEVEL;
-use crate::mirror::{ABORTED_LISTED_MAX, MirroredPartition, Phase, SOURCE_EPOCHS_MAX, Seal, Skip, SourceEpoch};
+use crate::mirror::{ABORTED_LISTED_MAX, MirroredPartition, Phase, SOURCE_EPOCHS_MAX, Seal, Skip};
 
 pub(in crate::decide) fn report(overlay: &mut Overlay, request: &ReportMirrorRequest) -> ReportMirrorReply {
     let broker = NodeId(request.broker);
@@ -61,8 +61,7 @@ fn accept(overlay: &mut Overlay, broker: NodeId, report: &MirrorPartitionReport)
             let keeps_skips = image.metadata_level() >= SAFEGUARDS_LEVEL;
             edit_partition(overlay, key, |state| {
                 note_progress(state, report);
-                let end = |skipped: Option<Skip>| skipped.map(|skipped| skipped.end_offset);
-                if keeps_skips && end(report.skipped) >= end(state.skipped) {
+                if keeps_skips && skipped_end(report.skipped) >= skipped_end(state.skipped) {
                     state.skipped = report.skipped;
                 }
             });
@@ -76,11 +75,24 @@ fn accept(overlay: &mut Overlay, broker: NodeId, report: &MirrorPartitionReport)
     Ok(())
 }
 
+/// A report that timed out may arrive after a later one, and must not erase that report's epochs.
+fn has_newer_epochs(state: &MirroredPartition, report: &MirrorPartitionReport) -> bool {
+    let (Some(stored), Some(reported)) = (state.source_epochs.last(), report.source_epochs.last()) else {
+        return true;
+    };
+    // An epoch is reported before its records are appended. If a skip then drops them, the next epoch begins lower.
+    let is_later_epoch = (0..reported.epoch).contains(&stored.epoch);
+    let predates_skip = reported.epoch < stored.epoch && skipped_end(report.skipped) < skipped_end(state.skipped);
+    is_later_epoch || (reported.start_offset >= stored.start_offset && !predates_skip)
+}
+
+fn skipped_end(skipped: Option<Skip>) -> Option<i64> {
+    skipped.map(|skipped| skipped.end_offset)
+}
+
 fn note_progress(state: &mut MirroredPartition, report: &MirrorPartitionReport) {
-    // A report that timed out may arrive after a later one, and must not erase that report's epochs.
-    let last_start = |epochs: &[SourceEpoch]| epochs.last().map(|epoch| epoch.start_offset);
     if let Some(first) = report.source_epochs.first()
-        && last_start(&report.source_epochs) >= last_start(&state.source_epochs)
+        && has_newer_epochs(state, report)
     {
         let epochs = &mut state.source_epochs;
         epochs.retain(|known| known.start_offset < first.start_offset);

@@ -328,6 +328,25 @@ fn reported_epochs_only_advance_and_are_bounded() {
 }
 
 #[test]
+fn a_skip_replaces_an_epoch_whose_records_were_never_appended() {
+    let mut world = World::mirroring();
+    let skip = crate::mirror::Skip {
+        start_offset: 8,
+        end_offset: 50,
+        offsets: 42,
+    };
+    // The third report is the first one again, and arrives late.
+    for (epoch, start_offset, skipped, expected) in [(4, 13, None, 4), (9, 8, Some(skip), 9), (4, 13, None, 9)] {
+        let report = world.report(0, |report| {
+            (report.source_epochs, report.skipped) = (vec![SourceEpoch { epoch, start_offset }], skipped);
+        });
+        world.send(report).unwrap();
+        let stored = &world.image.mirrored_partition(world.key_of_a(0)).unwrap().source_epochs;
+        assert_eq!(Vec::from_iter(stored.iter().map(|epoch| epoch.epoch)), [expected]);
+    }
+}
+
+#[test]
 fn a_quorum_recovery_pauses_links() {
     let mut world = World::mirroring();
     world.operate(PROMOTE).unwrap();
