@@ -4,6 +4,7 @@
 //! The epochs are derived from the batches. The file `leader-epoch-checkpoint` (Kafka's text format) avoids a scan of
 //! closed segments. Truncation is decided elsewhere.
 
+use std::ops::Range;
 use std::path::Path;
 
 use klamm_types::{EpochStart, EpochStarts, LeaderEpoch, Offset};
@@ -34,12 +35,19 @@ impl EpochCache {
         self.starts.latest()
     }
 
-    /// Notes the epoch of a batch. The caller has checked that the epoch does not decrease.
-    #[inline]
+    /// The epochs that have records at these offsets.
+    pub fn within(&self, offsets: Range<Offset>) -> &[EpochStart] {
+        let begun = self.entries().partition_point(|entry| entry.start <= offsets.start);
+        let rest = &self.entries()[begun.saturating_sub(1)..];
+        &rest[..rest.partition_point(|entry| entry.start < offsets.end)]
+    }
+
     pub fn before(&self, end: Offset) -> LeaderEpoch {
         self.starts.before(end)
     }
 
+    /// Notes the epoch of a batch. The caller has checked that the epoch does not decrease.
+    #[inline]
     pub fn assign(&mut self, epoch: LeaderEpoch, offset: Offset) {
         self.version += u64::from(self.starts.assign(epoch, offset));
     }

@@ -2,20 +2,27 @@
 //!
 //! The checksum of every batch is checked. An index entry or a remembered position is only a hint: if the expected
 //! batch is not there, the segment is scanned from its start.
+//!
+//! The checksum covers neither the offset nor the leader epoch. A batch's offset must therefore fit one of its
+//! neighbours, and its epoch is compared with the log's epochs.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_record::{BatchError, BatchHeader, CheckRules, HEADER_SIZE, split_first};
-use klamm_types::Offset;
+use klamm_types::{EpochStart, Offset};
 
 use crate::error::{Damage, DamageKind, DiskError, ReadError};
 use crate::files::Part;
 use crate::flush::Shared;
 use crate::log::Log;
-use crate::scan::{Expected, Extent, HeaderWalk, ScanError, Wait};
+use crate::scan::{Expected, HeaderWalk, ScanError, Wait};
 use crate::segment::{Hint, ReadFault, Segment, SegmentView};
 use crate::tail::BatchBytes;
+
+/// Where a batch has its leader epoch.
+const EPOCH_BYTES: Range<usize> = 12..16;
 
 /// The result of a read.
 #[derive(Debug)]
@@ -32,6 +39,8 @@ pub struct ColdRead {
     layout: u64,
     segment: SegmentView,
     hint: Hint,
+    /// The leader epochs from `offset` to the end of the segment.
+    epochs: Box<[EpochStart]>,
     offset: Offset,
     max_bytes: usize,
     up_to: Offset,
@@ -75,6 +84,7 @@ impl Log {
             layout: self.shared.layout(),
             segment: segment.view(&self.config),
             hint: hint(segment, offset),
+            epochs: self.epochs.within(offset..segment.end).into(),
             offset,
             max_bytes,
             up_to,
@@ -165,43 +175,63 @@ impl ColdRead {
     }
 
     fn attempt(&self, wait: Wait) -> Result<BatchBytes, ReadFault> {
-        let position = match self.segment.files.cursor(self.offset) {
-            Some(position) if position < self.segment.size => position,
-            _ => locate(&self.segment, self.hint, self.offset, wait)?.position,
-        };
-        match self.read_from(position, wait) {
-            // The remembered position was wrong; the batches themselves may be valid.
-            Err(ReadFault::Scan(ScanError::Invalid { .. })) => {
-                let located = locate(&self.segment, self.hint, self.offset, wait)?;
-                self.read_from(located.position, wait)
+        if let Some(position) = self
+            .segment
+            .files
+            .cursor(self.offset)
+            .filter(|&position| position < self.segment.size)
+        {
+            match self.read_from(position, self.offset, wait) {
+                // The remembered position was wrong; the batches themselves may be valid.
+                Err(ReadFault::Scan(ScanError::Invalid { .. })) => {}
+                other => return other,
             }
-            other => other,
         }
+        let located = locate(&self.segment, self.hint, self.offset, wait)?;
+        self.read_from(located.position, located.header.base_offset, wait)
     }
 
-    fn read_from(&self, position: u64, wait: Wait) -> Result<BatchBytes, ReadFault> {
+    /// Reads from the batch with the offset `base` on.
+    fn read_from(&self, position: u64, base: Offset, wait: Wait) -> Result<BatchBytes, ReadFault> {
         let extent = self.segment.extent(position, wait)?;
         let size = self.max_bytes.clamp(HEADER_SIZE, self.segment.batch_bytes_max);
-        let mut bytes = Bytes::from(extent.read(position, size, wait)?);
+        let mut bytes = extent.read(position, size, wait)?;
         if bytes.len() < HEADER_SIZE && wait == Wait::Never {
             return Err(ScanError::WouldBlock.into());
         }
-        let at = Expected { position, offset: None };
-        let first = extent.admit(at, &bytes)?;
-        if self.offset < first.base_offset || first.next_offset() <= self.offset {
-            let kind = DamageKind::Gap {
-                expected: self.offset,
-                found: first.base_offset,
-            };
-            return Err(at.invalid(kind).into());
-        }
+        let first = extent.admit(
+            Expected {
+                position,
+                offset: Some(base),
+            },
+            &bytes,
+        )?;
         if first.size() > bytes.len() {
-            bytes = Bytes::from(extent.read(position, first.size(), wait)?);
+            bytes = extent.read(position, first.size(), wait)?;
             if bytes.len() < first.size() && wait == Wait::Never {
                 return Err(ScanError::WouldBlock.into());
             }
         }
-        self.whole_batches(&bytes, position)
+        self.restore_epochs(&mut bytes);
+        self.whole_batches(&bytes.into(), position)
+    }
+
+    /// A damaged epoch would mislead consumers, and spread to followers. The records are intact, so they are served.
+    fn restore_epochs(&self, mut rest: &mut [u8]) {
+        // After a truncation or a compaction, the file may hold batches that the epochs do not describe.
+        if self.layout != self.shared.layout() {
+            return;
+        }
+        while let Ok(header) = BatchHeader::parse(rest)
+            && header.next_offset() <= self.segment.end
+            && let Some((batch, behind)) = rest.split_at_mut_checked(header.size())
+        {
+            let known = self.epochs.iter().rfind(|entry| entry.start <= header.last_offset());
+            if let Some(known) = known.filter(|known| known.epoch != header.partition_leader_epoch) {
+                batch[EPOCH_BYTES].copy_from_slice(&known.epoch.0.to_be_bytes());
+            }
+            rest = behind;
+        }
     }
 
     /// The whole batches below `up_to` at the front of `bytes`. Only an invalid first batch is an error. A later one
@@ -262,19 +292,19 @@ pub(crate) fn locate(segment: &SegmentView, hint: Hint, offset: Offset, wait: Wa
         Hint::IndexFile => segment.look_up(offset, wait)?,
     };
     if start > 0 && start < segment.size {
-        match walk_to(segment.extent(start, wait)?, None, offset, wait) {
+        match walk_to(segment, start, offset, wait) {
             Err(ReadFault::Scan(ScanError::Invalid { .. })) => {
                 tracing::warn!(segment = %segment.base, %offset, "an index entry is wrong; scanning from the start");
             }
             other => return other,
         }
     }
-    walk_to(segment.extent(0, wait)?, Some(segment.base), offset, wait)
+    walk_to(segment, 0, offset, wait)
 }
 
-fn walk_to(extent: Extent, first: Option<Offset>, offset: Offset, wait: Wait) -> Result<LocatedBatch, ReadFault> {
-    let end = extent.end;
-    let mut walk = HeaderWalk::new(extent, first, wait);
+fn walk_to(segment: &SegmentView, start: u64, offset: Offset, wait: Wait) -> Result<LocatedBatch, ReadFault> {
+    let (end, first) = (segment.size, (start == 0).then_some(segment.base));
+    let mut walk = HeaderWalk::new(segment.extent(start, wait)?, first, wait);
     let mut expected = first;
     while let Some((position, header)) = walk.next()? {
         if header.base_offset > offset {
@@ -285,6 +315,10 @@ fn walk_to(extent: Extent, first: Option<Offset>, offset: Offset, wait: Wait) ->
             return Err(Expected { position, offset: None }.invalid(kind).into());
         }
         if offset < header.next_offset() {
+            // No earlier batch has confirmed this offset, so the next batch or the segment's end must.
+            if expected.is_none() && walk.next()?.is_none() && header.next_offset() != segment.end {
+                break;
+            }
             return Ok(LocatedBatch { position, header });
         }
         expected = Some(header.next_offset());

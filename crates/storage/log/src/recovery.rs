@@ -447,7 +447,7 @@ impl Opening {
 
 /// Finds the start of each epoch from the headers of all batches.
 fn walk_epochs(segments: &[Segment], config: &LogConfig) -> Result<EpochCache, DiskError> {
-    let mut epochs = EpochCache::default();
+    let (mut epochs, mut previous) = (EpochCache::default(), Offset::NONE);
     for segment in segments {
         let failed = |source| disk_error("reading", &segment.files, Part::Log)(source);
         let extent = match segment.view(config).extent(0, Wait::Allowed) {
@@ -458,12 +458,17 @@ fn walk_epochs(segments: &[Segment], config: &LogConfig) -> Result<EpochCache, D
         let mut walk = HeaderWalk::new(extent, Some(segment.base), Wait::Allowed);
         loop {
             match walk.next() {
-                Ok(Some((_, header))) if Some(header.partition_leader_epoch) >= epochs.last_epoch() => {
-                    epochs.assign(header.partition_leader_epoch, header.base_offset);
+                Ok(Some((_, header))) => {
+                    // Damage may show here first. An epoch that only one batch has is dropped, and reads correct that batch.
+                    let epoch = header.partition_leader_epoch;
+                    if Some(epoch) < epochs.last_epoch() && epoch == epochs.before(previous) {
+                        epochs.truncate_from(previous);
+                    }
+                    if Some(epoch) >= epochs.last_epoch() {
+                        epochs.assign(epoch, header.base_offset);
+                    }
+                    previous = header.base_offset;
                 }
-                // The epoch decreases. These segments were loaded without reading all their batches, so damage may show
-                // up here first. Reads report it.
-                Ok(Some(_)) => {}
                 Ok(None) | Err(ScanError::Invalid { .. } | ScanError::WouldBlock) => break,
                 Err(ScanError::Io(source)) => return Err(failed(source)),
             }

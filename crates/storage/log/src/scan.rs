@@ -114,7 +114,7 @@ const BATCHES_CHUNK: usize = 1 << 20;
 const HEADERS_CHUNK: usize = 8 << 10;
 
 /// Scans whole batches. Checks each checksum, and that each offset follows the previous batch.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct BatchScan {
     extent: Extent,
     at: Expected,

@@ -107,7 +107,11 @@ impl Log {
     /// # Errors
     /// The disk failed. If it could not sync the directory, the log has failed too.
     pub fn write_first_snapshot(&mut self, bytes: &[u8]) -> Result<(), DiskError> {
-        let path = self.store_snapshot(self.first_segment_base(), bytes)?;
+        self.store_snapshot_durably(self.first_segment_base(), bytes)
+    }
+
+    pub(crate) fn store_snapshot_durably(&mut self, offset: Offset, bytes: &[u8]) -> Result<(), DiskError> {
+        let path = self.store_snapshot(offset, bytes)?;
         let synced = self.disk.open(&path, OpenMode::Write).and_then(|file| file.sync_data());
         synced.map_err(DiskError::at("syncing", &path))?;
         let synced = self.shared.sync_dir(&*self.disk, &self.dir);

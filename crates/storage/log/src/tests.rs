@@ -7,6 +7,7 @@ mod compaction;
 mod deferring;
 mod disk_suite;
 mod faults;
+mod headers;
 mod machine;
 mod recovery;
 mod resuming;

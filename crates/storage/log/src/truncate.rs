@@ -130,18 +130,28 @@ impl Log {
     /// # Errors
     /// After a disk error the log has failed until it is opened again.
     pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<(), ChangeError> {
+        self.restart_with_producers(offset, None)
+    }
+
+    /// Like [`Log::truncate_fully_and_start_at`], with a snapshot of the producers below `offset`. The snapshot is
+    /// durable before the new segment exists, because a log without it would forget open transactions.
+    ///
+    /// # Errors
+    /// After a disk error the log has failed until it is opened again.
+    pub fn restart_with_producers(&mut self, offset: Offset, snapshot: Option<&[u8]>) -> Result<(), ChangeError> {
         if self.failure() == Some(Failure::Flush) {
             return Err(ChangeError::Failed(Failure::Flush));
         }
         let shared = self.shared.clone();
         let _guard = shared.lock_syncs();
         shared.next_generation();
-        self.start_again(offset).inspect_err(|_| shared.fail_cut(Offset(0)))?;
+        self.start_again(offset, snapshot)
+            .inspect_err(|_| shared.fail_cut(Offset(0)))?;
         shared.mend();
         Ok(())
     }
 
-    fn start_again(&mut self, offset: Offset) -> Result<(), DiskError> {
+    fn start_again(&mut self, offset: Offset, snapshot: Option<&[u8]>) -> Result<(), DiskError> {
         self.forget_resume_point_above(Offset::NONE)?;
         progress::remove(&*self.disk, &self.dir)?;
         self.remove_tiered_epochs()?;
@@ -156,6 +166,9 @@ impl Log {
         for base in bases.into_iter().rev() {
             self.remove_segment(base)?;
             self.shared.sync_dir(&*self.disk, &self.dir)?;
+        }
+        if let Some(bytes) = snapshot {
+            self.store_snapshot_durably(offset, bytes)?;
         }
         let files = SegmentFiles::new(self.disk.clone(), self.dir.clone(), offset);
         self.segments = vec![Segment::create(files)?];

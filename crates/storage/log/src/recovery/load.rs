@@ -163,10 +163,8 @@ pub(super) fn scan(
             }
             Ok(Some((position, batch))) => {
                 let (found, last) = (batch.leader_epoch(), epochs.last_epoch().or(last_epoch));
-                if let Some(last) = last
-                    && found < last
-                {
-                    break (position, DamageKind::FallingEpoch { last, found });
+                if let Some(kind) = falling_epoch(last, &batch, &batches, flushed) {
+                    break (position, kind);
                 }
                 segment.note(batch.header(), config.index_interval_bytes);
                 segment.spill()?;
@@ -197,6 +195,17 @@ pub(super) fn scan(
         has_markers,
     };
     Ok((loaded, Some(stop)))
+}
+
+/// Checks a batch's leader epoch, which its checksum does not cover. If the epoch rises for only one flushed batch, the
+/// damage may be in that batch, and keeping it would give the log an epoch that no leader had.
+fn falling_epoch(last: Option<LeaderEpoch>, batch: &Batch, rest: &BatchScan, flushed: Offset) -> Option<DamageKind> {
+    let (last, found) = match last {
+        Some(last) if batch.leader_epoch() <= last => (last, batch.leader_epoch()),
+        _ if batch.base_offset() < flushed => (batch.leader_epoch(), rest.clone().next().ok()??.1.leader_epoch()),
+        _ => return None,
+    };
+    (found < last).then_some(DamageKind::FallingEpoch { last, found })
 }
 
 /// Finds the largest timestamp again after a segment was truncated.

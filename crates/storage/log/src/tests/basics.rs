@@ -6,7 +6,7 @@ use klamm_record::Batch;
 use klamm_types::{EpochStart, LeaderEpoch, Offset, Timestamp};
 
 use super::*;
-use crate::disk::sim::PageCache;
+use crate::disk::sim::{Effect, Fault, Operation, PageCache};
 use crate::{AppendError, Appended, Disk, Failure, Log, LogConfig, Read, ReadError, RealDisk, RecoveryHint, SimDisk};
 
 fn bases(log: &Log) -> Vec<i64> {
@@ -299,6 +299,24 @@ fn a_log_can_start_again_elsewhere() {
     assert_eq!((recovery.log_end_offset, recovery.damage), (Offset(500), None));
     let batches = append_some(&mut log, 7, 3, 10);
     assert_eq!(log.epochs(), epochs_of(&batches));
+}
+
+#[test]
+fn a_log_never_restarts_without_its_producers() {
+    let failed_write = Fault::next(Operation::Write, ".snapshot", Effect::Io);
+    for fault in (0..40).map(Fault::power_cut_after).chain([failed_write]) {
+        let disk = SimDisk::new();
+        let (mut log, _) = open(&disk);
+        append_some(&mut log, 1, 2, 100);
+        disk.inject(fault);
+        let is_done = log.restart_with_producers(Offset(500), Some(b"state")).is_ok();
+        disk.take_faults();
+        disk.crash(&mut |_| 0);
+        let (_, recovery) = open_with(&disk, config(), unclean(0));
+        let has_restarted = recovery.log_end_offset == Offset(500);
+        assert!(has_restarted || !is_done);
+        assert_eq!(recovery.producer_snapshot.is_some(), has_restarted);
+    }
 }
 
 #[test]

@@ -73,11 +73,11 @@ pub(super) struct DirectoryNode {
 impl FileChange {
     pub fn apply(&self, bytes: &mut Vec<u8>) {
         match self {
-            FileChange::Size(size) => bytes.resize(*size, 0),
+            FileChange::Size(size) => resize(bytes, *size),
             FileChange::Write { position, bytes: new } => {
                 let end = position + new.len();
                 if bytes.len() < end {
-                    bytes.resize(end, 0);
+                    resize(bytes, end);
                 }
                 bytes[*position..end].copy_from_slice(new);
             }
@@ -402,7 +402,7 @@ fn keep_subset(durable: &mut Vec<u8>, pending: &[FileChange], choose: &mut dyn F
     }
     let length = lengths[below(choose, lengths.len())];
     let grain = [SECTOR, PAGE][below(choose, 2)];
-    durable.resize(length, 0);
+    resize(durable, length);
     for change in pending {
         let FileChange::Write { position, bytes } = change else {
             continue;
@@ -437,4 +437,10 @@ fn crash_directory(directory: &mut DirectoryNode, choose: &mut dyn FnMut(u64) ->
         }
     }
     directory.entries.clone_from(&directory.durable);
+}
+
+/// In a debug build, `Vec::resize` writes byte by byte.
+fn resize(bytes: &mut Vec<u8>, size: usize) {
+    bytes.truncate(size);
+    bytes.extend_from_slice(&vec![0; size - bytes.len()]);
 }
