@@ -11,9 +11,11 @@ WORKDIR /source
 COPY . .
 # The commit that `klamm --version` shows: the build context has no git history.
 ARG KLAMM_COMMIT
-# `release` builds a slower program in a fraction of the time.
+# `release` and `quick` build a slower program in a fraction of the time.
 ARG PROFILE=fastest
-RUN triple=$(uname -m)-unknown-linux-musl \
+# With these caches, a change to the source recompiles only the crates that it affects.
+RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked --mount=type=cache,target=/source/target,sharing=locked \
+    triple=$(uname -m)-unknown-linux-musl \
  && if [ "$PROFILE" = fastest ]; then scripts/lib/build-fastest "$triple"; \
     else cargo build --profile "$PROFILE" --locked --target "$triple" --package klamm; fi \
  && mkdir -p /image/folders/var/lib/klamm /image/folders/tmp \

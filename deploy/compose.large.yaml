@@ -8,11 +8,6 @@
 
 x-node: &node
   image: ${DEPLOY_IMAGE:-klamm:latest}
-  build:
-    context: ..
-    dockerfile: deploy/Dockerfile
-    args:
-      PROFILE: release
   restart: unless-stopped
   # SIGTERM moves leaders to other nodes and closes the logs; it takes far less.
   stop_grace_period: 60s
@@ -28,6 +23,12 @@ x-broker: &broker
 services:
   controller-1:
     <<: *node
+    # The other services use this image too. Concurrent builds of one tag can fail.
+    build:
+      context: ..
+      dockerfile: deploy/Dockerfile
+      args:
+        PROFILE: ${DEPLOY_PROFILE:-quick}
     environment:
       <<: *controller
       KLAMM_NODE_ID: "101"

@@ -9,11 +9,6 @@
 
 x-node: &node
   image: ${DEPLOY_IMAGE:-klamm:latest}
-  build:
-    context: ..
-    dockerfile: deploy/Dockerfile
-    args:
-      PROFILE: release
   restart: unless-stopped
   # SIGTERM moves leaders to other nodes and closes the logs; it takes far less.
   stop_grace_period: 60s
@@ -36,11 +31,12 @@ services:
   # Once for each cluster. On several machines, give each node only its own file and ca.pem.
   certificates:
     image: ${DEPLOY_IMAGE:-klamm:latest}
+    # The other services use this image too. Concurrent builds of one tag can fail.
     build:
       context: ..
       dockerfile: deploy/Dockerfile
       args:
-        PROFILE: release
+        PROFILE: ${DEPLOY_PROFILE:-quick}
     command:
       - security
       - init

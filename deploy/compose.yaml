@@ -5,14 +5,10 @@
 # With Prometheus (localhost:9090) and Grafana (localhost:3000): --profile monitoring
 # A command:           docker compose --file deploy/compose.yaml run --rm cli topic list
 # Variables change what others may hold already: DEPLOY_IMAGE, DEPLOY_PORT_1 to 3 (Kafka), DEPLOY_HTTP_PORT_1 to 3.
+# DEPLOY_PROFILE=release builds an optimised image, for benchmarks and real load.
 
 x-node: &node
   image: ${DEPLOY_IMAGE:-klamm:latest}
-  build:
-    context: ..
-    dockerfile: deploy/Dockerfile
-    args:
-      PROFILE: release
   restart: unless-stopped
   # SIGTERM moves leaders to other nodes and closes the logs; it takes far less.
   stop_grace_period: 60s
@@ -24,6 +20,12 @@ services:
   # HOST: the same port inside and outside, because clients dial what they are told. NETWORK: for other containers.
   klamm-1:
     <<: *node
+    # The other services use this image too. Concurrent builds of one tag can fail.
+    build:
+      context: ..
+      dockerfile: deploy/Dockerfile
+      args:
+        PROFILE: ${DEPLOY_PROFILE:-quick}
     environment:
       <<: *settings
       KLAMM_NODE_ID: "1"

@@ -87,7 +87,7 @@ fn a_small_batch_stays_cheap() {
     match counts::system_calls(|| client.block_on(send(&producer))) {
         Ok(calls) => check("system calls", calls, SYSTEM_CALLS_MAX),
         Err(reason) => {
-            println!("system calls are not counted: {reason}");
+            klamm_tests::skip(&format!("system calls are not counted: {reason}"));
             assert_ne!(std::env::var("CI").as_deref(), Ok("true"), "{reason}");
         }
     }

@@ -12,19 +12,46 @@ pub fn root() -> PathBuf {
         .to_owned()
 }
 
+/// The files in git. A source archive has no repository, so all its files count.
 pub fn tracked(suffix: &str) -> Vec<PathBuf> {
-    let output = Command::new("git")
+    let listed = Command::new("git")
         .arg("-C")
         .arg(root())
         .args(["ls-files", "-z"])
-        .output()
-        .expect("git runs");
-    let names = String::from_utf8(output.stdout).expect("names are UTF-8");
-    names
-        .split('\0')
-        .filter(|name| name.ends_with(suffix))
-        .map(|name| root().join(name))
+        .output();
+    let names = listed
+        .map(|output| String::from_utf8(output.stdout).expect("names are UTF-8"))
+        .unwrap_or_default();
+    let mut files: Vec<PathBuf> = names.split_terminator('\0').map(|name| root().join(name)).collect();
+    if files.is_empty() {
+        files = files_below(root());
+    }
+    files.retain(|path| path.to_string_lossy().ends_with(suffix));
+    files
+}
+
+fn files_below(path: PathBuf) -> Vec<PathBuf> {
+    let Ok(entries) = std::fs::read_dir(&path) else {
+        return vec![path];
+    };
+    let is_source = |path: &PathBuf| {
+        ![".git", "target", "klamm-data", "node_modules"]
+            .iter()
+            .any(|name| path.ends_with(name))
+    };
+    entries
+        .flatten()
+        .map(|entry| entry.path())
+        .filter(is_source)
+        .flat_map(files_below)
         .collect()
+}
+
+/// npm and Windows drop symbolic links.
+#[test]
+fn no_file_is_a_symbolic_link() {
+    let links: Vec<_> = tracked("").into_iter().filter(|path| path.is_symlink()).collect();
+    assert!(links.is_empty(), "{links:#?}");
 }
 
 pub fn read(path: &Path) -> String {
@@ -76,14 +103,10 @@ fn the_top_level_holds_only_what_it_should() {
         "scripts",
         "tests",
     ];
-    let output = Command::new("git")
-        .arg("-C")
-        .arg(root())
-        .args(["ls-files"])
-        .output()
-        .expect("git runs");
-    let names = String::from_utf8(output.stdout).expect("names are UTF-8");
-    let tops = names.lines().map(|name| name.split('/').next().unwrap_or(name));
+    let files = tracked("");
+    let tops = files
+        .iter()
+        .filter_map(|path| path.strip_prefix(root()).ok()?.iter().next()?.to_str());
     let wrong: Vec<_> = tops
         .filter(|top| !top.starts_with('.') && !ALLOWED.contains(top))
         .collect();

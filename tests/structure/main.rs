@@ -4,9 +4,9 @@
 //! Change the tables here only as a deliberate decision.
 
 mod arrows;
+mod builds;
 mod files;
 mod functions;
 mod licences;
 mod pages;
-mod planted;
 mod rooms;

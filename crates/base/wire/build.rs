@@ -1,4 +1,4 @@
-//! Generates the messages and the table of APIs from `proto/kafka/*.kafka`. Uses only the standard library.
+//! Generates the messages and the table of APIs from `proto/*.kafka`. Uses only the standard library.
 //!
 //! The parts are in `build/`: `model` (the schema and its rules), `parse` (the notation) and `emit_*` (the generated
 //! Rust code). An error in a schema stops the build with its file and line.
@@ -19,7 +19,6 @@ fn main() {
 fn generate() -> Result<(), String> {
     let root = PathBuf::from(env::var("CARGO_MANIFEST_DIR").map_err(|error| error.to_string())?);
     let out = PathBuf::from(env::var("OUT_DIR").map_err(|error| error.to_string())?);
-    // A link to `proto/kafka` in the repository, so that the package of this crate contains the files.
     let folder = root.join("proto");
     println!("cargo::rerun-if-changed={}", folder.display());
     println!("cargo::rerun-if-changed={}", root.join("build").display());

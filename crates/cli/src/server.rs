@@ -35,6 +35,9 @@ const START_REST_MAX: Duration = Duration::from_secs(5);
 /// leader, while a connection that just ends leaves them to look for it.
 const FAREWELL: Duration = Duration::from_millis(100);
 
+pub const UNOPTIMISED: &str = "this build is not optimised, so it is several times slower than a release; for benchmarks and production, use \
+    `cargo build --release -p klamm`, or set DEPLOY_PROFILE=release for pip, npm and Compose";
+
 /// From 0, as for all other threads, to 19.
 const CONSOLE_NICENESS: i32 = 10;
 
@@ -60,6 +63,8 @@ pub fn run(args: Args) -> Result<ExitCode, Failure> {
     announce::remarks(&loaded);
     if args.dev_faults {
         crate::dev::obey()?;
+    } else if cfg!(unoptimised) {
+        tracing::warn!("{UNOPTIMISED}");
     }
     raise_open_files();
     let budgets = config.budgets();

@@ -1,11 +1,11 @@
 //! The client: settings, metadata, short requests and a clock, shared by producers, consumers and `Admin`.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use klamm_security::tls;
-use klamm_types::{ErrorCode, Moment, NodeId, Timestamp};
+use klamm_types::{ErrorCode, Moment, NodeId};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -442,12 +442,6 @@ fn unusable(first: &HostPort, error: SecurityError) -> MetadataError {
         waited: Duration::ZERO,
         cause: Some(Box::new(RequestError::Connect(ConnectError::insecure(first, error)))),
     }
-}
-
-/// The current time, for record timestamps.
-pub(crate) fn wall_clock() -> Timestamp {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
 /// Turns a response's error code into a `Result`.

@@ -32,10 +32,7 @@ pub struct BadAddress(pub String);
 
 /// Why a connection failed, for the log: the innermost cause, because the others only name layers of the connection.
 pub fn plain_cause(error: &(dyn Error + 'static)) -> String {
-    let mut innermost = error;
-    while let Some(cause) = innermost.source() {
-        innermost = cause;
-    }
+    let innermost = klamm_types::causes(error).last().unwrap_or(error);
     match innermost.downcast_ref::<Status>() {
         Some(status) if !status.message().is_empty() => status.message().to_owned(),
         _ => innermost.to_string(),

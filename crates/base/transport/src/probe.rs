@@ -177,14 +177,8 @@ async fn connect(
 }
 
 fn is_refused(error: &(dyn Error + 'static)) -> bool {
-    let mut cause = Some(error);
-    while let Some(error) = cause {
-        if let Some(error) = error.downcast_ref::<io::Error>() {
-            return error.kind() == io::ErrorKind::ConnectionRefused;
-        }
-        cause = error.source();
-    }
-    false
+    let cause = klamm_types::causes(error).find_map(|cause| cause.downcast_ref::<io::Error>());
+    cause.is_some_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
 /// The incarnation at the other end, or zero if that process is not the expected node.

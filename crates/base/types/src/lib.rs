@@ -2,15 +2,19 @@
 //!
 //! This crate does no I/O and does not depend on any protocol. Types have Kafka's names where Kafka has one.
 
+mod causes;
 mod epochs;
 mod error_code;
 mod ids;
 pub mod planted;
 mod plural;
+mod position;
 mod replicas;
 mod time;
+mod token_bucket;
 mod topic_name;
 
+pub use causes::{causes, chain};
 pub use epochs::{EpochStart, EpochStarts};
 pub use error_code::ErrorCode;
 pub use ids::{
@@ -19,8 +23,10 @@ pub use ids::{
     TopicPartition, Uuid, UuidError,
 };
 pub use plural::counted;
+pub use position::{Position, consumer_lag};
 pub use replicas::short_of_replicas;
 pub use time::{Moment, Timestamp};
+pub use token_bucket::TokenBucket;
 pub use topic_name::{TopicNameError, names_collide, validate_topic_name};
 
 /// What an acknowledgement guarantees for a topic: `klamm.durability`.

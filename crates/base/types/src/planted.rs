@@ -1,6 +1,6 @@
 //! Known bugs that can be switched on in the cores, each at one named place, to test whether the simulation finds them.
 //!
-//! Only the simulation's tests enable the feature `planted-bugs`. Without it [`is_planted`] always returns `false`, so
+//! Only the simulation plants a bug, and only in debug builds. Otherwise [`is_planted`] always returns `false`, so
 //! the compiler removes the code of all planted bugs from released builds. This module is in this crate because all
 //! cores depend on it. It contains no bug itself.
 
@@ -12,7 +12,7 @@ macro_rules! bugs {
             $($(#[$doc])* $bug,)*
         }
 
-        #[cfg(feature = "planted-bugs")]
+        #[cfg(debug_assertions)]
         impl Bug {
             pub const ALL: [Bug; [$($name),*].len()] = [$(Bug::$bug),*];
 
@@ -181,25 +181,35 @@ bugs! {
     SwitchToUnsyncedCopy "switch-to-unsynced-copy";
     /// Directories: a replica appends to its original again although the commit of the switch is unanswered.
     ResumeUnansweredSwitch "resume-unanswered-switch";
+    /// Controller: once a partition has had an unclean election, its further elections count as clean.
+    HideSecondLoss "hide-second-loss";
+    /// Controller: after a recovery, a move can be cancelled although its new replica holds the only second copy.
+    CancelUnprovenMove "cancel-unproven-move";
+    /// Compaction: a replica is compacted before its metadata say whether it is tiered.
+    CompactWithoutMetadata "compact-without-metadata";
+    /// Key order: a compacted record that waits for its dead letter holds back no later record.
+    ForgetKeylessRecords "forget-keyless-records";
+    /// Tiering: a leader continues another replica's objects although its own log lacks their tombstones.
+    KeepOutdatedObjects "keep-outdated-objects";
 }
 
 /// Whether the current thread should behave as if it had this bug.
-#[cfg(not(feature = "planted-bugs"))]
+#[cfg(not(debug_assertions))]
 #[inline(always)]
 pub const fn is_planted(_: Bug) -> bool {
     false
 }
 
 /// Whether the current thread has any planted bug.
-#[cfg(not(feature = "planted-bugs"))]
+#[cfg(not(debug_assertions))]
 pub const fn is_any_planted() -> bool {
     false
 }
 
-#[cfg(feature = "planted-bugs")]
+#[cfg(debug_assertions)]
 pub use self::planting::{is_any_planted, is_planted, plant};
 
-#[cfg(feature = "planted-bugs")]
+#[cfg(debug_assertions)]
 mod planting {
     use std::cell::Cell;
 

@@ -2,7 +2,9 @@
 
 use std::fmt;
 use std::ops::{Add, Sub};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use time::OffsetDateTime;
 
 /// Wall-clock time in milliseconds since 1970. It may jump. `-1` means none, as in Kafka.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -17,30 +19,27 @@ impl Timestamp {
 
     /// Readable UTC time, such as `2026-11-27 18:18:03.123Z`.
     pub fn utc(self) -> String {
-        const DAY_MS: i64 = 86_400_000;
         if self.is_none() {
             return "(unknown time)".to_owned();
         }
-        let (days, of_day) = (self.0.div_euclid(DAY_MS), self.0.rem_euclid(DAY_MS));
-        let (year, month, day) = date(days);
-        let (hours, minutes) = (of_day / 3_600_000, of_day / 60_000 % 60);
-        let (seconds, milliseconds) = (of_day / 1000 % 60, of_day % 1000);
-        format!("{year:04}-{month:02}-{day:02} {hours:02}:{minutes:02}:{seconds:02}.{milliseconds:03}Z")
+        let Ok(time) = OffsetDateTime::from_unix_timestamp(self.0 / 1000) else {
+            return format!("{self} ms after 1970");
+        };
+        let (hours, minutes, seconds) = time.to_hms();
+        format!(
+            "{} {hours:02}:{minutes:02}:{seconds:02}.{:03}Z",
+            time.date(),
+            self.0 % 1000
+        )
     }
 }
 
-/// Converts days since 1 January 1970 to year, month and day in the Gregorian calendar.
-fn date(days: i64) -> (i64, i64, i64) {
-    // Years start in March here, so that the leap day is the last day of a year. 400 years always have 146,097 days.
-    let days = days + 719_468;
-    let (era, of_era) = (days.div_euclid(146_097), days.rem_euclid(146_097));
-    let year_of_era = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * shifted + 2) / 5 + 1;
-    let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
-    let year = year_of_era + era * 400 + i64::from(month <= 2);
-    (year, month, day)
+/// A time before 1970 becomes 0.
+impl From<SystemTime> for Timestamp {
+    fn from(time: SystemTime) -> Timestamp {
+        let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+        Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+    }
 }
 
 impl fmt::Display for Timestamp {

@@ -1,4 +1,4 @@
-//! Parses `proto/kafka/*.kafka`. The notation is explained in `proto/kafka/README.md`.
+//! Parses `proto/*.kafka`. The notation is explained in `proto/README.md`.
 //!
 //! Anything unknown is an error with file and line. Whether the definitions match Kafka's is not checked here, but by
 //! `scripts/compare-kafka-definitions`.

@@ -1,6 +1,6 @@
 //! The supported APIs and their versions.
 //!
-//! The table is generated from `proto/kafka/`. *Valid* versions can be encoded and decoded, *advertised* ones are
+//! The table is generated from `proto/`. *Valid* versions can be encoded and decoded, *advertised* ones are
 //! listed by `ApiVersions`, and *served* ones are both. Valid and advertised versions differ in two cases: the latest
 //! version of an API may still be unstable, and Produce is advertised from version 0 because old clients derive
 //! features from its minimum.

@@ -1,7 +1,7 @@
 //! Encodes and decodes Kafka's requests, responses and coordinator records.
 //!
 //! Every message is a struct in a module of its own (`metadata_response::MetadataResponse`), generated from
-//! `proto/kafka/` by the build script. The message structs are also exported at the top level. A struct has the fields
+//! `proto/` by the build script. The message structs are also exported at the top level. A struct has the fields
 //! of all versions. `Default` returns the protocol's defaults, which decoding also uses for fields that a version does
 //! not have. Strings borrow from the frame, and byte fields share its memory.
 //!

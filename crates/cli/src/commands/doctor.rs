@@ -7,7 +7,6 @@ mod clocks;
 mod storage;
 mod writes;
 
-use std::error::Error;
 use std::net::IpAddr;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -228,14 +227,11 @@ fn unusable(subject: &str, address: &str, error: &MetadataError) -> Finding {
             format!("{address} does not speak the Kafka protocol"),
             "another program is listening there, or this is the node's gRPC or HTTP port",
         ),
-        Some(reason) => {
-            let cause = reason.source().map(|cause| format!(": {cause}"));
-            (
-                format!("{address}: {reason}{}", cause.unwrap_or_default()),
-                "the broker's certificate must be valid for this address, and its listener must have the same \
+        Some(reason) => (
+            format!("{address}: {}", klamm_types::chain(reason)),
+            "the broker's certificate must be valid for this address, and its listener must have the same \
                  security settings as the other brokers",
-            )
-        }
+        ),
     };
     Finding::wrong(Level::Bad, subject, text, advice)
 }

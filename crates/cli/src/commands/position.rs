@@ -1,18 +1,8 @@
 //! Parses positions in a log, as `consume --from` and `group reset-offsets --to` take them.
 
+pub use klamm_types::Position;
 use time::OffsetDateTime;
 use time::format_description::well_known::Iso8601;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Position {
-    Beginning,
-    End,
-    Offset(i64),
-    /// The first record at or after this time, in milliseconds since the epoch.
-    Time(i64),
-    /// A number of offsets after (or before, if negative) a position that the command defines.
-    Shift(i64),
-}
 
 pub fn parse(text: &str) -> Option<Position> {
     let number = |text: &str| text.parse::<i64>().ok().filter(|number| *number >= 0);

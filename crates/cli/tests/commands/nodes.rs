@@ -49,7 +49,7 @@ async fn a_node_that_starts_denies_no_topic() {
 #[tokio::test]
 async fn a_controller_alone_looks_after_its_disk() {
     if !rustix::process::geteuid().is_root() {
-        println!("skipped: only root can mount a disk");
+        klamm_tests::skip("only root can mount a disk");
         return;
     }
     let (mut nodes, _folder) = fleet(vec![Member::new(1, Roles::Controller)]);

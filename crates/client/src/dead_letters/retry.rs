@@ -85,10 +85,7 @@ impl Failure {
 
     /// The error and its causes, as one text.
     pub(super) fn message(&self) -> String {
-        let first: &dyn Error = &*self.cause;
-        let all = std::iter::successors(Some(first), |error| (*error).source());
-        let texts: Vec<String> = all.map(ToString::to_string).collect();
-        texts.join(": ")
+        klamm_types::chain(&*self.cause)
     }
 }
 

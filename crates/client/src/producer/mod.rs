@@ -23,7 +23,7 @@ use self::exchange::ExchangeConfig;
 use self::record::Ticket;
 use self::task::{Shared, Task};
 use self::transaction::Coordinator;
-use crate::client::{Client, wall_clock};
+use crate::client::Client;
 use crate::metadata::Topic;
 
 pub use self::config::{Acks, Guarantee, ProducerConfig, ProducerConfigError};
@@ -146,7 +146,7 @@ impl Producer {
     /// Adds a record, for which `size` bytes are reserved, to a batch. Separate from `send`, so that this work is compiled
     /// here and not in the caller's crate.
     fn append(&self, topic: &Arc<Topic>, record: &ProducerRecord, size: usize) -> Result<DeliveryFuture, SendError> {
-        let timestamp = record.timestamp.unwrap_or_else(wall_clock);
+        let timestamp = record.timestamp.unwrap_or_else(|| std::time::SystemTime::now().into());
         let new = NewRecord {
             partition: record.partition,
             timestamp,

@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Does something to a broker; false if nobody can.
 fn order(what: &str, node: NodeId) -> bool {
     let Ok(command) = std::env::var("KLAMM_TEST_CLUSTER") else {
-        println!("skipped: KLAMM_TEST_CLUSTER names no command");
+        klamm_tests::skip("KLAMM_TEST_CLUSTER names no command");
         return false;
     };
     let script = format!("{command} {what} {node}");
@@ -226,7 +226,7 @@ async fn survive(fault: &str, mend: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_leader_dies() {
     if std::env::var("KLAMM_TEST_BOOTSTRAP").is_err() {
-        println!("skipped: KLAMM_TEST_BOOTSTRAP names no cluster whose brokers can be broken");
+        klamm_tests::skip("KLAMM_TEST_BOOTSTRAP names no cluster whose brokers can be broken");
         return;
     }
     survive("kill", "restart").await;

@@ -12,7 +12,7 @@ use crate::support::client;
 /// Does something to a broker; false if nobody can.
 async fn order(what: &'static str, node: NodeId) -> bool {
     let Ok(command) = std::env::var("KLAMM_TEST_CLUSTER") else {
-        println!("passed over: KLAMM_TEST_CLUSTER names no command");
+        klamm_tests::skip("KLAMM_TEST_CLUSTER names no command");
         return false;
     };
     let script = format!("{command} {what} {node} >/dev/null 2>&1 </dev/null");

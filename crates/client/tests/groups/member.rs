@@ -30,7 +30,7 @@ pub async fn protocols(client: &Client) -> Vec<GroupProtocol> {
         protocols.push(GroupProtocol::Consumer);
     }
     if protocols.len() < 2 {
-        println!("passed over: this cluster speaks only {protocols:?}");
+        klamm_tests::skip(&format!("this cluster speaks only {protocols:?}"));
     }
     protocols
 }

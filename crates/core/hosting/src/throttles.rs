@@ -7,15 +7,15 @@
 mod throttles_test;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use klamm_replication::{Rate, SubscriptionNumber, Throttle, ThrottleGrant, ThrottleUse};
-use klamm_types::{Moment, NodeId, TopicPartition};
+use klamm_types::{Moment, NodeId, TokenBucket, TopicPartition};
 
 use crate::rates::Rates;
 
-const MICROS_PER_SECOND: i128 = 1_000_000;
 /// An idle bucket saves tokens for this long, which makes up for late timers.
-const BURST_MICROS: i128 = 50_000;
+const BURST: Duration = Duration::from_millis(50);
 const GRANTS_PER_SECOND: u64 = 40;
 const GRANT_BYTES_MIN: u64 = 1 << 10;
 /// Even the smallest grant admits a whole batch, so each grant reserves at least this much disk space.
@@ -27,8 +27,8 @@ type Queue = (Rate, Option<usize>);
 /// The throttles of one broker. Call [`Throttles::grant`] after every change, and at [`Throttles::next_deadline`].
 #[derive(Debug, Default)]
 pub struct Throttles {
-    /// A rate without a bucket is unlimited.
-    buckets: BTreeMap<Rate, Bucket>,
+    /// A rate without a bucket is unlimited, and a rate of zero is paused.
+    buckets: BTreeMap<Rate, TokenBucket>,
     /// The waiting requests by arrival number.
     queues: BTreeMap<Queue, BTreeMap<u64, Request>>,
     places: BTreeMap<(TopicPartition, NodeId), (Queue, u64)>,
@@ -46,32 +46,6 @@ struct Request {
     subscription: SubscriptionNumber,
 }
 
-#[derive(Debug, Default)]
-struct Bucket {
-    /// Zero pauses the rate.
-    bytes_per_second: u64,
-    /// In millionths of a byte. A negative value is a debt.
-    tokens: i128,
-    filled_at: Moment,
-}
-
-impl Bucket {
-    fn add(&mut self, now: Moment, bytes: i128) {
-        let rate = i128::from(self.bytes_per_second);
-        let earned = rate.saturating_mul(now.0.saturating_sub(self.filled_at.0).into());
-        let full = rate * BURST_MICROS;
-        self.tokens = (self.tokens.saturating_add(earned).min(full) + bytes * MICROS_PER_SECOND).min(full);
-        self.filled_at = self.filled_at.max(now);
-    }
-
-    /// When the debt is paid; `None` while the rate is paused.
-    fn ready_at(&self) -> Option<Moment> {
-        let debt = self.tokens.min(0).unsigned_abs();
-        let wait = (self.bytes_per_second > 0).then(|| debt.div_ceil(self.bytes_per_second.into()))?;
-        Some(Moment(self.filled_at.0.saturating_add(wait.try_into().ok()?)))
-    }
-}
-
 impl Throttles {
     /// Changes the rates. Debts are paid off at the new rates.
     pub fn set_rates(&mut self, now: Moment, rates: Rates) {
@@ -85,9 +59,8 @@ impl Throttles {
                 self.buckets.remove(&rate);
                 continue;
             };
-            let bucket = self.buckets.entry(rate).or_default();
-            bucket.add(now, 0);
-            bucket.bytes_per_second = limit;
+            let bucket = self.buckets.entry(rate).or_insert(TokenBucket::empty(now, 0.0, BURST));
+            bucket.set_rate(now, limit as f64);
         }
     }
 
@@ -120,8 +93,8 @@ impl Throttles {
                 self.queues.entry(queue).or_default().insert(self.arrivals, request);
                 self.places.insert((partition, follower), (queue, self.arrivals));
             }
-            ThrottleUse::Transferred { excess, .. } => self.add_tokens(now, throttle.rate, -i128::from(excess)),
-            ThrottleUse::Refund { bytes } => self.add_tokens(now, throttle.rate, bytes.into()),
+            ThrottleUse::Transferred { excess, .. } => self.charge(now, throttle.rate, excess as f64),
+            ThrottleUse::Refund { bytes } => self.charge(now, throttle.rate, -(bytes as f64)),
         }
     }
 
@@ -138,17 +111,14 @@ impl Throttles {
     pub fn grant(&mut self, now: Moment, bytes_max: u64) -> Vec<(TopicPartition, ThrottleGrant)> {
         let mut grants = Vec::new();
         while let Some(((rate, directory), request)) = self.take_due(now) {
-            let limit = self
-                .buckets
-                .get(&rate)
-                .map_or(u64::MAX, |bucket| bucket.bytes_per_second);
+            let limit = self.buckets.get(&rate).map_or(u64::MAX, |bucket| bucket.rate() as u64);
             let mut bytes = (limit / GRANTS_PER_SECOND).max(GRANT_BYTES_MIN).min(bytes_max);
             let is_incoming_move = directory.is_some();
             if let Some(space) = directory.and_then(|directory| self.space_bytes.get_mut(&directory)) {
                 bytes = bytes.min(*space);
                 *space = space.saturating_sub(bytes.max(SPACE_BYTES_MIN));
             }
-            self.add_tokens(now, rate, -i128::from(bytes));
+            self.charge(now, rate, bytes as f64);
             let grant = ThrottleGrant {
                 follower: request.follower,
                 subscription: request.subscription,
@@ -184,7 +154,8 @@ impl Throttles {
     fn heads(&self) -> impl Iterator<Item = (u64, Queue, Moment)> {
         self.queues.iter().filter_map(|(&queue, requests)| {
             let &arrival = requests.keys().next().filter(|_| !self.lacks_space(queue))?;
-            let ready_at = self.buckets.get(&queue.0).map_or(Some(Moment(0)), Bucket::ready_at)?;
+            let unless_paused = |bucket: &TokenBucket| (bucket.rate() > 0.0).then(|| bucket.ready_at());
+            let ready_at = self.buckets.get(&queue.0).map_or(Some(Moment(0)), unless_paused)?;
             Some((arrival, queue, ready_at))
         })
     }
@@ -202,9 +173,9 @@ impl Throttles {
         }
     }
 
-    fn add_tokens(&mut self, now: Moment, rate: Rate, bytes: i128) {
+    fn charge(&mut self, now: Moment, rate: Rate, bytes: f64) {
         if let Some(bucket) = self.buckets.get_mut(&rate) {
-            bucket.add(now, bytes);
+            bucket.take(now, bytes);
         }
     }
 }

@@ -84,6 +84,8 @@ impl OffsetsNeverSkipped {
 pub struct CommittedOffsetsKept {
     acknowledged: BTreeMap<i32, Offset>,
     tried: BTreeMap<i32, Offset>,
+    /// Like `tried`, but with the commits of fenced members.
+    sent: BTreeMap<i32, Offset>,
     /// The last owner of each partition, with its epoch.
     owners: BTreeMap<i32, (i32, String)>,
 }
@@ -96,6 +98,13 @@ pub struct Committer<'a> {
 }
 
 impl CommittedOffsetsKept {
+    /// The coordinator has lost records with an operator's permission, and with them its commits and fences.
+    pub fn forget(&mut self) {
+        self.acknowledged.clear();
+        self.owners.clear();
+        self.tried.clone_from(&self.sent);
+    }
+
     /// A member becomes the owner of the partition.
     pub fn owned(&mut self, partition: i32, by: Committer<'_>) {
         let owner = self.owners.entry(partition).or_insert((by.epoch, by.member.to_owned()));
@@ -106,6 +115,8 @@ impl CommittedOffsetsKept {
 
     /// A member sends this commit.
     pub fn tried(&mut self, partition: i32, offset: Offset, by: Committer<'_>) {
+        let sent = self.sent.entry(partition).or_default();
+        *sent = offset.max(*sent);
         let fenced = |(epoch, owner): &(i32, String)| *epoch > by.epoch && owner != by.member;
         if self.owners.get(&partition).is_some_and(fenced) {
             return;

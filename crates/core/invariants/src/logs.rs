@@ -57,6 +57,14 @@ pub enum Seen {
 }
 
 impl LogMatching {
+    /// Nothing is known about the offsets below `start`.
+    pub fn starting_at(start: Offset) -> LogMatching {
+        LogMatching {
+            committed: BTreeMap::new(),
+            end: start,
+        }
+    }
+
     /// Everything below this offset is committed.
     pub fn end(&self) -> Offset {
         self.end

@@ -73,9 +73,18 @@ impl NoDuplicate {
 pub struct Order {
     /// The newest epoch of each producer in the committed log, and its next sequence.
     due: BTreeMap<ProducerId, (ProducerEpoch, i32)>,
+    may_lack_beginnings: bool,
 }
 
 impl Order {
+    /// For a log that may have lost all batches of a producer. As in Kafka, that producer continues with any sequence.
+    pub fn after_loss() -> Order {
+        Order {
+            due: BTreeMap::new(),
+            may_lack_beginnings: true,
+        }
+    }
+
     /// A batch is committed for the first time at this offset.
     ///
     /// # Errors
@@ -87,7 +96,8 @@ impl Order {
             first,
             last,
         } = stamp;
-        let (newest, due) = self.due.entry(producer).or_insert((epoch, 0));
+        let beginning = if self.may_lack_beginnings { first } else { 0 };
+        let (newest, due) = self.due.entry(producer).or_insert((epoch, beginning));
         if epoch > *newest {
             (*newest, *due) = (epoch, 0);
         }

@@ -59,6 +59,11 @@ struct History {
 }
 
 impl ShareDeliveries {
+    /// The group's state may be lost with an operator's permission, so the group may start again.
+    pub fn forget_start(&mut self) {
+        self.start_max = None;
+    }
+
     /// The group's start offset is decided, and is not above this offset.
     pub fn started_by(&mut self, offset: Offset) {
         self.start_max = Some(self.start_max.map_or(offset, |known| known.min(offset)));

@@ -144,6 +144,11 @@ impl OpenTransactions {
         self.open.get(&producer).map(|open| (open.first, open.last))
     }
 
+    /// The observer's numbers of the open transactions.
+    pub fn numbers(&self) -> impl Iterator<Item = u64> {
+        self.open.values().flat_map(|open| open.batches.keys().copied())
+    }
+
     /// The first offset of the oldest open transaction.
     pub fn first(&self) -> Option<Offset> {
         self.open.values().map(|open| open.first).min()

@@ -3,48 +3,48 @@
 
 use std::time::Duration;
 
-use klamm_types::Moment;
+use klamm_types::{Moment, TokenBucket};
 
 const FETCH_BYTES_MIN: f64 = 1024.0;
 const FETCH_BYTES_MAX: f64 = (8 << 20) as f64;
-/// One fetch, and the credit of an idle link, are each limited to the bytes of this many seconds.
-const BURST_SECONDS: f64 = 0.1;
-/// The caller asks again after this many seconds at the latest.
-const DELAY_SECONDS_MAX: f64 = 60.0;
+/// One fetch, and the credit of an idle link, are each limited to the bytes of this time.
+const BURST: Duration = Duration::from_millis(100);
+/// The caller asks again after this time at the latest.
+const DELAY_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub struct Pacer {
-    /// Bytes per second. `None` means no limit.
-    rate: Option<f64>,
-    debt: f64,
-    paid_at: Moment,
+    /// `None` means no limit.
+    bucket: Option<TokenBucket>,
 }
 
 impl Pacer {
     /// `share` is the fraction of the link's copying partitions that this broker leads. A rate of 0 means no limit.
     pub fn set_rate(&mut self, now: Moment, link_rate: u64, share: f64) {
-        self.charge(now, 0);
-        self.rate = Some(link_rate as f64 * share).filter(|&rate| rate > 0.0);
+        let rate = link_rate as f64 * share;
+        self.bucket
+            .get_or_insert(TokenBucket::empty(now, rate, BURST))
+            .set_rate(now, rate);
+        self.bucket = self.bucket.filter(|_| rate > 0.0);
     }
 
     pub fn fetch_bytes(&self) -> i32 {
-        let bytes = self.rate.map_or(FETCH_BYTES_MAX, |rate| rate * BURST_SECONDS);
+        let bytes = self
+            .bucket
+            .map_or(FETCH_BYTES_MAX, |bucket| bucket.rate() * BURST.as_secs_f64());
         bytes.clamp(FETCH_BYTES_MIN, FETCH_BYTES_MAX) as i32
     }
 
     pub fn charge(&mut self, now: Moment, bytes: usize) {
-        self.debt = self.rate.map_or(0.0, |rate| self.debt_at(now, rate) + bytes as f64);
-        self.paid_at = now;
+        if let Some(bucket) = &mut self.bucket {
+            bucket.take(now, bytes as f64);
+        }
     }
 
     /// How long the next fetch must wait.
     pub fn delay(&self, now: Moment) -> Duration {
-        let seconds = self.rate.map_or(0.0, |rate| self.debt_at(now, rate) / rate);
-        Duration::from_secs_f64(seconds.clamp(0.0, DELAY_SECONDS_MAX))
-    }
-
-    fn debt_at(&self, now: Moment, rate: f64) -> f64 {
-        (self.debt - rate * now.since(self.paid_at).as_secs_f64()).max(-rate * BURST_SECONDS)
+        self.bucket
+            .map_or(Duration::ZERO, |bucket| bucket.delay(now).min(DELAY_MAX))
     }
 }
 

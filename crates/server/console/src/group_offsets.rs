@@ -8,6 +8,7 @@ use axum::routing::{delete, post};
 use axum::{Extension, Json, Router};
 use klamm_client::admin::{Admin, AdminError, GroupType, OffsetSpec};
 use klamm_client::{Client, CommittedOffset, ErrorCode, LeaderEpoch, Offset, Timestamp, TopicPartition};
+use klamm_types::Position;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -109,26 +110,15 @@ enum Target {
     Shift(Long),
 }
 
-/// What the log of a partition holds, and where the group is.
-#[derive(Clone, Copy, Debug)]
-struct Known {
-    start: i64,
-    end: i64,
-    at_time: Option<i64>,
-    committed: Option<i64>,
-}
-
 impl Target {
-    /// The new offset, within the log. `None` for a shift from nowhere.
-    fn resolve(self, known: Known) -> Option<i64> {
-        let wanted = match self {
-            Target::Earliest => known.start,
-            Target::Latest => known.end,
-            Target::Time(_) => known.at_time.unwrap_or(known.end),
-            Target::Offset(Long(offset)) => offset,
-            Target::Shift(Long(count)) => known.committed?.saturating_add(count),
-        };
-        Some(wanted.clamp(known.start, known.end.max(known.start)))
+    fn position(self) -> Position {
+        match self {
+            Target::Earliest => Position::Beginning,
+            Target::Latest => Position::End,
+            Target::Time(time) => Position::Time(time),
+            Target::Offset(Long(offset)) => Position::Offset(offset),
+            Target::Shift(Long(count)) => Position::Shift(count),
+        }
     }
 }
 
@@ -227,13 +217,8 @@ async fn changes(client: &Client, group: &str, kind: &GroupType, wanted: &Reset)
             let message = format!("The offsets of {partition} are unavailable, so nothing was changed");
             return Err(Refusal::of_code(ErrorCode::LeaderNotAvailable, message));
         };
-        let known = Known {
-            start,
-            end,
-            at_time: offsets::of(&at_time, &partition),
-            committed: from,
-        };
-        if let Some(to) = wanted.to.resolve(known) {
+        let at_time = offsets::of(&at_time, &partition);
+        if let Some(to) = wanted.to.position().resolve(start..end, from, at_time) {
             changes.push(Change { partition, from, to });
         }
     }
@@ -282,32 +267,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn targets_stay_within_the_log() {
-        let known = Known {
-            start: 10,
-            end: 20,
-            at_time: Some(14),
-            committed: Some(15),
-        };
-        let new = Known {
-            at_time: None,
-            committed: None,
-            ..known
-        };
-        let cases = [
-            ("\"earliest\"", known, Some(10)),
-            ("\"latest\"", known, Some(20)),
-            ("{\"time\": 1000}", known, Some(14)),
-            ("{\"time\": 1000}", new, Some(20)),
-            ("{\"offset\": \"12\"}", known, Some(12)),
-            ("{\"offset\": \"99\"}", known, Some(20)),
-            ("{\"shift\": \"-3\"}", known, Some(12)),
-            ("{\"shift\": \"-9223372036854775808\"}", known, Some(10)),
-            ("{\"shift\": \"3\"}", new, None),
-        ];
-        for (target, known, expected) in cases {
-            let target: Target = serde_json::from_str(target).unwrap();
-            assert_eq!(target.resolve(known), expected, "{target:?}");
+    fn targets_are_read() {
+        for (target, expected) in [
+            (r#""earliest""#, Position::Beginning),
+            (r#""latest""#, Position::End),
+            (r#"{"time": 1000}"#, Position::Time(1000)),
+            (r#"{"offset": "12"}"#, Position::Offset(12)),
+            (r#"{"shift": "-9223372036854775808"}"#, Position::Shift(i64::MIN)),
+        ] {
+            assert_eq!(serde_json::from_str::<Target>(target).unwrap().position(), expected);
         }
         assert!(serde_json::from_str::<Target>("\"yesterday\"").is_err());
     }

@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use klamm_client::admin::{Admin, GroupDescription, GroupListing, GroupState};
 use klamm_client::{Client, CommittedOffset, ErrorCode, TopicPartition};
+use klamm_types::consumer_lag;
 use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 
@@ -150,7 +151,7 @@ fn lag(committed: &Committed, logs: &Logs) -> Lag {
     let mut all = topics.into_iter().flat_map(|topic| logs.partitions(topic));
     let behind = committed.iter().filter_map(|(partition, committed)| {
         let end = offsets::of(ends, partition)?;
-        Some((end - committed.offset.0).max(0))
+        Some(consumer_lag(committed.offset.0, end))
     });
     Lag {
         records: behind.reduce(i64::saturating_add),
@@ -296,7 +297,7 @@ fn rows(
     let row = |partition: &&TopicPartition| {
         let offset = committed.get(*partition);
         let end = offsets::of(&logs.ends, partition);
-        let lag = offset.and_then(|offset| Some((end? - offset.offset.0).max(0)));
+        let lag = offset.and_then(|offset| Some(consumer_lag(offset.offset.0, end?)));
         json!({
             "topic": &*partition.topic,
             "partition": partition.partition.0,

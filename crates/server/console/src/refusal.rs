@@ -70,12 +70,7 @@ impl Refusal {
 
     /// An error with its causes. `code`: the cluster's, if it answered.
     fn of(error: &(dyn Error + 'static), code: Option<ErrorCode>) -> Refusal {
-        let mut message = error.to_string();
-        let mut cause = error.source();
-        while let Some(found) = cause {
-            message = format!("{message}: {found}");
-            cause = found.source();
-        }
+        let message = klamm_types::chain(error);
         match code {
             Some(code) => Refusal::of_code(code, message),
             None => Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "NO_BROKER", &message),

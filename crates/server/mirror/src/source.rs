@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use klamm_client::{Client, ClientConfig, MetadataError, PropertiesError, Security, SecurityError};
 use klamm_text::Encodings;
+use klamm_types::causes;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 const API_TIMEOUT: Duration = Duration::from_secs(10);
@@ -46,8 +47,7 @@ pub(crate) async fn contact(link: &str, bootstrap: &str, config_path: &str) -> R
 
 /// Whether the source and the client disagree about TLS or the login.
 pub(crate) fn is_about_security(error: &(dyn Error + 'static)) -> bool {
-    let mut causes = std::iter::successors(Some(error), |&error| error.source());
-    causes.any(|cause| {
+    causes(error).any(|cause| {
         let connect = cause.downcast_ref::<klamm_client::ConnectError>();
         connect.is_some_and(|error| error.security().is_some())
     })
@@ -72,7 +72,7 @@ async fn blocking<T: Send + 'static>(
 /// An error with its causes in one line, without the names that a security error takes from the file.
 pub fn describe(error: &(dyn Error + 'static)) -> String {
     let mut parts = Vec::new();
-    for cause in std::iter::successors(Some(error), |&error| error.source()) {
+    for cause in causes(error) {
         parts.push(cause.to_string());
         let connect = cause.downcast_ref::<klamm_client::ConnectError>();
         let summary = match connect.and_then(|error| error.security()) {

@@ -11,7 +11,7 @@ use klamm_broker::coordinator::Coordinators;
 use klamm_coordinator::call::{FetchOffsets, Stability};
 use klamm_coordinator::{Call, Reply, share};
 use klamm_metadata::Image;
-use klamm_types::{NodeId, Offset, TopicId, TopicPartition};
+use klamm_types::{NodeId, Offset, TopicId, TopicPartition, consumer_lag};
 use tokio::time::timeout;
 
 use super::Node;
@@ -129,7 +129,7 @@ pub(super) fn sum<'a>(image: &Image, offsets: &'a [Committed], logs: &Logs) -> L
         let Some(key) = committed.key(image) else { continue };
         let lag = logs.get(&key).map(|log| match &committed.share {
             Some(progress) => progress.lag(Offset(log.end)),
-            None => log.end.saturating_sub(committed.offset).max(0),
+            None => consumer_lag(committed.offset, log.end),
         });
         let total = lags.entry((&committed.group, &committed.topic)).or_default();
         total.records = total.records.saturating_add(lag.unwrap_or(0));

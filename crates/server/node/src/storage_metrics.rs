@@ -1,6 +1,6 @@
 //! The metrics of data directories, tiers and backups that the metadata and the broker's own state provide.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use klamm_broker::metrics::{Definition, Family, Value};
 use klamm_broker::partitions::{DirectoryStatus, Partitions};
@@ -42,8 +42,7 @@ fn gauge(definition: &'static Definition, value: f64) -> Family {
 
 /// These metrics come from the metadata, so they do not depend on the broker that takes the restore points.
 pub(super) fn of_cluster(image: &Image) -> Vec<Family> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let now = Timestamp(i64::try_from(now.as_millis()).unwrap_or(i64::MAX));
+    let now = Timestamp::from(SystemTime::now());
     let mut families = vec![gauge(&OFFLINE_REPLICAS, offline_replicas(image) as f64)];
     if let Some((config, loss_ms)) = image.backup_config().zip(image.backup_loss_ms(now)) {
         let state = image.backup();

@@ -2,11 +2,9 @@
 
 use klamm_log::{ChangeError, DiskError, Log, ReadError};
 use klamm_replication::{Event, ProducerTable, TierStart, event};
-use klamm_types::{Offset, Timestamp};
+use klamm_types::{Offset, Timestamp, chain};
 
-use crate::chain;
 use crate::open::{Producers, producers, rebuild_aborted};
-use crate::write::write_first_snapshot;
 
 /// How a log is to be cut.
 #[derive(Clone, Debug)]
@@ -64,14 +62,12 @@ pub fn cut(
         }
         Cut::RestartAt(at, producers) => {
             lower(Offset(0))?;
-            log.truncate_fully_and_start_at(at)?;
-            write_first_snapshot(name, log, &producers);
+            restart(log, at, &producers)?;
         }
         Cut::RestartAtTier(start) => {
             lower(Offset(0))?;
-            log.truncate_fully_and_start_at(start.offset())?;
+            restart(log, start.offset(), &start.producers)?;
             // The epochs come last: if a crash leaves the log without them, it is restarted again.
-            write_first_snapshot(name, log, &start.producers);
             if let Err(error) = log.store_tiered_epochs(start.epochs.entries(), start.offset()) {
                 let error = chain(&error);
                 tracing::warn!(partition = name, error, "storing the epochs of tiered records failed");
@@ -93,4 +89,9 @@ pub fn cut(
         .map(|from| Event::DamageFound { from });
     // First, because the producers and transactions behind the damage are unknown.
     Ok(damaged.into_iter().chain([truncated]).collect())
+}
+
+fn restart(log: &mut Log, at: Offset, below: &ProducerTable) -> Result<(), ChangeError> {
+    let snapshot = (!below.is_empty()).then(|| below.encode());
+    log.restart_with_producers(at, snapshot.as_deref())
 }

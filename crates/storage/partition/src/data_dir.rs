@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use klamm_hosting::{Disposal, NamedPartition, RenameOutcome};
 use klamm_log::{ChangeError, Disk, DiskError, FlushError, JournalContent, Log, LogConfig};
 use klamm_replication::{Event, IoFault, OpenedLog, Replica};
-use klamm_types::{Offset, Timestamp, TopicPartition};
+use klamm_types::{Offset, Timestamp, TopicPartition, chain};
 use parking_lot::Mutex;
 
 use crate::checkpoint::Checkpoints;
@@ -20,7 +20,7 @@ use crate::location::Location;
 use crate::open::{OpenError, Opening, open};
 use crate::reopen::{Remains, Shortfall, fault_of};
 use crate::set_aside::{self, Protection};
-use crate::{Cut, CutError, Marks, chain};
+use crate::{Cut, CutError, Marks};
 
 /// Why a partition cannot be hosted.
 #[derive(Debug, thiserror::Error)]
@@ -209,7 +209,17 @@ impl DataDir {
     ) -> Vec<Option<PathBuf>> {
         let (mut partitions, mut paths) = (Vec::new(), Vec::new());
         for (partition, log, disposal) in replicas {
-            if let Some(log) = log {
+            if let Some(mut log) = log {
+                // The newest records may be durable only in the journal, which is never replayed into a stray.
+                if disposal == Disposal::Stray
+                    && let Err(error) = log.flush()
+                {
+                    tracing::warn!(
+                        partition = &*partition.name,
+                        error = chain(&error),
+                        "syncing a stray log failed"
+                    );
+                }
                 log.abandon();
             }
             partitions.push(partition.id);

@@ -10,9 +10,9 @@ use klamm_log::{
     FlushError, FlushJob, FlushedTo, Journal, JournalWrite, Journalled, Log, ROUND_BYTES_MAX, Round, Spare,
 };
 use klamm_replication::{Event, IoFault};
-use klamm_types::{Moment, TopicPartition};
+use klamm_types::{Moment, TopicPartition, chain};
 
-use crate::{chain, fault_of};
+use crate::fault_of;
 
 /// The logs of one worker.
 pub trait Logs {

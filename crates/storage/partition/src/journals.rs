@@ -10,9 +10,8 @@ use std::sync::Arc;
 
 use klamm_log::disk::remove_if_present;
 use klamm_log::{DiskError, Journal, JournalContent};
-use klamm_types::TopicPartition;
+use klamm_types::{TopicPartition, chain};
 
-use crate::chain;
 use crate::data_dir::DataDir;
 
 const FILE: &str = "journal.";

@@ -6,7 +6,6 @@
 //! the caller.
 
 mod checkpoint;
-mod compaction;
 mod cut;
 mod data_dir;
 mod directory;
@@ -27,13 +26,13 @@ mod retention;
 pub mod set_aside;
 mod step;
 pub mod tier;
+pub mod worker;
 mod write;
 
 #[cfg(test)]
 mod tests;
 
 pub use checkpoint::Checkpoints;
-pub use compaction::{expired_tombstones, start_compaction, store_recopy_offset};
 pub use cut::{Cut, CutError};
 pub use data_dir::{DataDir, HostError, Opened};
 pub use directory::{DirectoryError, is_partition_name};
@@ -52,14 +51,3 @@ pub use reopen::{Shortfall, fault_of};
 pub use retention::{Expired, delete_expired, log_config_for};
 pub use step::{Shell, admit, step, without_room};
 pub use write::{advance_log_start, append, keep_producers, prepare_resume_point};
-
-/// An error with all its causes, as one line of text.
-pub fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text = format!("{text}: {error}");
-        cause = error.source();
-    }
-    text
-}

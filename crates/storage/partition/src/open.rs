@@ -11,9 +11,9 @@ use klamm_log::{
 use klamm_record::AbortedTransaction;
 use klamm_replication::{OpenedLog, ProducerTable};
 use klamm_types::planted::{Bug, is_planted};
-use klamm_types::{HighWatermark, Offset, Timestamp};
+use klamm_types::{HighWatermark, Offset, Timestamp, chain};
 
-use crate::{Marks, chain};
+use crate::Marks;
 
 /// Why a log cannot be opened.
 #[derive(Debug, thiserror::Error)]

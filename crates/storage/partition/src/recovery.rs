@@ -9,9 +9,8 @@ use std::sync::Arc;
 
 use klamm_hosting::{FoundLog, NamedPartition, Roster};
 use klamm_log::{Disk, DiskError, LogConfig};
-use klamm_types::{DirectoryId, LeaderEpoch, Offset, Timestamp, TopicId, TopicPartition};
+use klamm_types::{DirectoryId, LeaderEpoch, Offset, Timestamp, TopicId, TopicPartition, chain};
 
-use crate::chain;
 use crate::data_dir::{DataDir, Opened};
 use crate::directory::{self, DirectoryError, Found, Nameless};
 use crate::journals::{JournalLayout, LastStop, OldJournals, UsableJournal};

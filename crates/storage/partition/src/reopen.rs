@@ -11,16 +11,14 @@ use klamm_hosting::NamedPartition;
 use klamm_log::disk::is_shortage;
 use klamm_log::{Disk, DiskError, JournalContent, Log, LogConfig};
 use klamm_replication::{Event, IoFault, Replica};
-use klamm_types::{Offset, Timestamp};
+use klamm_types::{Offset, Timestamp, causes, chain};
 
-use crate::chain;
 use crate::data_dir::{DataDir, HostError, Opened};
 use crate::open::{Opening, open};
 
 /// Classifies an error by the I/O error among its causes.
 pub fn fault_of(error: &(dyn Error + 'static)) -> IoFault {
-    let mut causes = std::iter::successors(Some(error), |&cause| cause.source());
-    match causes.find_map(|cause| cause.downcast_ref::<io::Error>()) {
+    match causes(error).find_map(|cause| cause.downcast_ref::<io::Error>()) {
         Some(error) if is_shortage(error) => IoFault::Shortage,
         error => error
             .and_then(io::Error::raw_os_error)

@@ -6,11 +6,11 @@
 
 use klamm_log::{Failure, Log, LogConfig, Pressure, RemoveJob, Uploaded};
 use klamm_replication::{Access, Event, Replica};
-use klamm_types::Timestamp;
 use klamm_types::planted::{Bug, is_planted};
+use klamm_types::{Timestamp, chain};
 
+use crate::fault_of;
 use crate::write::write_first_snapshot;
-use crate::{chain, fault_of};
 
 /// The segments that one call deletes. Each costs a sync, during which the thread's other partitions wait.
 const SEGMENTS_MAX: usize = 4;

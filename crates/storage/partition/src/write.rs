@@ -3,9 +3,7 @@
 use klamm_log::{AppendError, Appended, ChangeError, Log, ResumeKind};
 use klamm_record::{AbortedTransaction, Batch};
 use klamm_replication::{Event, ProducerTable};
-use klamm_types::{LogStartOffset, Offset, Timestamp};
-
-use crate::chain;
+use klamm_types::{LogStartOffset, Offset, Timestamp, chain};
 
 /// A busy log prepares a synced resume point after this many bytes, without waiting for its owner's timer.
 const SYNCED_POINT_BYTES: u64 = 64 << 20;

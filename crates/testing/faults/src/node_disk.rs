@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn a_small_disk_is_filled_and_emptied() {
         if !rustix::process::geteuid().is_root() {
-            println!("skipped: only root can mount a disk");
+            klamm_tests::skip("only root can mount a disk");
             return;
         }
         let folder = tempfile::tempdir().unwrap();

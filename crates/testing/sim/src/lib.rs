@@ -13,9 +13,10 @@
 //! delete its records by time and by size. A careless operator may send any request, and recover the quorum. The
 //! topic may be tiered to a store that fails, and brokers may have several disks, between which replicas move.
 //!
-//! Not simulated: the quorum below the metadata, real sockets and real files. Other tests cover them.
+//! docs/contributing/testing.md lists what is real, what is modelled, and what does not run.
 
 mod broker;
+mod checks;
 mod clients;
 mod metadata;
 mod mirror;

@@ -11,7 +11,7 @@ use std::time::Instant;
 use anyhow::{Context, anyhow, bail};
 use clap::Parser;
 use klamm_sim::{Keep, Options, Outcome, Plan, Switch, run, run_plan, shrink};
-#[cfg(feature = "planted-bugs")]
+#[cfg(debug_assertions)]
 use klamm_types::planted::{Bug, plant};
 use parking_lot::Mutex;
 
@@ -91,6 +91,9 @@ struct Arguments {
     /// Turn failing opens, passing write errors and firewalls on or off. By default, one seed in five has them.
     #[arg(long, value_enum)]
     passing_faults: Option<Switch>,
+    /// Turn frequent corruption of logs on or off. By default, one seed in ten has it.
+    #[arg(long, value_enum)]
+    corruption: Option<Switch>,
     /// Run only this seed, and print its whole timeline.
     #[arg(long)]
     seed: Option<u64>,
@@ -110,7 +113,7 @@ struct Arguments {
     #[arg(long, value_enum, default_value_t = Options::default().durability_changes)]
     durability_changes: Switch,
     /// Put a known bug back into the cores; the run should then fail.
-    #[cfg(feature = "planted-bugs")]
+    #[cfg(debug_assertions)]
     #[arg(long)]
     plant: Option<String>,
     /// Number of threads.
@@ -134,12 +137,13 @@ impl Arguments {
             tiering: self.tiering,
             disks: self.disks,
             passing_faults: self.passing_faults,
-            #[cfg(feature = "planted-bugs")]
+            corruption: self.corruption,
+            #[cfg(debug_assertions)]
             bug: self.bug()?,
         })
     }
 
-    #[cfg(feature = "planted-bugs")]
+    #[cfg(debug_assertions)]
     fn bug(&self) -> anyhow::Result<Option<Bug>> {
         let named = |name: &String| {
             Bug::from_name(name).with_context(|| {
@@ -168,6 +172,7 @@ impl Arguments {
             ("tiering", self.tiering),
             ("disks", self.disks),
             ("passing-faults", self.passing_faults),
+            ("corruption", self.corruption),
         ] {
             match switch {
                 Some(Switch::On) => steps += &format!(" --{name} on"),
@@ -175,7 +180,7 @@ impl Arguments {
                 None => {}
             }
         }
-        #[cfg(feature = "planted-bugs")]
+        #[cfg(debug_assertions)]
         if let Some(name) = &self.plant {
             return format!("{steps} --plant {name}");
         }
@@ -196,7 +201,7 @@ impl Arguments {
 fn main() -> anyhow::Result<ExitCode> {
     let arguments = Arguments::parse();
     let options = arguments.options()?;
-    #[cfg(feature = "planted-bugs")]
+    #[cfg(debug_assertions)]
     plant(options.bug);
     if let Some(plan) = arguments.one_plan(&options)? {
         return Ok(one(&arguments, plan));

@@ -1,26 +1,29 @@
 //! Every planted bug is caught: each is put back into the cores, and must then break an invariant in several seeds.
 //!
-//! Needs the feature `planted-bugs`, which `scripts/test` turns on. It prints
-//! which invariant catches which bug, and within how many seeds.
+//! Prints which invariant catches which bug, and within how many seeds. Only debug builds have planted bugs.
+//!
+//! A bug that random seeds rarely expose has a pinned plan, `plans/<bug>.plan`. The plan must fail with the bug and pass
+//! without it, so it cannot go stale unnoticed.
+#![cfg(debug_assertions)]
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use klamm_invariants::Invariant;
-use klamm_sim::{Keep, Options, Plan, Switch, run};
-use klamm_types::planted::Bug;
+use klamm_sim::{Keep, Options, Plan, Switch, run, run_plan};
+use klamm_types::planted::{Bug, plant};
 use parking_lot::Mutex;
 
 /// If a bug shows in fewer than [`catches_needed`] of this many seeds, the simulated faults don't exercise it.
 const SEEDS: u64 = 200;
 
-/// Five, or one with `KLAMM_QUICK=true`.
+/// One, or five with `KLAMM_PLANTED=all`.
 fn catches_needed() -> usize {
-    if std::env::var("KLAMM_QUICK").as_deref() == Ok("true") {
-        1
-    } else {
+    if std::env::var("KLAMM_PLANTED").as_deref() == Ok("all") {
         5
+    } else {
+        1
     }
 }
 
@@ -98,13 +101,16 @@ const NEED_TIERING: [Bug; 5] = [
 const NEED_DISKS: [Bug; 2] = [Bug::SwitchToUnsyncedCopy, Bug::ResumeUnansweredSwitch];
 /// The first seeds that catch the rare bugs, from the table that this test prints. The search begins there and wraps
 /// around, so an outdated entry only costs time.
-const LATE_SEEDS: [(Bug, u64); 9] = [
+const LATE_SEEDS: [(Bug, u64); 12] = [
     (Bug::LeadOnAfterFailedAppend, 172),
     (Bug::TrustEmptyDirectory, 32),
     (Bug::TrustLostPageCache, 261),
     (Bug::TrustPageCache, 53),
     (Bug::AcceptLateCopy, 30),
-    (Bug::PromoteAtZeroLag, 70),
+    (Bug::PromoteAtZeroLag, 93),
+    (Bug::LeadAgainstTier, 40),
+    (Bug::FinishBelowMinimum, 27),
+    (Bug::KeepRemovedEligible, 21),
     (Bug::TrustDeposedShareLeader, 144),
     (Bug::DeliverWithoutLease, 99),
     (Bug::TrustSourceLog, 44),
@@ -142,6 +148,7 @@ fn hunt(bug: Bug) -> Caught {
         tiering: only_for(&NEED_TIERING),
         disks: only_for(&NEED_DISKS),
         passing_faults: Some(Switch::Off),
+        corruption: Some(Switch::Off),
         ..Options::default()
     };
     let mut caught = Caught {
@@ -199,8 +206,10 @@ fn every_planted_bug_is_caught_by_several_seeds() {
         for _ in 0..THREADS {
             scope.spawn(|| {
                 while let Some(&bug) = Bug::ALL.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let caught = hunt(bug);
-                    found.lock().push(caught);
+                    if pinned_plan(bug).is_none() {
+                        let caught = hunt(bug);
+                        found.lock().push(caught);
+                    }
                 }
             });
         }
@@ -211,4 +220,35 @@ fn every_planted_bug_is_caught_by_several_seeds() {
     println!("{table}");
     let missed = found.iter().any(|caught| caught.count() < catches_needed());
     assert!(!missed, "some planted bugs are caught by too few seeds");
+}
+
+fn pinned_plan(bug: Bug) -> Option<Plan> {
+    let text = std::fs::read_to_string(format!("tests/plans/{}.plan", bug.name())).ok()?;
+    Some(text.parse().expect("a pinned plan is valid"))
+}
+
+/// A change of behaviour shifts the timing, so the search tries other noise. Store the printed value in the plan.
+#[test]
+fn every_pinned_plan_fails_with_its_bug_and_passes_without_it() {
+    let violation = |bug: Option<Bug>, plan: &Plan| {
+        plant(bug);
+        run_plan(plan.clone(), Keep::Nothing).violation
+    };
+    let (mut pinned, mut stale) = (0, Vec::new());
+    for (bug, plan) in Bug::ALL.iter().filter_map(|&bug| Some((bug, pinned_plan(bug)?))) {
+        pinned += 1;
+        let mut variants = (plan.noise..plan.noise + SEEDS).map(|noise| Plan { noise, ..plan.clone() });
+        let Some((found, plan)) = variants.find_map(|plan| Some((violation(Some(bug), &plan)?, plan))) else {
+            stale.push(bug.name());
+            continue;
+        };
+        println!("{}, noise {}: {}", bug.name(), plan.noise, found.broken);
+        assert_eq!(violation(None, &plan), None, "{} without the bug", bug.name());
+    }
+    assert!(stale.is_empty(), "these plans no longer expose their bugs: {stale:?}");
+    assert_eq!(
+        pinned,
+        std::fs::read_dir("tests/plans").unwrap().count(),
+        "a plan is named after no bug"
+    );
 }

@@ -11,7 +11,7 @@ mod reader;
 mod tally;
 
 use std::ops::Range;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::future::BoxFuture;
 use klamm_client::admin::{AdminError, OffsetSpec};
@@ -139,6 +139,5 @@ async fn read_tail(reader: &mut Reader<'_>, comparison: &mut Comparison) -> Resu
 }
 
 fn now() -> Timestamp {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
+    SystemTime::now().into()
 }

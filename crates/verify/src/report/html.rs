@@ -331,14 +331,9 @@ fn capital(text: &str) -> String {
 
 /// Formats a time like `2026-01-31 12:00:00 UTC`.
 fn moment(ms: i64) -> String {
-    let (days, second) = (ms.div_euclid(86_400_000), ms.div_euclid(1000).rem_euclid(86_400));
-    let (year, month, day) = crate::mark::date_of(days);
-    format!(
-        "{year}-{month:02}-{day:02} {:02}:{:02}:{:02} UTC",
-        second / 3600,
-        second / 60 % 60,
-        second % 60
-    )
+    let text = klamm_types::Timestamp(ms).utc();
+    text.split_once('.')
+        .map_or_else(|| text.clone(), |(seconds, _)| format!("{seconds} UTC"))
 }
 
 struct Tile {

@@ -272,7 +272,7 @@ fn no_chain_passes_that_java_refuses() {
     };
     let chains: Vec<Chain> = table().into_iter().step_by(step).collect();
     let Some(verdicts) = ask_java(&chains) else {
-        eprintln!("skipped: comparing certificate chains with Java needs a JDK");
+        klamm_tests::skip("comparing certificate chains with Java needs a JDK");
         return;
     };
     assert_eq!(verdicts.lines().count(), chains.len());

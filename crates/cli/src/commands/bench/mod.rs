@@ -109,6 +109,9 @@ pub struct Report {
 }
 
 pub async fn run(common: &Common, command: Command) -> Result<ExitCode, Failure> {
+    if cfg!(unoptimised) {
+        output::note(format_args!("warning: {}", crate::server::UNOPTIMISED));
+    }
     let report = match command {
         Command::Produce(args) => records::produce(common, &args).await?,
         Command::Consume(args) => records::consume(common, &args).await?,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, anyhow};
 use klamm_client::{
@@ -213,11 +213,10 @@ impl Replay {
         if self.args.again || self.args.old || self.args.preview.is_dry_run() {
             return Ok(());
         }
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let forgotten = i64::try_from(now.saturating_sub(NOTED_FOR).as_millis()).unwrap_or(i64::MAX);
+        let forgotten = (SystemTime::now() - NOTED_FOR).into();
         let replayed = |record: &ConsumerRecord| self.replays.contains(record.partition, record.offset);
         let is_doubtful = |record: &ConsumerRecord| {
-            record.timestamp.0 < forgotten && matches!(decide(&self.args, &replayed, record), Decision::Send(_))
+            record.timestamp < forgotten && matches!(decide(&self.args, &replayed, record), Decision::Send(_))
         };
         let mut scan = Scan::start(&self.client, &self.args.topic, partition).await?;
         while let Some(records) = scan.next().await? {

@@ -5,7 +5,7 @@ use std::fmt;
 
 use klamm_client::admin::{Admin, GroupDescription, GroupMember, OffsetSpec};
 use klamm_client::{CommittedOffset, ErrorCode, TopicPartition};
-use klamm_types::counted;
+use klamm_types::{consumer_lag, counted};
 use serde_json::{Value, json};
 
 use crate::Common;
@@ -90,7 +90,7 @@ impl PartitionLag<'_> {
 
     /// `None` if nothing is committed or the partition's end is unknown.
     pub fn lag(&self) -> Option<i64> {
-        Some(self.end?.saturating_sub(self.offset()?).max(0))
+        Some(consumer_lag(self.offset()?, self.end?))
     }
 }
 

@@ -153,25 +153,6 @@ fn target(text: &str) -> Result<Position, &'static str> {
     position::parse(text).ok_or("expected beginning, end, an offset, a date, @MILLISECONDS, +N or -N")
 }
 
-/// The first and the end offset of a partition's log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Log {
-    start: i64,
-    end: i64,
-}
-
-/// The new offset, limited to what the log holds. `None` for a relative position without a committed offset.
-fn resolve(target: Position, log: Log, committed: Option<i64>, at_time: Option<i64>) -> Option<i64> {
-    let wanted = match target {
-        Position::Beginning => log.start,
-        Position::End => log.end,
-        Position::Offset(offset) => offset,
-        Position::Time(_) => at_time.unwrap_or(log.end),
-        Position::Shift(count) => committed?.saturating_add(count),
-    };
-    Some(wanted.clamp(log.start, log.end))
-}
-
 struct Change {
     partition: TopicPartition,
     before: Option<i64>,
@@ -257,15 +238,12 @@ pub async fn look_up(
         let found = admin.list_offset(&partition.topic, partition.partition, spec).await;
         found.map(|found| found.map(|found| found.offset.0))
     };
-    let log = Log {
-        start: find(OffsetSpec::Earliest).await?.unwrap_or(0),
-        end: find(OffsetSpec::Latest).await?.unwrap_or(0),
-    };
+    let log = find(OffsetSpec::Earliest).await?.unwrap_or(0)..find(OffsetSpec::Latest).await?.unwrap_or(0);
     let at_time = match target {
         Position::Time(time) => find(OffsetSpec::AtOrAfter(Timestamp(time))).await?,
         _ => None,
     };
-    Ok(resolve(target, log, before, at_time))
+    Ok(target.resolve(log, before, at_time))
 }
 
 fn print_changes(common: &Common, args: &ResetArgs, changes: &[Change]) -> Result<(), Failure> {
@@ -308,18 +286,5 @@ mod tests {
         for bad in ["", "x", "-", "@", "+x", "1.5"] {
             assert!(target(bad).is_err(), "{bad}");
         }
-    }
-
-    #[test]
-    fn offsets_stay_within_the_log() {
-        let log = Log { start: 10, end: 20 };
-        assert_eq!(resolve(Position::Beginning, log, None, None), Some(10));
-        assert_eq!(resolve(Position::Offset(3), log, None, None), Some(10));
-        assert_eq!(resolve(Position::Offset(99), log, None, None), Some(20));
-        assert_eq!(resolve(Position::Shift(-3), log, Some(15), None), Some(12));
-        assert_eq!(resolve(Position::Shift(-30), log, Some(15), None), Some(10));
-        assert_eq!(resolve(Position::Shift(5), log, None, None), None);
-        assert_eq!(resolve(Position::Time(5), log, None, Some(14)), Some(14));
-        assert_eq!(resolve(Position::Time(5), log, None, None), Some(20));
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_client::TopicPartition;
+use klamm_types::consumer_lag;
 use serde::Serialize;
 
 use super::sample::{self, Figures, Sample, State, quantile};
@@ -267,10 +268,10 @@ fn read_by_groups<'a>(before: Option<&Sample>, now: &'a Sample) -> BTreeMap<(&'a
 fn lag(group: &sample::Group, partitions: &Partitions<'_>) -> Option<i64> {
     let behind = |(partition, offset): (&TopicPartition, &i64)| {
         let found = partitions.get(&(&*partition.topic, partition.partition.0))?;
-        Some((found.end? - offset).max(0))
+        Some(consumer_lag(*offset, found.end?))
     };
     let lags = group.committed.as_ref()?.iter().filter_map(behind);
-    group.share_lag.or_else(|| lags.reduce(|one, other| one + other))
+    group.share_lag.or_else(|| lags.reduce(i64::saturating_add))
 }
 
 fn is_lag_partial(group: &sample::Group, partitions: &Partitions<'_>) -> bool {

@@ -24,8 +24,7 @@ pub async fn find(admin: &Admin, topic: Option<&str>, idle: Duration) -> Result<
         Some(topic) => vec![topic.to_owned()],
         None => admin.list_topics().await?.into_iter().map(|topic| topic.name).collect(),
     };
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let before = Timestamp(i64::try_from(now.saturating_sub(idle).as_millis()).unwrap_or(i64::MAX));
+    let before = Timestamp::from(SystemTime::now().checked_sub(idle).unwrap_or(UNIX_EPOCH));
     let mut silent = Vec::new();
     for topic in &topics {
         silent.extend(open_in(admin, topic).await?);

@@ -10,7 +10,7 @@ mod watch;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
 use klamm_client::{Client, GroupProtocol};
@@ -283,7 +283,9 @@ async fn watched(
     stop: &mut StopSignals,
 ) -> Report {
     let run = &running.run;
-    let started_ms = epoch_ms(SystemTime::now()).saturating_sub(i64::try_from(run.elapsed().as_millis()).unwrap_or(0));
+    let started_ms = klamm_types::Timestamp::from(SystemTime::now())
+        .0
+        .saturating_sub(i64::try_from(run.elapsed().as_millis()).unwrap_or(0));
     let watch = Watch::start(client.admin(), &run.load().topic, run.started());
     let mut marks = Marks::new(args.mark_file.clone(), started_ms);
     let mut display = Display::new(common.output);
@@ -408,9 +410,4 @@ fn conclude(common: &Common, args: &Args, report: &Report) -> Result<ExitCode, F
 
 fn write(path: &Path, text: &str) -> anyhow::Result<()> {
     std::fs::write(path, text).with_context(|| format!("writing {}", path.display()))
-}
-
-fn epoch_ms(time: SystemTime) -> i64 {
-    let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }

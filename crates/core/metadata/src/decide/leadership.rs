@@ -426,13 +426,17 @@ impl Overlay {
         } else {
             directory_bytes(&outcome.state.directories)
         };
+        let hides_loss = is_planted(Bug::HideSecondLoss) && {
+            let history = self.image().partition_history(key.topic, key.partition);
+            history.iter().any(|entry| entry.reason.cause == Cause::UncleanElection)
+        };
         let change = PartitionChange {
             topic_id: id_bytes(key.topic.as_bytes()),
             partition: key.partition.0,
             leadership: Some(outcome.state.to_leadership()),
             directories,
             assignment: (!outcome.state.has_assignment_of(old)).then(|| outcome.state.to_assignment()),
-            possible_loss: outcome.possible_loss,
+            possible_loss: outcome.possible_loss && !hides_loss,
             decision: Some(self.decision(Why {
                 cause: outcome.cause.unwrap_or(why.cause),
                 ..why

@@ -281,7 +281,7 @@ impl Subject {
         // After a recovery, only the leader is known to be complete, and a new replica may hold the second copy.
         let lacks_known_copies = state.isr.len() + state.elr.len() < state.min_isr(self.min_insync_replicas);
         let is_unproven = match state.leader {
-            Some(_) => lacks_known_copies && state.is_adding(broker),
+            Some(_) => lacks_known_copies && state.is_adding(broker) && !is_planted(Bug::CancelUnprovenMove),
             None => is_last_known || image.awaits_registration(broker),
         };
         state.is_complete(broker) || is_unproven

@@ -214,7 +214,9 @@ impl SharePartition {
         }
         self.skip(gap.clone());
         let spans = self.window.overlapping(&gap);
-        for span in spans.filter(|span| matches!(span.state, State::Archiving { .. })) {
+        for span in
+            spans.filter(|span| matches!(span.state, State::Archiving { .. }) && !is_planted(Bug::ForgetKeylessRecords))
+        {
             keys.keyless
                 .push(span.offsets.start.max(gap.start)..span.offsets.end.min(end));
         }

@@ -6,6 +6,7 @@
 //! objects in place of the old ones once they reach the recopy offset. Until then, the replica keeps its whole log.
 
 use klamm_types::Offset;
+use klamm_types::planted::{Bug, is_planted};
 
 use super::Writer;
 use crate::format::{Listing, Manifest};
@@ -25,7 +26,7 @@ impl Writer {
             return;
         };
         let is_whole = log.local_start <= log.log_start.max(self.pointer.log_start);
-        if is_whole && log.recopy_offset > self.replacement_end() {
+        if is_whole && log.recopy_offset > self.replacement_end() && !is_planted(Bug::KeepOutdatedObjects) {
             self.replacement = Replacement {
                 recopy_offset: log.recopy_offset,
                 is_pending: true,

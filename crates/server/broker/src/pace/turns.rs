@@ -5,8 +5,12 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use klamm_types::{Moment, TokenBucket};
+
 /// How much may be granted at once after a pause, as time at the full rate.
 const BURST: Duration = Duration::from_millis(20);
+/// A higher rate takes effect after this time at the latest.
+const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Decides whose turn it is. The caller passes turns on, and calls `come_back` when it is told to.
 #[derive(Debug)]
@@ -14,8 +18,9 @@ pub struct Turns<T> {
     /// 0: no limit.
     bytes_per_second: u64,
     waiting: VecDeque<(T, u64)>,
-    /// When the bytes granted so far are paid for, at the full rate.
-    paid_at: Instant,
+    bucket: TokenBucket,
+    /// The start of the bucket's clock.
+    began: Instant,
     /// A call of `come_back` is due.
     awaited: bool,
 }
@@ -32,7 +37,8 @@ impl<T> Turns<T> {
         Self {
             bytes_per_second,
             waiting: VecDeque::new(),
-            paid_at: now,
+            bucket: TokenBucket::empty(Moment(0), bytes_per_second as f64, BURST),
+            began: now,
             awaited: false,
         }
     }
@@ -58,22 +64,22 @@ impl<T> Turns<T> {
 
     fn due(&mut self, now: Instant) -> Due<T> {
         let mut due = Vec::new();
-        while self.paid_at <= now
+        let now = Moment(0) + now.saturating_duration_since(self.began);
+        self.bucket.set_rate(now, self.bytes_per_second as f64);
+        let is_limited = self.bytes_per_second > 0;
+        while (!is_limited || self.bucket.delay(now).is_zero())
             && let Some((who, bytes)) = self.waiting.pop_front()
         {
-            let costs = bytes
-                .saturating_mul(1_000_000)
-                .checked_div(self.bytes_per_second)
-                .map_or(Duration::ZERO, Duration::from_micros);
-            let earliest = now.checked_sub(BURST).unwrap_or(now);
-            self.paid_at = self.paid_at.max(earliest) + costs;
+            if is_limited {
+                self.bucket.take(now, bytes as f64);
+            }
             due.push((who, bytes));
         }
         let come_back = !self.awaited && !self.waiting.is_empty();
         self.awaited |= come_back;
         Due {
             now: due,
-            come_back_in: come_back.then(|| self.paid_at.saturating_duration_since(now)),
+            come_back_in: come_back.then(|| self.bucket.delay(now).min(WAIT_MAX)),
         }
     }
 }

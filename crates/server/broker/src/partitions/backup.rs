@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use klamm_log::Log;
+use klamm_partition::worker::CompactionHolds;
 use klamm_replication::{Isolation, Replica, Role};
 use klamm_types::{EpochStarts, LeaderEpoch, Offset, TopicPartition};
 use tokio::sync::oneshot;
@@ -10,7 +11,6 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Partitions;
 use super::state::command::{Command, Visitor};
-use super::state::compaction_holds::CompactionHolds;
 use super::state::health::Patience;
 
 /// The partitions of a worker that takes longer are left out.

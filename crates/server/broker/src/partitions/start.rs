@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt as _;
 use klamm_hosting::{NamedPartition, Roster};
 use klamm_log::{DiskError, LogConfig};
-use klamm_partition::{DataDir, DirectoryError, JournalLayout, LastStop, Opened, Recovery, RecoveryReport, chain};
-use klamm_types::DirectoryId;
+use klamm_partition::{DataDir, DirectoryError, JournalLayout, LastStop, Opened, Recovery, RecoveryReport};
+use klamm_types::{DirectoryId, chain};
 use parking_lot::{Mutex, RwLock};
 
 use super::state::command::{Command, HostedLog};

@@ -5,8 +5,7 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use klamm_partition::chain;
-use klamm_types::DirectoryId;
+use klamm_types::{DirectoryId, chain};
 
 use super::Partitions;
 use super::state::command::{Command, applying_for_thread};

@@ -8,12 +8,11 @@ use std::time::{Duration, Instant};
 
 use futures_util::{Stream, StreamExt as _, stream};
 use http_body_util::BodyExt as _;
-use klamm_partition::chain;
 use klamm_proto::replica::v1::{FollowerMessage, LeaderMessage, leader_message};
 use klamm_replication::{Event, Lane};
 use klamm_transport::traffic::Traffic;
 use klamm_transport::{Dialer, plain_cause};
-use klamm_types::{NodeId, TopicPartition};
+use klamm_types::{NodeId, TopicPartition, chain};
 use tonic::body::Body;
 use tonic::codec::{BufferSettings, EncodeBody};
 use tonic::codegen::http;

@@ -106,7 +106,7 @@ pub enum TierError {
     /// See [`Tier::ready`].
     #[error("{0}")]
     NotReady(String),
-    #[error("cannot read the partition's log: {}", klamm_partition::chain(.0))]
+    #[error("cannot read the partition's log: {}", klamm_types::chain(.0))]
     Log(ReadFailure),
     #[error("the partition's replica is not available on this broker")]
     NoReplica,

@@ -244,7 +244,7 @@ fn has_disks() -> bool {
     let has = rustix::process::geteuid().is_root() && Path::new("/dev/fuse").exists();
     if !has {
         assert!(std::env::var_os("CI").is_none(), "a disk needs root and /dev/fuse");
-        println!("skipped: a disk that can be harmed needs root and /dev/fuse");
+        klamm_tests::skip("a disk that can be harmed needs root and /dev/fuse");
     }
     has
 }

@@ -9,6 +9,7 @@ use std::any::Any;
 use std::error::Error;
 use std::io::{self, ErrorKind};
 
+use klamm_types::chain;
 use rustix::io::Errno;
 
 use super::codec::CodecError;
@@ -44,7 +45,7 @@ impl Failure {
         match source.kind() {
             // The operating system has no such errors. Code that reads a file uses them for what it found there.
             ErrorKind::InvalidData | ErrorKind::UnexpectedEof => {
-                Failure::Damaged(format!("{doing}: {}", describe(&source)))
+                Failure::Damaged(format!("{doing}: {}", chain(&source)))
             }
             _ => Failure::Refused(Refusal { doing, source }),
         }
@@ -62,7 +63,7 @@ impl Failure {
 
     fn of_content(error: &dyn Error, codec: &CodecError) -> Failure {
         match codec.is_damage() {
-            true => Failure::Damaged(describe(error)),
+            true => Failure::Damaged(chain(error)),
             false => Failure::of_later_version(error),
         }
     }
@@ -70,7 +71,7 @@ impl Failure {
     fn of_later_version(error: &dyn Error) -> Failure {
         Failure::Refused(Refusal {
             doing: "reading data written by another version of Klamm".to_owned(),
-            source: io::Error::new(ErrorKind::Unsupported, describe(error)),
+            source: io::Error::new(ErrorKind::Unsupported, chain(error)),
         })
     }
 }
@@ -89,7 +90,7 @@ impl From<ScanError> for Failure {
         match error {
             ScanError::Read(source) => Failure::of("reading the store's rows", source),
             ScanError::Row { ref source, .. } => Failure::of_content(&error, source),
-            ScanError::Hole { .. } | ScanError::NoVote => Failure::Damaged(describe(&error)),
+            ScanError::Hole { .. } | ScanError::NoVote => Failure::Damaged(chain(&error)),
         }
     }
 }
@@ -99,7 +100,7 @@ impl From<MarkError> for Failure {
         match error {
             MarkError::Io(source) => Failure::of("checking what was acknowledged", source),
             MarkError::Damaged(ref source) => Failure::of_content(&error, source),
-            MarkError::Missing | MarkError::OtherStore | MarkError::Lost { .. } => Failure::Damaged(describe(&error)),
+            MarkError::Missing | MarkError::OtherStore | MarkError::Lost { .. } => Failure::Damaged(chain(&error)),
         }
     }
 }
@@ -141,17 +142,6 @@ pub fn remedy(error: &io::Error) -> &'static str {
              away, and the node will rejoin the quorum with an empty store"
         }
     }
-}
-
-/// An error with its causes, as text.
-pub fn describe(error: &dyn Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(source) = cause {
-        text = format!("{text}: {source}");
-        cause = source.source();
-    }
-    text
 }
 
 #[cfg(test)]

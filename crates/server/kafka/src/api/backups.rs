@@ -2,7 +2,7 @@
 //! backup broker is down. Only the list of restore points and the test of access use the bucket.
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use klamm_broker::backend::{Backups, ListedPoint, RequestError};
 use klamm_metadata::Image;
@@ -108,8 +108,7 @@ async fn request_point(client: &Client, timeout_ms: i32) -> Result<u64, RequestE
 
 fn description(image: &Image) -> ManageBackupsResponse<'_> {
     let (config, state) = (image.backup_config(), image.backup());
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let now = Timestamp(i64::try_from(now.as_millis()).unwrap_or(i64::MAX));
+    let now = Timestamp::from(SystemTime::now());
     let names = image.live_topics().map(|topic| &*topic.name);
     let excluded = names.filter(|name| config.is_some() && !is_internal_topic(name) && !image.is_backed_up(name));
     let newest = state.newest.as_ref();

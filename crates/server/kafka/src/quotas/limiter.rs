@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_metadata::quota::Kind;
-use klamm_types::Moment;
+use klamm_types::{Moment, TokenBucket};
 
 /// Clients choose their own ids, so a default quota could otherwise create any number of buckets.
 const BUCKETS_MAX: usize = 50_000;
@@ -24,8 +24,8 @@ pub(super) struct Limit {
 
 #[derive(Debug, Default)]
 pub(super) struct Limiter {
-    /// The time in seconds at which each bucket is full again. A missing bucket is full.
-    full_at: BTreeMap<Key, f64>,
+    /// A missing bucket is full.
+    buckets: BTreeMap<Key, TokenBucket>,
     swept: Moment,
 }
 
@@ -41,23 +41,23 @@ struct Key {
 impl Limit {
     /// The amount that a full bucket holds.
     pub fn burst(self) -> f64 {
-        self.burst_seconds() * self.rate
+        self.burst_time().as_secs_f64() * self.rate
     }
 
-    fn burst_seconds(self) -> f64 {
+    fn burst_time(self) -> Duration {
         match self.kind {
             // Applications create their topics all at once. This is Kafka's default burst.
-            Kind::ControllerMutationRate => 11.0,
-            _ => 1.0,
+            Kind::ControllerMutationRate => Duration::from_secs(11),
+            _ => Duration::from_secs(1),
         }
     }
 
     /// Any further debt is forgiven.
-    fn debt_seconds_max(self) -> f64 {
+    fn debt_max(self) -> Duration {
         match self.kind {
             // As in Kafka. This quota also delays heartbeats, and the request that would raise it.
-            Kind::RequestPercentage => 1.0,
-            _ => 300.0,
+            Kind::RequestPercentage => Duration::from_secs(1),
+            _ => Duration::from_secs(300),
         }
     }
 }
@@ -66,32 +66,33 @@ impl Limiter {
     /// Takes `amount` from the bucket, and returns the throttle time.
     pub fn charge(&mut self, now: Moment, limit: Limit, amount: f64) -> Duration {
         if now.since(self.swept) >= SWEEP_INTERVAL {
-            self.full_at.retain(|_, full_at| *full_at > seconds(now));
+            self.buckets.retain(|_, bucket| !bucket.is_full(now));
             self.swept = now;
         }
-        let refill = self.refill_seconds(now, limit) + amount / limit.rate;
-        let refill = refill.min(limit.burst_seconds() + limit.debt_seconds_max());
-        self.full_at.insert(self.key(limit), seconds(now) + refill);
-        self.throttle_time(now, limit)
+        let mut bucket = self.bucket(limit);
+        bucket.take(now, amount);
+        bucket.limit_debt(limit.debt_max());
+        self.buckets.insert(self.key(limit), bucket);
+        bucket.delay(now)
     }
 
     /// The time until the bucket is out of debt.
     pub fn throttle_time(&self, now: Moment, limit: Limit) -> Duration {
-        Duration::try_from_secs_f64(self.refill_seconds(now, limit) - limit.burst_seconds()).unwrap_or_default()
+        self.bucket(limit).delay(now)
     }
 
     /// The amount in the bucket, which is negative during a debt.
     pub fn balance(&self, now: Moment, limit: Limit) -> f64 {
-        (limit.burst_seconds() - self.refill_seconds(now, limit)) * limit.rate
+        self.bucket(limit).balance(now)
     }
 
     pub fn buckets(&self) -> usize {
-        self.full_at.len()
+        self.buckets.len()
     }
 
-    fn refill_seconds(&self, now: Moment, limit: Limit) -> f64 {
-        let full_at = self.full_at.get(&self.key(limit));
-        full_at.map_or(0.0, |full_at| (full_at - seconds(now)).max(0.0))
+    fn bucket(&self, limit: Limit) -> TokenBucket {
+        let known = self.buckets.get(&self.key(limit)).copied();
+        known.unwrap_or(TokenBucket::full(limit.rate, limit.burst_time()))
     }
 
     /// While the table is full, new clients share an overflow bucket. Evicting a bucket would forgive its debt.
@@ -101,15 +102,11 @@ impl Limiter {
             kind: limit.kind,
             rate_bits: limit.rate.to_bits(),
         };
-        match self.full_at.len() < BUCKETS_MAX || self.full_at.contains_key(&own) {
+        match self.buckets.len() < BUCKETS_MAX || self.buckets.contains_key(&own) {
             true => own,
             false => Key { owner: None, ..own },
         }
     }
-}
-
-fn seconds(moment: Moment) -> f64 {
-    moment.since(Moment::default()).as_secs_f64()
 }
 
 #[cfg(test)]

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use klamm_broker::partitions::{DirectoryConfig, DirectoryStatus, LastStop, chain};
+use klamm_broker::partitions::{DirectoryConfig, DirectoryStatus, LastStop};
 use klamm_log::PooledDisk;
-use klamm_types::{DirectoryId, NodeId};
+use klamm_types::{DirectoryId, NodeId, chain};
 use tokio::sync::oneshot;
 
 use super::directory::{DataDirectory, DirectoryError, Found, LastRun, Sibling, Stored, read_identity};

@@ -251,11 +251,7 @@ fn unavailable(reason: &str) -> RegistryError {
 
 /// An error of the client, with its causes.
 fn failed(retriable: bool, error: &dyn Error) -> RegistryError {
-    let (mut reason, mut cause) = (error.to_string(), error.source());
-    while let Some(error) = cause {
-        reason = format!("{reason}: {error}");
-        cause = error.source();
-    }
+    let reason = klamm_types::chain(error);
     match retriable {
         true => RegistryError::Unavailable { reason },
         false => RegistryError::Unusable { reason },

@@ -141,7 +141,7 @@ mod tests {
     #[test]
     fn a_round_is_written_without_a_thread() {
         let Ok(mut ring) = JournalRing::new() else {
-            return eprintln!("io_uring is not permitted here");
+            return klamm_tests::skip("io_uring is not permitted here");
         };
         let signal = ring.signal().unwrap();
         let folder = tempfile::tempdir().unwrap();
@@ -174,7 +174,7 @@ mod tests {
     #[test]
     fn what_the_system_cannot_write_is_given_back() {
         let Ok(mut ring) = JournalRing::new() else {
-            return eprintln!("io_uring is not permitted here");
+            return klamm_tests::skip("io_uring is not permitted here");
         };
         let path = std::path::Path::new("/journal");
         let simulated = SimDisk::new().open(path, OpenMode::New).unwrap();

@@ -3,9 +3,9 @@
 use klamm_log::ReadError;
 use klamm_replication::{Event, IoFault, PushFailure};
 use klamm_tiering::read::Failure;
-use klamm_types::ErrorCode;
+use klamm_types::{ErrorCode, chain};
 
-use crate::{chain, fault_of};
+use crate::fault_of;
 
 /// Why a read returns no records.
 #[derive(Debug, thiserror::Error)]

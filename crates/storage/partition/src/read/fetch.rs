@@ -48,6 +48,12 @@ pub struct FetchedData {
 }
 
 impl FetchedData {
+    /// The bytes of the records.
+    #[inline]
+    pub fn size(&self) -> usize {
+        self.records.iter().map(Bytes::len).sum()
+    }
+
     /// Leaves the records to a later fetch.
     pub fn omit_records(&mut self) {
         self.records.clear();

@@ -156,3 +156,20 @@ fn the_batches_behind_damage_are_kept_until_they_are_discarded() {
     entry.discard(&RealDisk, path).unwrap();
     assert_eq!(list(&RealDisk, path).unwrap(), []);
 }
+
+#[test]
+fn a_stray_keeps_its_unsynced_records_after_a_power_cut() {
+    let disk = SimDisk::new();
+    let Stage { data, mut log } = Stage::simulated(&disk).filled();
+    log.append(&[plain(6)], Timestamp(1)).unwrap();
+    let partition = NamedPartition {
+        id: PARTITION,
+        name: "a.b-0".into(),
+    };
+    data.retire(&partition, Some(log), klamm_hosting::Disposal::Stray);
+    disk.crash(&mut |_| 0);
+    assert_eq!(
+        list(&disk, Path::new("/")).unwrap()[0].size_bytes(),
+        7 * plain(0).size() as u64
+    );
+}

@@ -15,7 +15,7 @@ use std::thread;
 
 use anyhow::{Context, bail, ensure};
 use rustix::fs::OFlags;
-use rustix::ioctl::{Opcode, Setter, ioctl, opcode};
+use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 
 /// Holds the namespace that the program came from. Not named `KLAMM_…`, since a node would read that as a setting.
@@ -205,6 +205,6 @@ fn open(name: &str) -> anyhow::Result<File> {
     request.name[..name.len()].copy_from_slice(name.as_bytes());
     // SAFETY: TUNSETIFF reads (and writes back) a `struct ifreq` of 40 bytes, which `InterfaceRequest` is laid out as.
     #[allow(unsafe_code)]
-    unsafe { ioctl(&tun, Setter::<TUNSETIFF, _>::new(request)) }.context("creating a TUN device")?;
+    unsafe { ioctl(&tun, Updater::<TUNSETIFF, _>::new(&mut request)) }.context("creating a TUN device")?;
     Ok(tun)
 }

@@ -69,7 +69,7 @@ fn is_possible() -> bool {
         return true;
     }
     assert!(std::env::var_os("CI").is_none(), "a disk needs root and /dev/fuse");
-    println!("skipped: a disk needs root and /dev/fuse");
+    klamm_tests::skip("a disk needs root and /dev/fuse");
     false
 }
 

@@ -47,7 +47,7 @@ async fn a_server_keeps_what_it_acknowledged_through_losses_of_power() {
         return;
     }
     let Some(program) = program() else {
-        println!("skipped: no klamm; FAULTS_PROGRAM may name one");
+        klamm_tests::skip("no klamm; FAULTS_PROGRAM may name one");
         return;
     };
     let folder = tempfile::tempdir().unwrap();

@@ -1,64 +1,93 @@
-//! Compacts the logs of a compacted partition, and checks that no deleted record returns.
+//! Compacts the logs of a compacted partition.
 
-use klamm_invariants::{Broken, no_false_alarm};
-use klamm_log::{CompactionRules, Exchanged, Log, ReadError};
-use klamm_partition::{expired_tombstones, fault_of, start_compaction, store_recopy_offset};
+use klamm_invariants::no_false_alarm;
+use klamm_log::{CompactedTo, CompactionJob, CompactionRules, ReadError};
+use klamm_partition::worker::{CompactionStep, store_recopy_offset};
 use klamm_replication::{Event, Now};
 use klamm_types::{Offset, Timestamp};
 
-use super::disks::read_batches;
 use super::hosted::{Here, Hosted};
-use crate::world::World;
+use crate::plan::{MS, Time};
+use crate::world::{AtReplica, World};
 
 /// Compaction's clock is a day behind the records' timestamps. Markers therefore expire within a run, but the last
 /// batches of a producer do not.
 const CLOCK_BEHIND_MS: i64 = 86_400_000;
 
 impl World {
-    /// Takes one step, or several if compaction is eager.
     pub(super) fn compact(&mut self, here: &mut Here<'_>) {
-        if here.own.held.is_some() {
+        let (own, holds) = (&mut *here.own, &here.host.holds);
+        if own.log.config().compaction.is_none() {
             return;
         }
-        self.compaction_step(here);
-        while self.plan.setup.eager_compaction && here.own.compacted.is_some() && self.rng.per_mille(950) {
-            self.compaction_step(here);
+        // Now and then, a backup is copying the log.
+        match self.storage_rng.per_mille(50) {
+            true => holds.hold(0, &[own.named.id]),
+            false => holds.release_all(0),
+        }
+        // Without drift, so that it is known when a tombstone may go.
+        let now = Now {
+            moment: here.host.moment(self.now),
+            wall: Timestamp(self.true_wall().0 - CLOCK_BEHIND_MS),
+        };
+        let space = || self.compaction_space(here.broker);
+        if let Some(job) = own
+            .compaction
+            .start(own.named.id, (&own.replica, &own.log), holds, now, space)
+        {
+            let at = self.next_compaction_step();
+            self.tell_replica(
+                here.replica_id(),
+                at,
+                AtReplica::Compact(here.own.opened_at, Box::new(job)),
+            );
         }
     }
 
-    /// Compacts a log step by step: a run, then one segment after another.
-    fn compaction_step(&mut self, here: &mut Here<'_>) {
-        let Some(done) = here.own.compacted.take() else {
-            // Without drift, so that it is known when a tombstone may go.
-            let now = Now {
-                moment: here.host.moment(self.now),
-                wall: Timestamp(self.true_wall().0 - CLOCK_BEHIND_MS),
-            };
-            let job = start_compaction(&here.own.replica, &here.own.log, now);
-            match job.map(|job| job.run(&|_| true)) {
-                Some(Ok(done)) => here.own.compacted = Some(done),
-                Some(Err(ReadError::Corrupt(damage))) => {
-                    if !self.files(here.replica_id()).bits_flipped {
-                        let what = format!("compaction finds damage at {}, but no bit was flipped", damage.offset);
-                        self.hold(Err(no_false_alarm(what)));
-                    }
-                    self.feed(here, Event::DamageFound { from: damage.offset });
-                }
-                // The log stays as it was.
-                Some(Err(_)) | None => {}
-            }
-            return;
-        };
-        match here.own.log.exchange_compacted(done) {
-            Ok(Exchanged::Partly(rest)) => {
-                here.own.compacted = Some(rest);
-                // Compares the whole log with what is committed.
-                here.own.checked = here.own.log.log_start_offset();
-            }
-            Ok(Exchanged::Wholly(outcome)) => self.counts.compacted_segments += outcome.segments as u64,
-            Err(error) => self.feed(here, Event::DiskFailed(fault_of(&error))),
+    /// A full disk has room for a few batches.
+    fn compaction_space(&self, broker: usize) -> u64 {
+        if self.brokers[broker].is_full { 1_000 } else { u64::MAX }
+    }
+
+    fn next_compaction_step(&mut self) -> Time {
+        let usual = if self.plan.setup.eager_compaction { 200 } else { 10 * MS };
+        self.now + self.storage_rng.delay(usual, 40 * MS)
+    }
+
+    pub(super) fn run_compaction(&mut self, here: &Here<'_>, job: CompactionJob) {
+        let result = job.within(self.compaction_space(here.broker)).run(&|_| true);
+        if let Err(ReadError::Corrupt(damage)) = &result
+            && !self.files(here.replica_id()).bits_flipped
+        {
+            let what = format!("compaction finds damage at {}, but no bit was flipped", damage.offset);
+            self.hold(Err(no_false_alarm(what)));
         }
-        if let Some(event) = expired_tombstones(&mut here.own.log) {
+        self.return_compaction(here, result);
+    }
+
+    fn return_compaction(&mut self, here: &Here<'_>, result: Result<CompactedTo, ReadError>) {
+        let at = self.next_compaction_step();
+        self.tell_replica(
+            here.replica_id(),
+            at,
+            AtReplica::Compacted(here.own.opened_at, Box::new(result)),
+        );
+    }
+
+    pub(super) fn finish_compaction(&mut self, here: &mut Here<'_>, result: Result<CompactedTo, ReadError>) {
+        let (own, now) = (&mut *here.own, here.host.moment(self.now));
+        let space = || self.compaction_space(here.broker);
+        let (step, event) = own.compaction.finish(&own.named.name, &mut own.log, result, now, space);
+        match step {
+            CompactionStep::Partly(rest) => {
+                // Compares the whole log with what is committed.
+                own.checked = own.log.log_start_offset();
+                self.return_compaction(here, Ok(rest));
+            }
+            CompactionStep::Done(outcome) => self.counts.compacted_segments += outcome.segments as u64,
+            CompactionStep::Cancelled | CompactionStep::Failed => {}
+        }
+        if let Some(event) = event {
             self.feed(here, event);
         }
     }
@@ -73,27 +102,6 @@ impl World {
             keys_bytes_max: 1 << 20,
             ..CompactionRules::default()
         })
-    }
-
-    /// Checks that a log has no record whose tombstone or marker it lacks. Other checks report an unreadable log.
-    pub fn check_deletions(&self, partition: usize, log: &Log) -> Result<(), Broken> {
-        let ledger = &self.ledgers[partition];
-        let Some(records) = ledger
-            .records
-            .as_ref()
-            .filter(|_| !self.has_lost_by_permission(partition))
-        else {
-            return Ok(());
-        };
-        let (start, end) = (log.log_start_offset(), log.log_end_offset().min(ledger.committed_end()));
-        let (mut batches, mut next) = (Vec::new(), start);
-        while let Ok(more) = read_batches(log, next, 1 << 16, end)
-            && let Some(last) = more.last()
-        {
-            next = last.next_offset();
-            batches.extend(more);
-        }
-        records.check_deletions(&batches, start..next)
     }
 }
 

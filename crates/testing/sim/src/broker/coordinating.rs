@@ -449,7 +449,11 @@ impl World {
             return;
         }
         let delay = self.rng.delay(200, 10 * MS);
-        let answer = Box::new(MemberAnswer { result, is_current });
+        let answer = Box::new(MemberAnswer {
+            result,
+            is_current,
+            log_epoch: here.own.log_epoch,
+        });
         let heard = match caller {
             GroupCaller::Share(caller) => return self.answer_share_caller(here.broker, caller, answer.result),
             GroupCaller::Member { member, attempt } => SimEvent::MemberHears {

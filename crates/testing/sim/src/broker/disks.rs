@@ -5,9 +5,9 @@ use std::fmt;
 use klamm_invariants::core_orderings;
 use klamm_log::{AppendError, Log, LogConfig, Read, ReadError};
 use klamm_partition::set_aside::Protection;
-use klamm_partition::{Cut, Marks, fault_of};
+use klamm_partition::{Cut, CutError, Marks, fault_of};
 use klamm_record::{AbortedTransaction, Batch, CheckRules};
-use klamm_replication::{AppendId, Event};
+use klamm_replication::{AppendId, Event, Role};
 use klamm_types::{LogStartOffset, Offset};
 
 use super::hosted::{Here, Process};
@@ -22,8 +22,13 @@ impl World {
         append: AppendId,
         added: (&[Batch], &[AbortedTransaction]),
     ) -> Event {
-        // After a permitted loss nobody knows which batches of a compacted partition are still whole.
-        let is_known = !self.ledgers[here.partition].is_compacted() || !self.has_lost_by_permission(here.partition);
+        let ledger = &mut self.ledgers[here.partition];
+        let is_leader = matches!(here.own.replica.role(), Role::Leader { .. });
+        if is_leader {
+            ledger.lineage.add(here.own.last_epoch(), added.0);
+        }
+        // A leader from before a loss may have compacted batches that the ledger lacks.
+        let is_known = is_leader || !ledger.is_compacted() || ledger.knows(here.own.replica.leader_epoch());
         for batch in added.0.iter().filter(|_| is_known) {
             let given = self.ledgers[here.partition].given(batch);
             self.hold(given);
@@ -34,8 +39,8 @@ impl World {
         here.own.log.set_deferring(may_defer);
         let appended = klamm_partition::append(&mut here.own.log, added, wall, |_| self.run_out_of_room(broker));
         self.files(here.replica_id()).written = here.own.log.log_end_offset();
-        if self.plan.setup.eager_compaction && added.0.iter().any(Batch::is_filler) {
-            let deleted = self.check_deletions(here.partition, &here.own.log);
+        if self.plan.setup.eager_compaction && added.0.iter().any(Batch::is_filler) && self.checks().is_current(here) {
+            let deleted = self.checks().check_deletions(here.partition, &here.own.log);
             self.hold(deleted.map_err(|broken| broken.at(here.replica_id())));
         }
         match appended {
@@ -52,16 +57,16 @@ impl World {
         }
     }
 
-    pub(super) fn cut_done(&mut self, here: &mut Here<'_>, cut: Cut) {
+    pub(super) fn cut(&mut self, here: &mut Here<'_>, cut: Cut) -> Result<Vec<Event>, CutError> {
         let (replica_id, wall) = (here.replica_id(), self.wall(here.broker));
         let clean_since = self.brokers[here.broker].image.clean_since(here.own.named.id);
         let protection = Protection::of(&here.own.replica, clean_since, 0);
         let (data, old_end) = (&here.own.data, here.own.log.log_end_offset());
         let events = data.cut(&here.own.named, &mut here.own.log, cut.clone(), protection, wall);
-        if events.as_ref().is_err_and(klamm_partition::CutError::is_postponed) {
-            let retry = AtReplica::CutDone(here.own.opened_at, Box::new(cut));
-            return self.tell_replica(replica_id, self.now + 100 * MS, retry);
+        if events.as_ref().is_err_and(CutError::is_postponed) {
+            return events;
         }
+        self.counts.truncations += u64::from(cut.offset() < old_end);
         let kept = match cut {
             Cut::To(to) => to,
             Cut::RestartAt(at, _) => {
@@ -79,22 +84,15 @@ impl World {
             // The log is replaced, and its new first batch may begin below the old log start.
             self.files(replica_id).expired_below = Offset(0);
         }
-        here.own.is_cutting = false;
         let files = self.files(replica_id);
         files.written = here.own.log.log_end_offset();
         files.flushed = files.flushed.min(kept).min(here.own.log.log_end_offset());
-        let events = events.unwrap_or_else(|error| {
-            let fault = fault_of(&error);
-            let error = klamm_partition::chain(&error);
+        events.inspect_err(|error| {
             self.say(
                 format_args!("{replica_id}"),
-                format_args!("fails to cut its log: {error}"),
-            );
-            vec![Event::DiskFailed(fault)]
-        });
-        for event in events {
-            self.feed(here, event);
-        }
+                format_args!("fails to cut its log: {}", klamm_types::chain(error)),
+            )
+        })
     }
 
     pub(super) fn store_log_start(&mut self, here: &mut Here<'_>, log_start: LogStartOffset) {
@@ -126,6 +124,10 @@ impl World {
 
     pub(super) fn checkpoint(&mut self, broker: usize, process: &mut Process) {
         self.for_each_replica(broker, process, |world, here| {
+            world.tick_uploader(here);
+            if !here.has_log() {
+                return;
+            }
             if let Some(marks) = Marks::of(&here.own.replica, &here.own.log) {
                 here.own.data.checkpoints.update(here.own.named.id, marks);
             }
@@ -137,7 +139,6 @@ impl World {
             }
             world.compact(here);
             world.schedule_retention(here);
-            world.tick_uploader(here);
         });
         self.sync_overdue(broker, process);
         // The disk may have space again for incoming moves.
@@ -192,7 +193,7 @@ impl fmt::Display for ReadProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ReadProblem::Damaged(from) => write!(f, "the log is damaged from offset {from} on"),
-            ReadProblem::Failed(error) => f.write_str(&klamm_partition::chain(error)),
+            ReadProblem::Failed(error) => f.write_str(&klamm_types::chain(error)),
         }
     }
 }

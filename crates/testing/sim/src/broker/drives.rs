@@ -93,6 +93,7 @@ impl World {
                 }
             }
             process.hosted.remove(&partition);
+            self.resume_commands(ReplicaId { broker, partition }, process);
         }
         self.report_offline(broker, process);
     }

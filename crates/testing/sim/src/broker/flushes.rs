@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use klamm_hosting::syncs::{FlushOrder, Limits};
 use klamm_log::{Journal, Log};
+use klamm_partition::worker::Waiting;
 use klamm_partition::{DiskJob, FlushTask, Flusher, Logs, UsableJournal};
 use klamm_replication::{FlushId, Lane};
 use klamm_types::TopicPartition;
 
 use super::hosted::{Here, Hosted, Process, ReplicaId};
+use super::worker::Command;
 use crate::plan::MS;
 use crate::world::{AtProcess, World};
 
@@ -25,23 +27,37 @@ const JOURNAL_BYTES: u64 = 32 << 10;
 const SALT: u32 = 1;
 
 /// The logs of a process on one disk.
-struct ProcessLogs<'a>(&'a mut BTreeMap<usize, Hosted>, usize);
+struct ProcessLogs<'a> {
+    hosted: &'a mut BTreeMap<usize, Hosted>,
+    waiting: &'a BTreeMap<usize, Waiting<Command>>,
+    drive: usize,
+}
+
+impl ProcessLogs<'_> {
+    fn number_of(&self, id: TopicPartition) -> Option<usize> {
+        let found = self
+            .hosted
+            .iter()
+            .find(|(_, own)| (own.named.id, own.drive) == (id, self.drive));
+        found.map(|(&number, _)| number)
+    }
+
+    fn ready(&self, id: TopicPartition) -> Option<usize> {
+        self.number_of(id).filter(|number| !self.waiting.contains_key(number))
+    }
+}
 
 impl Logs for ProcessLogs<'_> {
     fn is_hosted(&self, partition: TopicPartition) -> bool {
-        self.0
-            .values()
-            .any(|own| (own.named.id, own.drive) == (partition, self.1))
+        self.number_of(partition).is_some()
     }
 
     fn log(&self, partition: TopicPartition) -> Option<&Log> {
-        let own = self.0.values().find(|own| own.named.id == partition)?;
-        (own.drive == self.1 && own.has_log()).then_some(&own.log)
+        Some(&self.hosted.get(&self.ready(partition)?)?.log)
     }
 
     fn log_mut(&mut self, partition: TopicPartition) -> Option<&mut Log> {
-        let own = self.0.values_mut().find(|own| own.named.id == partition)?;
-        (own.drive == self.1 && own.has_log()).then_some(&mut own.log)
+        Some(&mut self.hosted.get_mut(&self.ready(partition)?)?.log)
     }
 }
 
@@ -49,7 +65,8 @@ impl Process {
     /// `None` if the directory is offline.
     fn flusher(&mut self, drive: usize) -> Option<(&mut Flusher, ProcessLogs<'_>)> {
         let directory = self.host.directories.get_mut(&drive)?;
-        Some((&mut directory.flusher, ProcessLogs(&mut self.hosted, drive)))
+        let (hosted, waiting) = (&mut self.hosted, &self.host.waiting);
+        Some((&mut directory.flusher, ProcessLogs { hosted, waiting, drive }))
     }
 }
 

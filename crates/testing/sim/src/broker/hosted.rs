@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_hosting::{NamedPartition, Order, Roster, Throttles};
-use klamm_log::{CompactedTo, Log};
+use klamm_log::Log;
+use klamm_partition::worker::{Backlog, Compaction, CompactionHolds, Cuts, Turns, Waiting, WaitingFetches};
 use klamm_partition::{DataDir, Opened, Reader, RecoveredReplica};
 use klamm_replication::{
     AlterAttempt, Event, Judge, Limits, Looks, OpenedLog, PartitionView, Replica, RequestId, SubscriptionNumber,
@@ -16,8 +17,9 @@ use klamm_types::{BrokerEpoch, Incarnation, LeaderEpoch, Moment, NodeId, Offset,
 
 use super::coordinating::Coordinating;
 use super::drives::Directory;
+use super::fetching::Fetcher;
 use super::moving::Moving;
-use super::serving::Fetch;
+use super::worker::Command;
 use crate::mirror::Copying;
 use crate::plan::Time;
 use crate::shares::Leading;
@@ -44,7 +46,6 @@ pub enum Asked {
         client: usize,
         attempt: u64,
     },
-    Fetch(Fetch),
     Deletion,
     Mirror {
         attempt: u64,
@@ -105,8 +106,14 @@ pub struct Host {
     pub throttles: Throttles,
     /// When the timer of the throttles fires.
     pub grant_at: Option<Time>,
-    /// The partitions whose logs are being created, each with the orders that wait for its log, and their disks.
-    pub creating: BTreeMap<usize, Vec<(usize, Order)>>,
+    /// The partitions whose directories are being renamed, each with the orders that wait for that, and their disks.
+    pub renaming: BTreeMap<usize, Vec<(usize, Order)>>,
+    /// The partitions whose logs are being created, cut or recovered, or stand still at the end of a move.
+    pub waiting: BTreeMap<usize, Waiting<Command>>,
+    pub turns: Turns,
+    pub fetches: WaitingFetches<Fetcher>,
+    pub holds: CompactionHolds,
+    pub round_at: Option<Time>,
 }
 
 /// How often the worker is checked.
@@ -124,16 +131,18 @@ pub struct Hosted {
     pub drive: usize,
     pub data: Arc<DataDir>,
     pub log: Log,
-    pub is_cutting: bool,
+    /// The newest epoch in which this replica has led, or in which a leader has accepted its log.
+    pub log_epoch: LeaderEpoch,
+    pub cuts: Cuts,
+    pub backlog: Backlog<Event>,
     pub stores_log_start: bool,
     pub moving: Option<Box<Moving>>,
-    /// The events that wait while the replica stands still for its move.
-    pub held: Option<Vec<Event>>,
+    /// The replica waits for the end of its move.
+    pub stands_still: bool,
     pub replica: Replica,
     /// The last view that was passed to the replica.
     pub view: Option<PartitionView>,
-    /// Compacted segments that have not replaced the old ones yet.
-    pub compacted: Option<CompactedTo>,
+    pub compaction: Compaction,
     pub requests: BTreeMap<RequestId, Asked>,
     pub requests_count: u64,
     pub alter: Option<AlterAttempt>,
@@ -167,6 +176,10 @@ pub struct Here<'a> {
 }
 
 impl Here<'_> {
+    pub fn has_log(&self) -> bool {
+        !self.host.waiting.contains_key(&self.partition)
+    }
+
     pub fn replica_id(&self) -> ReplicaId {
         ReplicaId {
             broker: self.broker,
@@ -194,6 +207,19 @@ impl Process {
 const MILLION: i64 = 1_000_000;
 
 impl Host {
+    /// The newest connection of a follower on which a subscription may have arrived.
+    pub fn connection_of(
+        &self,
+        partition: usize,
+        follower: NodeId,
+        subscription: SubscriptionNumber,
+    ) -> Option<ConnectionId> {
+        let found = self.serving.iter().rfind(|(_, served)| {
+            served.follower == follower && served.subscriptions.get(&partition) >= Some(&subscription)
+        });
+        found.map(|(&connection, _)| connection)
+    }
+
     pub fn moment(&self, now: Time) -> Moment {
         Moment(now.saturating_add_signed(now as i64 * self.drift / MILLION) + self.clock_offset)
     }
@@ -214,18 +240,20 @@ impl Hosted {
         now: Moment,
     ) -> Hosted {
         Hosted {
+            backlog: Backlog::new(named.id),
             named,
             opened_at: now,
             drive,
             data,
             log,
-            is_cutting: false,
+            log_epoch: LeaderEpoch::NONE,
+            cuts: Cuts::default(),
             stores_log_start: false,
             moving: None,
-            held: None,
+            stands_still: false,
             replica: Replica::open(node, broker_epoch, limits(), state).with_ids_from(now),
             view: None,
-            compacted: None,
+            compaction: Compaction::Resting,
             requests: BTreeMap::new(),
             requests_count: 0,
             alter: None,
@@ -240,9 +268,9 @@ impl Hosted {
         }
     }
 
-    /// A broker's worker does not have the log during a cut, or at the end of a move.
-    pub fn has_log(&self) -> bool {
-        !self.is_cutting && self.held.is_none()
+    /// The leader epoch of the last batch, even if only the bucket has that batch.
+    pub fn last_epoch(&self) -> Option<LeaderEpoch> {
+        self.log.epochs_with_tier().latest()
     }
 
     /// The first offset that clients may read. Without a tier, the invariants take it from the log itself.

@@ -10,11 +10,12 @@ use klamm_invariants::{Broken, Invariant, core_orderings, no_false_alarm};
 use klamm_log::Log;
 use klamm_log::disk::sim::PageCache;
 use klamm_log::disk::sim::{Effect, Fault, Operation};
-use klamm_partition::{DataDir, JournalLayout, LastStop, Opened, Recovery, chain, fault_of};
+use klamm_partition::{DataDir, JournalLayout, LastStop, Opened, Recovery, fault_of};
 use klamm_replication::{Event, IoFault, PartitionView};
-use klamm_types::Offset;
+use klamm_types::{Offset, chain};
 
 use super::hosted::{Here, Host, Hosted, Process, ReplicaId};
+use super::worker::Command;
 use super::{Broker, DiskState};
 use crate::plan::MS;
 use crate::world::{AtProcess, World};
@@ -81,7 +82,7 @@ impl World {
     /// Creates the replicas that a broker has when the run begins.
     pub fn create_first_replicas(&self, broker: usize) -> Result<(), Box<dyn Error>> {
         for partition in self.assigned_to(broker) {
-            let drive = self.assigned_drive(ReplicaId { broker, partition });
+            let drive = self.brokers[broker].assigned_drive(&self.controller, partition);
             let data = self.brokers[broker].drives[drive.unwrap_or(0)].open()?.data;
             let named = self.controller.partition(partition).named();
             data.create(&named, self.log_config(partition), self.wall(broker))?;
@@ -241,11 +242,17 @@ impl World {
         }
     }
 
-    fn carry_out(&mut self, (broker, drive): (usize, usize), process: &mut Process, order: Order) {
+    pub(super) fn carry_out(&mut self, (broker, drive): (usize, usize), process: &mut Process, order: Order) {
         let partition = self.controller.number_of(order.partition());
         let replica_id = ReplicaId { broker, partition };
-        if let Some(waiting) = process.host.creating.get_mut(&partition) {
+        if let Some(waiting) = process.host.renaming.get_mut(&partition) {
             return waiting.push((drive, order));
+        }
+        // Only these orders can end a move's standstill.
+        let stands_still = process.hosted.get(&partition).is_some_and(|own| own.stands_still);
+        let ends_move = stands_still && matches!(order, Order::Place(..) | Order::Release(..));
+        if let Some(waiting) = process.host.waiting.get_mut(&partition).filter(|_| !ends_move) {
+            return waiting.push_back(Command::Order(drive, order));
         }
         let job = match order {
             Order::Update(_, view) => {
@@ -269,14 +276,14 @@ impl World {
                 return self.start_retiring(broker, &mut process.host, retiring);
             }
             Order::Host(named, view) => {
-                let first = (drive, Order::Update(named.id, view));
-                process.host.creating.insert(partition, vec![first]);
+                let first = Command::Order(drive, Order::Update(named.id, view));
+                process.host.waiting.insert(partition, [first].into());
                 AtProcess::Create(drive, named)
             }
             // After a move, the roster orders the rename again.
             Order::Rename(_) if process.hosted.get(&partition).is_some_and(|own| own.drive != drive) => return,
             Order::Rename(named) => {
-                process.host.creating.insert(partition, Vec::new());
+                process.host.renaming.insert(partition, Vec::new());
                 AtProcess::Rename(drive, named)
             }
         };
@@ -285,12 +292,10 @@ impl World {
     }
 
     pub(super) fn update_view(&mut self, here: &mut Here<'_>, mut view: Arc<PartitionView>) {
-        if here.own.held.is_none() {
-            Arc::make_mut(&mut view).settings.lag_time_max = self.plan.setup.lag_time_max;
-            let config = klamm_partition::log_config_for(self.topic_config(here), view.access);
-            here.own.log.set_config(config);
-            here.own.view = Some((*view).clone());
-        }
+        Arc::make_mut(&mut view).settings.lag_time_max = self.plan.setup.lag_time_max;
+        let config = klamm_partition::log_config_for(self.topic_config(here), view.access);
+        here.own.log.set_config(config);
+        here.own.view = Some((*view).clone());
         self.feed(here, Event::MetadataChanged(view));
     }
 
@@ -318,6 +323,8 @@ impl World {
         let replica_id = ReplicaId { broker, partition };
         if let Some(mut here) = process.here(replica_id) {
             self.discard_copy(&mut here);
+            here.host.fetches.wake_all(&mut here.own.replica);
+            here.host.waiting.remove(&partition);
         }
         if let Some(directory) = process.host.directories.get_mut(&drive) {
             directory.flusher.forget(named.id);
@@ -327,8 +334,7 @@ impl World {
         // A replica that was removed and added again in one image may belong on another disk.
         let stays = process.host.roster.directory_of(named.id).is_some();
         self.counts.spare_logs += u64::from(stays && disposal == Disposal::Stray);
-        let files = self.files(replica_id);
-        files.end_before_release = files.end_before_release.max(files.written);
+        self.files(replica_id).note_release();
         let log = process.hosted.remove(&partition).map(|own| own.log);
         let retiring = Retiring {
             is_spare: false,
@@ -370,13 +376,7 @@ impl World {
             }
             self.begin_replica(place, process, named, opened);
         }
-        self.carry_out_waiting(replica_id, process);
-    }
-
-    fn carry_out_waiting(&mut self, replica_id: ReplicaId, process: &mut Process) {
-        for (drive, order) in process.host.creating.remove(&replica_id.partition).unwrap_or_default() {
-            self.carry_out((replica_id.broker, drive), process, order);
-        }
+        self.resume_commands(replica_id, process);
     }
 
     pub(super) fn rename_replica(&mut self, place: (usize, usize), process: &mut Process, named: &NamedPartition) {
@@ -391,7 +391,9 @@ impl World {
             let orders = process.host.roster.renamed(directory, named.id, outcome);
             self.carry_out_all(broker, process, orders);
         }
-        self.carry_out_waiting(ReplicaId { broker, partition }, process);
+        for (drive, order) in process.host.renaming.remove(&partition).unwrap_or_default() {
+            self.carry_out((broker, drive), process, order);
+        }
     }
 
     pub(super) fn retire_replica(&mut self, broker: usize, process: &mut Process, retiring: Retiring) {
@@ -401,10 +403,14 @@ impl World {
         let partition = self.controller.number_of(named.id);
         let replica_id = ReplicaId { broker, partition };
         let successor = process.hosted.get(&partition).map(|own| own.drive);
+        // A move has ended on a disk that has failed since. The fault has taken the copy, and the original is outdated.
+        let assigned = self.brokers[broker].assigned_drive(&self.controller, partition);
+        let has_lost_copy =
+            disposal == Disposal::Stray && assigned.is_some_and(|drive| self.brokers[broker].drives[drive].has_failed);
         let kept = match successor == Some(drive) {
             true => Err(core_orderings("a new replica already uses the directory")),
-            false if retiring.is_spare => Ok(()),
-            false => self.check_other_copies(replica_id),
+            false if retiring.is_spare || has_lost_copy => Ok(()),
+            false => self.checks().check_other_copies(replica_id),
         };
         self.hold(kept.map_err(|broken| broken.at(format!("deleting {replica_id}"))));
         let disk = self.brokers[broker].drives[drive].disk.clone();
@@ -427,6 +433,7 @@ impl World {
             self.files(replica_id).rename_failed = true;
         } else if !retiring.is_spare && successor.is_none() {
             let files = self.files(replica_id);
+            files.note_release();
             (files.flushed, files.written) = (Offset(0), Offset(0));
         }
         self.counts.released_replicas += u64::from(!retiring.is_spare);

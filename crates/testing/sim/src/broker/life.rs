@@ -7,11 +7,13 @@ use klamm_hosting::{Roster, Throttles};
 use klamm_invariants::core_orderings;
 use klamm_metadata_records::requests::LastRun;
 use klamm_partition::LastStop;
+use klamm_partition::worker::Turns;
 use klamm_replication::Judge;
 use klamm_tiering::read::Cache;
 use klamm_types::{BrokerEpoch, Incarnation, Moment};
 
 use super::hosted::{Host, LOOKS, Process};
+use super::worker::BACKLOG_LIMITS;
 use super::{DiskState, Files, Hangs};
 use crate::plan::{MS, Time};
 use crate::world::{AtProcess, ConnectionId, Side, SimEvent, World};
@@ -60,7 +62,7 @@ impl World {
             Err(error) if self.brokers[index].explains(&*error) => {
                 self.crash_for_a_while(index, End::Killed, 20 * MS);
             }
-            Err(error) => self.hold(Err(core_orderings(klamm_partition::chain(&*error)))),
+            Err(error) => self.hold(Err(core_orderings(klamm_types::chain(&*error)))),
         }
     }
 
@@ -101,7 +103,12 @@ impl World {
             cache: Cache::new(CACHE_BYTES[index % CACHE_BYTES.len()]),
             throttles: Throttles::default(),
             grant_at: None,
-            creating: BTreeMap::new(),
+            renaming: BTreeMap::new(),
+            waiting: BTreeMap::new(),
+            turns: Turns::new(BACKLOG_LIMITS),
+            fetches: Default::default(),
+            holds: Default::default(),
+            round_at: None,
         };
         let mut process = Process {
             host,

@@ -46,7 +46,6 @@ impl World {
             replica.damage.is_some() || host.found.contains_key(&(*drive, replica.partition))
         });
         host.recovered.extend(earlier);
-        // A connection carries the broker epoch with which it was opened.
         self.break_connections(index, None);
         self.tell_process(index, self.now, AtProcess::RegisterAgain);
     }

@@ -1,12 +1,14 @@
 //! A simulated broker, with the state that survives a crash. The state of its process is in `hosted`; `life` starts,
 //! pauses and ends the process, `process` delivers events to it, and `shell` and `outbound` perform the effects of its
-//! replicas. `hosting`, `moving` and `flushes` drive the broker's own code in `klamm-hosting` and `klamm-partition`.
+//! replicas. `worker`, `fetching`, `compaction`, `hosting`, `moving` and `flushes` drive the broker's own code in
+//! `klamm-hosting` and `klamm-partition`.
 
 mod compaction;
 mod coordinating;
 mod describe;
 mod disks;
 mod drives;
+mod fetching;
 mod flushes;
 mod hosted;
 mod hosting;
@@ -23,26 +25,28 @@ mod shell;
 mod shutdown;
 mod streams;
 mod throttling;
-mod watch;
+mod worker;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use klamm_metadata::Image;
 use klamm_metadata_records::requests::LastRun;
-use klamm_types::{BrokerEpoch, Incarnation, NodeId, Offset};
+use klamm_types::{BrokerEpoch, Incarnation, NodeId, Offset, Timestamp};
 
-pub use disks::read_batches;
+pub use disks::{ReadProblem, read_batches};
 pub use drives::Drive;
+pub use fetching::{Fetch, RunningFetch};
 pub use hosted::{Asked, Here, Host, Hosted, Process, ReplicaId};
 pub use hosting::Retiring;
 pub use life::End;
 pub use moving::MoveJob;
 pub use requests::UNANSWERED;
-pub use serving::{FETCH_BYTES, Fetch, batches_of};
+pub use retention::retention_of;
+pub use serving::{FETCH_BYTES, batches_of};
 
-use crate::metadata::{Registration, ReportedDrive};
+use crate::metadata::{Metadata, Registration, ReportedDrive};
 use crate::plan::Time;
-use crate::world::{AtProcess, SimEvent, Whose};
+use crate::world::{AtProcess, SimEvent, Whose, wall_at};
 
 /// The state of a broker that doesn't depend on whether its process runs.
 #[derive(Debug)]
@@ -127,12 +131,24 @@ pub struct Files {
 }
 
 impl Files {
+    pub fn note_release(&mut self) {
+        self.end_before_release = self.end_before_release.max(self.written);
+    }
+
     pub fn note_loss(&mut self) {
         self.end_before_loss = self.end_before_loss.max(self.written);
     }
 }
 
+pub fn index_of(brokers: &[Broker], node: NodeId) -> Option<usize> {
+    brokers.iter().position(|broker| broker.node == node)
+}
+
 impl Broker {
+    pub fn wall(&self, now: Time) -> Timestamp {
+        Timestamp(wall_at(now).0 + self.wall_offset)
+    }
+
     pub fn new(node: NodeId, disks: usize, random: u128) -> Broker {
         Broker {
             node,
@@ -159,6 +175,11 @@ impl Broker {
             is_gone: false,
             awaits_interruption: false,
         }
+    }
+
+    /// The disk that the newest metadata name for a replica.
+    pub fn assigned_drive(&self, metadata: &Metadata, partition: usize) -> Option<usize> {
+        self.drive_of(metadata.state(partition)?.directory_of(self.node)?)
     }
 
     /// Whether it handles events: its process is not paused, and its worker doesn't wait for the disk.

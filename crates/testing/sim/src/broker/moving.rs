@@ -4,15 +4,17 @@ use klamm_hosting::directory_move::{Effect, Event, Outlook};
 use klamm_hosting::{DirectoryMove, Disposal, Placement};
 use klamm_invariants::{Broken, Invariant, core_orderings};
 use klamm_log::{Log, LogSnapshot};
-use klamm_partition::{FutureReplica, HeldLog, chain};
+use klamm_partition::worker::{Compaction, Waiting};
+use klamm_partition::{FutureReplica, HeldLog};
 use klamm_replication::{Lane, Role};
+use klamm_types::chain;
 
 use super::hosted::{Here, Process, ReplicaId};
 use super::hosting::Retiring;
 use crate::metadata::commit_directory;
 use crate::plan::{MS, Time};
 use crate::weather::Ambush;
-use crate::world::{AtProcess, SimEvent, World};
+use crate::world::{AtProcess, AtReplica, SimEvent, World};
 
 /// The core sees sizes that are this many times larger and waits that are this many times longer, so that a small
 /// log needs several pieces, and a wait fits into a run.
@@ -100,9 +102,10 @@ impl World {
     }
 
     fn outlook(&self, here: &mut Here<'_>) -> Option<Outlook> {
+        let has_log = here.has_log();
         let (broker, own) = (&self.brokers[here.broker], &mut *here.own);
         let is_intact = own.log.failure().is_none() && !own.replica.is_damaged() && own.replica.role() != Role::Stopped;
-        let is_usable = is_intact && own.has_log();
+        let is_usable = is_intact && has_log;
         let moving = own.moving.as_mut().filter(|_| is_usable)?;
         let target = here.host.data(moving.target)?;
         if moving.future.is_none() {
@@ -115,7 +118,9 @@ impl World {
             missing_bytes: moving.future.as_ref()?.backlog(&own.log.snapshot()).missing_bytes * SCALE,
             free_bytes: if broker.is_full { 0 } else { u64::MAX },
             bytes_per_second: Some(rate.map_or(RATE_MAX, |rate| rate.min(RATE_MAX))),
-            is_quiet: own.compacted.is_none() && !own.stores_log_start,
+            is_quiet: own.compaction != Compaction::UnderWay
+                && own.cuts.unfinished().is_none()
+                && !own.stores_log_start,
         })
     }
 
@@ -130,12 +135,17 @@ impl World {
             format_args!("{replica_id}"),
             format_args!("move <- {event:?} -> {effects:?}"),
         );
+        let resumes = effects.contains(&Effect::Resume);
         for effect in effects {
             match process.here(replica_id) {
                 Some(_) if effect == Effect::Switch => self.switch(replica_id, process),
                 Some(mut here) => self.perform_move(&mut here, effect),
                 None => {}
             }
+        }
+        // Last, because the held commands may change the move.
+        if resumes {
+            self.continue_replica(replica_id, process);
         }
     }
 
@@ -148,16 +158,16 @@ impl World {
                 self.schedule_move_job(here, delay, job);
             }
             Effect::Complete => {
-                here.own.held = Some(Vec::new());
+                here.own.stands_still = true;
+                here.host.waiting.insert(here.partition, Waiting::new());
                 let held = HeldLog::of(&here.own.replica, &mut here.own.log).map_err(|error| chain(&error));
                 self.schedule_move_job(here, delay, MoveJob::Complete(held));
             }
             Effect::Commit => self.commit_move(here),
-            Effect::Resume => self.continue_replica(here),
             Effect::Discard => self.discard_copy(here),
             Effect::Pace { .. } => self.schedule_move_job(here, delay, MoveJob::Wait),
             Effect::Wait(time) => self.schedule_move_job(here, time.as_micros() as Time / SCALE, MoveJob::Wait),
-            Effect::Switch => {}
+            Effect::Switch | Effect::Resume => {}
         }
     }
 
@@ -183,18 +193,21 @@ impl World {
     }
 
     /// Hands the replica the events that have waited while it stood still.
-    fn continue_replica(&mut self, here: &mut Here<'_>) {
-        let Some(waiting) = here.own.held.take() else { return };
+    fn continue_replica(&mut self, replica_id: ReplicaId, process: &mut Process) {
+        let Some(here) = &mut process.here(replica_id).filter(|here| here.own.stands_still) else {
+            return;
+        };
+        here.own.stands_still = false;
         // The flusher drops the result of a flush that ends while the log is away.
         if let Some(flush) = here.own.replica.pending_flush() {
             self.request_flush(here, flush, Lane::InSync);
         }
-        for event in waiting {
-            match event {
-                klamm_replication::Event::MetadataChanged(view) => self.update_view(here, view),
-                event => self.feed(here, event),
-            }
-        }
+        self.resume_commands(replica_id, process);
+        self.send_command(
+            replica_id,
+            process,
+            AtReplica::Event(Box::new(klamm_replication::Event::Tick)),
+        );
     }
 
     /// Deletes the copy in the background, and forgets a move that has ended.
@@ -244,7 +257,8 @@ impl World {
                 Ok((drive, log)) => {
                     let original = Retiring::spare(drive, named, Some(log), Disposal::Delete);
                     self.start_retiring(here.broker, here.host, original);
-                    self.continue_replica(&mut here);
+                    here.host.fetches.wake_all(&mut here.own.replica);
+                    self.continue_replica(replica_id, process);
                 }
                 Err(broken) => self.hold(Err(broken.at(replica_id))),
             }

@@ -113,12 +113,7 @@ impl World {
         lane: Lane,
         message: Message,
     ) {
-        // The newest connection of this follower on which the subscription may have arrived.
-        let connection = here.host.serving.iter().rev().find(|(_, served)| {
-            let newest = served.subscriptions.get(&here.partition);
-            served.follower == follower && newest.is_some_and(|newest| *newest >= subscription)
-        });
-        if let Some((&connection, _)) = connection {
+        if let Some(connection) = here.host.connection_of(here.partition, follower, subscription) {
             self.send((connection, here.partition), Side::Follower, lane, message);
         }
     }

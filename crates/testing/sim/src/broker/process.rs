@@ -7,6 +7,7 @@ use klamm_types::BrokerEpoch;
 
 use super::hosted::{Here, Process, ReplicaId};
 use super::life::CHECKPOINT_INTERVAL;
+use super::worker::Command;
 use crate::world::{AtProcess, AtReplica, CONTROLLER, World};
 
 impl World {
@@ -20,11 +21,7 @@ impl World {
             partition,
         };
         match what {
-            AtProcess::Replica(partition, what) => {
-                if let Some(mut here) = process.here(of(partition)) {
-                    self.at_replica(&mut here, what);
-                }
-            }
+            AtProcess::Replica(partition, what) => self.send_command(of(partition), &mut process, what),
             AtProcess::Message {
                 connection,
                 side,
@@ -33,11 +30,8 @@ impl World {
                 message,
                 has_arrived,
             } => {
-                let arrives = has_arrived || !self.network.is_lost(connection, side, lane, self.now);
-                match process.here(of(partition)) {
-                    _ if !arrives => {}
-                    Some(mut here) => self.message(&mut here, (connection, side), *message),
-                    None => self.refuse_unknown(connection, partition, &message),
+                if has_arrived || !self.network.is_lost(connection, side, lane, self.now) {
+                    self.message(of(partition), &mut process, (connection, side), *message);
                 }
             }
             AtProcess::Ended { connection, side } => self.ended(index, &mut process, connection, side),
@@ -56,7 +50,12 @@ impl World {
             AtProcess::DriveFailed(drive) => self.take_offline(index, &mut process, drive),
             AtProcess::Move(partition, number, job) => self.finish_move_job(of(partition), &mut process, number, *job),
             AtProcess::DiscardCopy(drive, future) => self.remove_copy(index, &mut process, drive, *future),
-            AtProcess::Download(download) => self.finish_download(index, &mut process.host, *download),
+            AtProcess::Download(download) => self.finish_download(index, &mut process, *download),
+            AtProcess::Round => self.round(index, &mut process),
+            AtProcess::LogJob(partition, opened_at, job) => {
+                self.run_log_job(of(partition), &mut process, opened_at, *job)
+            }
+            AtProcess::ColdFetch(fetch, cold, opened_at) => self.read_cold(index, &mut process, fetch, cold, opened_at),
             AtProcess::Beat => self.beat(index, &process),
             AtProcess::Look => self.look_at_worker(index, &mut process),
             AtProcess::SessionRefused => self.register_again(index, &mut process),
@@ -78,7 +77,27 @@ impl World {
                 return;
             }
         }
+        self.wake_worker(index, &mut process.host);
         self.brokers[index].process = Some(process);
+    }
+
+    /// Gives a command to a replica, whose log may be away or may not be open yet.
+    pub(super) fn send_command(&mut self, replica_id: ReplicaId, process: &mut Process, what: AtReplica) {
+        if let Some(waiting) = process
+            .host
+            .waiting
+            .get_mut(&replica_id.partition)
+            .filter(|_| what.needs_log())
+        {
+            self.counts.waiting_commands += 1;
+            waiting.push_back(Command::Replica(what));
+        } else if let Some(mut here) = process.here(replica_id) {
+            self.at_replica(&mut here, what);
+        } else if let AtReplica::Event(event) = what
+            && let Event::Subscribe(subscribe) = *event
+        {
+            self.refuse_unknown(&process.host, replica_id.partition, &subscribe);
+        }
     }
 
     fn at_replica(&mut self, here: &mut Here<'_>, what: AtReplica) {
@@ -86,14 +105,13 @@ impl World {
             AtReplica::Event(event) => self.feed(here, *event),
             // A broker ends a replica's disk jobs before it releases the replica.
             AtReplica::LogStartDone(opened_at, _)
-            | AtReplica::CutDone(opened_at, _)
-            | AtReplica::Reopen(opened_at)
-            | AtReplica::ColdFetch(opened_at, _)
+            | AtReplica::Compact(opened_at, _)
+            | AtReplica::Compacted(opened_at, _)
                 if opened_at != here.own.opened_at => {}
             AtReplica::LogStartDone(_, log_start) => self.log_start_done(here, log_start),
-            AtReplica::CutDone(_, cut) => self.cut_done(here, *cut),
-            AtReplica::ColdFetch(_, read) => self.finish_cold_fetch(here, read.0, read.1),
-            AtReplica::Reopen(_) => self.reopen(here),
+            AtReplica::Compact(_, job) => self.run_compaction(here, *job),
+            AtReplica::Compacted(_, result) => self.finish_compaction(here, *result),
+            AtReplica::RetryCut => self.retry_cut(here),
             AtReplica::Retain => self.retain(here),
             AtReplica::ReadDone(wish) => {
                 let event = self.push(here, *wish);
@@ -117,7 +135,7 @@ impl World {
             AtReplica::ShardTicks { run } => self.shard_ticks(here, run),
             AtReplica::ShardLosesPatience { run } => self.shard_loses_patience(here, run),
             AtReplica::ShardAgain { epoch } => self.shard_again(here, epoch),
-            AtReplica::Latest => self.latest(here),
+            AtReplica::Latest => self.checks().latest(here),
             AtReplica::Tick => self.tick(here),
         }
     }
@@ -143,7 +161,10 @@ impl World {
     fn tick(&mut self, here: &mut Here<'_>) {
         if here.own.tick_at.is_some_and(|at| at <= self.now) {
             here.own.tick_at = None;
-            self.feed(here, Event::Tick);
+            // The step after a cut sets the deadline again.
+            if here.has_log() {
+                self.feed(here, Event::Tick);
+            }
         }
     }
 
@@ -160,6 +181,10 @@ impl World {
         }
         process.host.is_registered = true;
         process.host.broker_epoch = epoch;
+        // A connection carries the broker epoch with which it was opened.
+        for &connection in process.host.following.values() {
+            self.break_connection(connection);
+        }
         self.brokers[index].store_epoch(epoch);
         self.say_of(index, format_args!("is registered with epoch {epoch}"));
         let reported = process.host.roster.registered(epoch);

@@ -7,18 +7,10 @@ use klamm_types::BrokerEpoch;
 use super::{Here, Process, ReplicaId};
 use crate::metadata::{report_log, report_stop};
 use crate::plan::MS;
-use crate::world::{AtProcess, AtReplica, World};
+use crate::world::{AtProcess, World};
 
 impl World {
-    pub(super) fn start_reopening(&mut self, here: &mut Here<'_>) {
-        let at = self.now + self.disk_delay(here.broker, MS, 10 * MS);
-        self.tell_replica(here.replica_id(), at, AtReplica::Reopen(here.own.opened_at));
-    }
-
-    pub(super) fn reopen(&mut self, here: &mut Here<'_>) {
-        if !here.own.has_log() {
-            return self.start_reopening(here);
-        }
+    pub(super) fn reopen(&mut self, here: &mut Here<'_>) -> Event {
         let own = &mut *here.own;
         let event = own.data.reopen(
             &own.named,
@@ -34,7 +26,7 @@ impl World {
             let files = self.files(here.replica_id());
             (files.written, files.flushed) = (end, files.flushed.max(end));
         }
-        self.feed(here, event);
+        event
     }
 
     pub(super) fn report_stop(&mut self, replica_id: ReplicaId, epoch: BrokerEpoch, fault: IoFault) {
@@ -69,7 +61,9 @@ impl World {
             .host
             .roster
             .host_again(self.controller.partition(partition).id());
-        match orders.filter(|_| !process.host.creating.contains_key(&partition)) {
+        match orders.filter(|_| {
+            !process.host.waiting.contains_key(&partition) && !process.host.renaming.contains_key(&partition)
+        }) {
             Some(orders) => {
                 self.report_stop(replica_id, process.host.broker_epoch, fault);
                 self.carry_out_all(broker, process, orders);

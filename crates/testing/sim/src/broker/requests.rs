@@ -13,6 +13,7 @@ pub const UNANSWERED: AlterAttempt = AlterAttempt(u64::MAX);
 
 impl World {
     pub fn report_damage(&mut self, here: &Here<'_>) {
+        self.note_indispensable(here.broker, here.partition..here.partition + 1);
         let at = self.request_arrives(here);
         let damage = SimEvent::Damage {
             replica_id: here.replica_id(),

@@ -1,19 +1,29 @@
 //! Runs the broker's retention on each replica, and checks what it deletes against the topic's policy (I14).
 
-use klamm_invariants::{Broken, Invariant, RetentionPolicy};
-use klamm_log::{Disk, LogConfig, Pressure};
-use klamm_replication::Access;
-use klamm_types::Offset;
+use klamm_invariants::RetentionPolicy;
+use klamm_log::{LogConfig, Pressure};
 
 use super::hosted::Here;
 use super::life::CHECKPOINT_INTERVAL;
-use crate::plan::MS;
+use crate::metadata::Metadata;
+use crate::plan::{MS, Setup};
 use crate::world::{AtProcess, AtReplica, World};
+
+pub fn retention_of(setup: &Setup, metadata: &Metadata, partition: usize) -> RetentionPolicy {
+    if partition == metadata.offsets_partition() {
+        RetentionPolicy::default()
+    } else {
+        setup.retention
+    }
+}
 
 impl World {
     /// The log settings that a partition's topic has in the metadata.
     pub(super) fn topic_config(&self, here: &Here<'_>) -> LogConfig {
-        let (policy, image) = (self.retention_of(here.partition), &self.brokers[here.broker].image);
+        let (policy, image) = (
+            retention_of(&self.plan.setup, &self.controller, here.partition),
+            &self.brokers[here.broker].image,
+        );
         let topic = image.topic(here.own.named.id.topic);
         let tier = topic.and_then(|topic| image.tier_config(&topic.name));
         LogConfig {
@@ -22,13 +32,6 @@ impl World {
             local_retention_ms: tier.map(|tier| tier.local_retention_ms).filter(|&ms| ms >= 0),
             local_retention_bytes: tier.and_then(|tier| u64::try_from(tier.local_retention_bytes).ok()),
             ..self.log_config(here.partition)
-        }
-    }
-
-    fn retention_of(&self, partition: usize) -> RetentionPolicy {
-        match partition == self.controller.offsets_partition() {
-            true => RetentionPolicy::default(),
-            false => self.plan.setup.retention,
         }
     }
 
@@ -42,7 +45,7 @@ impl World {
 
     /// Deletes expired segments, and those below the log start.
     pub fn retain(&mut self, here: &mut Here<'_>) {
-        if !here.own.has_log() {
+        if !here.has_log() || here.own.cuts.unfinished().is_some() {
             return;
         }
         let (replica_id, own) = (here.replica_id(), &mut *here.own);
@@ -63,10 +66,10 @@ impl World {
             let segments = expired.as_ref().map_or(0, |expired| expired.segments as u64);
             let permitted = if is_tiered {
                 self.counts.freed_segments += segments;
-                self.check_starts(here)
+                self.checks().check_starts(here)
             } else {
                 self.counts.expired_segments += segments;
-                let permitted = self.check_expired(here, before, after);
+                let permitted = self.checks().check_expired(here, before, after);
                 self.ledgers[here.partition].front.may_delete(after);
                 permitted
             };
@@ -84,72 +87,5 @@ impl World {
             self.tell_process(here.broker, at, AtProcess::RemoveSegments(remove));
         }
         self.feed(here, expired.event);
-    }
-
-    /// Checks that retention was allowed to move the log start from `before` to `after`.
-    fn check_expired(&self, here: &Here<'_>, before: Offset, after: Offset) -> Result<(), Broken> {
-        let ledger = &self.ledgers[here.partition];
-        // After a permitted loss, the ledger has other records than the logs.
-        let is_known = !self.has_lost_by_permission(here.partition);
-        let committed = match is_known {
-            true => ledger.committed_end(),
-            false => here.own.replica.high_watermark().into(),
-        };
-        if after > committed {
-            return Err(front_kept(format!(
-                "retention deleted the records below {after}, but only those below {committed} are committed"
-            )));
-        }
-        if here
-            .own
-            .view
-            .as_ref()
-            .is_none_or(|view| view.access != Access::Writable)
-        {
-            return Err(front_kept(
-                "retention deleted records of a partition that is not writable".to_owned(),
-            ));
-        }
-        if !is_known {
-            return Ok(());
-        }
-        let deleted: Vec<_> = ledger.batches_in(before..after, self.true_wall()).collect();
-        let policy = self.retention_of(here.partition);
-        policy.permits(&deleted, self.bytes_on_disk(here), self.wall(here.broker))
-    }
-
-    /// The size of a replica's segment files. The log's own count is what retention has used.
-    fn bytes_on_disk(&self, here: &Here<'_>) -> u64 {
-        let (disk, directory) = (
-            &self.brokers[here.broker].drives[here.own.drive].disk,
-            &here.own.data.path.join(&*here.own.named.name),
-        );
-        let (Ok(()), Ok(entries)) = (here.own.log.write_deferred(), disk.list(directory)) else {
-            return here.own.log.size_bytes();
-        };
-        let segments = entries.iter().filter(|entry| entry.name.ends_with(".log"));
-        segments
-            .filter_map(|entry| disk.file_size(&directory.join(&entry.name)))
-            .sum()
-    }
-
-    /// Neither a restart nor a power cut may bring back the records that retention has deleted from a log.
-    pub(super) fn check_expired_stay_deleted(&mut self, here: &Here<'_>) {
-        let (start, expired_below) = (
-            here.own.log.log_start_offset(),
-            self.files(here.replica_id()).expired_below,
-        );
-        if start < expired_below {
-            let what =
-                format!("the log begins at {start}, but retention had deleted the records below {expired_below}");
-            self.hold(Err(front_kept(what).at(here.replica_id())));
-        }
-    }
-}
-
-fn front_kept(what: String) -> Broken {
-    Broken {
-        invariant: Invariant::FrontKept,
-        what,
     }
 }

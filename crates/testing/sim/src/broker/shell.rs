@@ -2,11 +2,12 @@
 
 use klamm_invariants::core_orderings;
 use klamm_log::{DiskError, Log, ResumeKind, UnflushedMark};
-use klamm_partition::{Cut, Shell, advance_log_start, fault_of};
-use klamm_replication::{Effect, Event, Now, ProduceError, Produced, RequestId};
+use klamm_partition::worker::LogJob;
+use klamm_partition::{Cut, Shell, advance_log_start, fault_of, without_room};
+use klamm_replication::{Alarm, Effect, Event, Now, ProduceError, Produced, RequestId};
 
-use super::describe;
 use super::hosted::{Asked, Here};
+use super::{DiskState, describe};
 use crate::mirror::AtCopier;
 use crate::plan::MS;
 use crate::world::{AtReplica, Message, World};
@@ -55,10 +56,12 @@ const RESUME_GAINS_MIN: [(ResumeKind, u64); 2] = [(ResumeKind::Synced, 1_000), (
 
 impl World {
     /// Passes an event to the replica, and then all events that follow from it immediately.
-    pub fn feed(&mut self, here: &mut Here<'_>, event: Event) {
-        if let Some(waiting) = &mut here.own.held {
-            return waiting.push(event);
-        }
+    pub(super) fn step(&mut self, here: &mut Here<'_>, event: Event) {
+        let event = if self.brokers[here.broker].is_full {
+            without_room(event)
+        } else {
+            event
+        };
         let (event, is_refused) = klamm_partition::admit(&here.own.log, event);
         self.counts.postponed_writes += u64::from(is_refused);
         klamm_partition::step(&mut Step { world: self, here }, event, &mut Vec::new());
@@ -69,11 +72,12 @@ impl World {
                 && let Err(error) = job.run()
                 && error.has_failed_log()
             {
-                return self.feed(here, Event::DiskFailed(fault_of(&error)));
+                return self.step(here, Event::DiskFailed(fault_of(&error)));
             }
         }
-        self.check_replica(here);
+        self.checks().check_replica(here);
         self.set_tick(here);
+        self.after_step(here);
         self.wake_share_partition(here);
     }
 
@@ -93,14 +97,14 @@ impl World {
             Effect::Throttle(throttle, message) => self.use_throttle(here, throttle, message),
             Effect::SetUnflushedMark => return Some(set_mark(&here.own.log).unwrap_or_else(mark_failed)),
             Effect::RemoveUnflushedMark => return Some(remove_mark(&here.own.log).unwrap_or_else(mark_failed)),
-            Effect::Truncate { to } => self.start_cut(here, Cut::To(to)),
-            Effect::RestartLog { at, producers } => self.start_cut(here, Cut::RestartAt(at, producers)),
-            Effect::RestartAtTier(start) => self.start_cut(here, Cut::RestartAtTier(start)),
+            Effect::Truncate { to } => here.own.cuts.ask(LogJob::Cut(Cut::To(to))),
+            Effect::RestartLog { at, producers } => here.own.cuts.ask(LogJob::Cut(Cut::RestartAt(at, producers))),
+            Effect::RestartAtTier(start) => here.own.cuts.ask(LogJob::Cut(Cut::RestartAtTier(start))),
             Effect::LoadTierState => self.load_tier_state(here),
             Effect::AdvanceLogStart { to } => {
                 if self.plan.setup.mirroring {
                     // A mirror may delete batches in the step that commits them.
-                    self.check_log(here);
+                    self.checks().check_log(here);
                 }
                 return advance_log_start(&mut here.own.log, &here.own.named.name, to);
             }
@@ -113,20 +117,19 @@ impl World {
             Effect::CompleteDeleteRecords { request, result } => {
                 here.own.requests.remove(&request);
                 if let Ok(low_watermark) = result {
-                    self.deletion_answered(here, low_watermark.into());
+                    self.checks().deletion_answered(here, low_watermark.into());
                 }
             }
-            Effect::WakeFetch { request } => {
-                if let Some(Asked::Fetch(fetch)) = here.own.requests.remove(&request) {
-                    self.tell_replica(here.replica_id(), self.now, AtReplica::Fetch(fetch));
-                }
-            }
+            Effect::WakeFetch { request } => here.host.fetches.wake(request),
 
             Effect::AnswerSubscribe(answer) => self.answer_follower(here, answer),
             Effect::Push(push) => return self.start_push(here, push),
             Effect::PushHighWatermark(news) => self.push_high_watermark(here, news),
             Effect::SubscribeTo(to) => self.subscribe_to(here, to),
-            Effect::AcknowledgeToLeader(told) => self.send_to_leader(here, told.leader, Message::Acknowledge(told)),
+            Effect::AcknowledgeToLeader(told) => {
+                here.own.log_epoch = told.leader_epoch;
+                self.send_to_leader(here, told.leader, Message::Acknowledge(told));
+            }
             Effect::UnsubscribeFrom(from) => self.send_to_leader(here, from.leader, Message::Unsubscribe(from)),
 
             Effect::AlterPartition(alter) => self.ask_for_isr(here, alter),
@@ -134,20 +137,24 @@ impl World {
             Effect::ReportDamage { .. } => self.report_damage(here),
             Effect::ReportDiskFailure(fault) => self.report_stop(here.replica_id(), here.host.broker_epoch, fault),
             Effect::ReportLog(report) => self.report_log(here, report),
-            Effect::Reopen => self.start_reopening(here),
+            Effect::Reopen => here.own.cuts.ask(LogJob::Reopen),
             Effect::RoleChanged { role } => {
-                self.role_changed(here, role);
+                self.checks().role_changed(here, role);
                 self.coordinate(here, role);
             }
-            Effect::Raise(alarm) => self.raised(here, alarm),
+            Effect::Raise(Alarm::DiskFailed) => self.disk_failed(here),
+            Effect::Raise(alarm) => self.checks().raised(here, alarm),
         }
         None
     }
 
     fn complete_produce(&mut self, here: &mut Here<'_>, request: RequestId, result: Result<Produced, ProduceError>) {
         let result = result.map(|produced| produced.base_offset).map_err(|error| error.code);
+        if result.is_ok() && !self.checks().is_current(here) {
+            self.checks().doubt_recent_writes(here.partition);
+        }
         match here.own.requests.remove(&request) {
-            Some(Asked::Produce { client, attempt }) => self.produce_answered((client, attempt), result),
+            Some(Asked::Produce { client, attempt }) => self.produce_answered(here, (client, attempt), result),
             Some(Asked::Mirror { attempt }) => {
                 self.tell_copier(here.replica_id(), 0, AtCopier::Written(attempt, result))
             }
@@ -156,19 +163,17 @@ impl World {
                 self.transactional_answered((producer, attempt), result)
             }
             Some(Asked::Marker { attempt }) => self.marker_done(attempt, result),
-            Some(Asked::Fetch(_) | Asked::Deletion) | None => {}
+            Some(Asked::Deletion) | None => {}
         }
     }
 
-    fn start_cut(&mut self, here: &mut Here<'_>, cut: Cut) {
-        here.own.is_cutting = true;
-        self.counts.truncations += u64::from(cut.offset() < here.own.log.log_end_offset());
-        let at = self.now + self.disk_delay(here.broker, MS, 10 * MS);
-        self.tell_replica(
-            here.replica_id(),
-            at,
-            AtReplica::CutDone(here.own.opened_at, Box::new(cut)),
-        );
+    /// A disk that fails for no passing reason is replaced.
+    fn disk_failed(&mut self, here: &Here<'_>) {
+        let broker = &mut self.brokers[here.broker];
+        let may_recover = broker.disk_state == DiskState::FailsOnce || self.plan.setup.passing_faults;
+        if !may_recover && !broker.drives[here.own.drive].has_failed {
+            broker.disk_state = DiskState::Broken;
+        }
     }
 
     fn set_tick(&mut self, here: &mut Here<'_>) {

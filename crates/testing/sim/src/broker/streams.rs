@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use klamm_partition::without_room;
 use klamm_replication::{Acknowledge, Event, Lane, Subscribe, SubscribeAnswer, effect, event};
 use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId};
 
-use super::hosted::{Here, Process, Served};
+use super::hosted::{Here, Host, Process, ReplicaId, Served};
 use crate::plan::MS;
 use crate::world::{AtProcess, AtReplica, ConnectionId, Message, Side, SimEvent, World};
 
@@ -113,30 +112,42 @@ impl World {
         self.at(arrival.at, SimEvent::Process { broker, life, what });
     }
 
-    pub fn message(&mut self, here: &mut Here<'_>, (connection, side): (ConnectionId, Side), message: Message) {
+    pub fn message(
+        &mut self,
+        replica_id: ReplicaId,
+        process: &mut Process,
+        (connection, side): (ConnectionId, Side),
+        message: Message,
+    ) {
         let Some(known) = self.network.get(connection) else {
             return;
         };
         let event = match side {
             Side::Leader => {
                 let (follower, broker_epoch) = (known.follower_node, known.broker_epoch);
-                self.hear_follower(here, connection, (follower, broker_epoch), message)
+                Self::hear_follower(
+                    &mut process.host,
+                    replica_id.partition,
+                    connection,
+                    (follower, broker_epoch),
+                    message,
+                )
             }
             Side::Follower => {
                 let leader = self.brokers[known.leader.0].node;
                 Self::hear_leader(leader, message)
             }
         };
-        match event {
-            Some(event) if self.brokers[here.broker].is_full => self.feed(here, without_room(event)),
-            Some(event) => self.feed(here, event),
-            None => {}
+        if let Some(event) = event {
+            self.send_command(replica_id, process, AtReplica::Event(Box::new(event)));
         }
     }
 
-    /// Refuses a subscription to a partition that the process does not host, and drops other messages.
-    pub fn refuse_unknown(&mut self, connection: ConnectionId, partition: usize, message: &Message) {
-        let Message::Subscribe(subscribe) = message else { return };
+    /// Refuses a subscription to a partition that the process does not host.
+    pub fn refuse_unknown(&mut self, host: &Host, partition: usize, subscribe: &Subscribe) {
+        let Some(connection) = host.connection_of(partition, subscribe.follower, subscribe.subscription) else {
+            return;
+        };
         let answer = effect::AnswerSubscribe {
             follower: subscribe.follower,
             subscription: subscribe.subscription,
@@ -155,20 +166,20 @@ impl World {
     }
 
     fn hear_follower(
-        &mut self,
-        here: &mut Here<'_>,
+        host: &mut Host,
+        partition: usize,
         connection: ConnectionId,
         (follower, broker_epoch): (NodeId, BrokerEpoch),
         message: Message,
     ) -> Option<Event> {
-        let served = here.host.serving.entry(connection).or_insert(Served {
+        let served = host.serving.entry(connection).or_insert(Served {
             follower,
             broker_epoch,
             subscriptions: BTreeMap::new(),
         });
         match message {
             Message::Subscribe(subscribe) => {
-                let newest = served.subscriptions.entry(here.partition).or_default();
+                let newest = served.subscriptions.entry(partition).or_default();
                 *newest = subscribe.subscription.max(*newest);
                 Some(Event::Subscribe(subscribe))
             }
@@ -211,16 +222,21 @@ impl World {
                 let Some(served) = process.host.serving.remove(&connection) else {
                     return;
                 };
-                self.for_each_replica(index, process, |world, here| {
-                    if let Some(&subscription) = served.subscriptions.get(&here.partition) {
-                        let ended = Event::FollowerStreamEnded(event::FollowerStreamEnded {
-                            follower: served.follower,
-                            broker_epoch: served.broker_epoch,
-                            subscription,
-                        });
-                        world.feed(here, ended);
-                    }
-                });
+                for (partition, subscription) in served.subscriptions {
+                    let ended = Event::FollowerStreamEnded(event::FollowerStreamEnded {
+                        follower: served.follower,
+                        broker_epoch: served.broker_epoch,
+                        subscription,
+                    });
+                    self.send_command(
+                        ReplicaId {
+                            broker: index,
+                            partition,
+                        },
+                        process,
+                        AtReplica::Event(Box::new(ended)),
+                    );
+                }
             }
             Side::Follower => {
                 let known = process.host.following.iter().find(|(_, known)| **known == connection);

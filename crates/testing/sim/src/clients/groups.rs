@@ -1,10 +1,9 @@
 //! Consumer groups: calls between members and their coordinator, what members read, and the invariants that must hold.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use klamm_coordinator::{Call, Reply};
-use klamm_invariants::{Broken, CommittedOffsetsKept, Committer, GroupOwnership, OffsetsNeverSkipped, TaskOwnership};
+use klamm_invariants::Committer;
 use klamm_replication::Isolation;
 use klamm_types::{ErrorCode, Offset};
 
@@ -14,17 +13,6 @@ use crate::broker::ReplicaId;
 use crate::plan::{Fault, MS, Setup, Time, What};
 use crate::rng::Rng;
 use crate::world::{AtProcess, AtReplica, CallAsked, GroupCaller, MemberAnswer, SimEvent, World};
-
-/// What the members of one group have done, as seen by an observer of all of them.
-#[derive(Debug, Default)]
-pub struct GroupLedger {
-    owners: GroupOwnership,
-    reading: OffsetsNeverSkipped,
-    offsets: CommittedOffsetsKept,
-    tasks: TaskOwnership,
-    /// The newest epoch in which a member claims partitions.
-    epoch: i32,
-}
 
 /// The number of members of each consumer group.
 const MEMBERS: usize = 3;
@@ -108,10 +96,8 @@ impl World {
             let Some((from, next)) = self.readable(index, Offset(position)) else {
                 continue;
             };
-            if !self.has_lost_by_permission(index) {
-                let read = self.groups[group].reading.read(partition, from, next, kept_from);
-                self.hold(read.map_err(|broken| broken.at(group_name(group))));
-            }
+            let read = self.groups[group].reading.read(partition, from, next, kept_from);
+            self.hold(read.map_err(|broken| broken.at(group_name(group))));
             self.members[member].model.positions().insert(partition, next.0);
         }
     }
@@ -120,7 +106,7 @@ impl World {
     /// reset.
     fn readable(&mut self, partition: usize, position: Offset) -> Option<(Offset, Offset)> {
         let index = self.acting_leader(partition)?;
-        let has_lost = self.has_lost_by_permission(partition);
+        let has_lost = self.ledgers[partition].has_restarted();
         let mut process = self.brokers[index].process.take()?;
         let replica_id = ReplicaId {
             broker: index,
@@ -142,7 +128,7 @@ impl World {
             for _ in 0..if is_tiered { 4 } else { 1 } {
                 let fetched = self.fetch_from_leader(&here, next);
                 let fetched = fetched.inspect_err(|failure| self.read_failed(&mut here, failure));
-                next = self.check_fetched(partition, next, &fetched.ok()?);
+                next = self.checks().check_fetched(&here, next, &fetched.ok()?);
             }
             Some((position, next))
         });
@@ -234,8 +220,11 @@ impl World {
             (None, _) | (Some(_), None) => true,
             (Some(_), Some(reply)) => says_not_coordinator(reply),
         };
-        if let (Some(answer), Some(reply)) = (&answer, reply) {
-            let checked = self.check_answer(member, &open, reply, answer.is_current);
+        let ledger = &self.ledgers[self.controller.offsets_partition()];
+        let is_lost = reply.is_some() && answer.as_ref().is_some_and(|answer| !ledger.knows(answer.log_epoch));
+        known.may_hold_lost_state = is_lost || (known.may_hold_lost_state && known.model.claim().is_some());
+        if let (Some(answer), Some(reply), false) = (&answer, reply, is_lost) {
+            let checked = self.checks().check_answer(member, &open, reply, answer.is_current);
             self.hold(checked.map_err(|broken| broken.at(group_name(self.members[member].group))));
         }
         if is_elsewhere {
@@ -243,9 +232,9 @@ impl World {
         }
         let around = self.around();
         self.members[member].model.hear(around, &open.call, reply);
-        let mut claimed = self.check_claim(member);
+        let mut claimed = self.checks().check_claim(member);
         if let (Some(answer), Some(Reply::StreamsHeartbeat(_))) = (&answer, reply) {
-            claimed = claimed.and(self.check_tasks(member, open.sent, answer.is_current));
+            claimed = claimed.and(self.checks().check_tasks(member, open.sent, answer.is_current));
         }
         self.hold(claimed.map_err(|broken| broken.at(group_name(self.members[member].group))));
         self.set_member_wake(member);
@@ -261,77 +250,6 @@ impl World {
         known.last_arrival = 0;
     }
 
-    /// Checks the committed offsets in a response. They may be old if they come from a deposed coordinator that doesn't
-    /// know it yet; then records are read again.
-    fn check_answer(&mut self, member: usize, open: &OpenCall, reply: &Reply, is_current: bool) -> Result<(), Broken> {
-        let group = self.members[member].group;
-        if self.has_lost_by_permission(self.controller.offsets_partition()) {
-            return Ok(());
-        }
-        match (&open.call, reply) {
-            (Call::CommitOffsets(asked), Reply::CommitOffsets(told)) => {
-                let asked = asked.topics.iter().flat_map(|topic| &topic.partitions);
-                let told = told.iter().flat_map(|topic| &topic.partitions);
-                for (asked, (_, error)) in asked.zip(told) {
-                    if *error == ErrorCode::None {
-                        self.counts.commits += 1;
-                        let offset = Offset(asked.offset);
-                        let least = open.overtaken.get(&asked.partition).copied().unwrap_or(offset);
-                        self.groups[group]
-                            .offsets
-                            .acknowledged(asked.partition, offset.min(least));
-                    }
-                }
-            }
-            (Call::FetchOffsets(_), Reply::FetchOffsets(told)) => {
-                for fetched in told.topics.iter().flat_map(|topic| &topic.partitions) {
-                    if fetched.error == ErrorCode::None {
-                        let due = open.due.get(&fetched.partition).filter(|_| is_current);
-                        let due = due.copied().unwrap_or_default();
-                        let told = Offset(fetched.offset.max(0));
-                        self.groups[group].offsets.fetched(fetched.partition, told, due)?;
-                    }
-                }
-            }
-            _ => {}
-        }
-        Ok(())
-    }
-
-    fn check_claim(&mut self, member: usize) -> Result<(), Broken> {
-        // A coordinator that has lost its records counts the same generations again.
-        let has_lost = self.has_lost_by_permission(self.controller.offsets_partition());
-        let Some(claim) = self.members[member].model.claim().filter(|_| !has_lost) else {
-            return Ok(());
-        };
-        let group = &mut self.groups[self.members[member].group];
-        self.counts.rebalances += u64::from(claim.epoch > group.epoch);
-        group.epoch = group.epoch.max(claim.epoch);
-        let by = Committer {
-            member: &claim.owner,
-            epoch: claim.epoch,
-        };
-        for &partition in &claim.partitions {
-            group.owners.claimed(claim.epoch, partition, &claim.owner)?;
-            group.offsets.owned(partition, by);
-        }
-        Ok(())
-    }
-
-    /// Checks a thread's tasks after a heartbeat. A deposed coordinator's response proves nothing.
-    fn check_tasks(&mut self, member: usize, sent: Time, is_current: bool) -> Result<(), Broken> {
-        let is_valid = is_current && !self.has_lost_by_permission(self.controller.offsets_partition());
-        let known = &self.members[member];
-        let (owners, name) = (&mut self.groups[known.group].tasks, observed_name(member));
-        let Some(thread) = known.model.thread().filter(|_| is_valid) else {
-            owners.released(&name);
-            return Ok(());
-        };
-        let claim = thread.claim(sent);
-        self.counts.standby_claims += u64::from(!claim.standby.is_empty());
-        owners.claimed(Duration::from_micros(self.now), &name, claim)
-    }
-
     /// Makes a member crash, pause or leave.
     pub fn trouble_member(&mut self, fault: &Fault) {
         if self.members.is_empty() {
@@ -340,10 +258,10 @@ impl World {
         let member = fault.salt as usize % self.members.len();
         let (now, again_at) = (self.now, self.now + fault.lasts);
         self.counts.member_faults += 1;
-        let known = &mut self.members[member];
         if fault.what != What::PauseMember {
-            self.groups[known.group].tasks.released(&observed_name(member));
+            self.checks().member_has_stopped(member);
         }
+        let known = &mut self.members[member];
         match fault.what {
             What::PauseMember => known.paused_until = known.paused_until.max(again_at),
             What::MemberLeaves => {
@@ -360,39 +278,6 @@ impl World {
         }
         self.set_member_wake(member);
     }
-
-    /// What the groups still have to do after healing.
-    pub fn what_groups_lack(&self) -> Option<String> {
-        (0..self.groups.len()).find_map(|group| {
-            let mut owned = 0;
-            for member in self.members.iter().filter(|member| member.group == group) {
-                owned += member.model.claim().map_or(0, |claim| claim.partitions.len());
-            }
-            let due = self.plan.setup.partitions;
-            if owned != due {
-                return Some(format!(
-                    "{}: its members own {owned} of {due} partitions",
-                    group_name(group)
-                ));
-            }
-            (0..due).find_map(|partition| {
-                let end = self.ledgers[partition].committed_end();
-                let reached = self.groups[group].reading.reached(partition as i32);
-                let lacks = reached < end && !self.has_lost_by_permission(partition);
-                lacks.then(|| {
-                    format!(
-                        "{} has read partition {partition} up to {reached}, but it ends at {end}",
-                        group_name(group)
-                    )
-                })
-            })
-        })
-    }
-}
-
-/// The name of a member across its restarts.
-fn observed_name(member: usize) -> String {
-    format!("member-{member}")
 }
 
 fn says_not_coordinator(reply: &Reply) -> bool {

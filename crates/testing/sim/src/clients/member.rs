@@ -75,6 +75,8 @@ pub struct Member {
     pub last_arrival: Time,
     pub is_cut: bool,
     pub wake_set: Option<Time>,
+    /// The coordinator may have lost the assignment that this member holds, and may count its generation again.
+    pub may_hold_lost_state: bool,
 }
 
 /// A call, and the committed offsets at the time it was made.
@@ -118,6 +120,7 @@ impl Member {
             group,
             model,
             paused_until: 0,
+            may_hold_lost_state: false,
             open: BTreeMap::new(),
             target: (0, 0),
             last_arrival: 0,

@@ -11,13 +11,13 @@ mod streams;
 
 use std::collections::VecDeque;
 
-use klamm_record::{Batch, BatchBuilder, BatchOptions, ProducerStamp};
+use klamm_record::{Batch, BatchBuilder, BatchOptions, Compression, ProducerStamp};
 use klamm_replication::{Acks, ReadFrom};
-use klamm_types::{ErrorCode, NodeId, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use crate::broker::{Fetch, ReplicaId};
-pub use groups::{GroupLedger, draw_members};
-pub use member::Member;
+pub use groups::draw_members;
+pub use member::{Member, OpenCall, group_name};
 pub use streams::with_modelled_topic;
 
 use crate::plan::{MS, Setup, Time};
@@ -28,6 +28,7 @@ use crate::world::{AtProcess, AtReplica, ProduceAsked, SimEvent, World};
 const NEARBY: &[NodeId] = &[NodeId(2), NodeId(4)];
 
 pub const FIRST_IDEMPOTENT_ID: i64 = 1000;
+const NO_ACK: LeaderEpoch = LeaderEpoch(i32::MAX);
 
 /// A batch that is not yet acknowledged.
 #[derive(Debug)]
@@ -63,6 +64,9 @@ pub struct Producer {
     /// The number of the connection; a resend belongs to one of them.
     round: u64,
     resending: bool,
+    /// The lowest leader epoch in which a batch with this producer id was acknowledged.
+    oldest_ack: LeaderEpoch,
+    compression: Compression,
 }
 
 #[derive(Debug)]
@@ -105,6 +109,8 @@ impl Producer {
             last_arrival: 0,
             round: 0,
             resending: false,
+            oldest_ack: NO_ACK,
+            compression: draw_compression(rng),
         }
     }
 
@@ -139,6 +145,7 @@ impl Producer {
         };
         let mut builder = BatchBuilder::new(BatchOptions {
             producer,
+            compression: self.compression,
             ..BatchOptions::default()
         });
         let count = rng.between(1, 3);
@@ -166,6 +173,14 @@ impl Producer {
         self.sequence += count as i32;
         builder.build().ok()
     }
+}
+
+/// One producer in six compresses its batches.
+fn draw_compression(rng: &mut Rng) -> Compression {
+    Compression::ALL
+        .get(rng.below(24) as usize)
+        .copied()
+        .unwrap_or_default()
 }
 
 /// The key of a record in a compacted partition.
@@ -219,7 +234,8 @@ impl World {
                 client,
                 attempt,
                 result,
-            } => self.produced(client, attempt, result),
+                log_epoch,
+            } => self.produced(client, attempt, log_epoch, result),
             SimEvent::ProduceTimeout { client, attempt } => {
                 let waits = |flight: &Flight| flight.attempt == attempt;
                 let waiting = self.producers[client].flights.iter().any(waits);
@@ -330,30 +346,31 @@ impl World {
         self.after(patience, SimEvent::ProduceTimeout { client, attempt });
     }
 
-    fn produced(&mut self, client: usize, attempt: u64, result: Result<Offset, ErrorCode>) {
+    fn produced(&mut self, client: usize, attempt: u64, log_epoch: LeaderEpoch, result: Result<Offset, ErrorCode>) {
         let producer = &mut self.producers[client];
         let Some(position) = producer.flights.iter().position(|flight| flight.attempt == attempt) else {
             return;
         };
+        let partition = producer.partition;
         match result {
             Ok(base) => {
                 let Some(flight) = producer.flights.remove(position) else {
                     return;
                 };
-                let (partition, acks) = (producer.partition, producer.acks);
-                if acks == Acks::All && !self.has_lost_by_permission(partition) {
+                let acks = producer.acks;
+                producer.oldest_ack = producer.oldest_ack.min(log_epoch);
+                if acks == Acks::All && self.ledgers[partition].knows(log_epoch) {
+                    self.counts.acknowledged_after_loss += u64::from(self.ledgers[partition].has_restarted());
                     let acknowledged = self.ledgers[partition].acknowledged(base, &flight.batch);
                     self.hold(acknowledged);
                 }
             }
             Err(ErrorCode::OutOfOrderSequenceNumber)
-                if self.has_lost_by_permission(self.producers[client].partition) =>
+                if !self.ledgers[partition].knows(self.producers[client].oldest_ack) =>
             {
                 self.begin_anew(client);
             }
-            Err(ErrorCode::InvalidProducerEpoch) if self.has_lost_seal(self.producers[client].partition) => {
-                self.begin_anew(client)
-            }
+            Err(ErrorCode::InvalidProducerEpoch) if self.checks().has_lost_seal(partition) => self.begin_anew(client),
             Err(_) => self.repeat(client),
         }
     }
@@ -364,6 +381,7 @@ impl World {
         let producer = &mut self.producers[client];
         producer.flights.clear();
         producer.sequence = 0;
+        producer.oldest_ack = NO_ACK;
         producer.idempotent = producer.idempotent.map(|id| ProducerId(id.0 + 1000));
         self.connect(client);
     }

@@ -3,16 +3,24 @@
 
 use klamm_metadata::Image;
 use klamm_metadata_records::metadata::Cause;
+use klamm_types::LeaderEpoch;
 
 use super::Metadata;
 use crate::broker::ReplicaId;
 use crate::world::World;
 
 impl Metadata {
-    /// Whether this partition may have lost committed records with an operator's permission.
-    pub fn has_lost(&self, partition: usize) -> bool {
-        let has_had = |cause| self.risky_elections.contains(&(partition, cause));
-        has_had(Cause::UncleanElection) || has_had(Cause::OperatorElection) || self.given_up.contains(&partition)
+    /// The leader epochs from which on this partition may lack committed records, with an operator's permission.
+    pub fn losses(&self, partition: usize) -> impl Iterator<Item = LeaderEpoch> {
+        self.losses
+            .iter()
+            .filter(move |loss| loss.0 == partition)
+            .map(|loss| loss.1)
+    }
+
+    /// Whether the controller could not rule out a loss at some election, so that brokers keep their logs.
+    pub fn may_have_lost(&self, partition: usize) -> bool {
+        self.losses(partition).next().is_some() || self.risky_elections.iter().any(|election| election.0 == partition)
     }
 
     /// Whether this partition's topic was ever deleted for good.
@@ -47,14 +55,13 @@ impl World {
             for partition in 0..self.ledgers.len() {
                 let is_forced = before.awaits_registration(node)
                     || before.allows_unclean_election(self.controller.topic_name(partition));
-                let is_offline = {
-                    let known = self.controller.partition(partition);
-                    before
-                        .partition(known.topic, known.number)
-                        .is_some_and(|state| state.leader.is_none())
-                };
-                if is_forced && is_offline && self.end_on_disk(ReplicaId { broker, partition }).is_some() {
-                    self.controller.given_up.insert(partition);
+                let known = self.controller.partition(partition);
+                if let Some(state) = before.partition(known.topic, known.number)
+                    && is_forced
+                    && state.leader.is_none()
+                    && self.checks().end_on_disk(ReplicaId { broker, partition }).is_some()
+                {
+                    self.controller.losses.insert((partition, state.leader_epoch.next()));
                 }
             }
         }
@@ -63,8 +70,10 @@ impl World {
     /// Recovered metadata may list a topic whose logs were deleted on request.
     pub(super) fn accept_loss_of_purged_topics(&mut self) {
         for partition in 0..self.ledgers.len() {
-            if self.controller.was_purged(partition) {
-                self.controller.given_up.insert(partition);
+            if let Some(state) = self.controller.state(partition)
+                && self.controller.was_purged(partition)
+            {
+                self.controller.losses.insert((partition, state.leader_epoch));
             }
         }
     }

@@ -29,7 +29,7 @@ use klamm_metadata_records::metadata::{Cause, MetadataBatch};
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
 use klamm_planner::Executor;
-use klamm_types::{BrokerEpoch, NodeId, PartitionId, Timestamp, TopicId, TopicPartition, Uuid};
+use klamm_types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionId, Timestamp, TopicId, TopicPartition, Uuid};
 
 use crate::mirror::{create_link, create_mirrored_topic};
 use crate::plan::{REPLICAS, Setup};
@@ -108,9 +108,11 @@ pub struct Metadata {
     /// The elections that may have lost records: the partition and the cause.
     risky_elections: Vec<(usize, Cause)>,
     pub handovers: u64,
-    /// The partitions whose logs an operator has given up.
-    given_up: BTreeSet<usize>,
+    /// The permitted losses: the partition, and the first leader epoch that may lack records.
+    losses: BTreeSet<(usize, LeaderEpoch)>,
     purged: BTreeSet<TopicId>,
+    /// The partitions whose last electable replica has lost its disk, or has found damage.
+    pub stranded: BTreeSet<usize>,
     term: u64,
     leader: Option<usize>,
     nodes: Vec<Node>,
@@ -334,6 +336,10 @@ impl Metadata {
             let is_it = |known: &Partition| Some(known.topic) == topic && known.number.0 == change.partition;
             let partition = self.partitions.iter().position(is_it);
             self.risky_elections.extend(partition.zip(cause));
+            if matches!(cause, Some(Cause::UncleanElection | Cause::OperatorElection)) {
+                let epoch = change.leadership.as_ref().map(|new| LeaderEpoch(new.leader_epoch));
+                self.losses.extend(partition.zip(epoch));
+            }
             if cause == Some(Cause::UncleanElection) {
                 // One entry may contain both the election and a change of the setting, in either order.
                 let is_allowed = |image: &Image| {

@@ -182,9 +182,9 @@ impl World {
         self.follow_topics();
         self.follow_removals(&before);
         self.say_changes(&before);
-        self.follow_moves(&before);
+        self.checks().follow_moves(&before);
         self.follow_plans(&before);
-        self.follow_tiers();
+        self.checks().follow_tiers();
         let up_to = self.controller.entries_count();
         for node in 0..CONTROLLERS {
             let at = self.now + self.rng.delay(300, 30 * MS);

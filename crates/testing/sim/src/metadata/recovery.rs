@@ -83,7 +83,7 @@ impl World {
         }
         self.accept_loss_of_purged_topics();
         self.follow_topics();
-        self.follow_tiers();
+        self.checks().follow_tiers();
         self.sessions.fill(None);
         // No fault may elect a controller while requests to the lost quorum are still in flight.
         self.quiet_until = self.quiet_until.max(self.now + down);

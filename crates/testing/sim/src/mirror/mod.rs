@@ -7,7 +7,6 @@
 mod copying;
 mod link;
 mod source;
-mod watch;
 mod workload;
 
 use std::collections::BTreeMap;
@@ -20,13 +19,14 @@ use klamm_types::TopicId;
 pub use copying::{AtCopier, Copying};
 pub use link::{create_link, create_mirrored_topic};
 
+use crate::checks::MirrorWatch as Watch;
 use crate::metadata::TOPIC;
 use crate::plan::{MS, Plan, Time};
 use crate::rng::Rng;
 use crate::world::{SimEvent, World};
 use link::{Operator, Task};
 use source::SourceLog;
-use watch::Watch;
+pub use source::digests;
 use workload::Workload;
 
 const TICK_MAX: Time = 6 * MS;
@@ -37,9 +37,9 @@ pub struct Mirror {
     /// A separate random stream, so that mirroring does not shift other seeds.
     rng: Rng,
     source_topic: TopicId,
-    sources: Vec<SourceLog>,
-    watches: Vec<Watch>,
-    workload: Workload,
+    pub sources: Vec<SourceLog>,
+    pub watches: Vec<Watch>,
+    pub workload: Workload,
     operator: Operator,
     /// By broker. Brokers with outdated metadata may run the link's task at the same time.
     tasks: BTreeMap<usize, Task>,
@@ -82,9 +82,9 @@ impl World {
         let Some(topic) = self.mirrored_topic().cloned() else {
             return;
         };
-        self.check_mirror_failures(&topic);
+        self.checks().check_mirror_failures(&topic);
         if topic.phase == Phase::Promoted {
-            self.check_promoted(&topic);
+            self.checks().check_promoted(&topic);
             return self.begin_transactions();
         }
         self.run_source(topic.phase);
@@ -95,11 +95,6 @@ impl World {
         }
         let delay = self.mirror.rng.between(MS, TICK_MAX);
         self.after(delay, SimEvent::MirrorTick);
-    }
-
-    pub fn what_the_mirror_lacks(&self) -> Option<String> {
-        let topic = self.mirrored_topic()?;
-        (self.counts.promotions + self.counts.failovers == 0).then(|| format!("the mirror is not promoted: {topic:?}"))
     }
 
     fn mirrored_topic(&self) -> Option<&Arc<MirroredTopic>> {

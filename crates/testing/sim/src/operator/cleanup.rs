@@ -9,6 +9,7 @@ use klamm_metadata_records::requests::{
 use klamm_types::Offset;
 
 use crate::metadata::{TOPIC, set_cluster};
+use crate::plan::MS;
 use crate::world::World;
 
 impl World {
@@ -44,11 +45,28 @@ impl World {
         }
     }
 
+    /// Once all brokers are back, the operator accepts a loss where the last electable replica is gone.
+    pub fn elect_in_stranded_partitions(&mut self) {
+        let is_due = self.healed_at.is_some_and(|at| self.now > at + 1_000 * MS) && !self.has_operator_requests();
+        if let Some(gone) = self.leaver.filter(|&leaver| is_due && self.brokers[leaver].is_gone) {
+            self.note_indispensable(gone, 0..self.ledgers.len());
+        }
+        for partition in self.controller.stranded.clone().into_iter().filter(|_| is_due) {
+            if self
+                .controller
+                .state(partition)
+                .is_some_and(|state| state.leader.is_none())
+            {
+                self.force_election(partition);
+            }
+        }
+    }
+
     /// Any other partition must find its leader without an operator.
-    fn may_need_forced_election(&self, partition: usize) -> bool {
+    fn may_need_forced_election(&mut self, partition: usize) -> bool {
         let may_have_no_log =
             self.controller.recovered_image().is_some() && self.ledgers[partition].committed_end() == Offset(0);
-        may_have_no_log || self.has_lost_by_permission(partition)
+        may_have_no_log || self.checks().is_loss_pending(partition)
     }
 
     fn force_election(&mut self, partition: usize) {

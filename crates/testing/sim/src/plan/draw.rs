@@ -37,6 +37,7 @@ impl Weather {
             What::FailOpens | What::FailWrites | What::Firewall => plan.setup.passing_faults,
             _ => true,
         };
+        let more = plan.setup.corruption.then_some((What::FlipBit, 40));
         Weather {
             rng: Rng::new(plan.seed ^ 0x5eed_fa17),
             now: 0,
@@ -44,7 +45,7 @@ impl Weather {
             brokers: plan.setup.brokers,
             has_long_outages: plan.setup.eager_compaction,
             partitions: plan.setup.all_partitions(),
-            kinds: What::ALL.iter().copied().filter(applies).collect(),
+            kinds: What::ALL.iter().copied().filter(applies).chain(more).collect(),
         }
     }
 

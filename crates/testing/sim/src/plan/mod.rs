@@ -44,8 +44,10 @@ pub struct Options {
     pub disks: Option<Switch>,
     /// The same for the faults that pass by themselves.
     pub passing_faults: Option<Switch>,
+    /// The same for frequent corruption.
+    pub corruption: Option<Switch>,
     /// A known bug to put back into the cores.
-    #[cfg(feature = "planted-bugs")]
+    #[cfg(debug_assertions)]
     pub bug: Option<klamm_types::planted::Bug>,
 }
 
@@ -65,7 +67,8 @@ impl Default for Options {
             tiering: None,
             disks: None,
             passing_faults: None,
-            #[cfg(feature = "planted-bugs")]
+            corruption: None,
+            #[cfg(debug_assertions)]
             bug: None,
         }
     }

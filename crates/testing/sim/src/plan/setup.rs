@@ -71,6 +71,8 @@ pub struct Setup {
     pub cold_reads: bool,
     /// Opens and writes fail for a while, and leaders become unreachable.
     pub passing_faults: bool,
+    /// Bits flip often.
+    pub corruption: bool,
     /// An operator sends random requests, and rebuilds the quorum from old metadata.
     pub careless: bool,
     /// The brokers have a bucket.
@@ -95,6 +97,10 @@ impl Setup {
         }
         if is_on(options.disks, seed ^ 0xd16d_0000, 167) {
             setup.add_disks(&mut Rng::new(seed ^ 0xd21e_0000));
+        }
+        if !setup.eager_compaction && is_on(options.corruption, seed ^ 0xf11b_0000, 100) {
+            setup.corruption = true;
+            setup.spare_one_copy();
         }
         setup
     }
@@ -153,6 +159,7 @@ impl Setup {
             retention: draw_retention(seed, options.retention),
             cold_reads: Rng::new(seed ^ 0xc01d_0000).per_mille(200),
             passing_faults: is_on(options.passing_faults, seed ^ 0x9a55_0000, 200),
+            corruption: false,
             tiering: false,
             tiered_from_start: false,
             local_retention: RetentionPolicy::default(),
@@ -164,7 +171,7 @@ impl Setup {
             setup.self_healing = setup.disk_losses_max > 0 || rng.per_mille(300);
         }
         let per_mille = if setup.compacted { 150 } else { 0 };
-        if !mirroring && !setup.careless && is_on(options.eager_compaction, seed ^ 0xea6e_0000, per_mille) {
+        if !mirroring && is_on(options.eager_compaction, seed ^ 0xea6e_0000, per_mille) {
             setup.compact_eagerly(rng);
         }
         setup
@@ -203,10 +210,14 @@ impl Setup {
     fn add_disks(&mut self, rng: &mut Rng) {
         self.disks = rng.between(2, 3) as usize;
         if rng.per_mille(500) && !self.eager_compaction {
-            (self.durability, self.min_insync_replicas, self.disk_losses_max) = (Durability::Fsync, 2, 1);
-            self.changes.retain(|&change| change == Change::Unclean);
-            self.self_healing = self.moves;
+            self.spare_one_copy();
         }
+    }
+
+    fn spare_one_copy(&mut self) {
+        (self.durability, self.min_insync_replicas, self.disk_losses_max) = (Durability::Fsync, 2, 1);
+        self.changes.retain(|&change| change == Change::Unclean);
+        self.self_healing = self.moves;
     }
 
     /// How long compaction keeps tombstones and markers; `None` if the partition is not compacted.
@@ -279,6 +290,7 @@ impl Setup {
             ("retention-bytes", limit(self.retention.bytes)),
             ("careless", u8::from(self.careless).to_string()),
             ("cold-reads", u8::from(self.cold_reads).to_string()),
+            ("corruption", u8::from(self.corruption).to_string()),
             ("passing-faults", u8::from(self.passing_faults).to_string()),
             ("tiering", u8::from(self.tiering).to_string()),
             ("tiered-from-start", u8::from(self.tiered_from_start).to_string()),
@@ -322,6 +334,7 @@ impl Setup {
             "retention-bytes" => self.retention.bytes = limit()?,
             "careless" => self.careless = number()? > 0,
             "cold-reads" => self.cold_reads = number()? > 0,
+            "corruption" => self.corruption = number()? > 0,
             "passing-faults" => self.passing_faults = number()? > 0,
             "tiering" => self.tiering = number()? > 0,
             "tiered-from-start" => self.tiered_from_start = number()? > 0,

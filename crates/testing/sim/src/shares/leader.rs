@@ -14,9 +14,9 @@ use klamm_sharing::{
 };
 use klamm_types::{ErrorCode, LeaderEpoch, Moment, Offset};
 
-use super::watch::{Promise, each};
 use super::{AtConsumer, GROUP, ShareCaller};
 use crate::broker::{FETCH_BYTES, Here, batches_of};
+use crate::checks::{Promise, each};
 use crate::plan::{MS, Time};
 use crate::world::World;
 
@@ -202,7 +202,7 @@ impl World {
             AtLeader::WaitEnds(id) => self.end_share_wait(here, own, id),
             AtLeader::Stored(attempt, result) => {
                 if let Some((_, request)) = own.store.take_if(|(id, _)| *id == attempt) {
-                    self.watch_store(here.partition, &request, &result);
+                    self.checks().watch_store(here.partition, &request, &result);
                     self.step_share(here, own, Event::Stored(result));
                 }
             }
@@ -243,7 +243,9 @@ impl World {
         let is_refusal =
             |effect: &Effect| matches!(effect, Effect::Acknowledged { id: of, result: Err(_) } if *of == id);
         if !effects.iter().any(is_refusal) {
-            let promises = self.watch_acknowledgements(here, own.holder(fetch.member), sent);
+            let promises = self
+                .checks()
+                .watch_acknowledgements(here, own.holder(fetch.member), sent);
             own.unconfirmed.insert(id, promises);
         }
         self.perform_share(here, own, effects);
@@ -307,7 +309,11 @@ impl World {
             self.answer_share_fetch(fetch, None);
             return self.step_share(here, own, Event::Cancel(id));
         };
-        self.check_read(here.partition, from, &batches_of(&found.batches.chunks));
+        self.checks().check_read(
+            (here.partition, here.own.log_epoch),
+            from,
+            &batches_of(&found.batches.chunks),
+        );
         let mut effects = Vec::new();
         own.log = here.own.reader().offsets();
         let acquisition = own.acquire(here.host.moment(self.now), fetch, &found, &mut effects);
@@ -327,7 +333,8 @@ impl World {
             let (member, acquired) = (member_id(fetch.member), std::mem::take(&mut acquired));
             self.step_share(here, own, Event::Unsent { member, acquired });
         }
-        self.watch_deliveries(here, own.holder(fetch.member), fetch.sent_at, &acquired);
+        self.checks()
+            .watch_deliveries(here, own.holder(fetch.member), fetch.sent_at, &acquired);
         self.answer_share_fetch(
             fetch,
             Some(acquired.iter().flat_map(|range| each(&range.offsets)).collect()),

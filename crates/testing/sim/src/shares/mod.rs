@@ -6,7 +6,6 @@
 
 mod consumer;
 mod leader;
-mod watch;
 
 use std::ops::Range;
 use std::time::Duration;
@@ -20,11 +19,11 @@ pub use consumer::AtConsumer;
 pub use leader::{AtLeader, Leading};
 
 use crate::broker::ReplicaId;
+use crate::checks::ShareWatch as Watch;
 use crate::plan::{MS, Plan, Time};
 use crate::rng::Rng;
 use crate::world::{AtReplica, CallAsked, GroupCaller, SimEvent, World};
 use consumer::Consumer;
-use watch::Watch;
 
 const GROUP: &str = "queue";
 
@@ -33,12 +32,12 @@ const GROUP: &str = "queue";
 pub struct Shares {
     /// A separate random stream, so that share groups do not shift other seeds.
     rng: Rng,
-    settings: Settings,
+    pub settings: Settings,
     /// `share.auto.offset.reset`
     starts_at_latest: bool,
     consumers: Vec<Consumer>,
     /// By partition.
-    watches: Vec<Watch>,
+    pub watches: Vec<Watch>,
     pub stranded: Option<Stranded>,
     /// An ambush keeps other faults away until this time, so its steps do not count towards the length of the run.
     pub ambush_until: Time,
@@ -95,7 +94,7 @@ impl Shares {
         }
     }
 
-    fn isolation(&self) -> Isolation {
+    pub fn isolation(&self) -> Isolation {
         if self.settings.read_committed {
             Isolation::ReadCommitted
         } else {

@@ -5,7 +5,6 @@
 
 mod reads;
 mod store;
-mod watch;
 mod writer;
 
 use std::collections::BTreeMap;
@@ -15,7 +14,7 @@ use klamm_metadata::config::REMOTE_STORAGE_ENABLE;
 use klamm_metadata::image::TierPointer;
 
 pub use store::StoreCall;
-pub use writer::{AtTier, Uploader};
+pub use writer::{AtTier, Seen, Uploader};
 
 use crate::metadata::{TOPIC, set_topic};
 use crate::plan::{Plan, Setup, Time};
@@ -29,7 +28,7 @@ pub struct Tiers {
     pub rng: Rng,
     pub store: Store,
     /// The newest committed pointer of each tiered partition, even if a quorum recovery has lost it.
-    pointers: BTreeMap<usize, Arc<TierPointer>>,
+    pub pointers: BTreeMap<usize, Arc<TierPointer>>,
     /// The number of tiered reads, and when it last rose.
     reads: (u64, Time),
 }

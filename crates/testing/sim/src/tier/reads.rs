@@ -1,10 +1,11 @@
-//! Runs a broker's cache of the bucket. A reader whose records are still being downloaded asks again later.
+//! Runs a broker's cache of the bucket.
 
-use klamm_partition::{Fetched, ReadFailure, Records, TierProgress, TieredFetch, TieredRead};
-use klamm_tiering::read::{Cache, Download, Downloaded, Failure};
+use klamm_invariants::core_orderings;
+use klamm_partition::{Fetched, FetchedData, ReadFailure, Records, TierProgress, TieredFetch, TieredRead};
+use klamm_tiering::read::{Blocks, Cache, Download, Downloaded, Failure};
 use klamm_types::{Moment, Offset};
 
-use crate::broker::{Here, Host, batches_of};
+use crate::broker::{Here, Host, Process};
 use crate::world::{AtProcess, World};
 
 /// The cache's clock runs this many times faster, so that its waits fit into a run.
@@ -15,21 +16,26 @@ impl World {
         Moment(host.moment(self.now).0 * CLOCK_SPEED)
     }
 
-    /// Completes a `read_committed` fetch with whatever the cache has now.
-    pub fn fetch_from_tier(&mut self, here: &mut Here<'_>, fetch: TieredFetch) -> Result<Fetched, ReadFailure> {
-        let now = self.cache_time(here.host);
-        let polled = fetch.read.poll(&mut here.host.cache, now);
-        let fetched = fetch.complete(polled);
-        if let Ok(Fetched::Data(data)) = &fetched
-            && let TierProgress::Read(receipt) = &data.tier
-        {
+    pub fn poll_tier(&mut self, host: &mut Host, read: &TieredRead) -> Result<Option<Blocks>, ReadFailure> {
+        let now = self.cache_time(host);
+        read.poll(&mut host.cache, now).inspect_err(|failure| {
+            if !matches!(
+                failure,
+                ReadFailure::Tier(Failure::Unavailable(_) | Failure::Missing(_)) | ReadFailure::Refused(_)
+            ) {
+                self.hold(Err(core_orderings(format!("the bucket cannot be read: {failure}"))));
+            }
+        })
+    }
+
+    /// Tells the cache that a reader has got its blocks.
+    pub fn deliver_from_tier(&mut self, here: &mut Here<'_>, data: &FetchedData) {
+        if let TierProgress::Read(receipt) = &data.tier {
+            let now = self.cache_time(here.host);
             self.counts.tiered_reads += 1;
             here.host.cache.delivered(now, receipt);
-            let aborted = self.check_aborted(here.partition, &batches_of(&data.records), &data.aborted);
-            self.hold(aborted.map_err(|broken| broken.at(here.replica_id())));
+            self.start_downloads(here.broker, here.host);
         }
-        self.start_downloads(here.broker, here.host);
-        fetched
     }
 
     /// Completes a fetch that takes no time, because its reader would ask too seldom for the broker's cache.
@@ -60,7 +66,7 @@ impl World {
         records
     }
 
-    fn start_downloads(&mut self, broker: usize, host: &mut Host) {
+    pub fn start_downloads(&mut self, broker: usize, host: &mut Host) {
         let now = self.cache_time(host);
         for download in host.cache.downloads(now) {
             let at = self.now + self.store_delay();
@@ -78,9 +84,13 @@ impl World {
         download.decode_from(response)
     }
 
-    pub fn finish_download(&mut self, broker: usize, host: &mut Host, download: Download) {
+    pub fn finish_download(&mut self, broker: usize, process: &mut Process, download: Download) {
+        let host = &mut process.host;
         let now = self.cache_time(host);
         host.cache.finish(now, self.download(download));
+        for own in process.hosted.values() {
+            host.fetches.downloaded(own.named.id);
+        }
         self.start_downloads(broker, host);
     }
 

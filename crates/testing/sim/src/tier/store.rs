@@ -104,7 +104,8 @@ impl World {
             StoreRequest::Delete { keys, .. } => {
                 self.say(format_args!("store"), format_args!("deletes {keys:?}"));
                 self.counts.deleted_objects += keys.len() as u64;
-                self.hold(self.check_manifest(call.replica_id.partition));
+                let checked = self.checks().check_manifest(call.replica_id.partition);
+                self.hold(checked);
             }
             StoreRequest::Get { .. } | StoreRequest::GetRange { .. } | StoreRequest::List { .. } => {}
         }

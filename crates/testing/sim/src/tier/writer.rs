@@ -9,14 +9,14 @@ use klamm_log::{Bookmark, ReadError};
 use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::requests::CommitTierPointersRequest;
 use klamm_metadata_records::requests::controller_request::Request;
+use klamm_partition::ReadFailure;
 use klamm_partition::tier::{BuildJob, log_view, start_build, tier_state};
-use klamm_partition::{ReadFailure, chain};
 use klamm_replication::TierState;
 use klamm_tiering::writer::{
     BuildOrder, Commit, CommitOutcome, Effect, Event, Limits, RequestId, Status, Time, Writer,
 };
 use klamm_tiering::{Manifest, ProducerState, TopicDescription};
-use klamm_types::{Offset, Timestamp};
+use klamm_types::{Offset, Timestamp, chain};
 
 use super::StoreCall;
 use crate::broker::Here;
@@ -55,7 +55,7 @@ impl Uploader {
 
 /// The most that a writer's retention can have seen.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Seen {
+pub struct Seen {
     pub wall: Timestamp,
     pub high_watermark: Offset,
     /// The bytes above the high watermark.
@@ -91,7 +91,7 @@ impl World {
         let mut own = running.unwrap_or_else(|| self.new_uploader(here.broker, term));
         let log = (&here.own.replica, &here.own.log);
         let view = log_view(log, term.epoch, own.writer.tiered_end(), &mut own.bookmark);
-        let view = view.filter(|_| here.own.has_log());
+        let view = view.filter(|_| here.has_log());
         if let Some(view) = &view {
             let uncommitted = here
                 .own
@@ -198,7 +198,7 @@ impl World {
     }
 
     fn start_build(&mut self, here: &Here<'_>, own: &Uploader, id: RequestId, order: BuildOrder) {
-        let job = match here.own.has_log() {
+        let job = match here.has_log() {
             true => start_build((&here.own.replica, &here.own.log), own.term.epoch, order).map_err(|why| chain(&why)),
             false => Err("another thread has the log".to_owned()),
         };
@@ -211,7 +211,8 @@ impl World {
             format_args!("{}", here.replica_id()),
             format_args!("tier -> {commit:?}"),
         );
-        self.check_total_retention(here, commit.pointer.log_start, own.seen);
+        self.checks()
+            .check_total_retention(here, commit.pointer.log_start, own.seen);
         self.attempts += 1;
         let attempt = *own.commit.insert(self.attempts);
         let patience = self.tiers.rng.between(20 * MS, 60 * MS);

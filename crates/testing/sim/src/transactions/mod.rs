@@ -6,17 +6,16 @@
 
 mod coordinator;
 mod leaders;
-mod observer;
 mod offsets;
 mod producer;
 
 use klamm_coordinator::transactions::{Call, Generation, MarkerAnswer, Reply};
-use klamm_invariants::{Broken, core_orderings};
 use klamm_record::Batch;
 use klamm_replication::VerificationAttempt;
 use klamm_types::{ErrorCode, Offset};
 
 use crate::broker::ReplicaId;
+use crate::checks::Observer;
 use crate::plan::{MS, Setup, Time};
 use crate::world::{MemberAnswer, SimEvent, World};
 
@@ -25,7 +24,6 @@ pub use klamm_coordinator::batches::{build as batch_of, kind_of};
 pub use offsets::answer_to_marker;
 
 use coordinator::TransactionCoordinator;
-use observer::Observer;
 use producer::TransactionalProducer;
 
 /// How long the sender of a request waits for the answer.
@@ -106,6 +104,11 @@ pub struct Transactions {
 }
 
 impl Transactions {
+    pub fn what_is_unfinished(&self) -> Option<String> {
+        let busy = self.producers.iter().find_map(TransactionalProducer::what_it_does);
+        busy.or_else(|| self.coordinator.what_is_open())
+    }
+
     pub fn new(setup: &Setup) -> Transactions {
         Transactions {
             coordinator: TransactionCoordinator::default(),
@@ -147,56 +150,5 @@ impl World {
                 answer,
             } => self.transactional_hears(producer, attempt, &answer),
         }
-    }
-
-    /// What transactions still have to do after healing.
-    pub fn what_transactions_lack(&self) -> Option<String> {
-        if (0..self.plan.setup.partitions).any(|partition| self.has_lost_seal(partition)) {
-            return None;
-        }
-        let mut producers = self.transactions.producers.iter();
-        let busy = producers.find_map(TransactionalProducer::what_it_does);
-        let lacks = busy.or_else(|| self.transactions.coordinator.what_is_open());
-        lacks.or_else(|| (0..self.plan.setup.partitions).find_map(|partition| self.what_is_unstable(partition)))
-    }
-
-    /// Checks that each replica knows the aborted transactions of its log. Compacted logs are compared record by record.
-    ///
-    /// # Errors
-    /// Says which replica does not.
-    pub fn aborted_agree(&self, partition: usize) -> Result<(), Broken> {
-        let is_compacted = self.plan.setup.compacts(partition);
-        if partition >= self.plan.setup.partitions || is_compacted || self.has_lost_records() {
-            return Ok(());
-        }
-        for broker in self.brokers.iter().filter(|broker| !broker.has_flipped_bits()) {
-            let Some(own) = broker
-                .process
-                .as_ref()
-                .and_then(|process| process.hosted.get(&partition))
-            else {
-                continue;
-            };
-            let (start, end) = (own.log.log_start_offset(), own.log.log_end_offset());
-            let told = own.log.aborted(start).run(end);
-            let told = told.map_err(|problem| core_orderings(format!("reading aborted transactions: {problem}")))?;
-            let agree = self.transactions.observer.aborted(partition, start, &told);
-            agree.map_err(|broken| broken.at(format!("broker {}/{partition}", broker.node)))?;
-        }
-        Ok(())
-    }
-
-    /// Once all transactions have ended, readers of committed records reach the end of the log.
-    fn what_is_unstable(&self, partition: usize) -> Option<String> {
-        if self.has_lost_by_permission(partition) {
-            return None;
-        }
-        let processes = self.brokers.iter().filter_map(|broker| broker.process.as_ref());
-        let mut replicas = processes.filter_map(|process| process.replica(partition));
-        replicas.find_map(|replica| {
-            let (stable, end) = (replica.last_stable_offset(), replica.log_end());
-            let text = format!("partition {partition} has a last stable offset of {stable}, but ends at {end}");
-            (stable != end).then_some(text)
-        })
     }
 }

@@ -331,15 +331,18 @@ impl World {
                     .observer
                     .offsets_of(&id)
                     .told(Offset(transaction as i64));
-                if !self.has_lost_records() {
+                if transaction > self.transactions.observer.doubted_through {
                     let told = self.transactions.observer.whole.told(transaction);
                     self.hold(told);
                 }
             }
             Answer::Group(answer) => {
                 let (id, due) = (own.id.clone(), own.due);
-                let has_lost = self.has_lost_by_permission(self.controller.offsets_partition());
-                if let Some(offset) = offsets::offset_in(answer).filter(|_| answer.is_current && !has_lost) {
+                let is_known = |number: i64| self.transactions.observer.knows(number);
+                let due = if is_known(due.0) { due } else { Offset(0) };
+                let offset =
+                    offsets::offset_in(answer).filter(|&offset| answer.is_current && (is_known(offset) || due.0 > 0));
+                if let Some(offset) = offset {
                     let offsets = self.transactions.observer.offsets_of(&id);
                     let fetched = offsets.fetched(Offset(offset.max(0)), due);
                     self.hold(fetched.map_err(|broken| broken.at(id)));
@@ -347,10 +350,5 @@ impl World {
             }
             _ => {}
         }
-    }
-
-    /// Whether records of a partition with transactions were lost by permission.
-    pub fn has_lost_records(&self) -> bool {
-        (0..self.plan.setup.partitions).any(|partition| self.has_lost_by_permission(partition))
     }
 }

@@ -103,9 +103,8 @@ impl World {
     /// Share consumers lose their leader, which collects a backlog and is then deposed without knowing it. Some
     /// consumers return to that leader after its successor has confirmed the backlog.
     fn lay_share_ambush(&mut self, partition: usize, give_up_at: Time) {
-        let is_ready = |&leader: &usize| {
-            self.cut_links.is_empty() && self.may_be_ambushed(leader) && self.is_share_group_served(partition)
-        };
+        let is_served = self.checks().is_share_group_served(partition);
+        let is_ready = |&leader: &usize| self.cut_links.is_empty() && self.may_be_ambushed(leader) && is_served;
         let leader = self.leader_index(partition).filter(is_ready);
         let until = self.now + if leader.is_some() { 550 * MS } else { 20 * MS };
         (self.quiet_until, self.shares.ambush_until) = (until.max(self.quiet_until), until);

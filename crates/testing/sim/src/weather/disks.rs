@@ -12,7 +12,7 @@ use klamm_replication::event::DeleteRecords;
 use klamm_replication::{Event, Role};
 use klamm_types::Offset;
 
-use crate::broker::{Asked, DiskState, End, Here, ReplicaId};
+use crate::broker::{Asked, DiskState, End, Here};
 use crate::plan::{MS, Time};
 use crate::rng::Rng;
 use crate::world::{SimEvent, World};
@@ -55,6 +55,7 @@ impl World {
         if self.brokers[broker].disk_state == DiskState::Broken {
             self.end_process(broker, End::Killed);
             let random = self.random();
+            self.note_indispensable(broker, 0..self.ledgers.len());
             self.brokers[broker].replace_disks(random);
             self.say_of(broker, format_args!("gets an empty disk"));
             self.start_after(broker, 20 * MS);
@@ -151,8 +152,7 @@ impl World {
         self.counts.disk_faults += 1;
         self.crash_for_a_while(victim, End::Killed, down);
         for partition in self.assigned_to(victim) {
-            let broker = victim;
-            let drive = self.assigned_drive(ReplicaId { broker, partition });
+            let drive = self.brokers[victim].assigned_drive(&self.controller, partition);
             let disk = &self.brokers[victim].drives[drive.unwrap_or(0)].disk;
             let directory = Path::new("/").join(&*self.controller.partition(partition).named().name);
             let entries = disk.list(&directory).unwrap_or_default();
@@ -169,12 +169,12 @@ impl World {
         }
     }
 
-    /// Flips a bit in a follower's log, below its recovery point. This costs one copy, like a lost disk.
+    /// Flips a bit in a replica's log, below its recovery point. This costs one copy, like a lost disk.
     ///
-    /// Not simulated, since nothing could detect it: damage above the recovery point, which looks like a torn write,
-    /// and damage to the offsets and epochs of batches, which their checksums don't cover.
+    /// Not simulated, since nothing could detect it: damage above the recovery point, which looks like a torn write, and
+    /// damage to the leader epoch of a batch at the edge of an epoch or a segment, which looks like an election.
     pub(super) fn flip_bit(&mut self, victim: usize, rng: &mut Rng) {
-        let lost = (0..self.ledgers.len()).any(|partition| self.has_lost_by_permission(partition));
+        let lost = (0..self.ledgers.len()).any(|partition| self.checks().is_loss_pending(partition));
         if self.disk_losses >= self.plan.setup.disk_losses_max || lost || !self.brokers[victim].acts() {
             return;
         }
@@ -188,9 +188,9 @@ impl World {
         }
         let partition = hosted[rng.below(hosted.len() as u64) as usize];
         let own = &process.hosted[&partition];
-        let end = own.log.log_end_offset();
-        let whole = own.log.failure().is_none() && own.log.flushed_offset() == end && own.held.is_none();
-        if !whole || !matches!(own.replica.role(), Role::Follower { .. }) {
+        let end = own.log.flushed_offset();
+        let is_current = self.ledgers[partition].knows(own.log_epoch);
+        if own.log.failure().is_some() || process.host.waiting.contains_key(&partition) || !is_current {
             return;
         }
         let disk = broker.drives[own.drive].disk.clone();
@@ -206,9 +206,18 @@ impl World {
             return;
         };
         let wanted = rng.below(bytes.len() as u64) as usize;
-        let Some(position) = checked_position(&bytes, wanted, self.ledgers[partition].committed_end()) else {
+        let Some((start, is_inner)) = batch_at(&bytes, wanted, self.ledgers[partition].committed_end().min(end)) else {
             return;
         };
+        let position = if rng.per_mille(500) {
+            start + rng.below(UNCHECKED_BYTES as u64) as usize
+        } else {
+            wanted
+        };
+        // Up to four bytes change, and bytes 12 to 15 are the epoch.
+        if !is_inner && (9..16).contains(&(position - start)) {
+            return;
+        }
         let checkpoints = &own.data.checkpoints;
         let marks = Marks {
             recovery_point: end,
@@ -223,13 +232,15 @@ impl World {
             false => disk.zero(&path, position as u64, 1 + rng.below(4) as usize),
         };
         if done {
+            self.counts.damaged_leaders += u64::from(matches!(own.replica.role(), Role::Leader { .. }));
+            self.counts.damaged_headers += u64::from(position < start + UNCHECKED_BYTES);
             let files = self.brokers[victim].files.entry(partition).or_default();
             files.bits_flipped = true;
             self.disk_losses += 1;
             self.counts.disk_faults += 1;
             self.say(
                 format_args!("broker {}/{partition}", victim + 1),
-                format_args!("damage in {} at byte {position}", path.display()),
+                format_args!("damage in {} at byte {start}+{}", path.display(), position - start),
             );
         }
     }
@@ -278,15 +289,25 @@ impl World {
     }
 }
 
-/// The first position from `wanted` on that is covered by a checksum, in a batch below `bound`. Batches that are not
-/// committed are excluded, since nobody knows their right content.
-fn checked_position(bytes: &[u8], wanted: usize, bound: Offset) -> Option<usize> {
-    let mut start = 0;
-    while let Some(header) = bytes.get(start..).and_then(|rest| BatchHeader::parse(rest).ok()) {
-        if wanted < start + header.size() {
-            return (header.next_offset() <= bound).then_some(wanted.max(start + 17));
+/// A batch's checksum does not cover its offset, length, leader epoch and version.
+const UNCHECKED_BYTES: usize = 17;
+
+/// The start of the batch at the position `wanted`, if that batch lies below `bound`, and whether both of its neighbours
+/// there have its leader epoch.
+fn batch_at(bytes: &[u8], wanted: usize, bound: Offset) -> Option<(usize, bool)> {
+    let header_at = |start| {
+        BatchHeader::parse(bytes.get(start..)?)
+            .ok()
+            .filter(|header| header.next_offset() <= bound)
+    };
+    let (mut start, mut previous) = (0, None);
+    loop {
+        let header = header_at(start)?;
+        let (end, epoch) = (start + header.size(), Some(header.partition_leader_epoch));
+        if wanted < end {
+            let next = header_at(end).map(|next| next.partition_leader_epoch);
+            return Some((start, previous == epoch && next == epoch));
         }
-        start += header.size();
+        (start, previous) = (end, epoch);
     }
-    None
 }

@@ -1,5 +1,7 @@
 //! Faults of brokers with several disks: a replica moves to another disk, or one disk fails.
 
+use std::ops::Range;
+
 use klamm_log::disk::sim::{Effect, Fault, Operation};
 
 use crate::broker::{Drive, End, ReplicaId};
@@ -41,11 +43,18 @@ impl World {
         }
     }
 
-    /// After the loss of the only electable replica, a partition rightly waits for an operator.
-    pub(super) fn is_indispensable(&self, broker: usize) -> bool {
+    /// Notes the partitions that rightly wait for an operator if this broker's logs are lost: no other replica is known
+    /// to be complete.
+    pub fn note_indispensable(&mut self, broker: usize, partitions: Range<usize>) {
         let node = self.brokers[broker].node;
-        let mut states = (0..self.ledgers.len()).filter_map(|partition| self.controller.state(partition));
-        states.any(|state| state.isr.iter().chain(state.elr.iter()).eq([&node]))
+        for partition in partitions {
+            if let Some(state) = self.controller.state(partition)
+                && state.replicas.contains(&node)
+                && state.isr.iter().chain(&state.elr).all(|&other| other == node)
+            {
+                self.controller.stranded.insert(partition);
+            }
+        }
     }
 
     /// Every write to one disk fails. The process notices that a little later, and runs on with its other disks.
@@ -53,9 +62,7 @@ impl World {
         if self.disk_losses >= self.plan.setup.disk_losses_max || self.brokers[victim].process.is_none() {
             return;
         }
-        if self.is_indispensable(victim) {
-            return;
-        }
+        self.note_indispensable(victim, 0..self.ledgers.len());
         self.disk_losses += 1;
         self.counts.disk_faults += 1;
         self.counts.failed_disks += 1;
@@ -65,7 +72,7 @@ impl World {
                 broker: victim,
                 partition,
             };
-            if self.folders_of(replica_id).any(|(place, _)| place == drive) {
+            if self.checks().folders_of(replica_id).any(|(place, _)| place == drive) {
                 self.files(replica_id).note_loss();
             }
         }
@@ -100,16 +107,5 @@ impl World {
         }
         self.say_of(index, format_args!("has disk {drive} again; replaced: {is_replaced}"));
         self.start_after(index, 20 * MS);
-    }
-
-    /// Describes a move that has not ended. A damaged log cannot be copied until a read has found the damage.
-    pub fn find_unfinished_directory_move(&self) -> Option<String> {
-        let image = self.controller.image();
-        image.directory_targets().find_map(|(id, node, target)| {
-            let broker = &self.brokers[self.broker_index(node)?];
-            let has_replica = image.partition(id.topic, id.partition)?.replicas.contains(&node);
-            (has_replica && !broker.has_flipped_bits())
-                .then(|| format!("broker {node} does not move {id} to {target:?}"))
-        })
     }
 }

@@ -62,7 +62,8 @@ impl World {
             return;
         }
         let leaver = *self.leaver.get_or_insert(victim);
-        if !self.brokers[leaver].is_gone && !self.is_indispensable(leaver) {
+        if !self.brokers[leaver].is_gone {
+            self.note_indispensable(leaver, 0..self.ledgers.len());
             self.disk_losses += 1;
             self.counts.lost_brokers += 1;
             self.switch_off(leaver);

@@ -72,6 +72,7 @@ impl World {
         if self.plan.setup.careless {
             self.clean_up_after_operator();
         }
+        self.elect_in_stranded_partitions();
         self.raise_throttles();
         self.unblock_moves();
         if self.plan.setup.changes.contains(&Change::Minimum) {

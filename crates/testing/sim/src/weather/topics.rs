@@ -2,9 +2,10 @@
 //!
 //! Each incarnation is a new partition of the simulation, with a ledger of its own.
 
+use crate::checks::{Ledger, Writer};
 use crate::clients::Producer;
 use crate::metadata::{SCRATCH_TOPIC, create_topic, delete_topic, nodes_of};
-use crate::world::{Ledger, World, Writer};
+use crate::world::World;
 
 impl World {
     /// `first` is the broker that gets the first replica.

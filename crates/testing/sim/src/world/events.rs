@@ -4,8 +4,9 @@ use std::path::PathBuf;
 
 use klamm_coordinator::{Call, Reply};
 use klamm_hosting::NamedPartition;
-use klamm_log::RemoveJob;
-use klamm_partition::{ColdFetch, Cut, DiskJob, FutureReplica};
+use klamm_log::{CompactedTo, CompactionJob, ReadError, RemoveJob};
+use klamm_partition::worker::{ColdPart, LogJob};
+use klamm_partition::{DiskJob, FutureReplica};
 use klamm_record::Batch;
 use klamm_replication::effect::Push;
 use klamm_replication::{Acks, AlterAttempt, AlterOutcome, AlterPartition, Event, IoFault, Lane};
@@ -13,7 +14,7 @@ use klamm_tiering::read::Download;
 use klamm_types::{BrokerEpoch, ErrorCode, LeaderEpoch, LogStartOffset, Moment, Offset};
 
 use super::network::{ConnectionId, Message, Side};
-use crate::broker::{Fetch, MoveJob, ReplicaId, Retiring};
+use crate::broker::{Fetch, MoveJob, ReplicaId, Retiring, RunningFetch};
 use crate::metadata::{AtController, Registration, Sent};
 use crate::mirror::{AtCopier, MirrorRequest};
 use crate::plan::Time;
@@ -70,6 +71,8 @@ pub enum SimEvent {
         round: u64,
     },
     Produced {
+        /// [`crate::broker::Hosted::log_epoch`] of the replica that has answered.
+        log_epoch: LeaderEpoch,
         client: usize,
         attempt: u64,
         result: Result<Offset, ErrorCode>,
@@ -209,6 +212,12 @@ pub enum AtProcess {
         down: Time,
     },
     Checkpoint,
+    /// The worker gives a backlog its turn, and continues its fetches.
+    Round,
+    /// A background thread cuts or recovers the log of the replica that was opened at this moment.
+    LogJob(usize, Moment, Box<LogJob>),
+    /// A background thread reads from the replica that was opened at this moment.
+    ColdFetch(Box<RunningFetch>, Vec<ColdPart>, Option<Moment>),
 }
 
 /// The part of a process that handles something.
@@ -227,13 +236,19 @@ impl AtProcess {
         !matches!(
             self,
             AtProcess::Look
+                | AtProcess::Round
+                | AtProcess::ColdFetch(..)
                 | AtProcess::StartFlushes(_)
                 | AtProcess::RemoveSegments(_)
                 | AtProcess::Move(..)
                 | AtProcess::Download(_)
                 | AtProcess::Replica(
                     _,
-                    AtReplica::Share(_) | AtReplica::Tier(_) | AtReplica::Retain | AtReplica::ColdFetch(..)
+                    AtReplica::Share(_)
+                        | AtReplica::Tier(_)
+                        | AtReplica::Retain
+                        | AtReplica::Compact(..)
+                        | AtReplica::Compacted(..)
                 )
         )
     }
@@ -270,6 +285,9 @@ impl AtProcess {
             | AtProcess::Move(..)
             | AtProcess::DiscardCopy(..)
             | AtProcess::Close { .. }
+            | AtProcess::Round
+            | AtProcess::LogJob(..)
+            | AtProcess::ColdFetch(..)
             | AtProcess::Checkpoint => Whose::Worker,
         }
     }
@@ -281,9 +299,9 @@ pub enum AtReplica {
     Event(Box<Event>),
     /// Disk jobs identify their replica by the moment when it was opened.
     LogStartDone(Moment, LogStartOffset),
-    CutDone(Moment, Box<Cut>),
-    Reopen(Moment),
-    ColdFetch(Moment, Box<(Fetch, ColdFetch)>),
+    Compact(Moment, Box<CompactionJob>),
+    Compacted(Moment, Box<Result<CompactedTo, ReadError>>),
+    RetryCut,
     ReadDone(Box<Push>),
     /// Retention checks the log.
     Retain,
@@ -322,6 +340,17 @@ pub enum AtReplica {
         epoch: LeaderEpoch,
     },
     Tick,
+}
+
+impl AtReplica {
+    /// Whether the worker queues this command while the partition's log is away.
+    pub fn needs_log(&self) -> bool {
+        use AtReplica::{Compacted, Event, Marked, Produce, ReadDone, Written};
+        matches!(
+            self,
+            Event(_) | Compacted(..) | ReadDone(_) | Produce(_) | Written(_) | Marked(_)
+        )
+    }
 }
 
 /// A producer's request.
@@ -365,4 +394,6 @@ pub struct MemberAnswer {
     pub result: Result<Reply, ErrorCode>,
     /// Whether it was still the newest coordinator when it answered.
     pub is_current: bool,
+    /// [`crate::broker::Hosted::log_epoch`] of the coordinator's replica.
+    pub log_epoch: LeaderEpoch,
 }

@@ -2,15 +2,11 @@
 //!
 //! What each event does is in `broker`, `metadata`, `clients` and `weather`; the end of a run is in `healing`.
 
-mod compacted;
-mod copies;
 mod events;
 mod healing;
-mod ledger;
 mod network;
 mod outcome;
 mod queue;
-mod set_aside;
 mod trace;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -21,15 +17,15 @@ use klamm_metadata_records::metadata::Cause;
 use klamm_types::{BrokerEpoch, NodeId, Timestamp};
 
 pub use events::{AtProcess, AtReplica, CallAsked, GroupCaller, MemberAnswer, ProduceAsked, SimEvent, Whose};
-pub use ledger::{Ledger, Writer};
 pub use network::{ConnectionId, Message, Network, Side};
 pub use outcome::{Counts, Outcome, Violation};
 pub use trace::{Keep, Trace};
 
 use self::queue::Queue;
 
-use crate::broker::{Broker, Files, ReplicaId};
-use crate::clients::{GroupLedger, Member, Producer, Reader, draw_members};
+use crate::broker::{Broker, Files, ReplicaId, index_of};
+use crate::checks::{GroupLedger, Ledger, Writer};
+use crate::clients::{Member, Producer, Reader, draw_members};
 use crate::metadata::{Metadata, Registration, Session};
 use crate::mirror::Mirror;
 use crate::plan::{Fault, MS, Options, Plan, Setup, Time, Weather};
@@ -46,6 +42,10 @@ const DRIFT_MAX: u64 = 20_000;
 
 /// The wall clock time at which a seed starts.
 pub const WALL_BEGIN: i64 = 1_700_000_000_000;
+
+pub fn wall_at(now: Time) -> Timestamp {
+    Timestamp(WALL_BEGIN + (now / 1000) as i64)
+}
 
 /// The source of the faults.
 #[derive(Debug)]
@@ -120,7 +120,7 @@ pub struct World {
 
 /// Runs one seed to its end.
 pub fn run(seed: u64, options: Options, keep: Keep) -> Outcome {
-    #[cfg(feature = "planted-bugs")]
+    #[cfg(debug_assertions)]
     klamm_types::planted::plant(options.bug);
     run_plan(Plan::draw(seed, &options), keep)
 }
@@ -413,20 +413,16 @@ impl World {
 
     /// The time on a broker's wall clock.
     pub fn wall(&self, broker: usize) -> Timestamp {
-        Timestamp(self.true_wall().0 + self.brokers[broker].wall_offset)
+        self.brokers[broker].wall(self.now)
     }
 
     /// What a wall clock without error shows.
     pub fn true_wall(&self) -> Timestamp {
-        Timestamp(WALL_BEGIN + (self.now / 1000) as i64)
+        wall_at(self.now)
     }
 
     pub fn broker_index(&self, node: NodeId) -> Option<usize> {
-        self.brokers.iter().position(|broker| broker.node == node)
-    }
-
-    pub fn has_lost_by_permission(&self, partition: usize) -> bool {
-        self.controller.has_lost(partition)
+        index_of(&self.brokers, node)
     }
 
     pub fn random(&mut self) -> u128 {
@@ -440,20 +436,6 @@ impl World {
     /// Says what a broker does.
     pub fn say_of(&mut self, broker: usize, what: Arguments<'_>) {
         self.say(format_args!("broker {}", broker + 1), what);
-    }
-
-    /// Records the first violation.
-    pub fn hold(&mut self, result: Result<(), Broken>) {
-        if let Err(broken) = result
-            && self.violation.is_none()
-        {
-            self.say(format_args!("VIOLATION"), format_args!("{broken}"));
-            self.violation = Some(Violation {
-                broken,
-                at: self.now,
-                step: self.counts.steps,
-            });
-        }
     }
 }
 

@@ -48,6 +48,15 @@ counts! {
     setting_changes
     unclean_elections
     forced_elections
+    ledger_restarts
+    /// Acknowledgements that were checked against a restarted ledger.
+    acknowledged_after_loss
+    /// Commands that waited for their partition's log.
+    waiting_commands
+    backlogged_batches
+    parked_fetches
+    damaged_leaders
+    damaged_headers
     /// Committed batches that are in no log at the end, but were set aside.
     batches_set_aside
     /// The careless operator's requests, and those of them that were invalid or dry runs.

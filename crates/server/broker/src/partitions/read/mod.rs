@@ -1,4 +1,4 @@
 //! Reading for clients, on the worker that owns the partition.
 
 pub(crate) mod offsets;
-pub(crate) mod records;
+pub(crate) mod tier;

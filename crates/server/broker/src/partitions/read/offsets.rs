@@ -7,7 +7,7 @@ use klamm_partition::{ReadFailure, Reader, Search, SearchTarget, Searched};
 use klamm_replication::{ReadFrom, Replica};
 use klamm_types::{ErrorCode, LeaderEpoch, Offset, Timestamp, TopicPartition};
 
-use super::records::no_bucket;
+use super::tier::no_bucket;
 use crate::api::{
     ActiveProducer, EpochEnd, ListOffsetRequest, ListedOffset, OffsetSpec, PartitionError, PartitionStatus,
 };

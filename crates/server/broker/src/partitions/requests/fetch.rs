@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use crate::api::{FetchPartition, FetchRequest, FetchedData, FetchedPartition, TierProgress};
 use crate::partitions::Partitions;
 use crate::partitions::state::command::Command;
-use crate::partitions::state::fetches::{Fetch, FetchPart, FetchTerms, size_of};
+use crate::partitions::state::fetches::{Fetch, FetchCaller, FetchPart, FetchTerms};
 use crate::partitions::state::health::Patience;
 use crate::partitions::state::workers::Workers;
 
@@ -73,7 +73,7 @@ impl Partitions {
     /// Waits for memory and reads again if not even the first batch has fitted.
     async fn fetch_within_memory(&self, request: &mut FetchRequest) -> Vec<FetchedPartition> {
         let mut answer = self.fetch_once(request).await;
-        let is_empty = |fetched: &FetchedPartition| !fetched.result.as_ref().is_ok_and(|data| size_of(data) > 0);
+        let is_empty = |fetched: &FetchedPartition| !fetched.result.as_ref().is_ok_and(|data| data.size() > 0);
         let Some(bytes) = request.memory.take_refusal().filter(|_| answer.iter().all(is_empty)) else {
             return answer;
         };
@@ -110,7 +110,6 @@ impl Partitions {
             max_bytes: request.max_bytes,
             memory: request.memory.clone(),
             deadline: self.shared.clock.moment() + request.max_wait,
-            trace: klamm_trace::current(),
             found_bytes: AtomicUsize::new(0),
             is_over: AtomicBool::new(request.max_wait.is_zero()),
         };
@@ -141,31 +140,21 @@ impl<'a> Pending<'a> {
     fn send(workers: &'a Workers, terms: Arc<FetchTerms>, wanted: &[FetchPartition]) -> Pending<'a> {
         let mut by_worker: BTreeMap<usize, Vec<FetchPart>> = BTreeMap::new();
         for (index, &wanted) in wanted.iter().enumerate() {
-            let part = FetchPart {
-                index,
-                wanted,
-                result: None,
-                seen: wanted.fetch_offset,
-                is_follower: false,
-                error_held_until: None,
-            };
+            let part = FetchPart::new(index, wanted);
             by_worker.entry(workers.owner(wanted.partition)).or_default().push(part);
         }
         let mut replies = Vec::with_capacity(by_worker.len());
         for (worker, parts) in by_worker {
             let (reply, receiver) = oneshot::channel();
-            let fetch = Fetch {
-                terms: Arc::clone(&terms),
-                parts,
-                counted_bytes: 0,
-                allowed_bytes: terms.max_bytes,
-                parked_at: None,
-                wakes_at: terms.deadline,
+            let caller = FetchCaller {
                 reply,
+                trace: klamm_trace::current(),
+                parked_at: None,
             };
+            let fetch = Fetch::new(Arc::clone(&terms), parts, caller);
             // If the worker has ended or its disk stalls, the fetch is dropped and the receiver fails.
             if !workers.exhausts(worker, Patience::Read) {
-                let _ = workers.inboxes()[worker].push(Command::Fetch(Box::new(fetch)));
+                let _ = workers.inboxes()[worker].push(Command::Fetch(fetch));
             }
             replies.push((worker, receiver));
         }
@@ -242,7 +231,7 @@ fn bounded(mut answer: Vec<FetchedPartition>, max_bytes: usize) -> Vec<FetchedPa
     let mut bytes = 0;
     for fetched in &mut answer {
         if let Ok(data) = &mut fetched.result {
-            let size = size_of(data);
+            let size = data.size();
             if bytes > 0 && size > 0 && bytes + size > max_bytes {
                 data.omit_records();
             } else {

@@ -16,7 +16,7 @@ use klamm_types::{ErrorCode, Offset, Timestamp};
 
 use super::loaded::{AwaitedDownload, Step, Waiter};
 use crate::backend::SharedRecords;
-use crate::partitions::read::records::{no_bucket, poll};
+use crate::partitions::read::tier::{no_bucket, poll};
 use crate::partitions::state::command::Command;
 use crate::partitions::state::share_call::Progress;
 use crate::partitions::state::shared::Shared;

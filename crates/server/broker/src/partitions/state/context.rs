@@ -1,20 +1,21 @@
 //! State shared by the functions of one worker: its partitions' deadlines, the touched partitions, flushes and
 //! waiting fetches.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use klamm_hosting::syncs;
 use klamm_log::{CacheDemand, JournalRing};
 use klamm_partition::Flusher;
+use klamm_partition::worker::{Turns, WaitingFetches};
 use klamm_replication::{Effect, Now, RequestId, Role, Throughputs};
 use klamm_types::{BrokerEpoch, Moment, TopicPartition};
 use tokio::task::JoinSet;
 
 use crate::partitions::state::command::Command;
 use crate::partitions::state::directory::Directory;
-use crate::partitions::state::fetches::WaitingFetches;
+use crate::partitions::state::fetches::FetchCaller;
 use crate::partitions::state::hosted::Hosted;
 use crate::partitions::state::inbox::Inbox;
 use crate::partitions::state::shared::Shared;
@@ -44,13 +45,12 @@ pub(crate) struct Context {
     pub flusher: Flusher,
     /// `None` if a thread writes the journal.
     pub ring: Option<WorkerRing>,
-    pub fetches: WaitingFetches,
+    pub fetches: WaitingFetches<FetchCaller>,
     pub waiting_pushes: WaitingPushes,
     /// The partitions that have changed since their share-partitions last looked.
     pub share_news: BTreeSet<TopicPartition>,
     pub broker_epoch: BrokerEpoch,
-    /// The partitions that have a backlog and room for it, in the order of their turns.
-    pub turns: VecDeque<TopicPartition>,
+    pub turns: Turns,
     pub throughputs: Throughputs,
     touched: Vec<TopicPartition>,
     /// The number of partitions that were touched before the last checkpoint.
@@ -74,7 +74,7 @@ impl Context {
             waiting_pushes: WaitingPushes::default(),
             share_news: BTreeSet::new(),
             broker_epoch: BrokerEpoch::NONE,
-            turns: VecDeque::new(),
+            turns: Turns::default(),
             throughputs: Throughputs::default(),
             touched: Vec::new(),
             touched_before: 0,
@@ -153,14 +153,6 @@ impl Context {
     pub fn notify_share_groups(&mut self, hosted: &Hosted) {
         if hosted.has_share_groups {
             self.share_news.insert(hosted.id);
-        }
-    }
-
-    /// Queues the partition for a turn if it can append from its backlog.
-    pub fn offer_turn(&mut self, hosted: &mut Hosted) {
-        if !hosted.backlog.is_empty() && !hosted.has_turn && hosted.replica.has_room() {
-            hosted.has_turn = true;
-            self.turns.push_back(hosted.id);
         }
     }
 

@@ -1,220 +1,50 @@
-//! Fetches in progress. Each worker owns the part of a fetch that concerns its partitions, until it replies.
+//! The broker's side of the fetches in `klamm_partition::worker`.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Instant;
 
-use bytes::Bytes;
-use klamm_replication::{Isolation, ReadFrom, RequestId};
-use klamm_tiering::read::Cache;
+use klamm_partition::worker::{self, Caller, ResponseMemory};
 use klamm_trace::Parent;
-use klamm_types::{Moment, NodeId, Offset, TopicPartition};
 use tokio::sync::oneshot;
 
-use crate::api::{FetchPartition, FetchedData, PartitionError, TierProgress};
+use crate::api::PartitionError;
 use crate::memory::Lease;
 
-/// The terms of a fetch, and its progress over all workers.
-pub(crate) struct FetchTerms {
-    /// Unique within the process.
-    pub id: RequestId,
-    pub isolation: Isolation,
-    pub from: ReadFrom,
-    /// The brokers to which the consumer may be redirected.
-    pub nearby: Vec<NodeId>,
-    pub min_bytes: usize,
-    pub max_bytes: usize,
-    pub memory: Lease,
-    pub deadline: Moment,
+pub(crate) type Fetch = worker::Fetch<FetchCaller>;
+pub(crate) type FetchPart = worker::FetchPart<PartitionError>;
+pub(crate) type FetchTerms = worker::FetchTerms<Lease>;
+
+/// The task that waits for one worker's share of a fetch.
+pub(crate) struct FetchCaller {
+    pub reply: oneshot::Sender<Vec<FetchPart>>,
     /// Set if the request is sampled.
     pub trace: Option<Parent>,
-    /// The bytes that all workers have found together.
-    pub found_bytes: AtomicUsize,
-    /// One worker has replied, or the caller is gone, so no worker may start to wait.
-    pub is_over: AtomicBool,
-}
-
-/// One worker's share of a fetch.
-pub(crate) struct Fetch {
-    pub terms: Arc<FetchTerms>,
-    pub parts: Vec<FetchPart>,
-    /// This worker's contribution to [`FetchTerms::found_bytes`].
-    pub counted_bytes: usize,
-    /// [`FetchTerms::max_bytes`], or less if memory was short at the last read.
-    pub allowed_bytes: usize,
-    /// Set while replicas may have the fetch parked.
+    /// When a sampled request began to wait for records.
     pub parked_at: Option<Instant>,
-    /// When a parked fetch continues by itself.
-    pub wakes_at: Moment,
-    pub reply: oneshot::Sender<Vec<FetchPart>>,
 }
 
-/// One partition of a fetch.
-pub(crate) struct FetchPart {
-    /// The position in the response.
-    pub index: usize,
-    pub wanted: FetchPartition,
-    /// `None` if the partition has to be read.
-    pub result: Option<Result<FetchedData, PartitionError>>,
-    /// The result can grow once records beyond this offset are readable.
-    pub seen: Offset,
-    /// Whether this broker was a follower when it read the partition.
-    pub is_follower: bool,
-    /// An error of the bucket does not end the fetch's wait before this moment. Some consumers retry without a pause.
-    pub error_held_until: Option<Moment>,
-}
+impl Caller for FetchCaller {
+    type Error = PartitionError;
+    type Memory = Lease;
 
-impl FetchPart {
-    pub fn is_downloading(&self) -> bool {
-        matches!(&self.result, Some(Ok(data)) if data.tier == TierProgress::Downloading)
+    fn is_gone(&self) -> bool {
+        self.reply.is_closed()
     }
 }
 
-/// The next step of a fetch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Next {
-    Read,
-    Wait,
-    Reply,
-}
-
-impl Fetch {
-    /// Adds this worker's results to the progress of the whole fetch, and returns the next step.
-    pub fn advance(&mut self, now: Moment) -> Next {
-        let (mut bytes, mut is_urgent) = (0, false);
-        for part in &self.parts {
-            match &part.result {
-                None => return Next::Read,
-                Some(Err(_)) => is_urgent |= part.error_held_until.is_none_or(|until| until <= now),
-                Some(Ok(data)) => {
-                    is_urgent |= data.diverging.is_some() || data.preferred_replica.is_some();
-                    // A reader in the bucket has more to fetch, so it does not wait for `min_bytes`.
-                    is_urgent |= matches!(data.tier, TierProgress::Read(_));
-                    bytes += size_of(data);
-                }
-            }
-        }
-        // The arithmetic wraps because a result can also shrink, for example into an error.
-        let change = bytes.wrapping_sub(std::mem::replace(&mut self.counted_bytes, bytes));
-        let terms = &self.terms;
-        let found = terms
-            .found_bytes
-            .fetch_add(change, Ordering::Relaxed)
-            .wrapping_add(change);
-        let may_wait = now < terms.deadline && !terms.is_over.load(Ordering::Relaxed);
-        match may_wait && !is_urgent && found < terms.min_bytes && !terms.memory.must_not_wait() {
-            true => Next::Wait,
-            false => Next::Reply,
-        }
+impl ResponseMemory for Lease {
+    fn allowance(&self) -> usize {
+        Lease::allowance(self)
     }
 
-    /// Has the parts that wait for a download read again: all of them, or those of one partition. Returns whether there
-    /// were any.
-    pub fn poll_again(&mut self, only: Option<TopicPartition>) -> bool {
-        let parts = self.parts.iter_mut();
-        let chosen =
-            parts.filter(|part| only.is_none_or(|only| only == part.wanted.partition) && part.is_downloading());
-        let mut has_any = false;
-        for part in chosen {
-            (part.result, has_any) = (None, true);
-        }
-        has_any
-    }
-}
-
-pub(crate) fn size_of(data: &FetchedData) -> usize {
-    data.records.iter().map(Bytes::len).sum()
-}
-
-/// The fetches that wait in one worker. A connection has one fetch at a time, which bounds their number.
-#[derive(Default)]
-pub(crate) struct WaitingFetches {
-    waiting: HashMap<RequestId, Box<Fetch>>,
-    deadlines: BTreeSet<(Moment, RequestId)>,
-    /// The waiting fetches that depend on the bucket.
-    tiered: BTreeSet<RequestId>,
-    ready: VecDeque<Box<Fetch>>,
-}
-
-impl WaitingFetches {
-    pub fn insert(&mut self, now: Moment, mut fetch: Box<Fetch>) {
-        let needs_bucket = |part: &FetchPart| part.is_downloading() || part.error_held_until.is_some();
-        if fetch.parts.iter().any(needs_bucket) {
-            self.tiered.insert(fetch.terms.id);
-            // Downloads wake the fetch more often than this, but must not postpone the poll of its other partitions.
-            if fetch.wakes_at <= now || fetch.wakes_at == fetch.terms.deadline {
-                fetch.wakes_at = fetch.terms.deadline.min(now + Cache::POLL_INTERVAL);
-            }
-        } else {
-            fetch.wakes_at = fetch.terms.deadline;
-        }
-        self.deadlines.insert((fetch.wakes_at, fetch.terms.id));
-        self.waiting.insert(fetch.terms.id, fetch);
+    fn take(&self, bytes: usize) -> bool {
+        Lease::take(self, bytes)
     }
 
-    /// Queues a fetch that can be read now.
-    pub fn enqueue(&mut self, fetch: Box<Fetch>) {
-        self.ready.push_back(fetch);
+    fn give_back(&self, bytes: usize) {
+        Lease::give_back(self, bytes);
     }
 
-    /// Ends a wait because a partition has new records or a new role. The fetch's results are outdated.
-    pub fn wake(&mut self, id: RequestId) {
-        if let Some(mut fetch) = self.remove(id) {
-            let outdated = fetch.parts.iter_mut().filter_map(|part| part.result.take()?.ok());
-            fetch.terms.memory.give_back(outdated.map(|data| size_of(&data)).sum());
-            self.ready.push_back(fetch);
-        }
-    }
-
-    /// Ends the waits for a download of this partition.
-    pub fn downloaded(&mut self, partition: TopicPartition) {
-        for fetch in &mut self.ready {
-            fetch.poll_again(Some(partition));
-        }
-        let waiting = &mut self.waiting;
-        let concerns = |id: &RequestId| {
-            waiting
-                .get_mut(id)
-                .is_some_and(|fetch| fetch.poll_again(Some(partition)))
-        };
-        for id in self.tiered.iter().copied().filter(concerns).collect::<Vec<_>>() {
-            self.end(id);
-        }
-    }
-
-    /// Ends a wait with the results that the fetch already has.
-    pub fn end(&mut self, id: RequestId) {
-        let fetch = self.remove(id);
-        self.ready.extend(fetch);
-    }
-
-    /// Ends the waits whose deadlines have passed.
-    pub fn expire(&mut self, now: Moment) {
-        while let Some(&(deadline, id)) = self.deadlines.first()
-            && deadline <= now
-        {
-            self.end(id);
-        }
-    }
-
-    pub fn next_deadline(&self) -> Option<Moment> {
-        self.deadlines.first().map(|&(deadline, _)| deadline)
-    }
-
-    /// Takes a fetch that is new, or whose wait has ended.
-    pub fn next_ready(&mut self) -> Option<Box<Fetch>> {
-        self.ready.pop_front()
-    }
-
-    pub fn has_ready(&self) -> bool {
-        !self.ready.is_empty()
-    }
-
-    fn remove(&mut self, id: RequestId) -> Option<Box<Fetch>> {
-        let fetch = self.waiting.remove(&id)?;
-        self.deadlines.remove(&(fetch.wakes_at, id));
-        self.tiered.remove(&id);
-        Some(fetch)
+    fn must_not_wait(&self) -> bool {
+        Lease::must_not_wait(self)
     }
 }

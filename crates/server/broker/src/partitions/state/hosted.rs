@@ -3,7 +3,6 @@
 //! The log is kept beside it, not in it: while a background thread opens or cuts the log, the partition's commands
 //! wait, and the types show that there is no log to use.
 
-use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
@@ -11,16 +10,15 @@ use bytes::Bytes;
 use foldhash::HashMap;
 use klamm_hosting::NamedPartition;
 use klamm_log::{DiskError, Log, LogConfig};
-use klamm_partition::{Cut, Logs, Marks};
+use klamm_partition::worker::{self, Backlog, Compaction, Cuts};
+use klamm_partition::{Logs, Marks};
 use klamm_replication::event::ReplicaBatches;
 use klamm_replication::{MirrorAction, PartitionView, Replica, RequestId, SubscriptionNumber};
 use klamm_types::{ErrorCode, LeaderEpoch, Moment, NodeId, Timestamp, TopicPartition};
 use parking_lot::Mutex;
 
 use crate::api::{LeaderHint, PartitionError, PartitionRole, PartitionStatus};
-use crate::partitions::state::command::{
-    Command, DeleteRecordsReply, MirrorCommand, ProduceCommand, ProduceReply, Release,
-};
+use crate::partitions::state::command::{Command, DeleteRecordsReply, MirrorCommand, ProduceCommand, ProduceReply};
 use crate::partitions::state::inbox::Admission;
 use crate::partitions::state::produce_trace::ProduceTrace;
 use crate::replica_streams::convert::{SubscriptionKey, topic_bytes};
@@ -74,12 +72,7 @@ impl Logs for Slots {
     }
 }
 
-/// Commands that arrived while the log was away, in order.
-#[derive(Default)]
-pub(crate) struct Waiting {
-    pub commands: VecDeque<Command>,
-    pub release: Option<Box<Release>>,
-}
+pub(crate) type Waiting = worker::Waiting<Command>;
 
 /// Batches from a producer, a mirror or the leader.
 #[allow(clippy::large_enum_variant, reason = "a box would cost an allocation for each batch")]
@@ -112,9 +105,7 @@ pub(crate) struct Hosted {
     pub name: Arc<str>,
     pub replica: Replica,
     /// Batches that the core has not seen yet. Admissions bound their size.
-    pub backlog: VecDeque<Incoming>,
-    /// The partition is queued in the worker's turns.
-    pub has_turn: bool,
+    pub backlog: Backlog<Incoming>,
     pub produces: HashMap<RequestId, PendingProduce>,
     /// Traces of the sampled produce requests; usually empty.
     pub traced: Vec<ProduceTrace>,
@@ -124,12 +115,7 @@ pub(crate) struct Hosted {
     pub followers: HashMap<NodeId, (SubscriptionNumber, Arc<FollowerPair>)>,
     /// The streams used by this replica's newest subscription.
     pub link: Option<(SubscriptionNumber, Arc<LeaderLink>)>,
-    /// A cut to carry out after the effects of this step.
-    pub cut: Option<Cut>,
-    /// A cut that is running, or that waits for the disk space to set its records aside.
-    pub started_cut: Option<Cut>,
-    /// The log is to be recovered after the effects of this step.
-    pub must_reopen: bool,
+    pub cuts: Cuts,
     /// The deadline as the worker has recorded it.
     pub deadline: Option<Moment>,
     /// Written to since the last checkpoint.
@@ -142,18 +128,6 @@ pub(crate) struct Hosted {
     pub compaction: Compaction,
     pub log_config: LogConfig,
     pub mark_gate: Arc<MarkGate>,
-}
-
-/// Whether a log is being compacted. There is at most one run at a time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Compaction {
-    Resting,
-    UnderWay,
-    /// The last run could not finish one segment with this much disk space.
-    OutOfSpace {
-        space_bytes: u64,
-        retry_at: Moment,
-    },
 }
 
 pub(crate) struct PendingProduce {
@@ -186,16 +160,13 @@ impl Hosted {
             topic_id: topic_bytes(partition.id),
             name: partition.name,
             replica,
-            backlog: VecDeque::new(),
-            has_turn: false,
+            backlog: Backlog::new(partition.id),
             produces: HashMap::default(),
             traced: Vec::new(),
             deletions: HashMap::default(),
             followers: HashMap::default(),
             link: None,
-            cut: None,
-            started_cut: None,
-            must_reopen: false,
+            cuts: Cuts::default(),
             deadline: None,
             touched: true,
             fetched_at: None,

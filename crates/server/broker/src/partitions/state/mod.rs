@@ -3,7 +3,6 @@
 //! A module may use only the groups above its own; `tests/structure` checks that.
 
 // Values and queues that know nothing of workers.
-pub(crate) mod compaction_holds;
 pub(crate) mod config;
 pub(crate) mod fetches;
 pub(crate) mod health;

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use klamm_hosting::Throttles;
+use klamm_partition::worker::CompactionHolds;
 use klamm_replication::{Event, SubscriptionNumber};
 use klamm_types::{BrokerEpoch, DirectoryId, Moment, NodeId, TopicPartition};
 use parking_lot::Mutex;
@@ -14,7 +15,6 @@ use tokio::sync::watch;
 use crate::clock::Clock;
 use crate::metrics::Metrics;
 use crate::pace::turns::Turns;
-use crate::partitions::state::compaction_holds::CompactionHolds;
 use crate::partitions::state::config::PartitionsConfig;
 use crate::partitions::state::directory::{Directory, DirectoryStatus};
 use crate::partitions::state::directory_moves::DirectoryMoves;

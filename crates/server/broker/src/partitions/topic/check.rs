@@ -3,12 +3,11 @@
 //! The partition's core checks leadership, the ISR and the producer's sequence.
 
 use bytes::Bytes;
-use klamm_partition::chain;
 use klamm_record::{
     BadRecord, Batch, BatchError, BatchHeader, CheckRules, Checked, Compression, CompressionLevel, HEADER_SIZE,
     LOG_OVERHEAD, RecordDepth, RecordFault, TimestampBounds, TimestampType, check_and_recompress, split_first,
 };
-use klamm_types::{ErrorCode, Timestamp};
+use klamm_types::{ErrorCode, Timestamp, chain};
 
 use crate::api::{PartitionError, RECORD_ERRORS_MAX};
 

@@ -1,15 +1,12 @@
-//! The worker's part in compaction: chooses the logs, and puts the compacted segments in place.
-//!
-//! A separate thread reads and writes. The worker only exchanges files, one segment at a time, so that its other
-//! partitions wait for no more than a few syncs of the directory.
+//! Runs the compactions that [`Compaction`] schedules, on threads that pause for appends.
 
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use klamm_log::{CompactedTo, CompactionJob, CompactionOutcome, Exchanged, Log, ReadError};
-use klamm_partition::{chain, expired_tombstones, fault_of, start_compaction};
+use klamm_log::{CompactionJob, CompactionOutcome, Log};
+use klamm_partition::worker::{Compaction, CompactionStep};
 use klamm_replication::Event;
 use klamm_types::{Moment, PartitionId, TopicPartition};
 
@@ -17,14 +14,12 @@ use crate::pace::background::Piece;
 use crate::partitions::state::command::{Command, CompactionResult};
 use crate::partitions::state::context::Context;
 use crate::partitions::state::directory::Directory;
-use crate::partitions::state::hosted::{Compaction, Hosted, Slot, Slots};
+use crate::partitions::state::hosted::{Hosted, Slot, Slots};
 use crate::partitions::state::shared::Shared;
 use crate::space::Level;
 
 /// Shorter pauses are added to the next one.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
-/// The wait after a run that had too little disk space, unless more space becomes free.
-const OUT_OF_SPACE_WAIT: Duration = Duration::from_secs(600);
 
 /// Starts compacting the logs that are worth it.
 pub(crate) fn compact(slots: &mut Slots, ctx: &mut Context) {
@@ -37,21 +32,19 @@ pub(crate) fn compact(slots: &mut Slots, ctx: &mut Context) {
         let Some(Slot::Ready(hosted, log)) = slots.get_mut(&partition) else {
             continue;
         };
-        let may_start = match hosted.compaction {
-            Compaction::Resting => true,
-            Compaction::UnderWay => false,
-            Compaction::OutOfSpace { space_bytes, retry_at } => {
-                ctx.now.moment >= retry_at
-                    || usable_space(&ctx.shared, &ctx.directory) > space_bytes.saturating_add(space_bytes / 8)
-            }
+        let (holds, space) = (&ctx.shared.compaction_holds, || {
+            usable_space(&ctx.shared, &ctx.directory)
+        });
+        let Some(job) = hosted
+            .compaction
+            .start(partition, (&hosted.replica, log), holds, now, space)
+        else {
+            continue;
         };
-        if may_start
-            && ctx.shared.compaction_holds.allows(partition, ctx.now.moment)
-            && let Some(job) = start_compaction(&hosted.replica, log, now)
-            && begin(ctx, partition, job)
-        {
-            hosted.compaction = Compaction::UnderWay;
+        if begin(ctx, partition, job) {
             ctx.touch(hosted);
+        } else {
+            hosted.compaction = Compaction::Resting;
         }
     }
 }
@@ -76,12 +69,9 @@ fn compacted_partitions(shared: &Shared) -> Vec<TopicPartition> {
 /// any.
 pub(crate) fn compacted(slots: &mut Slots, ctx: &mut Context, compacted: CompactionResult) -> Option<Event> {
     match slots.get_mut(&compacted.partition) {
-        Some(Slot::Ready(hosted, log)) => match compacted.result {
-            Ok(done) => exchange(ctx, hosted, log, done).or_else(|| expired_tombstones(log)),
-            Err(error) => failed(ctx, hosted, &error),
-        },
+        Some(Slot::Ready(hosted, log)) => exchange(ctx, hosted, log, compacted),
         Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
-            waiting.commands.push_back(Command::Compacted(Box::new(compacted)));
+            waiting.push_back(Command::Compacted(Box::new(compacted)));
             None
         }
         // The next start removes the files that the run has written, if the directory still exists.
@@ -160,55 +150,31 @@ impl<'a> Pauses<'a> {
     }
 }
 
-fn exchange(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, done: CompactedTo) -> Option<Event> {
-    let exchanged = log.exchange_compacted(done);
+fn exchange(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, compacted: CompactionResult) -> Option<Event> {
+    let space = || usable_space(&ctx.shared, &ctx.directory);
+    let (step, event) = hosted
+        .compaction
+        .finish(&hosted.name, log, compacted.result, ctx.now.moment, space);
     if let Some(remove) = log.take_replaced() {
         let delay = Duration::from_millis(remove.delay_ms);
         ctx.directory
             .remove_later(delay, move |directory| directory.remove_segments(remove));
     }
-    match exchanged {
-        Ok(Exchanged::Partly(rest)) => {
-            let partition = hosted.id;
-            let result = Ok(rest);
+    match step {
+        CompactionStep::Partly(rest) => {
+            let (partition, result) = (hosted.id, Ok(rest));
             let _ = ctx
                 .inbox()
                 .push(Command::Compacted(Box::new(CompactionResult { partition, result })));
-            None
         }
-        Ok(Exchanged::Wholly(outcome)) if outcome.is_out_of_space && outcome.segments == 0 => {
-            let (space_bytes, retry_at) = (
-                usable_space(&ctx.shared, &ctx.directory),
-                ctx.now.moment + OUT_OF_SPACE_WAIT,
-            );
-            hosted.compaction = Compaction::OutOfSpace { space_bytes, retry_at };
-            ctx.shared.metrics.compaction_failures.add(1);
-            tracing::warn!(
-                partition = &*hosted.name,
-                space_bytes,
-                "too little disk space to compact one segment"
-            );
-            None
-        }
-        Ok(Exchanged::Wholly(outcome)) => {
-            hosted.compaction = Compaction::Resting;
+        CompactionStep::Done(outcome) => {
             ctx.touch(hosted);
             note(ctx, hosted, outcome);
-            None
         }
-        Err(error) => {
-            hosted.compaction = Compaction::Resting;
-            ctx.shared.metrics.compaction_failures.add(1);
-            let cause = chain(&error);
-            tracing::error!(
-                partition = &*hosted.name,
-                error = cause,
-                "exchanging compacted segments failed"
-            );
-            // It is unknown which of the two files now has the segment's name.
-            Some(Event::DiskFailed(fault_of(&error)))
-        }
+        CompactionStep::Failed => ctx.shared.metrics.compaction_failures.add(1),
+        CompactionStep::Cancelled => {}
     }
+    event
 }
 
 fn note(ctx: &Context, hosted: &Hosted, outcome: CompactionOutcome) {
@@ -218,24 +184,4 @@ fn note(ctx: &Context, hosted: &Hosted, outcome: CompactionOutcome) {
     metrics.compaction_read_bytes.add(outcome.bytes_read);
     metrics.compaction_freed_bytes.add(outcome.bytes_freed);
     tracing::debug!(partition = &*hosted.name, ?outcome, "a log was compacted");
-}
-
-/// Handles a failed run. The log stays as it was.
-fn failed(ctx: &Context, hosted: &mut Hosted, error: &ReadError) -> Option<Event> {
-    hosted.compaction = Compaction::Resting;
-    match error {
-        // The log was cut meanwhile, or the broker is stopping.
-        ReadError::Changed => None,
-        ReadError::Corrupt(damage) => {
-            ctx.shared.metrics.compaction_failures.add(1);
-            tracing::error!(partition = &*hosted.name, %damage, "a batch read for compaction is damaged");
-            Some(Event::DamageFound { from: damage.offset })
-        }
-        ReadError::Disk(_) | ReadError::OutOfRange { .. } => {
-            ctx.shared.metrics.compaction_failures.add(1);
-            let cause = chain(error);
-            tracing::warn!(partition = &*hosted.name, error = cause, "a log could not be compacted");
-            None
-        }
-    }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use klamm_log::RemoveJob;
-use klamm_partition::chain;
+use klamm_types::chain;
 
 use crate::partitions::state::directory::Directory;
 use crate::space::Level;

@@ -17,7 +17,7 @@ pub(crate) fn retain(slots: &mut Slots, ctx: &mut Context, partition: TopicParti
     let Some(Slot::Ready(hosted, log)) = slots.get_mut(&partition) else {
         return None;
     };
-    if hosted.started_cut.is_some() {
+    if hosted.cuts.unfinished().is_some() {
         // The segment that is to be truncated must still exist when the cut is tried again.
         return None;
     }

@@ -4,8 +4,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use klamm_partition::chain;
 use klamm_partition::set_aside::{self, Entry, Kind};
+use klamm_types::chain;
 
 use crate::partitions::state::directory::Directory;
 use crate::partitions::state::shared::Shared;

@@ -10,16 +10,17 @@ use std::time::{Duration, Instant};
 use klamm_hosting::directory_move::{Effect, Event, Outlook};
 use klamm_hosting::{DirectoryMove, Placement};
 use klamm_log::Log;
-use klamm_partition::{FutureError, FutureReplica, HeldLog, chain};
+use klamm_partition::worker::Compaction;
+use klamm_partition::{FutureError, FutureReplica, HeldLog};
 use klamm_replication::Role;
-use klamm_types::{Moment, TopicPartition};
+use klamm_types::{Moment, TopicPartition, chain};
 
 use super::{Worker, retiring};
 use crate::pace::turns::{Due, Turns};
 use crate::partitions::state::command::Command;
 use crate::partitions::state::directory::{Directory, DirectoryJob};
 use crate::partitions::state::health::Patience;
-use crate::partitions::state::hosted::{Compaction, Slot, Waiting};
+use crate::partitions::state::hosted::{Slot, Waiting};
 use crate::partitions::state::shared::Shared;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -216,7 +217,7 @@ impl Worker {
         let stores_log_start = log_starts.0.lock().iter().any(|&(id, _)| id == partition);
         // A job that changes the mark of unflushed records holds the gate.
         let changes_mark = Arc::strong_count(&hosted.mark_gate) > 1;
-        let changes_files = hosted.compaction == Compaction::UnderWay || hosted.started_cut.is_some();
+        let changes_files = hosted.compaction == Compaction::UnderWay || hosted.cuts.unfinished().is_some();
         Some(Outlook {
             missing_bytes: backlog.missing_bytes,
             free_bytes,

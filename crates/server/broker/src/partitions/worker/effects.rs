@@ -5,7 +5,8 @@
 
 use klamm_hosting::syncs::FlushOrder;
 use klamm_log::Log;
-use klamm_partition::{Cut, Shell, advance_log_start, store_recopy_offset};
+use klamm_partition::worker::{LogJob, store_recopy_offset};
+use klamm_partition::{Cut, Shell, advance_log_start};
 use klamm_replication::{
     Alarm, AlterOutcome, AlterPartition, Effect, Event, IoFault, ProduceError as Refused, ReplaceReason, RequestId,
     Role, effect, event,
@@ -54,7 +55,7 @@ pub(super) fn step(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, event:
     hosted.replica.share_progress(ctx.now.moment, &mut ctx.throughputs);
     log.set_cache_demand(ctx.cache_demand(hosted));
     ctx.note_deadline(hosted);
-    ctx.offer_turn(hosted);
+    ctx.turns.offer(&hosted.replica, &mut hosted.backlog);
     ctx.notify_share_groups(hosted);
 }
 
@@ -101,9 +102,9 @@ fn perform(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, effect: Effect
         }),
         Effect::SetUnflushedMark => return unflushed::set(ctx, hosted, log),
         Effect::RemoveUnflushedMark => unflushed::remove(ctx, hosted, log),
-        Effect::Truncate { to } => hosted.cut = Some(Cut::To(to)),
-        Effect::RestartLog { at, producers } => hosted.cut = Some(Cut::RestartAt(at, producers)),
-        Effect::RestartAtTier(start) => hosted.cut = Some(Cut::RestartAtTier(start)),
+        Effect::Truncate { to } => hosted.cuts.ask(LogJob::Cut(Cut::To(to))),
+        Effect::RestartLog { at, producers } => hosted.cuts.ask(LogJob::Cut(Cut::RestartAt(at, producers))),
+        Effect::RestartAtTier(start) => hosted.cuts.ask(LogJob::Cut(Cut::RestartAtTier(start))),
         Effect::LoadTierState => ctx.shared.tier.as_ref()?.load_state(hosted.id),
         Effect::AdvanceLogStart { to } => {
             ctx.touch(hosted);
@@ -144,7 +145,7 @@ fn perform(ctx: &mut Context, hosted: &mut Hosted, log: &mut Log, effect: Effect
             .requests
             .damage(hosted.id, Damage::Stopped(fault)),
         Effect::ReportLog(report) => ctx.shared.to_controller.requests.log(hosted.id, report),
-        Effect::Reopen => hosted.must_reopen = true,
+        Effect::Reopen => hosted.cuts.ask(LogJob::Reopen),
 
         Effect::RoleChanged { role } => role_changed(ctx, hosted, role),
         Effect::Raise(alarm) => raise(ctx, hosted, alarm),

@@ -48,16 +48,13 @@ impl Worker {
         self.ctx.forget_deadline(&mut hosted);
         self.ctx.notify_share_groups(&hosted);
         self.ctx.flusher.forget(partition);
-        for request in hosted.replica.parked_fetches().collect::<Vec<_>>() {
-            hosted.replica.unpark_fetch(request);
-            self.ctx.fetches.wake(request);
-        }
+        self.ctx.fetches.wake_all(&mut hosted.replica);
         let path = moving.target.data.path.display();
         tracing::info!(partition = &*hosted.name, %path, "a replica has moved to another data directory");
         let delete_delay = Duration::from_millis(hosted.log_config.file_delete_delay_ms);
         let (shared, own) = (&self.ctx.shared, self.ctx.inbox());
         shared.workers.reroute(partition, moving.target.number, |inbox| {
-            let mut commands = waiting.commands;
+            let mut commands = waiting;
             own.edit(|queue| take_commands(queue, partition, &mut commands));
             // The roster orders the rename again, for the new directory.
             commands.retain(|command| !matches!(command, Command::Rename(_)));
@@ -81,15 +78,15 @@ impl Worker {
     pub(super) fn arrive(&mut self, partition: TopicPartition) {
         let arrival = self.ctx.shared.moves.arrivals.lock().remove(&partition);
         if let Some(Arrival { hosted, log, commands }) = arrival {
-            let release = None;
-            self.continue_replica(hosted, log, Waiting { commands, release });
+            self.continue_replica(hosted, log, commands);
         }
     }
 
     /// Continues a replica that has stood still for a move, on the original or on the copy.
     pub(super) fn continue_replica(&mut self, mut hosted: Box<Hosted>, log: Box<Log>, waiting: Waiting) {
         let (partition, broker_epoch) = (hosted.id, self.ctx.broker_epoch);
-        (hosted.has_turn, hosted.touched) = (false, false);
+        hosted.backlog.end_turn();
+        hosted.touched = false;
         self.ctx.touch(&mut hosted);
         // The flusher drops the result of a flush that ends while the log is away.
         if let Some(flush) = hosted.replica.pending_flush() {

@@ -8,9 +8,10 @@ use std::time::Duration;
 use klamm_hosting::NamedPartition;
 use klamm_log::{Log, LogConfig};
 use klamm_partition::set_aside::Protection;
-use klamm_partition::{Cut, CutError, chain, fault_of};
-use klamm_replication::{Event, OpenedLog, Replica};
-use klamm_types::TopicPartition;
+use klamm_partition::worker::LogJob;
+use klamm_partition::{Cut, CutError};
+use klamm_replication::{OpenedLog, Replica};
+use klamm_types::{TopicPartition, chain};
 
 use super::{Worker, retiring};
 use crate::partitions::state::command::{Applying, Command, Host, HostedLog, LogReturned, Release};
@@ -29,8 +30,7 @@ impl Worker {
             return;
         }
         let config = view.log_config.clone();
-        let mut waiting = Waiting::default();
-        waiting.commands.push_back(Command::View(view));
+        let waiting = Waiting::from([Command::View(view)]);
         self.slots.insert(partition.id, Slot::Opening(waiting));
         let (data, inbox) = (Arc::clone(&self.ctx.directory.data), self.ctx.inbox());
         let now = self.ctx.now.wall;
@@ -84,16 +84,14 @@ impl Worker {
         let Some(Slot::Ready(hosted, _)) = self.slots.get_mut(&partition) else {
             return;
         };
-        if std::mem::take(&mut hosted.must_reopen) {
-            return self.reopen(partition);
-        }
-        let Some(order) = hosted.cut.take() else {
-            return;
+        let order = match hosted.cuts.start() {
+            None => return,
+            Some(LogJob::Reopen) => return self.reopen(partition),
+            Some(LogJob::Cut(order)) => order,
         };
         let (offset, restarts) = (order.offset().0, !matches!(order, Cut::To(_)));
         tracing::info!(partition = &*hosted.name, offset, restarts, "truncating the log");
         self.ctx.shared.metrics.truncations.add(1);
-        hosted.started_cut = Some(order);
         self.try_cut(partition);
     }
 
@@ -102,7 +100,7 @@ impl Worker {
         let Some(Slot::Ready(hosted, _)) = self.slots.get(&partition) else {
             return;
         };
-        let Some(order) = hosted.started_cut.clone() else {
+        let Some(order) = hosted.cuts.unfinished().cloned() else {
             return;
         };
         let Some(Slot::Ready(hosted, log)) = self.slots.remove(&partition) else {
@@ -132,36 +130,21 @@ impl Worker {
             log,
             outcome,
         } = returned;
-        let Some(Slot::Cutting(mut hosted, waiting)) = self.slots.remove(&partition) else {
+        let Some(Slot::Cutting(mut hosted, mut waiting)) = self.slots.remove(&partition) else {
             return;
         };
-        if !outcome.as_ref().is_err_and(CutError::is_postponed) {
-            hosted.started_cut = None;
+        let command = |event| Command::event(partition, event);
+        if let Err(error) = hosted.cuts.finish(&hosted.name, outcome, &mut waiting, command) {
+            self.postpone_cut(&hosted, &error);
         }
-        let events = outcome.unwrap_or_else(|error| {
-            if error.is_postponed() {
-                self.postpone_cut(&hosted, &error);
-                return Vec::new();
-            }
-            tracing::error!(
-                partition = &*hosted.name,
-                error = chain(&error),
-                "truncating a log failed"
-            );
-            vec![Event::DiskFailed(fault_of(&error))]
-        });
         self.ctx.touch(&mut hosted);
         self.slots.insert(partition, Slot::Ready(hosted, Box::new(log)));
-        for event in events {
-            self.feed(partition, event);
-        }
         self.resume(waiting);
         if self.stopping {
             self.close(partition);
         }
     }
 
-    /// The replica's core keeps waiting for the cut, so the replica neither appends nor takes a new role.
     fn postpone_cut(&self, hosted: &Hosted, error: &CutError) {
         tracing::warn!(
             partition = &*hosted.name,
@@ -178,11 +161,8 @@ impl Worker {
 
     /// Handles the commands that arrived while the log was away.
     pub(super) fn resume(&mut self, waiting: Waiting) {
-        for command in waiting.commands {
+        for command in waiting {
             self.handle(command);
-        }
-        if let Some(release) = waiting.release {
-            self.release(release);
         }
     }
 
@@ -191,7 +171,7 @@ impl Worker {
         match self.slots.get_mut(&partition.id) {
             _ if self.stopping => return,
             Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
-                return waiting.commands.push_back(Command::Rename(Box::new(partition)));
+                return waiting.push_back(Command::Rename(Box::new(partition)));
             }
             Some(Slot::Ready(hosted, _)) => hosted.name = Arc::clone(&partition.name),
             None => {}
@@ -208,8 +188,7 @@ impl Worker {
         }
         match self.slots.get_mut(&id) {
             Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
-                waiting.release = Some(release);
-                return;
+                return waiting.push_back(Command::Release(release));
             }
             // Another thread may be closing the log. The next start finds the directory.
             None if self.stopping => return,
@@ -224,9 +203,7 @@ impl Worker {
             delay_ms.get_or_insert(hosted.log_config.file_delete_delay_ms);
             self.ctx.forget_deadline(hosted);
             self.ctx.notify_share_groups(hosted);
-            for request in hosted.replica.parked_fetches() {
-                self.ctx.fetches.wake(request);
-            }
+            self.ctx.fetches.wake_all(&mut hosted.replica);
         }
         self.ctx.flusher.forget(id);
         // The partition's next replica may already run in another data directory.

@@ -61,8 +61,6 @@ pub(crate) struct Worker {
     awaiting_resume_point: Vec<TopicPartition>,
     /// Partitions that could not be opened.
     broken: BTreeMap<TopicPartition, IoFault>,
-    /// How many more bytes of the current commands may skip the backlog.
-    direct_bytes: usize,
 }
 
 impl Worker {
@@ -79,7 +77,6 @@ impl Worker {
             cooling: Vec::new(),
             awaiting_resume_point: Vec::new(),
             broken: BTreeMap::new(),
-            direct_bytes: 0,
         }
     }
 
@@ -101,7 +98,7 @@ impl Worker {
             if !must_not_wait && inbox.take_all(&mut commands, deadline).await.is_err() {
                 break;
             }
-            self.direct_bytes = backlog::DIRECT_BYTES_MAX;
+            self.ctx.turns.begin_commands();
             self.work_off(&mut commands).await;
             if self.has_failed() {
                 break;
@@ -283,7 +280,7 @@ impl Worker {
                 self.start_cut(partition);
             }
             Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
-                waiting.commands.push_back(Command::event(partition, event));
+                waiting.push_back(Command::event(partition, event));
             }
             None => {}
         }
@@ -322,7 +319,7 @@ impl Worker {
                         pair: Some(Arc::clone(pair)),
                         admission: None,
                     };
-                    waiting.commands.push_back(Command::Events(Box::new(events)));
+                    waiting.push_back(Command::Events(Box::new(events)));
                 }
                 None => {
                     if let Event::Subscribe(subscribe) = &event {
@@ -351,7 +348,7 @@ impl Worker {
                 drop(applying);
             }
             Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
-                waiting.commands.push_back(Command::View(change));
+                waiting.push_back(Command::View(change));
             }
             None => {}
         }
@@ -425,7 +422,7 @@ impl Worker {
                 drop(admission);
             }
             Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
-                waiting.commands.push_back(Command::Produce(vec![produce]));
+                waiting.push_back(Command::Produce(vec![produce]));
             }
             None => {
                 self.ctx.shared.metrics.produce_errors.add(1);
@@ -443,7 +440,7 @@ impl Worker {
                 self.feed(partition, Event::DeleteRecords(asked));
             }
             Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
-                waiting.commands.push_back(Command::DeleteRecords(command));
+                waiting.push_back(Command::DeleteRecords(command));
             }
             None => {
                 let error = self.ctx.shared.hosting.not_hosted(partition);

@@ -32,7 +32,7 @@ impl Worker {
                 self.feed_all(event.map(|event| (partition, event)));
             }
             Some(Slot::Opening(waiting) | Slot::Cutting(_, waiting)) => {
-                waiting.commands.push_back(Command::Push(Box::new(pending)));
+                waiting.push_back(Command::Push(Box::new(pending)));
             }
             // The replica has moved to another data directory, and its core still waits for the push.
             None if self.ctx.shared.workers.owner(partition) != self.ctx.index => {

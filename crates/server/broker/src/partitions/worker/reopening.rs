@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use klamm_hosting::NamedPartition;
-use klamm_partition::{HostError, Shortfall, chain, fault_of};
+use klamm_partition::{HostError, Shortfall, fault_of};
 use klamm_replication::{Event, IoFault, Role};
-use klamm_types::TopicPartition;
+use klamm_types::{TopicPartition, chain};
 
 use super::Worker;
 use crate::partitions::metadata;

@@ -3,9 +3,9 @@
 use std::cmp::Reverse;
 
 use klamm_log::{Log, ResumeJob, ResumeKind};
-use klamm_partition::{chain, fault_of, prepare_resume_point};
+use klamm_partition::{fault_of, prepare_resume_point};
 use klamm_replication::Event;
-use klamm_types::TopicPartition;
+use klamm_types::{TopicPartition, chain};
 
 use super::Worker;
 use crate::partitions::state::command::Command;

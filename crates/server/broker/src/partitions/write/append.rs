@@ -4,9 +4,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use klamm_log::Log;
-use klamm_partition::{chain, fault_of};
+use klamm_partition::fault_of;
 use klamm_record::{AbortedTransaction, Batch};
 use klamm_replication::{Access, AppendId, Event};
+use klamm_types::chain;
 
 use crate::partitions::state::context::Context;
 use crate::partitions::state::hosted::Hosted;

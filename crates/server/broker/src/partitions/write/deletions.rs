@@ -4,10 +4,9 @@
 use std::sync::Arc;
 
 use klamm_log::Log;
-use klamm_partition::chain;
 use klamm_replication::event::DeleteRecords;
 use klamm_replication::{Event, RequestId};
-use klamm_types::{ErrorCode, LogStartOffset};
+use klamm_types::{ErrorCode, LogStartOffset, chain};
 
 use crate::partitions::state::command::DeleteRecordsCommand;
 use crate::partitions::state::context::Context;

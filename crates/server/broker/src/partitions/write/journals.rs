@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use klamm_log::disk::remove_if_present;
 use klamm_log::{Journal, OpenMode};
-use klamm_partition::{UsableJournal, chain};
+use klamm_partition::UsableJournal;
+use klamm_types::chain;
 
 use crate::partitions::state::command::Command;
 use crate::partitions::state::directory::Directory;

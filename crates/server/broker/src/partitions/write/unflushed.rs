@@ -6,8 +6,9 @@
 use std::sync::Arc;
 
 use klamm_log::{Disk, DiskError, Log, UnflushedMark};
-use klamm_partition::{chain, fault_of};
+use klamm_partition::fault_of;
 use klamm_replication::Event;
+use klamm_types::chain;
 
 use crate::partitions::state::command::Command;
 use crate::partitions::state::context::Context;

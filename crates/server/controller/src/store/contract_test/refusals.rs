@@ -306,7 +306,7 @@ async fn a_limit_or_a_missing_right_costs_no_store() {
     in_a_process("the_process_that_may_open_few_files", folder.path(), |_| ());
     assert_whole(folder.path(), &whole, "too few files").await;
     if !rustix::process::geteuid().is_root() {
-        println!("skipped: only root can be another user");
+        klamm_tests::skip("only root can be another user");
         return;
     }
     let allow = |path: &Path, mode| fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();

@@ -5,13 +5,11 @@ use klamm_record::Batch;
 use klamm_replication::{Alarm, BrokerState, Durability, PartitionView, Role};
 use klamm_types::{NodeId, Offset};
 
-use super::disks::{ReadProblem, read_batches};
-use super::hosted::Here;
-use super::{DiskState, Files};
-use crate::world::World;
+use super::Checks;
+use crate::broker::{Files, Here, ReadProblem, read_batches};
 
-impl World {
-    pub fn role_changed(&mut self, here: &Here<'_>, role: Role) {
+impl Checks<'_> {
+    pub fn role_changed(&mut self, here: &mut Here<'_>, role: Role) {
         if let Role::Leader { leader_epoch } = role {
             self.counts.leader_changes += 1;
             let broker = &self.brokers[here.broker];
@@ -21,8 +19,11 @@ impl World {
             self.hold(leads);
             let continues = self.check_leader_continues_tier(here);
             self.hold(continues.map_err(|broken| broken.at(here.replica_id())));
-            if self.has_lost_by_permission(here.partition) {
-                return self.note_unclean_leader(here);
+            here.own.log_epoch = leader_epoch;
+            let followed = self.follow_leader(here, leader_epoch);
+            self.hold(followed.map_err(|broken| broken.at(here.replica_id())));
+            if !self.is_current(here) {
+                return;
             }
             let deleted = self.check_deletions(here.partition, &here.own.log);
             self.hold(deleted.map_err(|broken| broken.at(here.replica_id())));
@@ -33,7 +34,9 @@ impl World {
 
     /// The leader has answered a deletion of records. The live replicas have this log start on their disks.
     pub fn deletion_answered(&mut self, here: &Here<'_>, low_watermark: Offset) {
-        let Some(view) = &here.own.view else { return };
+        let Some(view) = here.own.view.as_ref().filter(|_| self.is_current(here)) else {
+            return;
+        };
         let live = view.replicas.iter().copied().filter(|node| {
             let broker = view.brokers.get(node);
             broker.is_some_and(|broker| broker.state == BrokerState::Active)
@@ -44,15 +47,14 @@ impl World {
     /// A lost disk is reported at registration. The other alarms here are justified only by an unclean election, or by
     /// damage that was just found and cut off.
     pub fn raised(&mut self, here: &Here<'_>, alarm: Alarm) {
-        let excused = self.has_lost_by_permission(here.partition);
+        let excused = !self.is_current(here) || self.is_loss_pending(here.partition);
         match alarm {
-            Alarm::DiskFailed if self.brokers[here.broker].drives[here.own.drive].has_failed => {}
-            Alarm::DiskFailed if self.brokers[here.broker].disk_state == DiskState::FailsOnce => {}
-            Alarm::DiskFailed if self.plan.setup.passing_faults => {}
-            Alarm::DiskFailed => self.brokers[here.broker].disk_state = DiskState::Broken,
-            Alarm::Damaged { .. } => {}
+            Alarm::DiskFailed | Alarm::Damaged { .. } => {}
             _ if excused => {}
             Alarm::FollowerLostData { follower, .. } if self.has_flipped_bits(follower, here.partition) => {}
+            // The follower has carried out a deletion that its new leader has missed.
+            Alarm::FollowerLostData { high_watermark, .. }
+                if self.ledgers[here.partition].front.deletable() >= high_watermark.into() => {}
             Alarm::FollowerLostData { .. }
             | Alarm::CutBelowHighWatermark { .. }
             | Alarm::FollowerAheadOfMetadata { .. } => {
@@ -70,7 +72,7 @@ impl World {
     /// Checks a replica at the end of a step.
     pub fn check_replica(&mut self, here: &mut Here<'_>) {
         self.check_log(here);
-        if !self.has_lost_by_permission(here.partition) {
+        if self.is_current(here) {
             self.check_last_stable(here);
         }
     }
@@ -85,12 +87,13 @@ impl World {
             let leads = self.ledgers[here.partition].marks.leads(leader_epoch, high_watermark);
             self.hold(leads.map_err(|broken| broken.at(here.replica_id())));
             let (node, log_start) = (self.brokers[here.broker].node, here.own.log_start());
-            let serves = self.ledgers[here.partition].front.serves(node, log_start);
-            if !self.has_lost_by_permission(here.partition) {
+            if self.is_current(here) {
+                let serves = self.ledgers[here.partition].front.serves(node, log_start);
                 self.hold(serves.map_err(|broken| broken.at(here.replica_id())));
             }
         }
-        if self.has_lost_by_permission(here.partition) {
+        if !self.is_current(here) {
+            here.own.checked = Offset(0);
             return;
         }
         let bound = Offset::from(high_watermark);
@@ -101,8 +104,7 @@ impl World {
         here.own.checked = here.own.checked.min(bound).max(start);
         let (before, now) = (self.ledgers[here.partition].committed_end(), self.true_wall());
         while here.own.checked < bound && self.violation.is_none() {
-            let read = || read_batches(&here.own.log, here.own.checked, 4_000, bound);
-            match self.brokers[here.broker].without_faults(read) {
+            match self.unchecked_batches(here, bound) {
                 Ok(batches) if !batches.is_empty() => {
                     for batch in &batches {
                         let is_new = batch.base_offset() >= self.ledgers[here.partition].committed_end();
@@ -124,15 +126,6 @@ impl World {
                     let what = format!("nothing to read at {} below {bound}", here.own.checked);
                     self.hold(Err(core_orderings(what)));
                 }
-                // This check skips damaged records; the readers have to find the damage.
-                Err(ReadProblem::Damaged(_)) if self.files(here.replica_id()).bits_flipped => {
-                    let known = self.ledgers[here.partition].committed_end().min(bound);
-                    if known <= here.own.checked {
-                        let what = format!("damage at {}, where no bit was flipped", here.own.checked);
-                        self.hold(Err(no_false_alarm(what)));
-                    }
-                    here.own.checked = known;
-                }
                 Err(problem) => {
                     let what = format!("reading at {} below {bound}: {problem}", here.own.checked);
                     self.hold(Err(core_orderings(what)));
@@ -145,11 +138,26 @@ impl World {
         }
     }
 
+    /// Where a flipped bit hides the batches, their originals stand in. The product's own reads must find the damage.
+    fn unchecked_batches(&self, here: &Here<'_>, bound: Offset) -> Result<Vec<Batch>, ReadProblem> {
+        let (broker, own) = (&self.brokers[here.broker], &*here.own);
+        match broker.without_faults(|| read_batches(&own.log, own.checked, 4_000, bound)) {
+            Err(ReadProblem::Damaged(_)) if self.has_flipped_bits(broker.node, here.partition) => {
+                let mut originals = self.ledgers[here.partition]
+                    .lineage
+                    .log(own.last_epoch(), own.log.log_end_offset());
+                originals.retain(|batch| batch.next_offset() > own.checked && batch.base_offset() < bound);
+                Ok(originals)
+            }
+            read => read,
+        }
+    }
+
     /// Shows the transactions' observer a batch that is committed for the first time.
-    fn watch_transactions(&mut self, here: &Here<'_>, batch: &Batch) {
+    pub fn watch_transactions(&mut self, here: &Here<'_>, batch: &Batch) {
         if self.is_skip_reset(here.partition, batch) {
             self.transactions.observer.skipped(here.partition);
-        } else if !self.has_lost_records() {
+        } else if !self.ledgers[here.partition].has_lost_mirrored {
             let log_start = here.own.log_start();
             let committed = self.transactions.observer.committed(here.partition, batch, log_start);
             self.hold(committed.map_err(|broken| broken.at(here.replica_id())));
@@ -175,7 +183,11 @@ impl World {
 
     /// Checks that the last stable offset lies before every open transaction.
     fn check_last_stable(&mut self, here: &Here<'_>) {
-        if self.has_lost_records() {
+        let ledger = &self.ledgers[here.partition];
+        // Compaction may have removed the records of a transaction before its abort marker was lost.
+        if ledger.has_lost_mirrored
+            || (ledger.is_compacted() && ledger.has_restarted() && self.transactions.observer.may_hang(here.partition))
+        {
             return;
         }
         let last_stable = here.own.replica.last_stable_offset();

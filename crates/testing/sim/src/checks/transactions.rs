@@ -22,6 +22,8 @@ struct Aborted {
 #[derive(Debug)]
 pub struct Observer {
     pub whole: TransactionWhole,
+    /// The transactions up to this number may have lost records or markers with permission.
+    pub doubted_through: u64,
     partitions: Vec<OpenTransactions>,
     /// By partition.
     aborted: Vec<Vec<Aborted>>,
@@ -40,12 +42,34 @@ impl Observer {
         let partitions = setup.partitions;
         Observer {
             whole: TransactionWhole::default(),
+            doubted_through: 0,
             partitions: vec![OpenTransactions::default(); partitions],
             aborted: vec![Vec::new(); partitions],
             is_mirrored: vec![setup.mirroring; partitions],
             undecided: vec![BTreeMap::new(); partitions],
             offsets: BTreeMap::new(),
             sent: BTreeMap::new(),
+        }
+    }
+
+    /// Whether no permitted loss has touched this transaction.
+    pub fn knows(&self, transaction: i64) -> bool {
+        transaction > self.doubted_through as i64
+    }
+
+    /// Whether an open transaction may have lost its marker.
+    pub fn may_hang(&self, partition: usize) -> bool {
+        self.partitions[partition]
+            .numbers()
+            .any(|number| (1..=self.doubted_through).contains(&number))
+    }
+
+    /// Forgets a partition's log, which the caller then shows again.
+    pub fn restart(&mut self, partition: usize, is_mirrored: bool) {
+        if partition < self.partitions.len() {
+            self.skipped(partition);
+            self.aborted[partition].clear();
+            self.is_mirrored[partition] = is_mirrored;
         }
     }
 
@@ -118,7 +142,10 @@ impl Observer {
         }
         let ended = open.marked(producer, epoch);
         self.undecided[partition].retain(|_, (owner, _)| *owner != producer);
-        for (transaction, batches) in ended.into_iter().filter(|_| !self.is_mirrored[partition]) {
+        for (transaction, batches) in ended
+            .into_iter()
+            .filter(|(number, _)| !self.is_mirrored[partition] && !(1..=self.doubted_through).contains(number))
+        {
             self.whole.ended(transaction, partition as i32, batches, ending)?;
         }
         Ok(())

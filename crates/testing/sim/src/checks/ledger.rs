@@ -1,7 +1,6 @@
 //! The state of one partition, as seen by an observer of all replicas and clients. Feeds the invariants.
 //!
-//! After a permitted unclean election only these are still checked: one batch per leader epoch and offset, one leader
-//! per epoch, the orderings within the cores, and that the partition becomes healthy again.
+//! After a permitted loss, the ledger restarts from the new leader's log: see `restarts`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,6 +13,7 @@ use klamm_record::{AbortedTransaction, Batch};
 use klamm_types::{LeaderEpoch, NodeId, Offset, PartitionEpoch, ProducerEpoch, ProducerId, Timestamp};
 
 use super::compacted::CommittedRecords;
+use super::lineage::Lineage;
 
 /// Who writes to a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,6 +29,19 @@ pub enum Writer {
 #[derive(Debug, Default)]
 pub struct Ledger {
     writer: Writer,
+    /// The batch with which a mirror's records have ended.
+    seal: Option<Placed>,
+    /// A loss has reached back into a mirror's records, which are no longer compared with the source.
+    pub has_lost_mirrored: bool,
+    pub lineage: Lineage,
+    /// The epoch of the leader from whose log the ledger has restarted; `LeaderEpoch::NONE` before that.
+    pub since: LeaderEpoch,
+    /// The records below this offset were deleted before the restart, and are unknown.
+    pub start: Offset,
+    /// Nothing has been committed since the restart, so the leader's log may still have a single, unsynced copy.
+    pub is_provisional: bool,
+    /// The batches that were committed, including the lost ones.
+    pub ever_committed: Vec<Placed>,
     pub leaders: SingleLeaderPerEpoch,
     pub marks: HighWatermarkMonotonic,
     pub front: FrontKept,
@@ -50,7 +63,7 @@ pub struct Ledger {
     batches: BTreeMap<Offset, Deleted>,
 }
 
-fn placed(batch: &Batch) -> Placed {
+pub fn placed(batch: &Batch) -> Placed {
     Placed {
         base: batch.base_offset(),
         next: batch.next_offset(),
@@ -63,13 +76,60 @@ impl Ledger {
     pub fn new(writer: Writer, delete_retention_ms: Option<i64>) -> Ledger {
         Ledger {
             writer,
+            since: LeaderEpoch::NONE,
             records: delete_retention_ms.map(CommittedRecords::new),
             ..Ledger::default()
         }
     }
 
+    /// Whether a log that was compared with the leader of this epoch belongs to the ledger's history.
+    pub fn knows(&self, log_epoch: LeaderEpoch) -> bool {
+        log_epoch >= self.since
+    }
+
+    pub fn has_restarted(&self) -> bool {
+        self.since != LeaderEpoch::NONE
+    }
+
+    /// A reader of lost records may have come this far.
+    pub fn lost_end(&self) -> Offset {
+        self.lineage.end_before(self.since)
+    }
+
+    /// Takes a new leader's log, which ends at `end`, for the committed records.
+    pub fn restart(&mut self, epoch: LeaderEpoch, log: &[Batch], end: Offset) -> Result<(), Broken> {
+        let (old, start) = (std::mem::take(self), log.first().map_or(end, Batch::base_offset));
+        *self = Ledger {
+            writer: if old.seal.is_some() { Writer::Mirror } else { old.writer },
+            lineage: old.lineage,
+            since: epoch,
+            start,
+            is_provisional: true,
+            ever_committed: old.ever_committed,
+            leaders: old.leaders,
+            log: LogMatching::starting_at(start),
+            places: old.places,
+            order: Order::after_loss(),
+            acknowledged: old.acknowledged,
+            removals: old.removals,
+            records: old.records.map(|records| records.restarted(end)),
+            ..Ledger::default()
+        };
+        self.front.may_delete(old.front.deletable());
+        for batch in log {
+            if old.seal == Some(placed(batch)) {
+                self.sealed(batch);
+            }
+            self.log.covered(placed(batch))?;
+            self.add(batch, epoch)?;
+        }
+        self.has_lost_mirrored = self.writer == Writer::Mirror;
+        Ok(())
+    }
+
     /// A mirror's seal is committed.
-    pub fn sealed(&mut self) {
+    pub fn sealed(&mut self, seal: &Batch) {
+        self.seal = Some(placed(seal));
         self.writer = Writer::Producers;
     }
 
@@ -160,12 +220,18 @@ impl Ledger {
 
     /// The high watermark of a replica in this leader epoch has passed this batch of its log.
     pub fn covered(&mut self, batch: &Batch, leader_epoch: LeaderEpoch, now: Timestamp) -> Result<(), Broken> {
-        if self.records.is_some() && batch.next_offset() <= self.log.end() {
+        if batch.base_offset() < self.start || (self.records.is_some() && batch.next_offset() <= self.log.end()) {
             return self.read(batch, now);
         }
         if self.is_rest_of_gap(batch) || self.log.covered(placed(batch))? == Seen::Before {
             return Ok(());
         }
+        self.is_provisional = false;
+        self.ever_committed.push(placed(batch));
+        self.add(batch, leader_epoch)
+    }
+
+    fn add(&mut self, batch: &Batch, leader_epoch: LeaderEpoch) -> Result<(), Broken> {
         if batch.is_filler() {
             self.gaps.insert(batch.last_offset(), placed(batch));
         }
@@ -197,12 +263,16 @@ impl Ledger {
     /// A producer's batch was acknowledged.
     pub fn acknowledged(&mut self, base: Offset, batch: &Batch) -> Result<(), Broken> {
         self.acknowledged += 1;
+        if base < self.start {
+            return Ok(());
+        }
         no_acknowledged_loss(&self.log, base, batch.header().crc)
     }
 
     /// A reader has received this batch.
     pub fn read(&self, batch: &Batch, now: Timestamp) -> Result<(), Broken> {
         match &self.records {
+            _ if batch.base_offset() < self.start => Ok(()),
             Some(records) => records.check(batch, self.front.deletable(), now),
             None if self.is_rest_of_gap(batch) => Ok(()),
             None => read_consistency(&self.log, batch.base_offset(), batch.header().crc),

@@ -13,6 +13,8 @@ use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 #[derive(Debug, Default)]
 pub struct CommittedRecords {
     delete_retention_ms: i64,
+    /// Below this offset, lost records may have replaced records, deleted keys and ended transactions.
+    restart_end: Offset,
     records: BTreeMap<Offset, Record>,
     markers: BTreeMap<Offset, (ProducerId, ProducerEpoch, EndTxnMarker)>,
     /// Where the newest record of each key is. Those of open and aborted transactions don't count.
@@ -41,6 +43,14 @@ impl CommittedRecords {
         CommittedRecords {
             delete_retention_ms,
             ..CommittedRecords::default()
+        }
+    }
+
+    /// No records, for a ledger that restarts with a log that ends at `restart_end`.
+    pub fn restarted(&self, restart_end: Offset) -> CommittedRecords {
+        CommittedRecords {
+            restart_end,
+            ..CommittedRecords::new(self.delete_retention_ms)
         }
     }
 
@@ -131,7 +141,8 @@ impl CommittedRecords {
     pub fn check_deletions(&self, batches: &[Batch], offsets: Range<Offset>) -> Result<(), Broken> {
         let mut held: BTreeMap<Offset, Record> = batches.iter().flat_map(records_of).collect();
         held.retain(|offset, _| offsets.contains(offset));
-        let is_missing = |offset: &Offset| offsets.contains(offset) && !held.contains_key(offset);
+        let is_missing =
+            |offset: &Offset| *offset >= self.restart_end && offsets.contains(offset) && !held.contains_key(offset);
         for (offset, record) in held.iter().filter(|(_, record)| record.value.is_some()) {
             let newest = record.key.as_ref().and_then(|key| self.newest.get(key));
             if let Some(tombstone) = newest.filter(|newest| *newest > offset && is_missing(newest)) {
@@ -167,6 +178,7 @@ impl CommittedRecords {
     fn may_be_gone(&self, record: &Record, now: Timestamp) -> bool {
         let newest = record.key.as_ref().and_then(|key| self.newest.get(key));
         newest.is_some_and(|newest| *newest > record.offset)
+            || record.offset < self.restart_end
             || self.aborted.contains(&record.offset)
             || (record.value.is_none() && now.0 >= record.timestamp.0 + self.delete_retention_ms)
     }

@@ -12,10 +12,10 @@ use klamm_metadata::image::PartitionState;
 use klamm_record::BatchHeader;
 use klamm_types::{NodeId, Offset, TopicPartition};
 
-use super::World;
+use super::Checks;
 use crate::broker::ReplicaId;
 
-impl World {
+impl Checks<'_> {
     /// Checks the replica lists of the newest metadata entry against those of the previous image.
     pub fn follow_moves(&mut self, before: &Image) {
         for partition in 0..self.ledgers.len() {
@@ -62,7 +62,7 @@ impl World {
     pub fn check_other_copies(&self, leaving: ReplicaId) -> Result<(), Broken> {
         let partition = leaving.partition;
         let state = self.controller.state(partition);
-        let Some(state) = state.filter(|_| !self.has_lost_by_permission(partition)) else {
+        let Some(state) = state.filter(|_| !self.is_loss_pending(partition)) else {
             return Ok(());
         };
         let ledger = &self.ledgers[partition];
@@ -160,10 +160,8 @@ impl World {
         })
     }
 
-    /// The disk that the newest metadata name for a replica.
-    pub fn assigned_drive(&self, replica_id: ReplicaId) -> Option<usize> {
-        let broker = &self.brokers[replica_id.broker];
-        broker.drive_of(self.controller.state(replica_id.partition)?.directory_of(broker.node)?)
+    fn assigned_drive(&self, replica_id: ReplicaId) -> Option<usize> {
+        self.brokers[replica_id.broker].assigned_drive(self.controller, replica_id.partition)
     }
 
     /// Of two logs, the log on the assigned disk counts.
@@ -180,7 +178,7 @@ impl World {
         let known = self.controller.partition(partition);
         let retired = format!("-{}.{}", known.number, known.topic);
         // An interrupted move between disks may leave a second log that has other uncommitted records.
-        let may_have_strays = self.has_lost_by_permission(partition)
+        let may_have_strays = self.controller.may_have_lost(partition)
             || self.controller.recovered_image().is_some()
             || self.counts.spare_logs + self.counts.failed_disks > 0;
         let is_kept = |name: &str| name.ends_with("-aside") || (may_have_strays && name.ends_with("-stray"));

@@ -9,9 +9,9 @@ use klamm_record::{AbortedTransaction, Batch};
 use klamm_tiering::{Footer, Manifest, ObjectEntry, Page};
 use klamm_types::{LeaderEpoch, Offset};
 
-use super::writer::Seen;
+use super::Checks;
 use crate::broker::{Here, Hosted, batches_of, read_batches};
-use crate::world::World;
+use crate::tier::Seen;
 
 /// The batches of one object, and the aborted transactions that its footer lists.
 type Content = (Vec<Batch>, Vec<AbortedTransaction>);
@@ -34,7 +34,7 @@ fn epoch_at(own: &Hosted, offset: Offset) -> Option<LeaderEpoch> {
     entry.map(|entry| entry.epoch)
 }
 
-impl World {
+impl Checks<'_> {
     /// Checks the pointers that the newest image has changed. The operator who ends a tier gives up its records.
     pub fn follow_tiers(&mut self) {
         for partition in 0..self.plan.setup.partitions {
@@ -84,7 +84,7 @@ impl World {
         Ok(objects)
     }
 
-    pub(super) fn check_manifest(&self, partition: usize) -> Result<(), Broken> {
+    pub fn check_manifest(&self, partition: usize) -> Result<(), Broken> {
         let Some(pointer) = self.tiers.pointers.get(&partition) else {
             return Ok(());
         };
@@ -100,7 +100,7 @@ impl World {
     fn check_tiered_deletions(&self, partition: usize) -> Result<(), Broken> {
         let (records, pointer) = (&self.ledgers[partition].records, self.tiers.pointers.get(&partition));
         match (records, pointer) {
-            (Some(records), Some(pointer)) if !self.has_lost_by_permission(partition) => {
+            (Some(records), Some(pointer)) => {
                 records.check_deletions(&Vec::from_iter(self.tiered_batches(partition)?), range_of(pointer))
             }
             _ => Ok(()),
@@ -120,14 +120,14 @@ impl World {
     }
 
     /// A writer is about to commit this log start.
-    pub(super) fn check_total_retention(&mut self, here: &Here<'_>, log_start: Offset, seen: Seen) {
+    pub fn check_total_retention(&mut self, here: &Here<'_>, log_start: Offset, seen: Seen) {
         let (ledger, now) = (&self.ledgers[here.partition], self.true_wall());
         let deletable = ledger.front.deletable();
         if log_start <= deletable {
             return;
         }
         self.counts.expired_tiers += 1;
-        if !self.has_lost_by_permission(here.partition) {
+        if self.is_current(here) {
             let deleted: Vec<_> = ledger.batches_in(deletable..log_start, now).collect();
             let remaining = ledger.batches_in(log_start..seen.high_watermark, now);
             let remaining = remaining.map(|batch| batch.bytes).sum::<u64>() + seen.uncommitted_bytes;
@@ -158,13 +158,13 @@ impl World {
     }
 
     /// A `read_committed` consumer must skip exactly the aborted batches, however far away their markers are.
-    pub(super) fn check_aborted(
+    pub fn check_aborted(
         &self,
         partition: usize,
         batches: &[Batch],
         told: &[AbortedTransaction],
     ) -> Result<(), Broken> {
-        let is_known = !self.has_lost_records();
+        let is_known = !self.ledgers[partition].has_lost_mirrored;
         let mut batches = batches.iter().filter(|_| is_known);
         batches.try_for_each(|batch| self.transactions.observer.read_committed(partition, batch, told))
     }
@@ -194,9 +194,7 @@ impl World {
             batches.retain(|batch| batch.next_offset() > deletable);
             self.check_aborted(partition, &batches, &aborted)?;
             for batch in &batches {
-                if !self.has_lost_by_permission(partition) {
-                    self.ledgers[partition].read(batch, self.true_wall())?;
-                }
+                self.ledgers[partition].read(batch, self.true_wall())?;
                 self.replicas_agree(partition, batch)?;
             }
         }

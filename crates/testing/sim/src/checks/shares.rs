@@ -1,6 +1,4 @@
 //! Compares the share group's deliveries and stored states with the committed log.
-//!
-//! After an unclean election in the partition or in `__consumer_offsets`, only progress is checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -15,9 +13,9 @@ use klamm_sharing::{
 };
 use klamm_types::{ErrorCode, Moment, Offset, ProducerId};
 
+use super::Checks;
 use crate::broker::Here;
 use crate::plan::{MS, Time};
-use crate::world::World;
 
 /// The observer's view of one partition.
 #[derive(Debug, Default)]
@@ -35,6 +33,8 @@ pub struct Watch {
     /// The start offset in the latest successful load or write.
     stored_start: Offset,
     delivered_at: Option<Time>,
+    /// A permitted loss may have replaced the records below this offset, or their delivery states.
+    doubted_below: Offset,
 }
 
 /// What the confirmation of an acknowledgement promises.
@@ -52,6 +52,12 @@ impl Watch {
             backoff: backoff.map(|it| BackoffKept::new(shortest(it.first), shortest(it.max))),
             ..Watch::default()
         }
+    }
+
+    pub fn doubt_below(&mut self, end: Offset) {
+        self.doubted_below = end;
+        self.order.finished(&(Offset(0)..end));
+        self.deliveries.forget_start();
     }
 
     pub fn confirmed(&mut self, promise: Promise, now: Moment) {
@@ -80,7 +86,7 @@ pub fn each(offsets: &Range<Offset>) -> impl Iterator<Item = Offset> + use<> {
     (offsets.start.0..offsets.end.0).map(Offset)
 }
 
-impl World {
+impl Checks<'_> {
     /// A batch is committed for the first time.
     pub fn watch_shared_batch(&mut self, partition: usize, batch: &Batch) {
         let Some(watch) = self.shares.watches.get_mut(partition) else {
@@ -103,7 +109,10 @@ impl World {
         }
         for record in batch.records(DECOMPRESSED_SIZE_MAX).into_iter().flatten().flatten() {
             watch.records.insert(record.offset);
-            if let Some(key) = record.key.filter(|_| self.shares.settings.key_order) {
+            if let Some(key) = record
+                .key
+                .filter(|_| self.shares.settings.key_order && record.offset >= watch.doubted_below)
+            {
                 watch.order.committed(record.offset, &key);
             }
         }
@@ -148,7 +157,10 @@ impl World {
         })
     }
 
-    pub(super) fn watch_deliveries(&mut self, here: &Here<'_>, holder: Holder, sent_at: Time, acquired: &[Acquired]) {
+    pub fn watch_deliveries(&mut self, here: &Here<'_>, holder: Holder, sent_at: Time, acquired: &[Acquired]) {
+        if !self.is_current(here) {
+            self.doubt_recent_writes(here.partition);
+        }
         for (offset, count) in acquired
             .iter()
             .flat_map(|range| each(&range.offsets).map(|offset| (offset, range.delivery_count)))
@@ -168,6 +180,7 @@ impl World {
             let watch = &mut self.shares.watches[here.partition];
             watch.delivered_at = Some(self.now);
             let result = match watch.hidden.range(..=offset).next_back() {
+                _ if offset < watch.doubted_below => Ok(()),
                 Some((_, end)) if offset < *end => Err(Broken {
                     invariant: Invariant::ReadConsistency,
                     what: format!("offset {offset} is acquired, but has no record that the group may read"),
@@ -178,12 +191,7 @@ impl World {
         }
     }
 
-    pub(super) fn watch_acknowledgements(
-        &mut self,
-        here: &Here<'_>,
-        holder: Holder,
-        taken: &[(Offset, i8)],
-    ) -> Vec<Promise> {
+    pub fn watch_acknowledgements(&mut self, here: &Here<'_>, holder: Holder, taken: &[(Offset, i8)]) -> Vec<Promise> {
         let (now, until, mut promises) = (Moment(self.now), self.lock_end(here), Vec::new());
         let Watch {
             deliveries, backoff, ..
@@ -209,12 +217,7 @@ impl World {
     }
 
     /// Checks every record that a committed state lists as finished.
-    pub(super) fn watch_store(
-        &mut self,
-        partition: usize,
-        request: &StoreRequest,
-        result: &Result<StoreReply, StoreError>,
-    ) {
+    pub fn watch_store(&mut self, partition: usize, request: &StoreRequest, result: &Result<StoreReply, StoreError>) {
         self.counts.fenced_share_leaders +=
             u64::from(*result == Err(StoreError::Refused(ErrorCode::NotLeaderOrFollower)));
         let ((StoreRequest::Write { state, .. }, Ok(_))
@@ -234,7 +237,7 @@ impl World {
             .chain(finished.map(|range| range.offsets.clone()))
             .inspect(|offsets| watch.order.finished(offsets))
             .flat_map(|offsets| watch.records.range(offsets))
-            .filter(|&&offset| !ledger.may_lack(offset, now))
+            .filter(|&&offset| offset >= watch.doubted_below && !ledger.may_lack(offset, now))
             .try_for_each(|&offset| watch.deliveries.finished(offset, rules));
         self.hold_share(partition, result);
     }
@@ -249,9 +252,6 @@ impl World {
     }
 
     fn hold_share(&mut self, partition: usize, result: Result<(), Broken>) {
-        if !self.has_lost_by_permission(partition) && !self.has_lost_by_permission(self.controller.offsets_partition())
-        {
-            self.hold(result.map_err(|broken| broken.at(format!("the share group in partition {partition}"))));
-        }
+        self.hold(result.map_err(|broken| broken.at(format!("the share group in partition {partition}"))));
     }
 }

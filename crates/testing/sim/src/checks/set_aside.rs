@@ -1,30 +1,26 @@
-//! Checks that a loss which an operator has accepted destroys nothing: every batch that was committed before the loss is
+//! Checks that a loss which an operator has accepted destroys nothing: every batch that was ever committed is
 //! still in a log or in the bucket, or was set aside. The same holds for a partition that recovered metadata do not list.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
-use klamm_invariants::{Broken, Invariant, core_orderings};
+use klamm_invariants::{Broken, Invariant, Placed, core_orderings};
 use klamm_log::{DiskError, SegmentFile, SimDisk, segment_files};
 use klamm_partition::set_aside;
-use klamm_record::Batch;
-use klamm_types::Offset;
 
-use super::World;
+use super::Checks;
+use super::ledger::placed;
 use crate::broker::ReplicaId;
 
-impl World {
+impl Checks<'_> {
     pub(super) fn check_set_aside(&mut self, partition: usize) -> Result<(), Broken> {
         let ledger = &self.ledgers[partition];
-        let has_lost = self.has_lost_by_permission(partition) || self.controller.state(partition).is_none();
+        let has_lost = ledger.has_restarted() || self.controller.state(partition).is_none();
         let is_rewritten = ledger.is_compacted() || self.plan.setup.mirroring;
         if !has_lost || is_rewritten || self.controller.was_purged(partition) {
             return Ok(());
         }
-        let (mut in_logs, mut aside, mut from) = (BTreeSet::new(), BTreeSet::new(), ledger.front.deletable());
-        let is_committed = |batch: &Batch| ledger.read(batch, self.true_wall()).is_ok();
-        let tiered = self.tiered_batches(partition)?.filter(is_committed);
-        in_logs.extend(tiered.map(|batch| batch.base_offset()));
+        let (mut in_logs, mut aside, mut from) = (Vec::new(), Vec::new(), ledger.front.deletable());
+        in_logs.extend(self.tiered_batches(partition)?.map(|batch| placed(&batch)));
         for (index, broker) in self.brokers.iter().enumerate() {
             // A faulty disk may have had the only remaining copy.
             match broker.files.get(&partition) {
@@ -36,21 +32,28 @@ impl World {
                 broker: index,
                 partition,
             };
+            if let Some(own) = broker
+                .process
+                .as_ref()
+                .and_then(|process| process.hosted.get(&partition))
+            {
+                own.log.write_deferred().map_err(core_orderings)?;
+            }
             if let Some((disk, directory)) = self.directory_on_disk(replica_id) {
                 let segments = segment_files(disk, &directory).map_err(core_orderings)?;
-                in_logs.extend(self.committed_in(partition, disk, &segments)?);
+                in_logs.extend(batches_in(disk, &segments)?);
             }
             for disk in broker.drives.iter().map(|drive| &drive.disk) {
                 for entry in set_aside::list(disk, Path::new("/")).map_err(core_orderings)? {
-                    aside.extend(self.committed_in(partition, disk, &entry.segments)?);
+                    aside.extend(batches_in(disk, &entry.segments)?);
                 }
             }
         }
-        for batch in ledger.batches_in(from..ledger.committed_end(), self.true_wall()) {
-            if in_logs.contains(&batch.base) {
+        for batch in ledger.ever_committed.iter().filter(|batch| batch.next > from) {
+            if in_logs.contains(batch) {
                 continue;
             }
-            if !aside.contains(&batch.base) {
+            if !aside.contains(batch) {
                 return Err(Broken {
                     invariant: Invariant::NoAcknowledgedLoss,
                     what: format!(
@@ -63,19 +66,16 @@ impl World {
         }
         Ok(())
     }
+}
 
-    /// The base offsets of the partition's committed batches in these files.
-    fn committed_in(&self, partition: usize, disk: &SimDisk, segments: &[SegmentFile]) -> Result<Vec<Offset>, Broken> {
-        let mut found = Vec::new();
-        for segment in segments {
-            let read = segment.salvage(disk, |batch| {
-                if self.ledgers[partition].read(&batch, self.true_wall()).is_ok() {
-                    found.push(batch.base_offset());
-                }
-                Ok::<(), DiskError>(())
-            });
-            read.map_err(core_orderings)?;
-        }
-        Ok(found)
+fn batches_in(disk: &SimDisk, segments: &[SegmentFile]) -> Result<Vec<Placed>, Broken> {
+    let mut found = Vec::new();
+    for segment in segments {
+        let read = segment.salvage(disk, |batch| {
+            found.push(placed(&batch));
+            Ok::<(), DiskError>(())
+        });
+        read.map_err(core_orderings)?;
     }
+    Ok(found)
 }

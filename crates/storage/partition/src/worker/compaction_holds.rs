@@ -12,10 +12,10 @@ use parking_lot::Mutex;
 /// A log that has waited this long is compacted anyway, and the backup needs a new cut.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct CompactionHolds(Mutex<Holds>);
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Holds {
     attempt: u64,
     held: BTreeSet<TopicPartition>,

@@ -5,9 +5,9 @@ use klamm_metadata::mirror::{MirroredPartition, MirroredTopic};
 use klamm_record::{Batch, EndTxnMarker, TxnResult};
 use klamm_types::{Offset, PartitionId};
 
-use super::source::digests;
+use super::Checks;
 use crate::broker::{Here, read_batches};
-use crate::world::World;
+use crate::mirror::digests;
 
 /// The observer's state of one mirrored partition.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ fn is_abort(batch: &Batch) -> bool {
     EndTxnMarker::from_batch(batch).is_some_and(|marker| marker.result == TxnResult::Abort)
 }
 
-impl World {
+impl Checks<'_> {
     /// Whether the batch is a producer reset that stands in for skipped offsets, and so is no seal.
     pub fn is_skip_reset(&self, partition: usize, batch: &Batch) -> bool {
         batch.header().is_producer_reset()
@@ -45,7 +45,12 @@ impl World {
     pub fn check_mirrored(&mut self, partition: usize, batch: &Batch) -> Result<(), Broken> {
         let is_skip_reset = self.is_skip_reset(partition, batch);
         let skipped = self.stored_mirror_state(partition).and_then(|stored| stored.skipped);
-        let Some(source) = self.mirror.sources.get_mut(partition) else {
+        let Some(source) = self
+            .mirror
+            .sources
+            .get_mut(partition)
+            .filter(|_| !self.ledgers[partition].has_lost_mirrored)
+        else {
             return Ok(());
         };
         if let Some(skipped) = skipped {
@@ -55,7 +60,7 @@ impl World {
         let records = if is_skip_reset { Vec::new() } else { digests(batch) };
         let watch = &mut self.mirror.watches[partition];
         let author = if batch.header().is_producer_reset() && !is_skip_reset {
-            self.ledgers[partition].sealed();
+            self.ledgers[partition].sealed(batch);
             Author::Seal
         } else if records
             .iter()
@@ -119,11 +124,11 @@ impl World {
             .is_some_and(|watch| watch.is_seal_lost)
     }
 
-    pub(super) fn check_mirror_failures(&mut self, topic: &MirroredTopic) {
+    pub fn check_mirror_failures(&mut self, topic: &MirroredTopic) {
         for partition in 0..self.mirror.watches.len() {
             if let Some(cause) = &topic.partition(PartitionId(partition as i32)).failure
                 && !self.mirror.watches[partition].may_fail
-                && !self.has_lost_by_permission(partition)
+                && !self.ledgers[partition].has_lost_mirrored
             {
                 self.hold(Err(no_false_alarm(format!(
                     "the mirror of partition {partition} fails: {cause}"
@@ -133,7 +138,7 @@ impl World {
     }
 
     /// A writable topic has a committed seal in each partition, and its metadata says where the copied records end.
-    pub(super) fn check_promoted(&mut self, topic: &MirroredTopic) {
+    pub fn check_promoted(&mut self, topic: &MirroredTopic) {
         self.say(format_args!("controller"), format_args!("has promoted {topic:?}"));
         self.counts.failovers += u64::from(topic.failed_over);
         self.counts.promotions += u64::from(!topic.failed_over);
@@ -146,7 +151,7 @@ impl World {
             self.counts.skipped_offsets += stored.skipped.map_or(0, |skipped| skipped.offsets.unsigned_abs());
             let reported = stored.seal.as_ref().map(|seal| Offset(seal.copied_end_offset));
             let is_sealed = watch.seal.is_sealed() && reported == Some(watch.copied_end);
-            if !is_sealed && !self.has_lost_by_permission(partition) {
+            if !is_sealed && !self.ledgers[partition].has_lost_mirrored {
                 self.hold(Err(Broken {
                     invariant: Invariant::SealSeparates,
                     what: format!("partition {partition} reports a seal at {reported:?}, but has committed {watch:?}"),

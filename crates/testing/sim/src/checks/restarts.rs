@@ -1,0 +1,69 @@
+//! What a permitted loss excuses.
+//!
+//! When the next leader takes over, the partition's ledger restarts from that leader's log, and every check applies
+//! again. A replica is excused until it has compared its log with that of such a leader. Transactions, deliveries and
+//! assignments are excused only if lost records may have concerned them.
+
+use klamm_invariants::Broken;
+use klamm_types::LeaderEpoch;
+
+use super::Checks;
+use crate::broker::Here;
+
+impl Checks<'_> {
+    /// Whether a replica's log belongs to the history in the ledger.
+    pub fn is_current(&self, here: &Here<'_>) -> bool {
+        self.ledgers[here.partition].knows(here.own.log_epoch)
+    }
+
+    /// Whether a loss is permitted, and no leader has committed a record since.
+    pub fn is_loss_pending(&self, partition: usize) -> bool {
+        self.may_lose_until(partition, LeaderEpoch(i32::MAX))
+    }
+
+    fn may_lose_until(&self, partition: usize, epoch: LeaderEpoch) -> bool {
+        let ledger = &self.ledgers[partition];
+        ledger.is_provisional
+            || self
+                .controller
+                .losses(partition)
+                .any(|loss| ledger.since < loss && loss <= epoch)
+    }
+
+    /// Restarts the ledger if this new leader may lack committed records.
+    pub fn follow_leader(&mut self, here: &Here<'_>, epoch: LeaderEpoch) -> Result<(), Broken> {
+        let partition = here.partition;
+        if epoch <= self.ledgers[partition].since || !self.may_lose_until(partition, epoch) {
+            return Ok(());
+        }
+        let end = here.own.log.log_end_offset();
+        self.counts.ledger_restarts += 1;
+        self.say(
+            format_args!("{}", here.replica_id()),
+            format_args!("restarts the ledger at {end}"),
+        );
+        self.note_unclean_leader(here);
+        self.doubt_recent_writes(partition);
+        if partition == self.controller.offsets_partition() {
+            self.forget_group_state();
+        }
+        let log = self.ledgers[partition].lineage.log(here.own.last_epoch(), end);
+        self.ledgers[partition].restart(epoch, &log, end)?;
+        self.transactions.observer.restart(partition, self.plan.setup.mirroring);
+        for batch in &log {
+            self.watch_transactions(here, batch);
+        }
+        Ok(())
+    }
+
+    /// Acknowledged writes to this partition may be lost: its ledger restarts, or a leader from before that still acts.
+    pub fn doubt_recent_writes(&mut self, partition: usize) {
+        // Transactions take their numbers from this counter.
+        self.transactions.observer.doubted_through = self.attempts;
+        for (shared, watch) in self.shares.watches.iter_mut().enumerate() {
+            if partition == shared || partition == self.controller.offsets_partition() {
+                watch.doubt_below(self.ledgers[shared].lineage.end);
+            }
+        }
+    }
+}
