@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
+import harness
 from bench.encrypted import MECHANISM, Certificates, Login, Started, addresses, klamm_nodes
 
 HERE = os.path.dirname(os.path.abspath(__file__))
@@ -113,16 +114,8 @@ class System:
             with klamm_nodes(str(self.program), folder, certificates) as started:
                 yield started
             return
-        command = [str(self.program), "dev", "--port", "0", "--in", folder, "--set", "log_level=warn"]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as dev:
-            try:
-                assert dev.stdout
-                first = dev.stdout.readline().split()
-                assert len(first) > 1, f"{self.program} dev has not started a cluster"
-                yield first[1], [read(os.path.join(folder, f"node-{node}", "klamm.pid")) for node in (1, 2, 3)], None
-            finally:
-                dev.terminate()
-                dev.wait()
+        with harness.Cluster(str(self.program), data=folder, log_level="warn") as dev:
+            yield dev.bootstrap, [str(node.pid()) for node in dev.nodes.values()], None
 
 
 def read(path: str) -> str:

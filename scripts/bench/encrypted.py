@@ -2,16 +2,13 @@
 import contextlib
 import json
 import os
-import socket
 import subprocess
-import time
-import urllib.request
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
+from harness import Server, free_ports
+
 NODES = (1, 2, 3)
-# Seconds. Much longer than a start takes.
-PATIENCE = 60
 MECHANISM = "SCRAM-SHA-512"
 
 # The addresses for clients, the process ids, and the addresses for clients that log in.
@@ -66,7 +63,7 @@ def klamm_nodes(program: str, folder: str, certificates: Certificates) -> Iterat
     ports = free_ports(12)
     kafka, grpc, http, scram = ports[:3], ports[3:6], ports[6:9], ports[9:]
     with contextlib.ExitStack() as running:
-        pids = []
+        servers = []
         for at, node in enumerate(NODES):
             settings = {
                 "node_id": node,
@@ -82,38 +79,11 @@ def klamm_nodes(program: str, folder: str, certificates: Certificates) -> Iterat
                 "http_bind": f"127.0.0.1:{http[at]}",
                 "log_level": "warn",
             }
-            flags = [flag for key, value in settings.items() for flag in ("--set", f"{key}={value}")]
-            process = subprocess.Popen([program, "server", "--end-with-parent", *flags], stdout=subprocess.DEVNULL)
-            running.callback(end, process)
-            pids.append(str(process.pid))
-        for port in http:
-            wait_until_ready(port)
-        yield addresses(kafka), pids, addresses(scram)
+            servers.append(running.enter_context(Server(program, settings, "--end-with-parent")))
+        for server in servers:
+            server.wait_until_ready()
+        yield addresses(kafka), [str(server.pid) for server in servers], addresses(scram)
 
 
 def addresses(ports: Iterable[int]) -> str:
     return ",".join(f"127.0.0.1:{port}" for port in ports)
-
-
-def end(process: "subprocess.Popen[bytes]") -> None:
-    """Its data are not needed any more."""
-    process.kill()
-    process.wait()
-
-
-def wait_until_ready(http: int) -> None:
-    until = time.monotonic() + PATIENCE
-    while True:
-        try:
-            with urllib.request.urlopen(f"http://127.0.0.1:{http}/readyz", timeout=2):
-                return
-        except OSError as error:
-            assert time.monotonic() < until, f"a node is not ready: {error}"
-            time.sleep(0.05)
-
-
-def free_ports(count: int) -> list[int]:
-    """All stay bound until the last one is found, so that none is found twice."""
-    with contextlib.ExitStack() as held:
-        sockets = [held.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [int(one.getsockname()[1]) for one in sockets]

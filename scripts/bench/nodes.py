@@ -3,13 +3,14 @@
 import contextlib
 import socket
 import struct
-import subprocess
 import time
 import urllib.request
 from pathlib import Path
 
+from harness import Server, free_ports
+
 from bench.clusters import Cluster
-from bench.encrypted import NODES, free_ports
+from bench.encrypted import NODES
 
 TIMEOUT_SECONDS = 120
 POLL_SECONDS_MIN = 0.01
@@ -25,7 +26,7 @@ class Nodes:
         ports = iter(free_ports(3 * len(NODES)))
         self.kafka, self.grpc, self.http = ({node: next(ports) for node in NODES} for _ in range(3))
         self.cluster = Cluster(klamm, f"127.0.0.1:{self.kafka[1]}", [], folder)
-        self.running: dict[int, subprocess.Popen[bytes]] = {}
+        self.running: dict[int, Server] = {}
 
     def start(self, node: int, *runner: str) -> None:
         """`runner` is a command that runs the node, such as a profiler."""
@@ -38,9 +39,7 @@ class Nodes:
             "http_bind": f"127.0.0.1:{self.http[node]}",
             "log_level": "error",
         }
-        flags = [f"--set={key}={value}" for key, value in settings.items()]
-        command = [*runner, self.cluster.klamm, "server", "--end-with-parent", *flags]
-        self.running[node] = subprocess.Popen(command, stdout=subprocess.DEVNULL)
+        self.running[node] = Server(self.cluster.klamm, settings, "--end-with-parent", runner=runner)
 
     def kill(self, *nodes: int) -> None:
         for node in nodes:

@@ -10,7 +10,7 @@
 # shellcheck disable=SC2034 # used by scripts/gate/runner.sh
 BUDGET_TOTAL=1800
 rust='Cargo.toml,Cargo.lock,crates,proto,tests/Cargo.toml,tests/*.rs,tests/data'
-python=tests/lib,tests/clients,tests/runbooks,tests/data
+python=deploy/python,tests/lib,tests/clients,tests/runbooks,tests/data
 
 step format 8 needs=rustfmt reads=rustfmt.toml,"$rust"
 run_format() { cargo fmt --all --check; }
@@ -22,15 +22,18 @@ run_build() { scripts/lib/cargo-test --no-run; }
 step lint 3 needs=clippy,build reads=clippy.toml,"$rust"
 run_lint() {
   local messages
-  messages=$(scripts/lib/cargo-test --no-run --message-format json)
-  if grep -q '"reason":"compiler-message"' <<<"$messages"; then
-    scripts/lib/cargo-test --no-run
-    echo "warnings are errors" && return 1
+  if [ "${RUSTC_WORKSPACE_WRAPPER:-}" = clippy-driver ]; then
+    # Clippy has compiled the shared build, and Cargo repeats its warnings.
+    messages=$(scripts/lib/cargo-test --no-run --message-format json)
+    if grep -q '"reason":"compiler-message"' <<<"$messages"; then
+      scripts/lib/cargo-test --no-run
+      echo "warnings are errors" && return 1
+    fi
+  else
+    cargo clippy --quiet --all-targets -- -D warnings
   fi
-  # The shared build has planted bugs. Of the released crates, only klamm-types has other code without them.
-  local released=(--workspace --all-targets)
-  [ -z "$quick" ] || released=(--package klamm-types)
-  cargo clippy --quiet "${released[@]}" -- -D warnings
+  # A release build has no planted bugs.
+  [ -n "$quick" ] || cargo clippy --quiet --release --all-targets -- -D warnings
 }
 
 step scripts 15 needs=venv,shellcheck reads=.
@@ -90,7 +93,10 @@ run_seeds() {
 
 # Puts known bugs back into the cores; the simulation must catch each of them.
 step planted 25 needs=build reads=crates/testing/sim
-run_planted() { KLAMM_QUICK=$quick scripts/lib/cargo-test --test planted -- --nocapture; }
+run_planted() {
+  [ -n "$quick" ] || export KLAMM_PLANTED=all
+  scripts/lib/cargo-test --test planted -- --nocapture
+}
 
 step clients 140 needs=venv,openssl,binaries wants=kcat reads="$python",docs/reference/compatibility.md,scripts/kafka-peer
 run_clients() { tests/clients/run "$tested/klamm" ${quick:+--quick}; }

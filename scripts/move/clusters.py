@@ -15,6 +15,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+import harness
 from bench.clusters import KAFKA_HOME, PEER
 from confluent_kafka import KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
@@ -133,7 +134,7 @@ class Cluster:
 
 @dataclass
 class Klamm(Cluster):
-    folder: Path
+    nodes: harness.Cluster
 
     def mirror_state(self, mirror: str, topic: str) -> str:
         """Ignores the exit code, which is not 0 if a topic has failed."""
@@ -142,10 +143,10 @@ class Klamm(Cluster):
         return str(topics[0]["state"]) if topics else "unknown"
 
     def kill(self, node: int) -> None:
-        self.run("dev", "kill", str(node), "--in", str(self.folder))
+        self.nodes.kill(node)
 
     def restart(self, node: int) -> None:
-        self.run("dev", "start", str(node), "--in", str(self.folder))
+        self.nodes.start(node, wait=False)
 
 
 @dataclass
@@ -167,21 +168,11 @@ class Kafka(Cluster):
 
 @contextlib.contextmanager
 def start_klamm(klamm: str, folder: Path, *settings: str) -> Iterator[Klamm]:
-    command = [klamm, "dev", "--port", "0", "--console-port", "0", "--in", str(folder)]
     settings += ("offsets_topic_num_partitions=3", "transaction_state_log_num_partitions=3")
-    command += [f"--set={setting}" for setting in settings]
-    with (
-        folder.with_suffix(".log").open("w") as log,
-        subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True) as dev,
-    ):
-        try:
-            ready = next((line for line in dev.stdout or [] if line.startswith("ready ")), None)
-            assert ready, "klamm dev did not start"
-            cluster = Klamm(klamm, ready.split()[1], folder)
-            cluster.run("config", "alter", "--cluster", "group.initial.rebalance.delay.ms=0")
-            yield cluster
-        finally:
-            dev.terminate()
+    with harness.Cluster(klamm, data=str(folder), **dict(setting.split("=", 1) for setting in settings)) as nodes:
+        cluster = Klamm(klamm, nodes.bootstrap, nodes)
+        cluster.run("config", "alter", "--cluster", "group.initial.rebalance.delay.ms=0")
+        yield cluster
 
 
 @contextlib.contextmanager

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from harness import Cluster, until
+from harness import Cluster, package, until
 
 HERE = Path(__file__).resolve().parent
 EXAMPLES = HERE.parents[1] / "docs/examples"
@@ -159,21 +159,16 @@ def test_a_killed_check_leaves_no_process_and_no_file(tmp_path):
 
 
 def test_a_secured_cluster_passes_its_client_properties_to_the_program():
-    command = [os.environ["KLAMM"], "dev", "--temporary", "--nodes=1", "--tls", "--sasl"]
-    with subprocess.Popen(command, stdout=subprocess.PIPE) as dev:
-        try:
-            folder = json.loads(dev.stdout.readline())["folder"]
-            klamm = f"{os.environ['KLAMM']} -b {{bootstrap}} --command-config {{properties}}"
-            pipeline = f"{klamm} consume orders --group copy | {klamm} produce invoices"
-            flags = f"--in {folder} --id json:id --any-order --guarantee exactly-once --only lose-ack"
-            check("passed", flags, "sh", "-c", pipeline)
-        finally:
-            dev.terminate()
+    with package.Cluster(1, tls=True, sasl=True, binary=os.environ["KLAMM"]) as cluster:
+        klamm = f"{os.environ['KLAMM']} -b {{bootstrap}} --command-config {{properties}}"
+        pipeline = f"{klamm} consume orders --group copy | {klamm} produce invoices"
+        flags = f"--in {cluster.folder} --id json:id --any-order --guarantee exactly-once --only lose-ack"
+        check("passed", flags, "sh", "-c", pipeline)
 
 
 def test_a_running_cluster_of_one_node_can_be_used_once_per_topic():
     with Cluster(os.environ["KLAMM"], nodes=1) as cluster:
-        flags = f"--in {cluster.folder}/klamm-data --only kill-output-leader,kill-program"
+        flags = f"--in {cluster.data} --only kill-output-leader,kill-program"
         check("passed", flags, *example("at_least_once"))
         assert cluster.nodes[1].is_in_sync()
         again = attempt(flags, *example("at_least_once"))

@@ -1,13 +1,14 @@
 """One node with a listener for each of Kafka's security protocols, its certificates, and a user with few rights."""
 import itertools
 import os
-import socket
 import subprocess
-import time
+import sys
 import urllib.request
-from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "lib"))
+from harness import Server, free_ports, single_node, until
 
 ADMINISTRATOR, USER, PASSWORD = "admin", "alice", "pass = word, ü"
 PROTOCOLS = ("SSL", "SASL_PLAINTEXT", "SASL_SSL")
@@ -40,22 +41,6 @@ WAYS = [Way("SSL"), Way("SSL", certificate=True)]
 WAYS += [Way(protocol, mechanism) for protocol in PROTOCOLS[1:] for mechanism in MECHANISMS]
 
 
-def free_ports(count: int) -> list[int]:
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [one.getsockname()[1] for one in sockets]
-    for one in sockets:
-        one.close()
-    return ports
-
-
-def until(what: str, reached: Callable[[], bool]) -> None:
-    """Waits for what only a question can tell."""
-    end = time.monotonic() + PATIENCE
-    while not reached():
-        assert time.monotonic() < end, f"waited {PATIENCE} s until {what}"
-        time.sleep(0.05)
-
-
 class Node:
     """Nobody may do anything without rights but one administrator, who has a certificate and creates the users."""
 
@@ -65,12 +50,7 @@ class Node:
         self.run("security", "init", str(folder), "--node", "localhost", "--client", ADMINISTRATOR, "--client", USER)
         grpc, self.http, *ports = free_ports(2 + len(PROTOCOLS))
         self.addresses = {name: f"localhost:{port}" for name, port in zip(PROTOCOLS, ports)}
-        all_settings = {
-            "node_id": 1,
-            "controllers": f"1@127.0.0.1:{grpc}",
-            "grpc_bind": f"127.0.0.1:{grpc}",
-            "http_bind": f"127.0.0.1:{self.http}",
-            "data_dir": folder / "data",
+        all_settings = single_node(folder / "data", f"127.0.0.1:{grpc}", f"127.0.0.1:{self.http}") | {
             "listeners": ",".join(f"{name}://127.0.0.1:{port}" for name, port in zip(PROTOCOLS, ports)),
             "advertised_listeners": ",".join(f"{name}://{address}" for name, address in self.addresses.items()),
             "ssl_keystore_location": self.keystore,
@@ -80,10 +60,8 @@ class Node:
             "authorization": "on",
             "super_users": f"User:CN={ADMINISTRATOR}",
         } | settings
-        flags = [flag for key, value in all_settings.items() for flag in ("--set", f"{key}={value}")]
-        self.log = (folder / "log").open("w")
-        self.process = subprocess.Popen([self.klamm, "server", "--end-with-parent", *flags], stderr=self.log)
-        until("the node is ready", self.is_ready)
+        self.process = Server(self.klamm, all_settings, "--end-with-parent", log=folder / "log")
+        self.process.wait_until_ready()
         self.administrator = self.properties(Way("SSL", certificate=True, user=ADMINISTRATOR))
         self.create_user(USER, PASSWORD)
         for principal in (USER, f"CN={USER}", "ANONYMOUS"):
@@ -138,14 +116,6 @@ class Node:
     def create_user(self, name: str, password: str) -> None:
         self.administer("user", "create", name, typed=f"{password}\n")
 
-    def is_ready(self) -> bool:
-        assert self.process.poll() is None, self.told()
-        try:
-            with urllib.request.urlopen(f"http://127.0.0.1:{self.http}/readyz", timeout=2):
-                return True
-        except OSError:
-            return False
-
     def told(self) -> str:
         """What the node has logged so far."""
         return (self.folder / "log").read_text()
@@ -158,4 +128,3 @@ class Node:
     def stop(self) -> None:
         self.process.terminate()
         self.process.wait(30)
-        self.log.close()

@@ -3,36 +3,25 @@
 import os
 import re
 import signal
-import socket
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+from harness import Server, free_ports, single_node
 from kafka_clients import java
 
 
 @contextmanager
 def new_cluster(folder: Path, addresses: list[str]) -> Iterator[None]:
     kafka, grpc, http = addresses
-    settings = ["node_id=1", f"data_dir={folder}", f"listeners=HOST://{kafka}", f"controllers=1@{grpc}"]
-    settings += [f"grpc_bind={grpc}", f"http_bind={http}"]
-    with subprocess.Popen([os.environ["KLAMM"], "server", *(f"--set={setting}" for setting in settings)]) as node:
-        try:
-            check = [os.environ["KLAMM"], "healthcheck", "--address", http]
-            while subprocess.run(check, capture_output=True).returncode:
-                assert node.poll() is None
-                time.sleep(0.05)
-            yield
-        finally:
-            node.kill()
+    with Server(os.environ["KLAMM"], single_node(folder, grpc, http) | {"listeners": f"HOST://{kafka}"}) as node:
+        node.wait_until_ready()
+        yield
 
 
 def test_transactions_group_deletion_and_rebootstrap(tmp_path: Path) -> None:
-    with ExitStack() as stack:
-        sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(3)]
-        addresses = [f"127.0.0.1:{one.getsockname()[1]}" for one in sockets]
+    addresses = [f"127.0.0.1:{port}" for port in free_ports(3)]
     command = ["java", "-ea", "-XX:TieredStopAtLevel=1", "-Dlog4j2.level=DEBUG"]
     command += ["-cp", f"{os.environ['KAFKA_HOME']}/lib/*"]
     command += [str(Path(__file__).with_name("NewestVersions.java")), addresses[0]]

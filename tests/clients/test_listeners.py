@@ -10,8 +10,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from harness import Server, free_ports
 from kafka_clients import CLIENTS, LINES
-from secured import ADMINISTRATOR, PATIENCE, Node, Way, free_ports, until
+from secured import ADMINISTRATOR, PATIENCE, Node, Way
 
 CLIENT = CLIENTS[os.environ["CLIENT"]]
 # Every password contains this word, so one search finds a leak.
@@ -47,11 +48,9 @@ class ThreeListeners(Node):
         self.addresses = {way.protocol: f"localhost:{ports.pop()}" for way in (SERVICE, PARTNER, OPERATOR)}
         self.settings = folder / "server.properties"
         self.settings.write_text(self.server_properties(grpc))
-        own = ["--set", f"http_bind=127.0.0.1:{self.http}", "--set", "http_login_listeners=INTERNAL"]
-        self.log = (folder / "log").open("w")
-        command = [self.klamm, "server", "--end-with-parent", str(self.settings), *own]
-        self.process = subprocess.Popen(command, stdout=self.log, stderr=self.log)
-        until("the node is ready", self.is_ready)
+        own = {"http_bind": f"127.0.0.1:{self.http}", "http_login_listeners": "INTERNAL"}
+        self.process = Server(self.klamm, own, "--end-with-parent", str(self.settings), log=folder / "log")
+        self.process.wait_until_ready()
         self.administrator = self.properties(OPERATOR)
         # The rights are for the mapped name and for the login, not for the certificates' subjects.
         users = ["--allow-principal", "User:billing", "--allow-principal", "User:carol"]

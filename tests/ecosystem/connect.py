@@ -1,28 +1,22 @@
 """Kafka Connect with two workers: a file becomes a topic exactly once, and the topic a file."""
 import json
-import socket
 import urllib.request
 from pathlib import Path
 from typing import Any
 
 from confluent_kafka import Consumer, TopicPartition
 
-from running import Cluster, Java, wait
+from harness import Cluster, free_ports
+from running import Java, wait
 
 WORKER = "org.apache.kafka.connect.cli.ConnectDistributed"
 TOPIC = "lines"
 LINES = 5000
 
 
-def free_port() -> int:
-    with socket.socket() as found:
-        found.bind(("127.0.0.1", 0))
-        return int(found.getsockname()[1])
-
-
 class Worker(Java):
     def __init__(self, bootstrap: str, folder: Path, name: str) -> None:
-        self.address = f"127.0.0.1:{free_port()}"
+        self.address = f"127.0.0.1:{free_ports(1)[0]}"
         text = "org.apache.kafka.connect.storage.StringConverter"
         storage = {f"{kind}.storage.topic": f"connect-{kind}" for kind in ("config", "offset", "status")}
         settings = {
@@ -76,7 +70,7 @@ def check(klamm: str, folder: Path) -> str:
         return copy.exists() and len(set(copy.read_text().splitlines())) >= len(lines)
 
     append()
-    with Cluster(klamm, folder / "cluster") as cluster:
+    with Cluster(klamm) as cluster:
         with Worker(cluster.bootstrap, folder, "worker-1") as one, Worker(cluster.bootstrap, folder, "worker-2") as two:
             for worker in (one, two):
                 wait("the workers answer", lambda: worker.ask("") is not None)

@@ -4,7 +4,8 @@ from pathlib import Path
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 
 from counting import PARTITIONS, WORDS, Counts, Words, create
-from running import Cluster, Java, wait
+from harness import Cluster
+from running import Java, wait
 
 PROGRAM = "org.apache.kafka.connect.mirror.MirrorMaker"
 TOPIC, COPY, GROUP = "words", "one.words", "readers"
@@ -36,7 +37,7 @@ def read(bootstrap: str) -> list[int]:
 
 
 def check(klamm: str, folder: Path) -> str:
-    with Cluster(klamm, folder / "one") as one, Cluster(klamm, folder / "two") as two:
+    with Cluster(klamm) as one, Cluster(klamm) as two:
         create(one.bootstrap, TOPIC)
         words = Words(one.bootstrap, TOPIC)
         words.write(TIMES)

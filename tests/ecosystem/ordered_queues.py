@@ -10,7 +10,8 @@ import time
 from pathlib import Path
 
 from confluent_kafka.admin import AdminClient
-from running import Cluster, wait
+from harness import Cluster
+from running import wait
 from share_consumers import judge, producing, wait_for_each
 from share_tools import kafka_home
 from share_workers import TIMEOUT_SECONDS, Process, Queue, Receipt, start, worker_command
@@ -31,7 +32,7 @@ TAKEOVER_MS_MAX = 10_000
 def check_order(klamm: str, folder: Path, client: str) -> str:
     """Kills each broker together with a worker, which hits every leader and the coordinator."""
     command = worker_command(client, folder, kafka_home(None))
-    with Cluster(klamm, folder / "cluster") as cluster, contextlib.ExitStack() as stack:
+    with Cluster(klamm) as cluster, contextlib.ExitStack() as stack:
         run(cluster, "config", "alter", "--group", "jobs", *SETTINGS)
         queue = Queue(cluster.bootstrap, "jobs", PARTITIONS, KEYS)
         command += [queue.bootstrap, queue.name]
@@ -94,7 +95,7 @@ def judge_backoff(receipts: list[Receipt]) -> int:
 
 def check_takeover(klamm: str, folder: Path, client: str) -> str:
     command = worker_command(client, folder, kafka_home(None))
-    with Cluster(klamm, folder / "cluster") as cluster:
+    with Cluster(klamm) as cluster:
         alone = takeover_ms(cluster, command, "alone", kills_coordinator=False)
         together = takeover_ms(cluster, command, "together", kills_coordinator=True)
     assert max(alone, together) < TAKEOVER_MS_MAX, f"the takeovers took {alone} and {together} ms"
@@ -106,8 +107,8 @@ def takeover_ms(cluster: Cluster, command: list[str], name: str, *, kills_coordi
     queue = Queue(cluster.bootstrap, name, 2)
     command = [*command, queue.bootstrap, name]
     with (
-        start(command, cluster.folder.with_name(f"{name}-victim")) as victim,
-        start(command, cluster.folder.with_name(f"{name}-survivor")) as survivor,
+        start(command, cluster.folder / f"{name}-victim") as victim,
+        start(command, cluster.folder / f"{name}-survivor") as survivor,
         producing(queue, 4),
     ):
         # The second round begins after both workers have joined.
@@ -115,7 +116,7 @@ def takeover_ms(cluster: Cluster, command: list[str], name: str, *, kills_coordi
             wait_for_each([victim, survivor])
         members = json.loads(run(cluster, "group", "members", name))
         assert [len(member["assignment"]) for member in members] == [1, 1], members
-        pid = int((cluster.folder / f"node-{coordinator(queue)}" / "klamm.pid").read_text())
+        pid = cluster.nodes[coordinator(queue)].pid()
         killed_ms = time.time_ns() // 1_000_000
         if kills_coordinator:
             os.kill(pid, signal.SIGKILL)

@@ -10,7 +10,8 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from running import PATIENCE, Cluster, wait
+from harness import Cluster
+from running import PATIENCE, wait
 from share_tools import kafka_home
 from share_workers import HERE, Delivery, Process, Queue, start, worker_command
 
@@ -22,7 +23,7 @@ FRANZ_GO_TESTS = {"TestShareGroup", "TestShareGroupETL", "TestShareGroupAckOnClo
 
 def check_kills(klamm: str, folder: Path, client: str, java_version: str | None = None) -> str:
     command = worker_command(client, folder, kafka_home(java_version))
-    with Cluster(klamm, folder / "cluster") as cluster, contextlib.ExitStack() as stack:
+    with Cluster(klamm) as cluster, contextlib.ExitStack() as stack:
         queue = Queue(cluster.bootstrap, "jobs", PARTITIONS)
         command += [queue.bootstrap, queue.name]
         workers = [stack.enter_context(start(command, folder / f"worker-{number}")) for number in range(WORKERS)]
@@ -97,7 +98,7 @@ def check_franz_go_tests(klamm: str, folder: Path) -> str:
     program, log = folder / "kgo.test", folder / "log"
     build = ["go", "test", "-c", "-vet=off", "-o", program, "github.com/twmb/franz-go/pkg/kgo"]
     subprocess.run(build, check=True, cwd=HERE / "franz-go")
-    with Cluster(klamm, folder / "cluster") as cluster, log.open("w") as output:
+    with Cluster(klamm) as cluster, log.open("w") as output:
         command = [program, "-test.run=^TestShareGroup", "-test.v", f"-test.timeout={PATIENCE}s"]
         environment = {**os.environ, "KGO_SEEDS": cluster.bootstrap, "KGO_TEST_RF": "3"}
         status = subprocess.run(command, stdout=output, stderr=output, env=environment, check=False).returncode

@@ -8,7 +8,8 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
-from running import JARS, PATIENCE, Cluster, wait
+from harness import Cluster
+from running import JARS, PATIENCE, wait
 from share_workers import Process, Queue, jvm, start
 
 PEER = Path(__file__).resolve().parents[2] / "scripts/kafka-peer/cluster"
@@ -65,7 +66,7 @@ class Tools:
 
 def check(klamm: str, folder: Path, version: str | None = None) -> str:
     home = kafka_home(version)
-    with Cluster(klamm, folder / "cluster") as cluster:
+    with Cluster(klamm) as cluster:
         tools = Tools(home, cluster.bootstrap, folder)
         check_verifiable_consumers(tools)
         queue = Queue(cluster.bootstrap, "jobs", partitions=1)

@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from counting import WORDS, Counts, Words, create
-from running import Cluster, wait
+from harness import Cluster
+from running import wait
 from share_workers import Process
 from streams_runner import HERE, Application, describe, stop
 
@@ -77,7 +78,7 @@ class Counter:
 @contextlib.contextmanager
 def word_counter(klamm: str, folder: Path, version: str) -> Iterator[Counter]:
     with (
-        Cluster(klamm, folder / "cluster") as cluster,
+        Cluster(klamm) as cluster,
         Application(cluster, folder, "counter", version, 1) as application,
     ):
         yield Counter(application)

@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
-from running import JARS, PATIENCE, Cluster, wait
+from harness import Cluster
+from running import JARS, PATIENCE, wait
 from share_workers import Process, jvm, start
 
 HERE = Path(__file__).resolve().parent

@@ -7,7 +7,8 @@ import re
 from pathlib import Path
 
 from confluent_kafka.admin import AdminClient, NewTopic
-from running import PATIENCE, Cluster, wait
+from harness import Cluster
+from running import PATIENCE, wait
 from share_workers import Process
 from streams_runner import HERE, Application
 
@@ -25,7 +26,7 @@ def produced(driver: Process) -> int:
 
 
 def check(klamm: str, folder: Path, version: str, protocol: str) -> str:
-    with Cluster(klamm, folder / "cluster") as cluster, Application(cluster, folder, "SmokeTest", version, 1) as smoke:
+    with Cluster(klamm) as cluster, Application(cluster, folder, "SmokeTest", version, 1) as smoke:
         admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
         for created in admin.create_topics([NewTopic(name, PARTITIONS, 3) for name in TOPICS.split()]).values():
             created.result(PATIENCE)

@@ -2,7 +2,8 @@
 from pathlib import Path
 
 from counting import Counts, Words, create
-from running import Cluster, Java
+from harness import Cluster
+from running import Java
 from streams_runner import describe
 
 DEMO = "org.apache.kafka.streams.examples.wordcount.WordCountDemo"
@@ -12,7 +13,7 @@ TIMES = 100
 
 def check(klamm: str, folder: Path, guarantee: str, protocol: str = "classic") -> str:
     settings = {"processing.guarantee": guarantee, "state.dir": folder / "state", "commit.interval.ms": 100, "group.protocol": protocol}
-    with Cluster(klamm, folder / "cluster") as cluster:
+    with Cluster(klamm) as cluster:
         create(cluster.bootstrap, INPUT, OUTPUT)
         words = Words(cluster.bootstrap, INPUT)
         counts = Counts(cluster.bootstrap, OUTPUT, lambda value: int.from_bytes(value))

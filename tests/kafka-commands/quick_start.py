@@ -11,7 +11,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from transcript import TIMEOUT_SECONDS, loopback_address, wait_until
+from harness import until
+from transcript import TIMEOUT_SECONDS, loopback_address
 
 FORMAT = """
 KAFKA_CLUSTER_ID="$(bin/kafka-storage.sh random-uuid)"
@@ -97,7 +98,7 @@ def restart_as_daemon(terminal: Terminal, cluster_id: str) -> None:
         assert "no running node" in terminal.run("bin/kafka-server-stop.sh --node-id=2")
         assert "PartitionCount: 4" in terminal.run(f"{CREATE}; {DESCRIBE}".replace("quickstart", "other"))
         terminal.run("bin/kafka-server-stop.sh --process-role=broker,controller")
-        wait_until(lambda: bool(select.select([daemon], [], [], 0)[0]), "the daemon has exited")
+        until("the daemon has exited", lambda: select.select([daemon], [], [], 0)[0])
         assert terminal.run("! bin/kafka-server-stop.sh") == "No kafka server to stop\n"
     finally:
         with suppress(ProcessLookupError):

@@ -12,10 +12,11 @@ import re
 import signal
 import subprocess
 import tempfile
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+
+from harness import Server, single_node
 
 TIMEOUT_SECONDS = 120
 # Values that differ between runs.
@@ -32,37 +33,19 @@ def loopback_address() -> str:
     return "127." + ".".join(str(random.randint(100, 250)) for _ in range(3))
 
 
-def wait_until(condition: Callable[[], bool], description: str) -> None:
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out waiting until {description}"
-        time.sleep(0.05)
-
-
 @contextmanager
 def node(klamm: Path, directory: Path, host: str) -> Iterator[int]:
     """Yields the node's process group. All processes in the group are killed at the end."""
-    settings = [
-        "node_id=1",
-        f"data_dir={directory}/data",
-        f"controllers=1@{host}:29190",
-        f"grpc_bind={host}:29190",
-        f"http_bind={host}:27080",
-        f"listeners=PLAINTEXT://{host}:29092",
-        "authorization=on",
-        "super_users=User:ANONYMOUS",
-        "log_level=error",
-        "cluster_defaults=group.initial.rebalance.delay.ms=0",
-    ]
-    with subprocess.Popen([klamm, "server", *(f"--set={one}" for one in settings)], process_group=0) as server:
-
-        def is_ready() -> bool:
-            assert server.poll() is None, "the node has exited"
-            health = subprocess.run([klamm, "healthcheck", "--address", f"{host}:27080"], capture_output=True)
-            return health.returncode == 0
-
+    settings = single_node(directory / "data", f"{host}:29190", f"{host}:27080") | {
+        "listeners": f"PLAINTEXT://{host}:29092",
+        "authorization": "on",
+        "super_users": "User:ANONYMOUS",
+        "log_level": "error",
+        "cluster_defaults": "group.initial.rebalance.delay.ms=0",
+    }
+    with Server(klamm, settings, process_group=0) as server:
         try:
-            wait_until(is_ready, "the node is ready")
+            server.wait_until_ready()
             yield server.pid
         finally:
             with suppress(ProcessLookupError):

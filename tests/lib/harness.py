@@ -1,25 +1,33 @@
-"""The cluster that the Python tests share: `klamm dev` on free ports, in a temporary folder.
+"""Starts Klamm for the Python tests and benchmarks.
 
     with Cluster(klamm, nodes=3, group_max_size=8) as cluster:
         cluster.run("topic create orders")
         cluster.kill(2)
         cluster.run("produce orders", stdin="hello\\n")
 
-Tests that run under pytest get such a cluster from cluster_fixture.py.
+Tests that run under pytest get such a cluster from cluster_fixture.py. A test that chooses the listeners or the
+command line of each node starts a `Server` for each.
 """
 
 import json
 import shlex
+import socket
 import subprocess
+import sys
 import tempfile
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack, nullcontext, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Self
+from typing import Any, Self, TypeVar
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "deploy/python"))
+import klamm as package
+
+Found = TypeVar("Found")
 
 TIMEOUT = 60
 POLL_SECONDS = 0.02
@@ -27,11 +35,22 @@ LOG_LINES_SHOWN = 40
 WITHOUT_PROXY = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
-def until(what: str, condition: Callable[[], object]) -> None:
+def until(what: str, condition: Callable[[], Found]) -> Found:
     deadline = time.monotonic() + TIMEOUT
-    while not condition():
+    while not (found := condition()):
         assert time.monotonic() < deadline, f"timed out waiting until {what}"
         time.sleep(POLL_SECONDS)
+    return found
+
+
+def free_ports(count: int) -> list[int]:
+    """Leaves each port in TIME_WAIT, so that a server can bind it but the kernel gives it to no other socket."""
+    with ExitStack() as stack:
+        listeners = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
+        for listener in listeners:
+            with socket.create_connection(listener.getsockname()):
+                listener.accept()[0].close()
+        return [listener.getsockname()[1] for listener in listeners]
 
 
 class Program:
@@ -48,14 +67,14 @@ class Program:
         """The complete lines that the program has printed so far."""
         return self.log.read_text(errors="replace").split("\n")[:-1]
 
-    def wait_for_line(self, start: str) -> None:
-        def is_printed() -> bool:
+    def wait_for_line(self, start: str) -> str:
+        def printed() -> str:
             code = self.process.poll()
-            found = any(line.startswith(start) for line in self.lines())
+            found = next((line for line in self.lines() if line.startswith(start)), "")
             assert found or code is None, f"{self.command[0]} exited with {code} before it printed {start!r}"
             return found
 
-        until(f"{self.command[0]} prints {start!r}", is_printed)
+        return until(f"{self.command[0]} prints {start!r}", printed)
 
     def close(self) -> None:
         self.process.terminate()
@@ -112,47 +131,92 @@ class Node:
             return False
 
 
+class Server(subprocess.Popen[bytes]):
+    """A `klamm server` process, which the end of a `with` block kills. `options` are those of `Popen`."""
+
+    def __init__(
+        self,
+        klamm: str | Path,
+        settings: Mapping[str, object],
+        *arguments: str,
+        log: Path | None = None,
+        runner: Sequence[str] = (),
+        **options: Any,
+    ) -> None:
+        """`runner` is a command that runs the node, such as a profiler."""
+        self.http, self.log = settings.get("http_bind"), log
+        command = [*runner, klamm, "server", *arguments, *(f"--set={key}={value}" for key, value in settings.items())]
+        with log.open("a") if log else nullcontext() as output:
+            quiet = subprocess.DEVNULL
+            super().__init__(command, stdin=quiet, stdout=output or quiet, stderr=output, **options)
+
+    def __exit__(self, *_: object) -> None:
+        self.kill()
+        self.wait()
+
+    def wait_until_ready(self) -> None:
+        def is_ready() -> bool:
+            assert self.poll() is None, self.log.read_text() if self.log else "the node has exited"
+            with suppress(OSError), WITHOUT_PROXY.open(f"http://{self.http}/readyz", timeout=2):
+                return True
+            return False
+
+        until("the node is ready", is_ready)
+
+
+def single_node(data: Path, grpc: str, http: str) -> dict[str, object]:
+    """The settings of a cluster's only node, without its listeners."""
+    return {"node_id": 1, "data_dir": data, "controllers": f"1@{grpc}", "grpc_bind": grpc, "http_bind": http}
+
+
 def host_and_port(address: str) -> tuple[str, int]:
     host, _, port = address.rpartition(":")
     return host, int(port)
 
 
-class Cluster:
-    """Runs for the length of a `with` block. If the block fails, the end of each program's output is printed."""
+class Cluster(package.Cluster):
+    """The Python package's cluster, but on a disk and with the default settings of a real node.
 
-    def __init__(self, klamm: str, nodes: int = 3, disks: int = 1, **settings: object) -> None:
+    It runs for the length of a `with` block. If the block fails, the end of each program's output is printed.
+    """
+
+    def __init__(self, klamm: str, nodes: int = 3, disks: int = 1, data: str = "", **settings: object) -> None:
+        """`data` is a directory for the nodes' data and logs, which then outlast the cluster."""
         self.klamm = str(Path(klamm).resolve())
         self._options = [f"--nodes={nodes}", *(f"--set={name}={value}" for name, value in settings.items())]
-        if disks > 1:
-            self._options.append(f"--disks={disks}")
+        self._options += [f"--disks={disks}", f"--in={data or 'klamm-data'}"]
         self._programs: list[Program] = []
         self._cleanup = ExitStack()
 
     def __enter__(self) -> Self:
         self.folder = Path(self._cleanup.enter_context(tempfile.TemporaryDirectory(prefix="klamm-test-")))
         try:
-            self._start_nodes()
+            folder = self.folder
+            super().__init__(timeout=TIMEOUT, binary=self.klamm)
+            self._cleanup.callback(self.shutdown)
+            self.data, self.folder = self.folder, folder
+            self._read_layout()
         except BaseException as error:
             self.__exit__(type(error))
             raise
         return self
 
-    def __exit__(self, error: type[BaseException] | None, *_: object) -> None:
+    def __exit__(self, error: object, *_: object) -> None:
         with self._cleanup:
             if error:
                 self.print_logs()
 
-    def _start_nodes(self) -> None:
-        self.spawn(self.klamm, "dev", "--port=0", "--console-port=0", *self._options).wait_for_line("ready ")
-        self._read_layout()
+    def _launch(self, _: list[str]) -> Any:
+        dev = self.spawn(self.klamm, "dev", "--output=json", "--port=0", "--console-port=0", *self._options)
+        self._process = dev.process
+        return json.loads(dev.wait_for_line("{"))
 
     def _read_layout(self) -> None:
-        data = self.folder / "klamm-data"
-        layout = json.loads((data / "cluster.json").read_text())
-        self.bootstrap: str = layout["bootstrap"]
+        status = self.status()
+        self.bootstrap = status.bootstrap
         self.nodes = {
-            node["id"]: Node(data / f"node-{node['id']}", host_and_port(node["kafka"]), host_and_port(node["http"]))
-            for node in layout["nodes"]
+            one.node: Node(self.data / f"node-{one.node}", host_and_port(one.kafka), host_and_port(one.http))
+            for one in status.nodes
         }
 
     def print_logs(self) -> None:
@@ -182,17 +246,12 @@ class Cluster:
 
     def add(self) -> int:
         """Starts one more broker, and returns its id."""
-        node: int = self.json("dev add")["node"]
+        node = self.add_node().node
         self._read_layout()
         return node
 
-    def kill(self, node: int) -> None:
-        self.run(f"dev kill {node}")
-
-    def stop(self, node: int) -> None:
-        self.run(f"dev stop {node}")
-
-    def start(self, node: int) -> None:
+    def start(self, node: int, wait: bool = True) -> None:
         """Starts a killed or stopped node, and waits until it has caught up."""
-        self.run(f"dev start {node}")
-        until(f"node {node} is in sync", self.nodes[node].is_in_sync)
+        super().start(node)
+        if wait:
+            until(f"node {node} is in sync", self.nodes[node].is_in_sync)

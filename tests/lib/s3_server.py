@@ -12,7 +12,6 @@ import http.client
 import json
 import os
 import shutil
-import socket
 import subprocess
 import tempfile
 import time
@@ -22,7 +21,7 @@ from pathlib import Path
 from typing import Self
 from xml.etree import ElementTree
 
-from harness import TIMEOUT, until
+from harness import TIMEOUT, free_ports, until
 
 PACKAGE = "seaweedfs=4.18"
 BUCKET = "klamm"
@@ -41,16 +40,6 @@ def find_weed() -> str:
         command = ["micromamba", "create", "--yes", "--quiet", f"--prefix={prefix}", "--channel=conda-forge", PACKAGE]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
     return str(prefix / "bin/weed")
-
-
-def free_ports(count: int) -> list[int]:
-    """Leaves each port in TIME_WAIT, so that a server can bind it but the kernel gives it to no other socket."""
-    with ExitStack() as stack:
-        listeners = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        for listener in listeners:
-            with socket.create_connection(listener.getsockname()):
-                listener.accept()[0].close()
-        return [listener.getsockname()[1] for listener in listeners]
 
 
 def signed_headers(method: str, host: str, path: str, query: str, body: bytes) -> dict[str, str]:

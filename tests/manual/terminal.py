@@ -12,7 +12,7 @@ from pathlib import Path
 from cluster import PATIENCE, until
 
 # The pages use release builds, while the test finds the binaries under test on the PATH.
-PROGRAMS = {"cargo run --release -- ": "klamm ", "cargo run --release -p klamm-sim -- ": "klamm-sim "}
+PROGRAMS = {"cargo run -- ": "klamm ", "cargo run --release -p klamm-sim -- ": "klamm-sim "}
 PROGRAMS["target/release/"] = ""
 # Other commands could change the machine, or listen on its well-known ports.
 RUNNABLE = re.compile(

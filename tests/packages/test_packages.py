@@ -185,10 +185,10 @@ def clone(project: Project) -> Path:
     (project.tools / "cargo").write_text(
         f"""#!/bin/sh -e
         [ -f Cargo.toml ]
-        [ "$1 $2 $3" = "build --release --locked" ]
-        install -D {shutil.which("echo")} target/release/klamm
+        [ "$1 $2 $3" = "build --profile quick" ]
+        install -D {shutil.which("echo")} target/quick/klamm
         echo '{{"reason":"compiler-artifact","executable":null}}'
-        printf '{{"reason":"compiler-artifact","executable":"%s","fresh":false}}\\n' "$PWD/target/release/klamm"
+        printf '{{"reason":"compiler-artifact","executable":"%s","fresh":false}}\\n' "$PWD/target/quick/klamm"
         """
     )
     (project.tools / "cargo").chmod(0o755)

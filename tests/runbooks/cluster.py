@@ -3,15 +3,17 @@ import json
 import re
 import shutil
 import signal
-import socket
 import subprocess
+import sys
 import tempfile
-import time
 import urllib.error
 import urllib.request
 from pathlib import Path
 
 from page import Commands
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "lib"))
+from harness import Server, free_ports, until
 
 PATIENCE = 60
 HOSTS = {1: "a.example", 2: "b.example", 3: "c.example"}
@@ -20,24 +22,6 @@ ALL_HOSTS = HOSTS | {4: "d.example", 5: "e.example", 6: "f.example"}
 
 def say(text):
     print(f"   {text}", flush=True)
-
-
-def free_ports(count):
-    """All ports stay bound until the last one is chosen, so that none is chosen twice."""
-    held = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [one.getsockname()[1] for one in held]
-    for one in held:
-        one.close()
-    return ports
-
-
-def until(what, condition):
-    """Polls for an event that is not reported in any other way."""
-    deadline = time.monotonic() + PATIENCE
-    while not (found := condition()):
-        assert time.monotonic() < deadline, f"{what} did not happen within {PATIENCE} s"
-        time.sleep(0.05)
-    return found
 
 
 class Node:
@@ -126,8 +110,7 @@ class Cluster:
         self.spawn(node, node.arguments)
 
     def spawn(self, node, arguments):
-        with open(node.folder / "log", "a") as log:
-            node.process = subprocess.Popen([node.klamm or self.klamm, "server", *arguments], stdout=log, stderr=log, stdin=subprocess.DEVNULL)
+        node.process = Server(node.klamm or self.klamm, {}, *arguments, log=node.folder / "log")
 
     def start_all(self):
         for number in self.nodes:

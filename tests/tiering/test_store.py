@@ -5,8 +5,8 @@ import subprocess
 
 import pytest
 import topics
-from harness import TIMEOUT, until
-from s3_server import ACCESS_KEY_ID, SECRET_ACCESS_KEY, free_ports
+from harness import TIMEOUT, free_ports, until
+from s3_server import ACCESS_KEY_ID, SECRET_ACCESS_KEY
 
 
 def assert_no_secret(cluster, *secrets):
