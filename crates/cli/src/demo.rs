@@ -63,6 +63,10 @@ pub fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
             counted(lines.len(), "line")
         )));
     }
+    // The demo usually follows a build, whose writeback would delay the nodes' syncs.
+    let _ = std::env::current_exe()
+        .and_then(std::fs::File::open)
+        .map(rustix::fs::syncfs);
     let teller = Teller {
         format: common.output,
         begin: Instant::now(),
