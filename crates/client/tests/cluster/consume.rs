@@ -253,18 +253,18 @@ async fn pausing_and_seeking() {
     consumer.assign([(zero.clone(), Start::Earliest), (one.clone(), Start::Earliest)]);
     read(&mut consumer, 50).await;
     consumer.pause(&zero).unwrap();
-    // A partition has no position until its leader has said where it begins.
-    let stays = consumer.position(&zero);
+    // A partition has no position until its leader has said where it begins, which may be during the pause.
+    let stays = consumer.position(&zero).unwrap_or(Offset(0));
     let reads = consumer.position(&one).map_or(0, |offset| offset.0);
     let records = read(&mut consumer, 300 - reads as usize).await;
     check(&records, reads);
     assert!(records.iter().all(|record| record.partition == one.partition));
     assert_eq!(
-        (consumer.paused(), consumer.position(&zero)),
+        (consumer.paused(), consumer.position(&zero).unwrap_or(Offset(0))),
         (vec![zero.clone()], stays)
     );
     consumer.resume(&zero).unwrap();
-    let from = stays.map_or(0, |offset| offset.0);
+    let from = stays.0;
     check(&read(&mut consumer, 300 - from as usize).await, from);
     consumer.seek(&zero, Start::Offset(Offset(290))).unwrap();
     check(&read(&mut consumer, 10).await, 290);
