@@ -145,6 +145,7 @@ fn a_flipped_bit_is_cut_above_and_reported_below_the_recovery_point() {
         let (mut log, recovery) = open_with(&below, config(), unclean(20));
         let damage = recovery.damage.unwrap();
         assert_eq!((damage.segment, recovery.cut), (Offset(LAST_BASE), None));
+        let end = Offset(17);
         assert_eq!(damage.offset, end);
         // Nothing is truncated, everything below the damage can be read, and appends are refused.
         assert_eq!(below.file_size(&last_log()), Some(size(&batches[15..])));
@@ -152,9 +153,7 @@ fn a_flipped_bit_is_cut_above_and_reported_below_the_recovery_point() {
         assert!(log.append(&[batch(end.0, 9, 1, 1)], NOW).is_err());
         assert_eq!(log.truncate_to(Offset(17)).unwrap(), Offset(17));
         assert_eq!(log.failure(), None);
-        if !epoch_rose {
-            goes_on(log, &batches[..17]);
-        }
+        goes_on(log, &batches[..17]);
     }
 }
 

@@ -160,6 +160,7 @@ fn the_batches_behind_damage_are_kept_until_they_are_discarded() {
 #[test]
 fn a_stray_keeps_its_unsynced_records_after_a_power_cut() {
     let disk = SimDisk::new();
+    crate::directory::create(&disk, Path::new("/"), "a.b-0", PARTITION.topic).unwrap();
     let Stage { data, mut log } = Stage::simulated(&disk).filled();
     log.append(&[plain(6)], Timestamp(1)).unwrap();
     let partition = NamedPartition {

@@ -234,8 +234,7 @@ impl World {
         if done {
             self.counts.damaged_leaders += u64::from(matches!(own.replica.role(), Role::Leader { .. }));
             self.counts.damaged_headers += u64::from(position < start + UNCHECKED_BYTES);
-            let files = self.brokers[victim].files.entry(partition).or_default();
-            files.bits_flipped = true;
+            self.brokers[victim].files.entry(partition).or_default().bits_flipped = true;
             self.disk_losses += 1;
             self.counts.disk_faults += 1;
             self.say(
