@@ -5,7 +5,7 @@ use std::sync::Arc;
 use klamm_log::disk::sim::Fault;
 use klamm_log::{LogConfig, RealDisk, RecoveryHint, SimDisk};
 use klamm_replication::ProducerTable;
-use klamm_types::Timestamp;
+use klamm_types::{Timestamp, TopicId, TopicPartition, Uuid};
 
 use super::*;
 use crate::tests::{PARTITION, plain};
@@ -160,11 +160,12 @@ fn the_batches_behind_damage_are_kept_until_they_are_discarded() {
 #[test]
 fn a_stray_keeps_its_unsynced_records_after_a_power_cut() {
     let disk = SimDisk::new();
-    crate::directory::create(&disk, Path::new("/"), "a.b-0", PARTITION.topic).unwrap();
+    let topic = TopicId(Uuid::from_u128(7));
+    crate::directory::create(&disk, Path::new("/"), "a.b-0", topic).unwrap();
     let Stage { data, mut log } = Stage::simulated(&disk).filled();
     log.append(&[plain(6)], Timestamp(1)).unwrap();
     let partition = NamedPartition {
-        id: PARTITION,
+        id: TopicPartition { topic, ..PARTITION },
         name: "a.b-0".into(),
     };
     data.retire(&partition, Some(log), klamm_hosting::Disposal::Stray);
