@@ -3,7 +3,7 @@
 //! Prints which invariant catches which bug, and within how many seeds. Only debug builds have planted bugs.
 //!
 //! A bug that random seeds rarely expose has a pinned plan, `plans/<bug>.plan`. The plan must fail with the bug and pass
-//! without it, so it cannot go stale unnoticed.
+//! without the bug, so a stale plan fails the test.
 #![cfg(debug_assertions)]
 
 use std::collections::BTreeMap;

@@ -196,7 +196,7 @@ fn fit_to_memory<H: FetchHost>(host: &mut H, fetch: &mut Fetch<H::Caller>) {
     }
 }
 
-/// What the thread that has read from the disk does with the fetch.
+/// The next step of a fetch after a read from the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AfterColdRead {
     Reply,

@@ -1,4 +1,4 @@
-//! Checks that retention deletes only what it may, and that no deleted record returns.
+//! Checks that retention deletes only expired segments, and that no deleted record returns.
 
 use klamm_invariants::{Broken, Invariant};
 use klamm_log::{Disk, Log};
