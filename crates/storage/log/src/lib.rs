@@ -91,7 +91,7 @@ pub use small_files::{
     Checkpoint, CheckpointError, LOG_START, PartitionMetadata, PartitionMetadataError, RECOVERY_POINT, REPLICATION,
     UnflushedMark,
 };
-pub use snapshots::{ProducerSnapshot, Replay};
+pub use snapshots::{ProducerSnapshot, ProducersBelow, Replay};
 pub use suffix::Suffix;
 pub use tail::{BatchBytes, ForClient};
 pub use tiered::{Pressure, Uploaded};

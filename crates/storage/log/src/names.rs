@@ -11,6 +11,8 @@ pub(crate) const INDEX: &str = ".index";
 pub(crate) const TIME_INDEX: &str = ".timeindex";
 pub(crate) const TXN_INDEX: &str = ".txnindex";
 pub(crate) const SNAPSHOT: &str = ".snapshot";
+/// A snapshot that counts only once its offset is the base of the first segment.
+pub(crate) const STAGED_SNAPSHOT: &str = ".snapshot.staged";
 pub(crate) const DELETED: &str = ".deleted";
 /// The second name of a file of batches that compaction replaces.
 pub(crate) const REPLACED_LOG: &str = ".log.replaced.deleted";
@@ -29,6 +31,7 @@ pub(crate) enum FileKind {
     /// An index of the segment with this base offset.
     Index(Offset),
     Snapshot(Offset),
+    StagedSnapshot(Offset),
     /// Left over from an unfinished operation; can be removed.
     Leftover,
     /// Not created by Klamm, or not part of a segment.
@@ -57,6 +60,7 @@ pub(crate) fn kind(name: &str) -> FileKind {
         LOG => FileKind::Log(base),
         INDEX | TIME_INDEX | TXN_INDEX => FileKind::Index(base),
         SNAPSHOT => FileKind::Snapshot(base),
+        STAGED_SNAPSHOT => FileKind::StagedSnapshot(base),
         _ => FileKind::Foreign,
     }
 }

@@ -17,7 +17,7 @@ use crate::files::SegmentFiles;
 use crate::log::Log;
 use crate::names;
 use crate::segment::Segment;
-use crate::snapshots;
+use crate::snapshots::{self, ProducersBelow};
 
 /// Segments that are no longer part of the log.
 #[derive(Debug)]
@@ -108,21 +108,27 @@ impl Log {
         now: Timestamp,
         high_watermark: HighWatermark,
     ) -> Result<Option<Retired>, ChangeError> {
-        self.delete_oldest_segments(now, high_watermark, usize::MAX)
+        self.delete_oldest_segments(now, high_watermark, usize::MAX, &|_| None)
     }
 
-    /// Like [`Log::delete_old_segments`], but deletes at most `count_max` segments. Each costs a sync of the directory.
+    /// Like [`Log::delete_old_segments`], but deletes at most `count_max` segments, and keeps their producers. Each
+    /// segment costs a sync of the directory.
     pub fn delete_oldest_segments(
         &mut self,
         now: Timestamp,
         high_watermark: HighWatermark,
         count_max: usize,
+        producers: ProducersBelow<'_>,
     ) -> Result<Option<Retired>, ChangeError> {
-        self.delete_first_segments(self.expired(now, high_watermark, count_max))
+        self.delete_first_segments(self.expired(now, high_watermark, count_max), producers)
     }
 
     /// Deletes `count` segments from the front. If the open one is among them, a new one begins.
-    pub(crate) fn delete_first_segments(&mut self, mut count: usize) -> Result<Option<Retired>, ChangeError> {
+    pub(crate) fn delete_first_segments(
+        &mut self,
+        mut count: usize,
+        producers: ProducersBelow<'_>,
+    ) -> Result<Option<Retired>, ChangeError> {
         // Old segments are deleted even if the disk is full or the log is damaged.
         if self.failure() == Some(Failure::Flush) {
             return Err(ChangeError::Failed(Failure::Flush));
@@ -144,8 +150,16 @@ impl Log {
                 }
             }
         }
+        let staged = match self.stage_snapshots(count, producers) {
+            // Only a deletion can make room. The snapshot from the segment's roll serves if it is still there.
+            Err(error) if error.is_full() && self.failure() != Some(Failure::Flush) => {
+                tracing::warn!(%error, "the disk has no room for the producers of deleted records");
+                Vec::new()
+            }
+            staged => staged?,
+        };
         let shared = self.shared.clone();
-        self.retire(count)
+        self.retire(count, &staged)
             .map(Some)
             .inspect_err(|_| shared.fail(Failure::Flush))
     }
@@ -194,7 +208,7 @@ impl Log {
 
     /// Renames the files of the first `count` segments, one segment at a time. Each step is made durable, because after
     /// a power cut a gap in the middle would look like damage.
-    fn retire(&mut self, count: usize) -> Result<Retired, ChangeError> {
+    fn retire(&mut self, count: usize, staged: &[Offset]) -> Result<Retired, ChangeError> {
         let mut retired = Retired {
             segments: Vec::new(),
             bytes: 0,
@@ -217,6 +231,10 @@ impl Log {
             retired.remove.segments.push(Removed { paths, files });
             retired.segments.push(base);
             retired.bytes += segment.size;
+            if staged.contains(&segment.end) {
+                self.shared.directory_changed();
+                snapshots::adopt_staged(&*self.disk, &self.dir, segment.end, &mut self.snapshots)?;
+            }
         }
         let start = self.segments[0].base;
         self.flushed = self.flushed.max(start);

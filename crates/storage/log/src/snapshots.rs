@@ -3,7 +3,8 @@
 //! The caller defines the content. A snapshot is a cache with a checksum and is never flushed: if it is missing or
 //! damaged, more batches are replayed. It must not outlive the batches from which it was made, so a truncation durably
 //! removes the snapshots above the new log end before the next append. The snapshot at the first segment is the exception:
-//! its batches are deleted, so it is flushed and kept.
+//! its batches are deleted, so it is flushed and kept. Retention *stages* that snapshot under another name before it
+//! deletes: the snapshot omits the transactions that have ended since, so it does not fit a log with earlier batches.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,6 +29,9 @@ pub struct ProducerSnapshot {
     pub offset: Offset,
     pub bytes: Bytes,
 }
+
+/// Gives the snapshot for a log that begins at an offset; `None` if no producer has written below that offset.
+pub type ProducersBelow<'a> = &'a dyn Fn(Offset) -> Option<Bytes>;
 
 const MAGIC: &[u8; 8] = b"klammps1";
 /// Magic, offset, checksum.
@@ -73,6 +77,22 @@ pub(crate) fn remove(disk: &dyn Disk, dir: &Path, offset: Offset) -> Result<(), 
     remove_if_present(disk, &path).map_err(DiskError::at("removing", &path))
 }
 
+/// Gives a staged snapshot its final name, and adds it to the sorted `snapshots`. Recovery repeats a lost rename.
+pub(crate) fn adopt_staged(
+    disk: &dyn Disk,
+    dir: &Path,
+    offset: Offset,
+    snapshots: &mut Vec<Offset>,
+) -> Result<(), DiskError> {
+    let staged = names::path(dir, offset, names::STAGED_SNAPSHOT);
+    disk.rename(&staged, &names::path(dir, offset, names::SNAPSHOT))
+        .map_err(DiskError::at("renaming", &staged))?;
+    if let Err(place) = snapshots.binary_search(&offset) {
+        snapshots.insert(place, offset);
+    }
+    Ok(())
+}
+
 impl Log {
     /// Whether a segment was closed since the last snapshot, so that a new one is due.
     pub fn needs_producer_snapshot(&self) -> bool {
@@ -101,19 +121,49 @@ impl Log {
         self.segments[0].base
     }
 
-    /// Durably stores the state of the producers below the first segment. Unlike other snapshots, this one cannot be
-    /// rebuilt from the log, so it stays as long as that segment. Waits for the disk.
-    ///
-    /// # Errors
-    /// The disk failed. If it could not sync the directory, the log has failed too.
-    pub fn write_first_snapshot(&mut self, bytes: &[u8]) -> Result<(), DiskError> {
-        self.store_snapshot_durably(self.first_segment_base(), bytes)
+    /// Durably stages a snapshot at the end of each of the first `count` segments, because a power cut may interrupt
+    /// their deletion anywhere. Returns the snapshots' offsets.
+    pub(crate) fn stage_snapshots(&self, count: usize, below: ProducersBelow<'_>) -> Result<Vec<Offset>, DiskError> {
+        let path = |offset| names::path(&self.dir, offset, names::STAGED_SNAPSHOT);
+        let mut staged = Vec::new();
+        let mut stage_all = || {
+            for segment in &self.segments[..count] {
+                let Some(bytes) = below(segment.end) else { continue };
+                let path = path(segment.end);
+                staged.push(segment.end);
+                self.shared.directory_changed();
+                write_cache(&*self.disk, &path, &encode(segment.end, &bytes))
+                    .map_err(DiskError::at("writing", &path))?;
+                self.sync_snapshot(&path)?;
+            }
+            if staged.is_empty() {
+                Ok(())
+            } else {
+                self.sync_snapshot_names()
+            }
+        };
+        if let Err(error) = stage_all() {
+            for offset in staged {
+                // The next attempt overwrites a leftover, and a start removes it.
+                let _ = remove_if_present(&*self.disk, &path(offset));
+            }
+            return Err(error);
+        }
+        Ok(staged)
     }
 
     pub(crate) fn store_snapshot_durably(&mut self, offset: Offset, bytes: &[u8]) -> Result<(), DiskError> {
         let path = self.store_snapshot(offset, bytes)?;
-        let synced = self.disk.open(&path, OpenMode::Write).and_then(|file| file.sync_data());
-        synced.map_err(DiskError::at("syncing", &path))?;
+        self.sync_snapshot(&path)?;
+        self.sync_snapshot_names()
+    }
+
+    fn sync_snapshot(&self, path: &Path) -> Result<(), DiskError> {
+        let synced = self.disk.open(path, OpenMode::Write).and_then(|file| file.sync_data());
+        synced.map_err(DiskError::at("syncing", path))
+    }
+
+    fn sync_snapshot_names(&self) -> Result<(), DiskError> {
         let synced = self.shared.sync_dir(&*self.disk, &self.dir);
         if synced.as_ref().is_err_and(|error| !error.is_shortage()) {
             self.shared.fail(Failure::Flush);

@@ -15,6 +15,7 @@ use crate::files::Part;
 use crate::log::Log;
 use crate::retention::Retired;
 use crate::segment::Segment;
+use crate::snapshots::ProducersBelow;
 
 pub(crate) const FILE: &str = "tiered-epochs";
 
@@ -124,6 +125,7 @@ impl Log {
         high_watermark: HighWatermark,
         uploaded: Uploaded<'_>,
         count_max: usize,
+        producers: ProducersBelow<'_>,
     ) -> Result<Option<Retired>, ChangeError> {
         let count = self.dispensable(now, high_watermark, uploaded).min(count_max);
         if let Some(last) = count.checked_sub(1) {
@@ -132,7 +134,7 @@ impl Log {
                 tracing::warn!(%error, cause = %error.source, "storing the leader epochs of tiered records failed");
             }
         }
-        self.delete_first_segments(count)
+        self.delete_first_segments(count, producers)
     }
 
     /// How many segments may be deleted from the front, perhaps including the open one.

@@ -10,7 +10,6 @@ use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{Timestamp, chain};
 
 use crate::fault_of;
-use crate::write::write_first_snapshot;
 
 /// The segments that one call deletes. Each costs a sync, during which the thread's other partitions wait.
 const SEGMENTS_MAX: usize = 4;
@@ -43,15 +42,27 @@ pub fn delete_expired(
         true => replica.log_end().into(),
         false => replica.high_watermark(),
     };
+    // Without this snapshot, a power cut or a truncation could make the replica accept a duplicate or forget an open
+    // transaction.
+    let producers = |start| {
+        let below = replica.producers().below(start, usize::MAX);
+        (!below.is_empty()).then(|| below.encode())
+    };
     let retired = match replica.tier() {
-        None => log.delete_oldest_segments(now, committed, SEGMENTS_MAX),
+        None => log.delete_oldest_segments(now, committed, SEGMENTS_MAX, &producers),
         Some(_) => {
             let end = match is_planted(Bug::DeleteBeforeUpload) {
                 true => committed.into(),
                 false => replica.uploaded_end().unwrap_or_default(),
             };
             let epochs = replica.epochs();
-            log.delete_uploaded_segments(now, committed, Uploaded { end, epochs, pressure }, SEGMENTS_MAX)
+            log.delete_uploaded_segments(
+                now,
+                committed,
+                Uploaded { end, epochs, pressure },
+                SEGMENTS_MAX,
+                &producers,
+            )
         }
     };
     let retired = retired
@@ -67,10 +78,6 @@ pub fn delete_expired(
         }
         other => other.ok()??,
     };
-    // Not before the deletion: this state omits transactions that have ended since, so it must never be used for a log
-    // that still has their first batches.
-    let producers = replica.producers().below(log.first_segment_base(), usize::MAX);
-    write_first_snapshot(name, log, &producers);
     Some(Expired {
         segments: retired.segments.len(),
         has_more: retired.segments.len() == SEGMENTS_MAX,

@@ -55,21 +55,6 @@ fn write_snapshot(name: &str, log: &mut Log, producers: &ProducerTable) {
     }
 }
 
-/// Keeps what is known of the producers whose batches lie below the first segment. Without this snapshot, a power cut or
-/// a truncation could make the replica accept a duplicate or forget an open transaction.
-pub(crate) fn write_first_snapshot(name: &str, log: &mut Log, below: &ProducerTable) {
-    if !below.is_empty()
-        && let Err(error) = log.write_first_snapshot(&below.encode())
-    {
-        let error = chain(&error);
-        tracing::warn!(
-            partition = name,
-            error,
-            "storing the producers of deleted records failed"
-        );
-    }
-}
-
 /// Moves the log start, and returns the event for the core. `None` if the log does not reach that far.
 pub fn advance_log_start(log: &mut Log, name: &str, to: LogStartOffset) -> Option<Event> {
     match log.advance_log_start(to.into()) {

@@ -9,6 +9,7 @@ use crate::disk::EntryKind;
 use crate::error::DiskError;
 use crate::names::{self, FileKind};
 use crate::resume::{self, ByKind, Newest, ResumeKind};
+use crate::snapshots::adopt_staged;
 use crate::tiered::{self, TieredEpochs};
 
 /// The files in the directory.
@@ -44,13 +45,23 @@ impl Opening {
         let has_tiered_epochs = entries.iter().any(|entry| entry.name == tiered::FILE);
         let has_resume_point = ResumeKind::ALL.map(|kind| entries.iter().any(|entry| entry.name == kind.file()));
         let (mut bases, mut snapshots, mut indexes) = (Vec::new(), Vec::new(), Vec::new());
+        let mut staged = Vec::new();
         for entry in entries.into_iter().filter(|entry| entry.kind == EntryKind::File) {
             match names::kind(&entry.name) {
                 FileKind::Log(base) => bases.push(base),
                 FileKind::Snapshot(offset) => snapshots.push(offset),
+                FileKind::StagedSnapshot(offset) => staged.push(offset),
                 FileKind::Index(base) => indexes.push((base, entry.name)),
                 FileKind::Leftover => self.remove(dir.join(entry.name))?,
                 FileKind::Foreign => {}
+            }
+        }
+        for offset in staged {
+            if bases.first() == Some(&offset) {
+                self.shared.directory_changed();
+                adopt_staged(&*self.disk, dir, offset, &mut snapshots)?;
+            } else {
+                self.remove(names::path(dir, offset, names::STAGED_SNAPSHOT))?;
             }
         }
         let mut aborted = Vec::new();

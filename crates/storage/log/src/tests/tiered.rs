@@ -32,7 +32,7 @@ fn delete(log: &mut Log, now: i64, end: i64, pressure: Pressure) -> i64 {
         epochs: epochs.entries(),
         pressure,
     };
-    log.delete_uploaded_segments(Timestamp(now), committed, uploaded, usize::MAX)
+    log.delete_uploaded_segments(Timestamp(now), committed, uploaded, usize::MAX, &|_| None)
         .unwrap();
     log.log_start_offset().0
 }
@@ -78,12 +78,15 @@ fn a_power_cut_during_the_deletion_loses_no_epoch() {
             epochs: all.entries(),
             pressure: Pressure::None,
         };
-        let deleted = log.delete_uploaded_segments(NOW, HighWatermark(20), uploaded, usize::MAX);
+        let producers = |end: Offset| (end.0 > 0).then(|| bytes::Bytes::from(format!("below {end}")));
+        let deleted = log.delete_uploaded_segments(NOW, HighWatermark(20), uploaded, usize::MAX, &producers);
         let is_finished = deleted.is_ok() && !disk.is_powered_off();
         drop((deleted, log));
         disk.take_faults();
         disk.crash(&mut |bound| skip % bound.max(1));
-        let (mut log, _) = open_with(&disk, config(), unclean(0));
+        let (mut log, recovery) = open_with(&disk, config(), unclean(0));
+        let snapshot = recovery.producer_snapshot.map(|snapshot| snapshot.bytes);
+        assert_eq!(snapshot, producers(log.first_segment_base()), "after {skip} operations");
         assert_eq!(log.epochs_with_tier(), all, "after {skip} operations");
         if is_finished {
             assert_eq!(log.first_segment_base(), Offset(20));
