@@ -4,8 +4,8 @@
 //! again. A replica is excused until it has compared its log with that of such a leader. Transactions, deliveries and
 //! assignments are excused only if lost records may have concerned them.
 
-use klamm_invariants::Broken;
-use klamm_types::LeaderEpoch;
+use klamm_invariants::{Broken, Invariant};
+use klamm_types::{LeaderEpoch, Offset};
 
 use super::Checks;
 use crate::broker::Here;
@@ -30,6 +30,21 @@ impl Checks<'_> {
                 .any(|loss| ledger.since < loss && loss <= epoch)
     }
 
+    /// The end of the committed records that a running, intact replica has.
+    pub fn surviving_end(&self, partition: usize) -> Offset {
+        let replicas = self
+            .controller
+            .state(partition)
+            .map_or(&[][..], |state| &state.replicas);
+        let brokers = self.brokers.iter().filter(|broker| replicas.contains(&broker.node));
+        let hosted = brokers.filter_map(|broker| broker.process.as_ref()?.hosted.get(&partition));
+        let intact = hosted.filter(|own| own.log.failure().is_none() && self.ledgers[partition].knows(own.log_epoch));
+        let ends = intact.map(|own| own.log.log_end_offset().min(own.replica.high_watermark().into()));
+        ends.max()
+            .filter(|_| !self.is_loss_pending(partition))
+            .unwrap_or_default()
+    }
+
     /// Restarts the ledger if this new leader may lack committed records.
     pub fn follow_leader(&mut self, here: &Here<'_>, epoch: LeaderEpoch) -> Result<(), Broken> {
         let partition = here.partition;
@@ -37,6 +52,17 @@ impl Checks<'_> {
             return Ok(());
         }
         let end = here.own.log.log_end_offset();
+        if let Some(surviving) = self
+            .controller
+            .surviving_ends
+            .get(&partition)
+            .filter(|&&other| other > end)
+        {
+            return Err(Broken {
+                invariant: Invariant::LeaderCompleteness,
+                what: format!("the forced leader's log ends at {end}, but an intact replica had reached {surviving}"),
+            });
+        }
         self.counts.ledger_restarts += 1;
         self.say(
             format_args!("{}", here.replica_id()),

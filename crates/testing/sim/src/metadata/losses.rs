@@ -28,6 +28,15 @@ impl Metadata {
         self.purged.contains(&self.partitions[partition].topic)
     }
 
+    pub(super) fn release_stranded(&mut self) {
+        let mut stranded = std::mem::take(&mut self.stranded);
+        stranded.retain(|&partition, &mut since| {
+            let state = self.state(partition);
+            !state.is_some_and(|state| state.leader_epoch > since && state.isr.len() > 1)
+        });
+        self.stranded = stranded;
+    }
+
     pub fn count_elections(&self, cause: Cause) -> u64 {
         self.risky_elections
             .iter()

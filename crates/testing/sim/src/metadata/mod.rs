@@ -29,7 +29,7 @@ use klamm_metadata_records::metadata::{Cause, MetadataBatch};
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
 use klamm_planner::Executor;
-use klamm_types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionId, Timestamp, TopicId, TopicPartition, Uuid};
+use klamm_types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, TopicId, TopicPartition, Uuid};
 
 use crate::mirror::{create_link, create_mirrored_topic};
 use crate::plan::{REPLICAS, Setup};
@@ -111,8 +111,11 @@ pub struct Metadata {
     /// The permitted losses: the partition, and the first leader epoch that may lack records.
     losses: BTreeSet<(usize, LeaderEpoch)>,
     purged: BTreeSet<TopicId>,
-    /// The partitions whose last electable replica has lost its disk, or has found damage.
-    pub stranded: BTreeSet<usize>,
+    /// The partitions whose last electable replica has lost its disk, or has found damage, with the leader epoch of
+    /// that moment. An entry ends when a later leader has an in-sync follower.
+    pub stranded: BTreeMap<usize, LeaderEpoch>,
+    /// The offset that the next leader of a stranded partition must reach, because an intact replica has it.
+    pub surviving_ends: BTreeMap<usize, Offset>,
     term: u64,
     leader: Option<usize>,
     nodes: Vec<Node>,
@@ -323,6 +326,7 @@ impl Metadata {
 
     /// An election may lose records only if the topic allows it, or if no replica is left that could have more.
     fn note_elections(&mut self, before: &Image, batch: &MetadataBatch) -> Result<(), Broken> {
+        self.release_stranded();
         for record in &batch.records {
             let Some(Record::PartitionChange(change)) = &record.record else {
                 continue;

@@ -51,12 +51,14 @@ impl World {
         if let Some(gone) = self.leaver.filter(|&leaver| is_due && self.brokers[leaver].is_gone) {
             self.note_indispensable(gone, 0..self.ledgers.len());
         }
-        for partition in self.controller.stranded.clone().into_iter().filter(|_| is_due) {
+        for partition in self.controller.stranded.clone().into_keys().filter(|_| is_due) {
             if self
                 .controller
                 .state(partition)
                 .is_some_and(|state| state.leader.is_none())
             {
+                let end = self.checks().surviving_end(partition);
+                self.controller.surviving_ends.insert(partition, end);
                 self.force_election(partition);
             }
         }

@@ -52,7 +52,7 @@ impl World {
                 && state.replicas.contains(&node)
                 && state.isr.iter().chain(&state.elr).all(|&other| other == node)
             {
-                self.controller.stranded.insert(partition);
+                self.controller.stranded.insert(partition, state.leader_epoch);
             }
         }
     }
