@@ -173,6 +173,12 @@ groups:
         annotations:
           summary: "A restore would lose {{ $value | humanizeDuration }} of writes"
           description: The newest restore point is older than klamm.backup.max.loss.ms allows. klamm backup status gives the cause.
+      - alert: KlammBackupDamaged
+        expr: max(klamm_backup_damaged_objects) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The backup has damage that cannot be repaired
+          description: The disks no longer have the records of a missing or damaged object. klamm backup status names the object.
       - alert: KlammRequestsFailing
         expr: sum by (instance, api, error) (rate(klamm_kafka_errors_total{error=~"UNKNOWN_SERVER_ERROR|KAFKA_STORAGE_ERROR|CORRUPT_MESSAGE"}[5m])) > 0
         for: 1m

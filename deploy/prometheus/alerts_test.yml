@@ -623,6 +623,19 @@ tests:
             exp_annotations:
               summary: a refuses client connections
               description: A connection limit or quota is reached. The node's log names a limit.
+  - name: a verification finds damage
+    interval: 1m
+    input_series:
+      - {series: 'klamm_backup_damaged_objects{instance="a"}', values: '0 0 1 1'}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: KlammBackupDamaged}
+      - eval_time: 3m
+        alertname: KlammBackupDamaged
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: The backup has damage that cannot be repaired
+              description: The disks no longer have the records of a missing or damaged object. klamm backup status names the object.
   - name: restore points stop
     interval: 1m
     input_series:

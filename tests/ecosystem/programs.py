@@ -49,6 +49,7 @@ SHARE_TOOLS = "`VerifiableShareConsumer`, `kafka-console-share-consumer` and `ka
 CHECKS: list[tuple[str, str, str, str, Callable[[str, Path], str]]] = [
     ("streams", "Kafka Streams", KAFKA, f"at least once: {KILLED}", lambda *at: word_count.check(*at, "at_least_once")),
     ("streams-exactly-once", "Kafka Streams", KAFKA, f"exactly once: {KILLED}", lambda *at: word_count.check(*at, "exactly_once_v2")),
+    ("streams-backups", "Kafka Streams", KAFKA, "exactly once: backups beside its deletions, and a restore into a new cluster", word_count.check_backups),
     ("streams-group", "Kafka Streams", KAFKA, f"streams group, at least once: {KILLED}", lambda *at: word_count.check(*at, "at_least_once", "streams")),
     ("streams-group-exactly-once", "Kafka Streams", KAFKA, f"streams group, exactly once: {KILLED}", lambda *at: word_count.check(*at, "exactly_once_v2", "streams")),
     ("streams-group-queries", "Kafka Streams", KAFKA, "interactive queries and standby tasks, while each broker and an instance are killed", lambda *at: streams_groups.check_queries(*at, KAFKA)),

@@ -1,11 +1,12 @@
 """An HTTP proxy in front of the S3 server, which records requests and injects faults.
 
-    with S3Proxy(server.port) as proxy:
-        with proxy.fault(status=503, method="PUT", key=r"\\.data$") as fault:
-            until("an upload fails", lambda: fault.hits)
+with S3Proxy(server.port) as proxy:
+    with proxy.fault(status=503, method="PUT", key=r"\\.data$") as fault:
+        until("an upload fails", lambda: fault.hits)
 """
 
 import http.client
+import math
 import re
 import socket
 import threading
@@ -19,6 +20,7 @@ from typing import Any, Self
 from harness import TIMEOUT
 
 CHUNK_BYTES = 1 << 20
+UPLOAD_CHUNK_BYTES = 64 << 10
 CODES = {403: "AccessDenied", 404: "NoSuchKey", 500: "InternalError", 503: "SlowDown"}
 
 
@@ -52,12 +54,18 @@ class Fault:
     """One bit in the middle of the response's body is wrong."""
     times: int | None = None
     """Only this many requests are affected."""
+    every: int = 1
+    """Only one in this many matching requests is affected."""
+    matches: int = 0
     hits: int = 0
     ended: threading.Event = field(default_factory=threading.Event)
 
     def applies_to(self, request: Request) -> bool:
         is_spent = self.times is not None and self.hits >= self.times
-        return not is_spent and self.method in (None, request.method) and bool(re.search(self.key, request.key))
+        if is_spent or self.method not in (None, request.method) or not re.search(self.key, request.key):
+            return False
+        self.matches += 1
+        return self.matches % self.every == 0
 
 
 class S3Proxy(ThreadingHTTPServer):
@@ -70,6 +78,10 @@ class S3Proxy(ThreadingHTTPServer):
         self.upstream_port = server_port
         self.port: int = self.server_address[1]
         self.requests: list[Request] = []
+        self.upload_bytes_per_second = math.inf
+        """The bandwidth that all connections share."""
+        self.uploaded_bytes = 0
+        self._link_free_at = 0.0
         self._faults: list[Fault] = []
         self._lock = threading.Lock()
 
@@ -98,6 +110,13 @@ class S3Proxy(ThreadingHTTPServer):
         """The requests so far with this method whose key matches the pattern."""
         return list(filter(Fault(method, key).applies_to, self.requests[:]))
 
+    def wait_for_link(self, size: int) -> None:
+        with self._lock:
+            now = time.monotonic()
+            self.uploaded_bytes += size
+            self._link_free_at = passed_at = max(self._link_free_at, now) + size / self.upload_bytes_per_second
+        time.sleep(passed_at - now)
+
     def admit(self, request: Request) -> Fault:
         with self._lock:
             self.requests.append(request)
@@ -125,9 +144,7 @@ class Relay(BaseHTTPRequestHandler):
 
     def relay(self) -> None:
         length = int(self.headers.get("Content-Length", 0))
-        body = self.rfile.read(length)
-        if len(body) < length:
-            raise ConnectionAbortedError
+        body = self.receive(length)
         request = Request("LIST" if "list-type=" in self.path else self.command, self.path, length)
         fault = self.server.admit(request)
         time.sleep(fault.delay)
@@ -147,6 +164,16 @@ class Relay(BaseHTTPRequestHandler):
         while chunk := response.read(CHUNK_BYTES):
             request.size += len(chunk)
             self.wfile.write(chunk)
+
+    def receive(self, length: int) -> bytes:
+        body = bytearray()
+        while len(body) < length:
+            chunk = self.rfile.read(min(length - len(body), UPLOAD_CHUNK_BYTES))
+            if not chunk:
+                raise ConnectionAbortedError
+            self.server.wait_for_link(len(chunk))
+            body += chunk
+        return bytes(body)
 
     def forward(self, body: bytes) -> http.client.HTTPResponse:
         if self.upstream.sock and is_closed(self.upstream.sock):

@@ -232,9 +232,22 @@ class WithBucket(Scene):
     dev_options = "--bucket"
 
 
+class Backup(WithBucket):
+    expected = {"klamm backup verify": "intact", "klamm consume": "100"}
+
+    def run(self, command: str) -> str:
+        if not command.startswith("mv "):
+            return super().run(command)
+        self.terminal.close()
+        output = super().run(command)
+        self.terminal.dev = self.terminal.spawn(self.terminal.dev_command)
+        self.terminal.wait_for_cluster()
+        return output
+
+
 SCENES = {
     "README.md": Readme,
-    "docs/guide/backup.md": WithBucket,
+    "docs/guide/backup.md": Backup,
     "docs/guide/coming-from-kafka.md": ComingFromKafka,
     "docs/guide/disks.md": Disks,
     "docs/guide/mirroring.md": Mirroring,

@@ -16,7 +16,7 @@ PROGRAMS = {"cargo run -- ": "klamm ", "cargo run --release -p klamm-sim -- ": "
 PROGRAMS["target/release/"] = ""
 # Other commands could change the machine, or listen on its well-known ports.
 RUNNABLE = re.compile(
-    r"(echo|printf|seq|bin/kafka-console-[a-z-]+|klamm-sim|klamm-faults|klamm(?! server| dev -| healthcheck)) "
+    r"(echo|printf|seq|mv klamm-data|bin/kafka-console-[a-z-]+|klamm-sim|klamm-faults|klamm(?! server| dev -| healthcheck)) "
     r"|klamm dev( --bucket| --disks \d)+$"
 )
 
@@ -38,7 +38,8 @@ class Terminal:
         self.processes: list[subprocess.Popen[bytes]] = []
         self.nodes: list[dict[str, str]] = []
         # ACLs can be created in this mode, but deny nothing.
-        self.dev = self.spawn(f"exec klamm dev --port 0 --console-port 0 --set authorization=report {dev_options}")
+        self.dev_command = f"exec klamm dev --port 0 --console-port 0 --set authorization=report {dev_options}"
+        self.dev = self.spawn(self.dev_command)
 
     def wait_for_cluster(self) -> None:
         """Waits for the nodes, and maps the pages' example addresses to theirs."""

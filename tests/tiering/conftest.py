@@ -75,6 +75,11 @@ def store(s3):
 
 
 @pytest.fixture
+def bucket(tmp_path):
+    return tmp_path / "bucket"
+
+
+@pytest.fixture
 def start(request):
     """`start(nodes=3, disks=1, **settings)` starts a cluster that runs until the test ends."""
     if "store" in request.fixturenames:

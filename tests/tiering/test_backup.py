@@ -1,28 +1,23 @@
 """Restore points: their cuts, their cost, their expiry, and what operators see when none can be taken."""
 
-import json
 import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-import pytest
+from backups import (
+    back_up,
+    backed_up,
+    points,
+    recover_quorum,
+    restored,
+    save_metadata,
+    status,
+    turn_on,
+    wait_until_uploaded,
+)
 from confluent_kafka import KafkaError, TopicPartition
 from harness import TIMEOUT, until
 from topics import consumer, create, leader, producer, read, value, wait_until_tiered, watermarks, write
-
-
-@pytest.fixture
-def bucket(tmp_path):
-    return tmp_path / "bucket"
-
-
-def turn_on(cluster, max_loss="1h", retention="1d"):
-    """With the default, only the first point and those of `backup now` are taken."""
-    cluster.run(f"config alter --cluster klamm.backup.retention.ms={retention} klamm.backup.max.loss.ms={max_loss}")
-
-
-def status(cluster):
-    return json.loads(cluster.attempt("--output=json backup status").stdout)
 
 
 def fields(message):
@@ -53,12 +48,12 @@ def ends(point):
     return {topic[2].decode(): [next(entries) for _ in range(topic.get(3, 0))] for topic in topics}
 
 
-def points(bucket):
-    return sorted(bucket.glob("*/cluster/points/*.point"))
-
-
 def objects(bucket, suffix="data"):
     return sorted(bucket.glob(f"*/cluster/partitions/*/*/*.{suffix}"))
+
+
+def indexes(bucket):
+    return objects(bucket, "index") + sorted(bucket.glob("*/cluster/packs/*.indexes"))
 
 
 def offsets(cluster, topic, partition):
@@ -72,12 +67,6 @@ def offsets(cluster, topic, partition):
         return found
     finally:
         client.close()
-
-
-def restored(start, bucket, tmp_path, nodes=1):
-    target = start(nodes=nodes, bucket_url=f"file://{tmp_path}/target")
-    target.run(f"cluster restore --from file://{bucket} --yes")
-    return target
 
 
 def test_no_point_cuts_through_a_commit(start, bucket):
@@ -186,38 +175,33 @@ def test_points_expire_while_backups_are_off(start, bucket, tmp_path):
     cluster.run("config alter --cluster klamm.backup.max.loss.ms=-1")
     assert len(points(bucket)) >= 3
     cluster.run("config alter --cluster klamm.backup.retention.ms=0")
-    until("only the newest point is left", lambda: len(points(bucket)) == len(objects(bucket, "index")) == 1)
+    until("only the newest point is left", lambda: len(points(bucket)) == len(indexes(bucket)) == 1)
     assert read(restored(start, bucket, tmp_path), "orders") == [0, 1, 2]
 
 
 def test_backups_go_on_after_a_quorum_recovery(start, bucket, tmp_path):
     cluster, metadata = start(nodes=1, bucket_url=f"file://{bucket}"), tmp_path / "metadata"
-    node, names = cluster.nodes[1], ["tiered", "plain"]
+    names = ["tiered", "plain"]
 
     def write_and_back_up(numbers):
         for name in names:
             write(cluster, name, numbers)
-        until("the records are tiered", lambda: cluster.json("topic tiers tiered")["partitions"][0]["waiting"] == 0)
+        wait_until_uploaded(cluster, "tiered")
         cluster.run("backup now")
 
     create(cluster, "tiered")
     create(cluster, "plain", settings={})
     turn_on(cluster)
-    cluster.run(f"quorum backup --to {metadata} --http {node.http[0]}:{node.http[1]}")
+    save_metadata(cluster, metadata)
     write_and_back_up(range(1500))
     wait_until_tiered(cluster, "tiered")
     before, (old,) = cluster.json("backup list")[0], bucket.glob("*/cluster")
 
-    [layout] = json.loads((node.folder.parent / "cluster.json").read_text())["nodes"]
-    cluster.stop(1)
-    data = node.disks()[0]
-    (data / "quorum").rename(tmp_path / "lost-quorum")
-    cluster.run(f"quorum recover --data-dir {data} --node 1 --address {layout['grpc']} --from {metadata}")
-    cluster.start(1)
+    recover_quorum(cluster, metadata)
     write_and_back_up(range(1500, 3000))
     assert before in cluster.json("backup list")
     earlier = start(nodes=1)
-    earlier.run(f"cluster restore --from file://{bucket} --as-of @{before['until_ms']} --accept-omissions=tier")
+    earlier.run(f"cluster restore --from file://{bucket} --as-of @{before['time_ms']} --accept-omissions=tier")
     assert all(read(earlier, name) == list(range(1500)) for name in names)
 
     turn_on(cluster, max_loss="1s", retention="0")
@@ -242,7 +226,7 @@ def test_a_first_backup_shows_progress_and_survives_its_leader(start, bucket, tm
     before = {path.name for path in objects(bucket)}
     cluster.run("backup now")
 
-    (index,) = objects(bucket, "index")[-1:]
+    (index,) = indexes(bucket)[-1:]
     assert sum(name.encode() in index.read_bytes() for name in before) >= 8
     assert read(restored(start, bucket, tmp_path, nodes=3), "large") == list(range(count))
 
@@ -260,13 +244,13 @@ def test_expired_points_go_and_lost_objects_come_back(start, bucket, tmp_path):
 
     def is_tidy():
         folders = {path.parent for path in objects(bucket)}
-        return len(folders) == 1 and len(objects(bucket, "index")) == 1 and len(objects(bucket)) <= 12
+        return len(folders) == 1 and len(indexes(bucket)) == 1 and len(backed_up(bucket)) <= 12
 
     until("only the newest point's objects are left", is_tidy)
     assert len(points(bucket)) < 10
     oldest = objects(bucket)[0]
     oldest.unlink()
-    until("the partition is uploaded again", lambda: "are missing from the bucket" in cluster.nodes[1].log())
+    until("the partition is uploaded again", lambda: "missing" in cluster.nodes[1].log())
     cluster.run("backup now")
     cluster.run("backup now")
     cluster.kill(1)
@@ -305,8 +289,8 @@ def test_only_changes_cost_requests_and_an_outage_is_reported(cluster, store):
     create(cluster, "busy", settings={})
     for partition in range(10):
         write(cluster, "idle", [0], partition)
-    turn_on(cluster)
-    cluster.run("backup now")
+    cluster.run("config alter --cluster klamm.backup.verify.bytes.per.second=0")
+    back_up(cluster)
 
     def requests():
         seen = [request for method in ("GET", "PUT") for request in store.proxy.seen(method, "/cluster/")]
@@ -318,11 +302,89 @@ def test_only_changes_cost_requests_and_an_outage_is_reported(cluster, store):
     write(cluster, "busy", [1], using=producer(cluster, **{"enable.idempotence": False}))
     cluster.run("backup now")
     added = sorted((method, key.rsplit(".")[-1]) for method, key in set(requests()) - before)
-    assert added == [("GET", "point"), ("PUT", "data"), ("PUT", "index"), ("PUT", "point")]
+    assert added == [("GET", "point"), *(("PUT", kind) for kind in ("indexes", "pack", "point", "spare", "spare"))]
 
     listed = cluster.json("backup list")
-    with store.proxy.fault(method="PUT", key=r"/cluster/.*\.data$", status=503):
+    with store.proxy.fault(method="PUT", key=r"\.pack$", status=403):
         write(cluster, "busy", [2])
         assert cluster.attempt("--timeout=1s backup now").returncode == 1
         assert "busy-0" in status(cluster)["problem"] and cluster.json("backup list") == listed
     until("the request is fulfilled after all", lambda: status(cluster)["newest"]["time_ms"] > listed[0]["time_ms"])
+
+
+def test_requests_grow_with_brokers_and_not_with_partitions(start, store):
+    """With `-s`, this test prints the manual's figure."""
+    cluster, partitions, rounds = start(**store.settings, tier_object_bytes=32 << 20), range(1000), 40
+    create(cluster, "trickle", partitions=len(partitions), replicas=1, settings={})
+    client = producer(cluster)
+    back_up(cluster)
+    before = len(store.proxy.seen("PUT", "/cluster/"))
+    for number in range(rounds):
+        for partition in partitions:
+            client.produce("trickle", str(number).ljust(100), partition=partition)
+        assert client.flush(TIMEOUT) == 0
+        cluster.run("backup now")
+    puts = store.proxy.seen("PUT", "/cluster/")[before:]
+    print(f"{len(puts) / rounds} PUTs and {sum(put.size for put in puts) // rounds} bytes per point")
+    assert len(puts) < 20 * rounds
+    cluster.run("backup verify")
+
+
+def test_points_continue_while_a_fifth_of_the_requests_is_refused(cluster, store, start):
+    create(cluster, "orders", partitions=30, settings={})
+    client, target = producer(cluster), start(**store.settings)
+    with store.proxy.fault(status=503, every=5) as fault:
+        for first in range(0, 300, 100):
+            for partition in range(30):
+                write(cluster, "orders", range(first, first + 100), partition, client)
+            back_up(cluster)
+        target.run(f"cluster restore --from {store.url}")
+    assert fault.hits > 30
+    assert all(read(target, "orders", partition=partition) == list(range(300)) for partition in range(30))
+
+
+def test_a_first_backup_passes_a_link_of_20_megabits_once(start, store):
+    cluster, size = start(nodes=1, **store.settings, tier_object_bytes=32 << 20), 144_000_000
+    create(cluster, "large", partitions=8, settings={})
+    for partition in range(8):
+        write(cluster, "large", range(18_000), partition)
+    store.proxy.upload_bytes_per_second = 2_500_000
+    turn_on(cluster)
+    for part in range(1, 5):
+        until("the upload goes on", lambda part=part: store.proxy.uploaded_bytes > size * part / 4)
+    cluster.run("backup now")
+    assert store.proxy.uploaded_bytes < 1.1 * size
+
+
+def test_a_slow_partition_delays_only_itself(cluster, store):
+    for topic in "slow", "orders":
+        create(cluster, topic, settings={})
+    turn_on(cluster, max_loss="2s")
+    cluster.run("backup now")
+
+    def ends():
+        preview = cluster.json(f"cluster restore --from {store.url} --dry-run --accept-omissions=offline")
+        return {topic["topic"]: topic["end_offsets"] for topic in preview["topics"]}
+
+    # Only a large change has objects of its own.
+    with store.proxy.fault(method="PUT", key=r"\.data$", hang=True) as fault:
+        write(cluster, "slow", range(1000))
+        until("the upload hangs", lambda: fault.hits)
+        write(cluster, "orders", range(5))
+        until("a partial point has the other records", lambda: ends()["orders"] == [5])
+        assert "slow-0" in status(cluster)["problem"]
+    cluster.run("backup now")
+    assert ends() == {"slow": [1000], "orders": [5]}
+
+
+def test_records_that_are_deleted_during_their_upload_fail_no_point(cluster, store):
+    create(cluster, "repartition", settings={"segment.bytes": 1 << 20, "file.delete.delay.ms": 0})
+    write(cluster, "repartition", range(6000))
+    with store.proxy.fault(method="PUT", key=r"\.data$", hang=True) as fault:
+        turn_on(cluster)
+        until("the upload has begun", lambda: fault.hits)
+        cluster.run("topic delete-records repartition --partition 0 --before 6000")
+    until("there is a point", lambda: status(cluster)["newest"])
+    cluster.run("backup restore repartition --as rescued")
+    assert read(cluster, "rescued") == list(range(6000))
+    wait_until_tiered(cluster, "repartition", 5000)

@@ -219,3 +219,34 @@ def test_a_node_exits_when_the_disk_of_its_quorum_vanishes(start):
     cluster = start(nodes=1, disks=2)
     unmount(cluster.nodes[1].disks()[0])
     until("the node exits", lambda: "which holds the metadata, has failed" in cluster.nodes[1].log())
+
+
+def test_a_disk_that_is_left_out_for_several_starts_keeps_its_logs(start):
+    cluster = start(nodes=1, disks=2)
+    on_second_disk(cluster, "t")
+    cluster.nodes[1].configure(more_data_dirs="")
+    for _ in range(3):
+        cluster.stop(1)
+        cluster.run("dev start 1")
+        assert len(log_dirs(cluster, "t")) == 1 and leader(cluster, "t") == -1
+    cluster.stop(1)
+    cluster.nodes[1].configure()
+    cluster.start(1)
+    assert read(cluster, "t") == list(range(100))
+
+
+def test_a_missing_journal_and_a_copied_folder_stop_the_start(start, tmp_path):
+    cluster = start(nodes=1)
+    node, (disk,) = cluster.nodes[1], cluster.nodes[1].disks()
+    create(cluster, "t", settings={})
+    write(cluster, "t", range(100))
+    cluster.kill(1)
+    journals = {path: shutil.move(path, tmp_path) for path in list(disk.glob("journal*"))}
+    assert cluster.attempt("dev start 1").returncode != 0 and "is missing after a crash" in node.log()
+    for path, moved in journals.items():
+        shutil.move(moved, path)
+    copy = shutil.copytree(disk / "t-0", disk / "backup-t-0")
+    assert cluster.attempt("dev start 1").returncode != 0 and "hold the same partition" in node.log()
+    shutil.rmtree(copy)
+    cluster.start(1)
+    assert read(cluster, "t") == list(range(100))

@@ -1,92 +1,47 @@
 """Restores a cluster from its bucket, and attaches a bucket, with real processes."""
 
 import json
-import time
+import re
+import shutil
 
 import pytest
-from confluent_kafka import Producer, ShareConsumer, TopicPartition
+from backups import (
+    back_up,
+    backed_up,
+    commit,
+    committed,
+    damage,
+    destroy,
+    is_current,
+    is_read_only,
+    refusal,
+    status,
+    tiered_objects,
+    transactional,
+    url,
+    wait_until_independent,
+)
+from confluent_kafka import ShareConsumer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource
 from harness import TIMEOUT, until
 from topics import (
     TIERED,
-    consumer,
     create,
     leader,
     local_start,
-    producer,
     read,
-    value,
     wait_until_tiered,
     watermarks,
     write,
 )
 
-REFUSED = 4
 WITH_ACLS = {"authorization": "on", "allow_everyone_if_no_acl_found": "true"}
-
-
-@pytest.fixture
-def bucket(tmp_path):
-    return tmp_path / "bucket"
-
-
-def url(folder):
-    return f"file://{folder}"
-
-
-def back_up(cluster):
-    """Takes a restore point. Returns a time that chooses this point."""
-    cluster.run("config alter --cluster klamm.backup.max.loss.ms=1h")
-    cluster.run("backup now")
-    return time.time_ns() // 1_000_000
-
-
-def destroy(cluster):
-    for node in cluster.nodes:
-        cluster.kill(node)
-
-
-def commit(cluster, group, topic, offset):
-    client = consumer(cluster, **{"group.id": group})
-    client.commit(offsets=[TopicPartition(topic, 0, offset)], asynchronous=False)
-    client.close()
-
-
-def committed(cluster, group, topic):
-    client = consumer(cluster, **{"group.id": group})
-    offset = client.committed([TopicPartition(topic, 0)], TIMEOUT)[0].offset
-    client.close()
-    return offset
-
-
-def transactional(cluster, name):
-    client = producer(cluster, **{"transactional.id": name, "transaction.timeout.ms": 120_000})
-    client.init_transactions(TIMEOUT)
-    client.begin_transaction()
-    return client
 
 
 def own_settings(cluster, topic):
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
     (described,) = admin.describe_configs([ConfigResource("topic", topic)]).values()
     return {name: entry.value for name, entry in described.result(TIMEOUT).items() if entry.source == 1}
-
-
-def refusal(cluster, line):
-    done = cluster.attempt(line)
-    assert done.returncode == REFUSED, done
-    return done.stdout + done.stderr
-
-
-def is_read_only(cluster, topic):
-    client, errors = Producer({"bootstrap.servers": cluster.bootstrap, "retries": 0}), []
-    client.produce(topic, value(-1), on_delivery=lambda error, _: errors.append(error))
-    client.flush(TIMEOUT)
-    return errors[0] is not None and errors[0].name() == "POLICY_VIOLATION"
-
-
-def tiered_objects(bucket):
-    return sorted(bucket.glob("*/*/0/*.data"))
 
 
 @pytest.mark.quick
@@ -125,6 +80,11 @@ def test_a_new_cluster_gets_records_groups_settings_users_and_schemas(start, buc
     assert (
         json.loads(new.nodes[1].request("GET", f"/schemas/ids/{json.loads(schema)['id']}")[1])["schema"] == '"string"'
     )
+    # The old cluster may have given out more ids after the point.
+    later = new.nodes[1].request("POST", "/subjects/other-value/versions", {"schema": '"long"'})[1]
+    assert json.loads(later)["id"] > json.loads(schema)["id"] + 1000
+    wait_until_independent(new)
+    new.run("backup verify")
     assert all(path.exists() for path in inherited)
     # A second run finds its work done.
     new.run(f"cluster restore --from {url(bucket)}")
@@ -181,13 +141,14 @@ def test_a_restored_cluster_is_backed_up_and_restored_in_turn(start, bucket, tmp
             back_up(first)
             destroy(first)
             second.run(f"cluster restore --from {url(bucket)}")
+    wait_until_independent(second)
     second.run("backup now")
     destroy(second)
+    shutil.rmtree(bucket)
     third, restore = (
         start(nodes=1, bucket_url=url(tmp_path / "third")),
         f"cluster restore --from {url(tmp_path / 'second')}",
     )
-    assert f"bucket {url(bucket)}" in third.run(f"{restore} --dry-run")
     third.run(restore)
     write(third, "orders", [3000])
     assert read(third, "orders") == list(range(3001))
@@ -254,8 +215,7 @@ def test_lost_objects_need_the_operators_consent(start, bucket):
     destroy(old)
     restore = f"cluster restore --from {url(bucket)}"
     # A flipped bit shows only in the download.
-    damaged = next(path for path in bucket.glob("*/cluster/partitions/*/0/*.data") if value(0) in path.read_bytes())
-    damaged.write_bytes(damaged.read_bytes().replace(value(0), value(1)))
+    damage(backed_up(bucket), 0)
     assert "no topic of the" in refusal(new, f"{restore} --topics typo")
     assert "restored empty" in new.run(f"{restore} --dry-run")
     expired = tiered_objects(bucket)[0]
@@ -266,8 +226,8 @@ def test_lost_objects_need_the_operators_consent(start, bucket):
     outcome = new.run(f"{restore} --accept-omissions=records")
     assert "records orders-0" in outcome and "records plain-0" in outcome
     for topic in "orders", "plain":
-        first = watermarks(new, topic)[0]
-        assert 0 < first < 1500 and read(new, topic, first) == list(range(first, 1500))
+        numbers = read(new, topic, watermarks(new, topic)[0])
+        assert 0 < numbers[0] < 300 and numbers == list(range(numbers[0], 1500))
     assert read(new, "cache") == []
 
 
@@ -277,9 +237,9 @@ def test_a_damaged_object_stops_a_restore_that_accepts_fewer_replicas(start, buc
     write(old, "plain", range(10))
     back_up(old)
     destroy(old)
-    (path,) = bucket.glob("*/cluster/partitions/*/0/*.data")
+    (path,) = backed_up(bucket)
     intact = path.read_bytes()
-    path.write_bytes(intact.replace(value(0), value(1)))
+    damage([path], 0)
     restore = f"cluster restore --from {url(bucket)}"
     assert "only --accept-omissions=replicas accepts" in refusal(new, restore)
     stuck = new.attempt(f"{restore} --accept-omissions=replicas --timeout 2")
@@ -334,66 +294,21 @@ def test_a_share_group_resumes_at_its_start_offset(start, bucket):
     write(old, "jobs", range(10))
     old.run("config alter --group workers share.record.lock.duration.ms=45000")
     old.run("group reset-offsets workers --topic jobs --share --to 7 --execute")
+    old.run("topic alter jobs --partitions 2")
+    write(old, "jobs", [10, 11], partition=1)
     back_up(old)
     new.run(f"cluster restore --from {url(bucket)}")
     assert "45000" in json.dumps(new.json("config describe --group workers --changed"))
     client, numbers = ShareConsumer({"bootstrap.servers": new.bootstrap, "group.id": "workers"}), []
     client.subscribe(["jobs"])
-    until("the jobs arrive", lambda: numbers.extend(int(job.value().split()[0]) for job in client.poll(0.1)) or numbers)
+
+    def have_arrived():
+        numbers.extend(int(job.value().split()[0]) for job in client.poll(0.1))
+        return len(numbers) >= 5
+
+    until("the jobs arrive", have_arrived)
     client.close()
-    assert numbers == [7, 8, 9]
-
-
-def is_current(standby, source, topic):
-    status = standby.json("mirror status old")
-    ends = [one["partitions"][0]["end_offset"] for one in status["topics"] if one["topic"] == topic]
-    return ends == [watermarks(source, topic)[1]]
-
-
-def test_an_attached_bucket_follows_the_points_and_is_promoted_and_taken_over(start, bucket, tmp_path):
-    old, new = start(nodes=1, bucket_url=url(bucket)), start(nodes=1, bucket_url=url(tmp_path / "own"))
-    create(old, "orders")
-    write(old, "orders", range(1500))
-    wait_until_tiered(old, "orders")
-    inherited = tiered_objects(bucket)[0]
-    old.run("config alter --cluster klamm.backup.max.loss.ms=1s")
-    old.run("backup now")
-    new.run(f"bucket attach old --from {url(bucket)}")
-    create(old, "later", settings={})
-    for topic, numbers in ("orders", range(1500, 3000)), ("later", range(5)):
-        write(old, topic, numbers)
-        until(f"{topic} is copied", lambda topic=topic: is_current(new, old, topic))
-    assert read(new, "orders") == list(range(3000)) and is_read_only(new, "orders")
-    commit(old, "billing", "orders", 2999)
-    old.run("backup now")
-    take_over = f"bucket take-over --from {url(bucket)}"
-    new.run("mirror promote old")
-    assert committed(new, "billing", "orders") == 2999
-    assert "may still be running" in refusal(new, take_over)
-    destroy(old)
-
-    new.run("topic delete-records orders --partition 0 --before 2000")
-    until("the old cluster is silent", lambda: new.attempt(f"{take_over} --dry-run").returncode == 0)
-    assert inherited.exists()
-    new.run(take_over)
-    until("the inherited object is deleted", lambda: not inherited.exists())
-    assert read(new, "orders", 2000) == list(range(2000, 3000))
-
-
-def test_objects_that_two_topics_share_are_not_taken_over(start, bucket, tmp_path):
-    old, new = start(nodes=1, bucket_url=url(bucket)), start(nodes=1, bucket_url=url(tmp_path / "own"))
-    create(old, "orders")
-    write(old, "orders", range(1500))
-    wait_until_tiered(old, "orders")
-    destroy(old)
-    for mirror in "first", "second":
-        new.run(f"bucket attach {mirror} --from {url(bucket)}")
-        new.run(f"mirror status {mirror} --until-caught-up")
-        new.run(f"mirror promote {mirror} --accept-omissions")
-        if mirror == "first":
-            new.run("topic delete orders")
-            new.run("topic restore orders --as earlier")
-    assert "may share inherited objects" in refusal(new, f"bucket take-over --from {url(bucket)}")
+    assert sorted(numbers) == [7, 8, 9, 10, 11]
 
 
 @pytest.mark.parametrize("has_bucket", [True, False])
@@ -450,3 +365,35 @@ def test_the_mirror_of_a_tiered_topic_is_tiered(start, bucket):
     wait_until_tiered(new, "orders")
     assert own_settings(new, "orders").items() >= {name: str(text) for name, text in TIERED.items()}.items()
     assert read(new, "orders") == list(range(3000))
+
+
+def test_one_topic_is_restored_while_the_cluster_runs(start, bucket):
+    cluster = start(bucket_url=url(bucket))
+    create(cluster, "orders")
+    assert "no restore point" in refusal(cluster, "backup restore orders --as early")
+    write(cluster, "orders", range(1500))
+    commit(cluster, "billing", "orders", 700)
+    wait_until_tiered(cluster, "orders")
+    back_up(cluster)
+    write(cluster, "orders", [1500])
+    printed = re.search(r"\d{4}-\S+Z", cluster.run("backup now"))[0]
+    number = status(cluster)["newest"]["round"]
+    assert printed in cluster.run("backup list") and printed in cluster.run("backup status")
+    write(cluster, "orders", range(1501, 3000))
+    commit(cluster, "billing", "orders", 2900)
+    cluster.run("topic delete-records orders --partition 0 --before 2800")
+    back_up(cluster)
+
+    assert "--as" in refusal(cluster, "backup restore orders")
+    assert "typo" in refusal(cluster, "backup restore typo")
+    assert "no restore point" in refusal(cluster, "backup restore orders --as never --point 999999")
+    cluster.run(f"backup restore orders --as rescued --as-of {printed} --dry-run")
+    cluster.run(f"backup restore orders --as rescued --as-of {printed}")
+    assert "rescued" in refusal(cluster, f"backup restore orders --as rescued --as-of {printed}")
+    assert committed(cluster, "billing", "orders") == 2900
+    cluster.run("topic delete orders --purge")
+    cluster.run(f"backup restore orders --point {number}")
+    assert cluster.json("mirror list") == [] and status(cluster)["inherited"] == []
+    for topic in "rescued", "orders":
+        write(cluster, topic, [1501])
+        assert read(cluster, topic) == list(range(1502))

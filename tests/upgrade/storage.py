@@ -59,7 +59,7 @@ def describe(cluster: Cluster) -> dict[str, list[str]]:
 
 
 def go_on(cluster: Cluster) -> None:
-    """Undoes the deletion and the reset, and restores the backup into a new cluster."""
+    """Undoes the deletion and the reset, restores the backup into a new cluster, and continues it in today's format."""
     run(cluster, "topic restore restorable", "group undo-reset rewinders --execute")
     assert cluster.read("restorable") == ["kept"]
     assert [partition["offset"] for partition in cluster.json("group", "offsets", "rewinders")] == [1]
@@ -68,4 +68,15 @@ def go_on(cluster: Cluster) -> None:
         restored.all_in_sync()
         run(restored, f"cluster restore --from file://{bucket(cluster)} --accept-omissions=replicas")
         assert (restored.read("tiered"), restored.read("rewound")) == (TIERED, ["kept"])
+    cluster.write("rewound", ["later"])
+    run(
+        cluster,
+        "cluster upgrade",
+        "config alter --cluster klamm.backup.max.loss.ms=1h",
+        "backup now",
+        "backup verify",
+        "backup restore rewound --as again",
+        f"bucket check file://{bucket(cluster)} --deep",
+    )
+    assert cluster.read("again") == ["kept", "later"]
     say("the deleted topic, the offsets and the backup are restored")

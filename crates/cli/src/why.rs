@@ -20,12 +20,13 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::commands::security;
+use crate::commands::{connect, security};
 use crate::dev::{DEFAULT_FOLDER, Folder};
 use crate::failure::Failure;
 use crate::{Common, output, partition_name};
 
 const PATH_OF_CLUSTER: &str = "/why/cluster?";
+const CLUSTER_CHECK_MAX: Duration = Duration::from_secs(2);
 /// How many partitions one line lists.
 const NUMBERS_MAX: usize = 8;
 
@@ -332,9 +333,35 @@ async fn ask(common: &Common, places: &Places, path: &str) -> Result<Answer, Fai
         }
     }
     match (best, failure) {
-        (Some(answer), _) => Ok(answer),
+        (Some(answer), _) => check_cluster(common, places, &answer).await.map(|()| answer),
         (None, Some(failure)) => Err(failure),
         (None, None) => Err(no_address()),
+    }
+}
+
+/// Another cluster may have the default port. The history must also be available while no broker answers.
+async fn check_cluster(common: &Common, places: &Places, answer: &Answer) -> Result<(), Failure> {
+    let Some(found) = answer.cluster_id.as_ref().filter(|_| !places.are_given()) else {
+        return Ok(());
+    };
+    let asked = async {
+        Some(
+            connect(common)
+                .await
+                .ok()?
+                .admin()
+                .describe_cluster()
+                .await
+                .ok()?
+                .cluster_id,
+        )
+    };
+    match tokio::time::timeout(CLUSTER_CHECK_MAX, asked).await {
+        Ok(Some(wanted)) if wanted != *found => Err(Failure::usage(format!(
+            "the HTTP port belongs to cluster {found}, but --bootstrap names cluster {wanted}; give that cluster's port with \
+             --http HOST:PORT"
+        ))),
+        _ => Ok(()),
     }
 }
 

@@ -30,6 +30,14 @@ macro_rules! bugs {
 }
 
 bugs! {
+    /// Buckets: a restored or promoted cluster neither copies its inherited objects nor reports them.
+    KeepInheritedObjects "keep-inherited-objects";
+    /// Buckets: a takeover assumes that the other cluster is gone.
+    TakeOverRunningCluster "take-over-running-cluster";
+    /// Buckets: after a takeover, every unlisted object of the other cluster counts as an orphan.
+    SweepWholeOrigin "sweep-whole-origin";
+    /// Buckets: a standby ignores a restore point whose time is earlier than that of its own point.
+    OrderPointsByTime "order-points-by-time";
     /// Replication: a follower cuts its log at its own high watermark (fixed by KIP-101).
     CutAtHighWatermark "cut-at-high-watermark";
     /// Replication: a leader accepts subscriptions of followers without comparing the logs.

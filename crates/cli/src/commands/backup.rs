@@ -1,4 +1,4 @@
-//! `klamm backup`: shows the state of the backups, lists the restore points, or takes one now.
+//! `klamm backup`: shows the state of the backups, lists, takes and verifies restore points, or restores one topic.
 
 use std::time::{Duration, Instant};
 
@@ -8,6 +8,7 @@ use klamm_types::counted;
 use serde_json::{Value, json};
 
 use super::connect;
+use super::mirror::RestoreTopic;
 use crate::Common;
 use crate::failure::Failure;
 use crate::output::{self, Table};
@@ -19,7 +20,8 @@ const OFF: &str = "Backups are off. The cluster setting klamm.backup.max.loss.ms
 
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// Show how much a restore would lose now. Exits with 5 if that exceeds klamm.backup.max.loss.ms.
+    /// Show how much a restore would lose now. Exits with 5 if that exceeds klamm.backup.max.loss.ms, or if the backup
+    /// has damage that cannot be repaired.
     Status,
     /// List the restore points in the bucket, newest first.
     List {
@@ -32,6 +34,10 @@ pub enum Command {
     },
     /// Take a restore point, and wait until it is in the bucket.
     Now,
+    /// Read the newest restore point back now, and repair it. Exits with 5 if damage remains.
+    Verify,
+    /// Restore one topic from this cluster's backup, while the cluster runs.
+    Restore(Box<RestoreTopic>),
 }
 
 pub async fn run(common: &Common, command: Command) -> Result<(), Failure> {
@@ -40,11 +46,17 @@ pub async fn run(common: &Common, command: Command) -> Result<(), Failure> {
         Command::Status => status(common, &admin).await,
         Command::List { last, all } => list(common, &admin, if all { usize::MAX } else { last }).await,
         Command::Now => now(common, &admin).await,
+        Command::Verify => verify(common, &admin).await,
+        Command::Restore(args) => args.run(common, &admin).await,
     }
 }
 
 async fn status(common: &Common, admin: &Admin) -> Result<(), Failure> {
     let status = admin.backup_status().await?;
+    let inherited = status
+        .inherited
+        .iter()
+        .map(|one| json!({"topic": one.topic, "bytes": one.bytes, "attached": one.is_attached}));
     let ms = |time: Option<Duration>| time.map(|time| time.as_millis() as u64);
     let value = json!({
         "enabled": status.max_loss.is_some(),
@@ -57,8 +69,16 @@ async fn status(common: &Common, admin: &Admin) -> Result<(), Failure> {
         "bytes_uploaded": status.bytes_uploaded,
         "bytes_left": status.bytes_left,
         "excluded_topics": status.excluded_topics,
+        "bucket_url": status.bucket_url,
+        "generation": status.generation,
+        "verified_at_ms": status.verified_at.map(|at| at.0),
+        "damage": status.damage,
+        "inherited": inherited.collect::<Value>(),
     });
-    output::print(common.output, &value, |_| status_text(&status))?;
+    output::print(common.output, &value, |_| {
+        Vec::from_iter([status_text(&status)].into_iter().chain(dependence(&status))).join("\n")
+    })?;
+    check_intact(&status)?;
     match status.is_late() {
         true => Err(Failure::check(
             "a restore would lose more than klamm.backup.max.loss.ms allows",
@@ -67,12 +87,45 @@ async fn status(common: &Common, admin: &Admin) -> Result<(), Failure> {
     }
 }
 
+fn check_intact(status: &BackupStatus) -> Result<(), Failure> {
+    if status.damage.is_empty() || status.max_loss.is_none() {
+        return Ok(());
+    }
+    Err(Failure::check(
+        "the backup has damage that cannot be repaired; put the objects back or delete their records, and run `klamm \
+         backup verify`",
+    ))
+}
+
+/// What the cluster still needs of other clusters' objects.
+fn dependence(status: &BackupStatus) -> Option<String> {
+    let example = &status.inherited.first()?.topic;
+    let bytes = size(status.inherited.iter().map(|topic| topic.bytes).sum());
+    let topics = counted(status.inherited.len(), "topic");
+    let copying = if status.inherited.iter().all(|topic| topic.is_attached) {
+        "after a promotion"
+    } else {
+        "in the background"
+    };
+    Some(format!(
+        "This cluster still reads {bytes} of {topics}, such as {example}, from another cluster's objects, and copies them \
+         {copying}. Keep that cluster's topics and folder until `klamm backup status` no longer says so."
+    ))
+}
+
+/// Warns the operator who has just made topics writable. Restored ACLs may hide the status.
+pub(super) async fn warn_of_dependence(admin: &Admin) {
+    if let Some(text) = admin.backup_status().await.ok().as_ref().and_then(dependence) {
+        output::note(format_args!("warning: {text}"));
+    }
+}
+
 fn status_text(status: &BackupStatus) -> String {
     let newest = status.newest.as_ref().map_or("none".to_owned(), point_text);
     let Some(max_loss) = status.max_loss else {
         let last = status
             .newest
-            .map(|_| format!("\nThe last restore point is from {newest}."));
+            .map(|_| format!("\nThe last restore point is from {newest}. Its tiered records expire as usual."));
         return format!("{OFF}{}", last.unwrap_or_default());
     };
     let loss = status.newest.and(status.possible_loss);
@@ -83,12 +136,24 @@ fn status_text(status: &BackupStatus) -> String {
             format!("{loss} (the limit is {})", exact_duration(max_loss)),
         ),
         ("Newest point", newest),
+        (
+            "Verified",
+            status.verified_at.map_or("not yet".to_owned(), |at| at.utc()),
+        ),
         ("Retention", exact_duration(status.retention.unwrap_or_default())),
         (
             "Backup broker",
             status.broker.map_or("none".to_owned(), |id| id.to_string()),
         ),
     ];
+    lines.extend(
+        status
+            .bucket_url
+            .iter()
+            .zip(&status.generation)
+            .map(|(url, generation)| ("Bucket", format!("{url} (generation {generation})"))),
+    );
+    lines.extend(status.damage.iter().map(|line| ("Damage", line.clone())));
     lines.extend(progress(status).map(|text| ("Progress", text)));
     lines.extend(status.problem.clone().map(|text| ("Problem", text)));
     if !status.excluded_topics.is_empty() {
@@ -105,11 +170,17 @@ fn progress(status: &BackupStatus) -> Option<String> {
 
 fn point_text(point: &NewestRestorePoint) -> String {
     let partitions = counted(point.partitions, "partition");
-    format!("{}: {partitions}, {}", point.time.utc(), size(point.bytes))
+    let number = if point.round > 0 {
+        format!(" (point {})", point.round)
+    } else {
+        String::new()
+    };
+    format!("{}: {partitions}, {}{number}", point.time.utc(), size(point.bytes))
 }
 
 fn point_json(point: &NewestRestorePoint) -> Value {
     json!({
+        "round": point.round,
         "time_ms": point.time.0,
         "duration_ms": point.duration.as_millis() as u64,
         "partitions": point.partitions,
@@ -122,36 +193,77 @@ async fn list(common: &Common, admin: &Admin, count: usize) -> Result<(), Failur
     let (mut values, mut table) = (Vec::new(), Table::new(&["ROUND", "TIME"]));
     for point in points.iter().take(count) {
         values.push(json!({"round": point.round, "time_ms": point.time.0, "until_ms": point.until.0}));
-        // `--as-of` chooses a point by this time.
-        table.row(vec![point.round.to_string(), point.until.utc()]);
+        table.row(vec![point.round.to_string(), point.time.utc()]);
     }
     output::print(common.output, &values, |_| table.to_string())?;
     if let Some(oldest) = points.last().filter(|_| points.len() > count) {
-        let (older, time) = (counted(points.len() - count, "older point"), oldest.until.utc());
+        let (older, time) = (counted(points.len() - count, "older point"), oldest.time.utc());
         output::note(format_args!("--all also lists {older}, back to {time}"));
     }
     Ok(())
 }
 
-async fn now(common: &Common, admin: &Admin) -> Result<(), Failure> {
-    let mut stop = stop_signals()?;
+async fn take_point(common: &Common, admin: &Admin) -> Result<NewestRestorePoint, Failure> {
     let request = admin.request_restore_point().await?;
-    let point = tokio::select! {
-        point = fulfilled(common, admin, request) => point?,
-        () = stop.recv() => return Err(anyhow!("interrupted; the backup goes on (see `klamm backup status`)").into()),
-    };
+    until(common, admin, "restore point", |status| {
+        status.newest.filter(|point| point.requests >= request)
+    })
+    .await
+}
+
+async fn now(common: &Common, admin: &Admin) -> Result<(), Failure> {
+    let point = take_point(common, admin).await?;
     output::print(common.output, &point_json(&point), |_| {
         format!("stored the restore point of {}", point_text(&point))
     })
 }
 
-/// Waits as long as the upload takes, but gives up on a problem that lasts for the timeout.
-async fn fulfilled(common: &Common, admin: &Admin, request: u64) -> Result<NewestRestorePoint, Failure> {
+async fn verify(common: &Common, admin: &Admin) -> Result<(), Failure> {
+    // The operator may have deleted the damaged records, which only a new point shows.
+    if !admin.backup_status().await?.damage.is_empty() {
+        take_point(common, admin).await?;
+    }
+    let request = admin.request_backup_verification().await?;
+    let status = until(common, admin, "verification", |status| {
+        (status.verified_requests >= request).then(|| status.clone())
+    })
+    .await?;
+    let value = json!({"verified_at_ms": status.verified_at.map(|at| at.0), "damage": status.damage});
+    output::print(common.output, &value, |_| {
+        if status.damage.is_empty() {
+            "every object of the newest restore point is intact".to_owned()
+        } else {
+            status.damage.join("\n")
+        }
+    })?;
+    check_intact(&status)
+}
+
+/// Waits as long as the work takes, but gives up on a problem that lasts for the timeout.
+async fn until<T>(
+    common: &Common,
+    admin: &Admin,
+    what: &str,
+    outcome: impl Fn(&BackupStatus) -> Option<T>,
+) -> Result<T, Failure> {
+    let mut stop = stop_signals()?;
+    tokio::select! {
+        outcome = poll(common, admin, what, outcome) => outcome,
+        () = stop.recv() => Err(anyhow!("interrupted; the backup goes on (see `klamm backup status`)").into()),
+    }
+}
+
+async fn poll<T>(
+    common: &Common,
+    admin: &Admin,
+    what: &str,
+    outcome: impl Fn(&BackupStatus) -> Option<T>,
+) -> Result<T, Failure> {
     let (mut shown, mut advanced) = (None, Instant::now());
     loop {
         let status = admin.backup_status().await?;
-        if let Some(point) = status.newest.filter(|point| point.requests >= request) {
-            return Ok(point);
+        if let Some(outcome) = outcome(&status) {
+            return Ok(outcome);
         }
         if status.max_loss.is_none() {
             return Err(Failure::refused(OFF));
@@ -166,7 +278,7 @@ async fn fulfilled(common: &Common, admin: &Admin, request: u64) -> Result<Newes
             .then_some("no broker with a bucket is available");
         match status.problem.as_deref().or(unattended) {
             Some(problem) if advanced.elapsed() >= common.timeout => {
-                return Err(anyhow!("there is no restore point yet, and the cluster keeps trying: {problem}").into());
+                return Err(anyhow!("there is no {what} yet, and the cluster keeps trying: {problem}").into());
             }
             Some(_) => {}
             None => advanced = Instant::now(),

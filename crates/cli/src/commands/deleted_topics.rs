@@ -66,6 +66,14 @@ pub async fn delete(common: &Common, admin: &Admin, args: Delete) -> Result<(), 
     let is_final = args.purge || deleted.retention.is_zero();
     let mut lost = names.clone();
     lost.retain(|name| is_final || is_internal_topic(name));
+    if args.purge {
+        for name in &mut lost {
+            // The purge itself reports a wrong name.
+            if let Ok(copies) = purged_copies(admin, name, args.id, &deleted.topics).await {
+                *name = describe_copies(name, &copies);
+            }
+        }
+    }
     if !lost.is_empty() {
         args.confirmation
             .ask(format!("{} will be deleted for good", lost.join(", ")))?;
@@ -106,6 +114,37 @@ async fn delete_action(admin: &Admin, name: &str, deleted: &DeletedTopics) -> Re
     })
 }
 
+/// The deleted topics that [`purge`] would destroy; none if it would hit the current topic.
+async fn purged_copies<'a>(
+    admin: &Admin,
+    name: &str,
+    id: Option<TopicId>,
+    deleted: &'a [DeletedTopic],
+) -> Result<Vec<&'a DeletedTopic>, AdminError> {
+    let earlier = find(deleted, name, id);
+    if id.is_none() {
+        match admin.describe_topic(name).await {
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) && earlier.is_ok() => {}
+            described => return described.map(|_| Vec::new()),
+        }
+    }
+    earlier
+}
+
+fn describe_copies(name: &str, copies: &[&DeletedTopic]) -> String {
+    if copies.is_empty() {
+        return format!("the current topic {name}");
+    }
+    let describe = |topic: &&DeletedTopic| {
+        format!(
+            "the restorable copy of {name} (id {}, already deleted at {})",
+            topic.id,
+            topic.deleted_at.utc()
+        )
+    };
+    Vec::from_iter(copies.iter().map(describe)).join(", ")
+}
+
 /// What [`purge`] would do.
 async fn purge_actions(
     admin: &Admin,
@@ -113,18 +152,13 @@ async fn purge_actions(
     id: Option<TopicId>,
     deleted: &[DeletedTopic],
 ) -> Result<Vec<String>, AdminError> {
-    let earlier = find(deleted, name, id);
-    if id.is_none() {
-        match admin.describe_topic(name).await {
-            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) && earlier.is_ok() => {}
-            described => {
-                let partitions = counted(described?.partitions.len(), "partition");
-                return Ok(vec![format!("delete topic {name} ({partitions}) for good")]);
-            }
-        }
+    let copies = purged_copies(admin, name, id, deleted).await?;
+    if copies.is_empty() {
+        let partitions = counted(admin.describe_topic(name).await?.partitions.len(), "partition");
+        return Ok(vec![format!("delete topic {name} ({partitions}) for good")]);
     }
     let action = |topic: &DeletedTopic| format!("purge topic {name}, deleted at {}", topic.deleted_at.utc());
-    Ok(earlier?.into_iter().map(action).collect())
+    Ok(copies.into_iter().map(action).collect())
 }
 
 async fn purge(admin: &Admin, name: &str, id: Option<TopicId>, deleted: &[DeletedTopic]) -> Result<(), AdminError> {
@@ -166,7 +200,11 @@ pub async fn restore(common: &Common, admin: &Admin, args: &Restore) -> Result<(
         ..
     }) = &mut outcome
     {
-        message.push_str(" Choose another name with --as NAME.");
+        message.push_str(&format!(
+            " Choose another name with --as NAME. Or free the name with `klamm topic delete {name}`, which keeps both \
+             copies, and repeat this command with --id={}.",
+            topic.id
+        ));
     }
     outcome?;
     let problem = topic.problem.as_ref().filter(|_| args.force);

@@ -102,7 +102,13 @@ pub async fn run(common: &Common, args: Args) -> Result<ExitCode, Failure> {
     }
     let live = cluster.brokers.iter().filter(|broker| !broker.fenced);
     let buckets = join_all(live.map(|broker| storage::check_bucket(&admin, broker.id))).await;
+    let is_usable = buckets
+        .iter()
+        .all(|finding| finding.as_ref().is_some_and(|finding| finding.level == Level::Good));
     findings.extend(buckets.into_iter().flatten());
+    if is_usable {
+        findings.extend(storage::check_owners(&admin).await);
+    }
     findings.extend(clocks::check(&admin, &cluster.brokers).await);
     findings.push(check_controller(&admin).await);
     findings.push(check_partitions(&admin).await);

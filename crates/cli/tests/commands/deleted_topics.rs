@@ -85,7 +85,12 @@ async fn a_deleted_topic_returns_with_its_records_settings_and_offsets() {
     .await;
 
     good(&nodes, "topic delete before");
-    good(&nodes, "topic delete before orders --purge");
+    let purged = run(&nodes, "topic delete before orders --purge", "");
+    let copies = ["the restorable copy of before (id ", "the current topic orders"];
+    assert!(
+        purged.code == 0 && copies.iter().all(|copy| purged.stderr.contains(copy)),
+        "{purged:?}"
+    );
     assert_eq!(deleted(), serde_json::json!([]));
     assert_eq!(run(&nodes, "topic restore before", "").code, 4);
     let internal = run(&nodes, "topic delete __consumer_offsets", "");

@@ -10,6 +10,10 @@ use super::{Admin, AdminError, Kind, accept, decode};
 const DESCRIBE: i8 = 0;
 const LIST: i8 = 1;
 const REQUEST_POINT: i8 = 2;
+const REQUEST_VERIFICATION: i8 = 4;
+const FIND_UNOWNED: i8 = 5;
+const CHECK_LOST: i8 = 6;
+const RESET: i8 = 7;
 
 /// The state of a cluster's backups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,12 +36,36 @@ pub struct BackupStatus {
     pub newest: Option<NewestRestorePoint>,
     /// The topics with `klamm.backup.enable=false` that this client may describe.
     pub excluded_topics: Vec<String>,
+    pub bucket_url: Option<String>,
+    /// The cluster's folder in the bucket.
+    pub generation: Option<String>,
+    /// When the last complete verification began.
+    pub verified_at: Option<Timestamp>,
+    /// That verification fulfils the [requests](Admin::request_backup_verification) up to this number.
+    pub verified_requests: u64,
+    /// Describes up to 20 objects that are missing or damaged, and could not be repaired.
+    pub damage: Vec<String>,
+    /// Also set while backups are off.
+    pub inherited: Vec<InheritedTopic>,
+}
+
+/// A topic that loses records if another cluster deletes its own objects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct InheritedTopic {
+    pub topic: String,
+    /// The size of the objects that are not copied yet.
+    pub bytes: u64,
+    /// The topic is still read-only, so the copying has not begun.
+    pub is_attached: bool,
 }
 
 /// The restore point that a restore would use now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NewestRestorePoint {
+    /// The point's number; 0 if the broker is too old to tell.
+    pub round: u64,
     /// The point has everything that was committed before this time.
     pub time: Timestamp,
     /// How long the point has taken.
@@ -96,6 +124,45 @@ impl Admin {
             .await
     }
 
+    /// Asks the cluster to read its backup back now, and returns the number of the request.
+    /// [`BackupStatus::verified_requests`] reaches that number at the end. Needs the permission Alter on the cluster.
+    ///
+    /// # Errors
+    /// As [`Admin::request_restore_point`].
+    pub async fn request_backup_verification(&self) -> Result<u64, AdminError> {
+        let number = |response: &ManageBackupsResponse<'_>| unsigned(response.requests);
+        self.manage_backups("asking for a verification", REQUEST_VERIFICATION, number)
+            .await
+    }
+
+    /// Describes the objects in the bucket that a quorum recovery has left without an owner.
+    ///
+    /// # Errors
+    /// As [`Admin::list_restore_points`].
+    pub async fn find_unowned_objects(&self) -> Result<Vec<String>, AdminError> {
+        self.manage_backups("looking for unowned objects", FIND_UNOWNED, |response| {
+            owned(&response.unowned)
+        })
+        .await
+    }
+
+    /// Gives up the records and restore points that only a lost bucket had, and starts on the brokers' present bucket.
+    /// Needs the permission Alter on the cluster.
+    ///
+    /// # Errors
+    /// A live broker finds the cluster's objects, or cannot reach its bucket.
+    pub async fn reset_bucket(&self) -> Result<(), AdminError> {
+        self.manage_backups("resetting the bucket", RESET, |_| ()).await
+    }
+
+    /// Checks [`Admin::reset_bucket`], and changes nothing.
+    ///
+    /// # Errors
+    /// As [`Admin::reset_bucket`].
+    pub async fn check_bucket_reset(&self) -> Result<(), AdminError> {
+        self.manage_backups("resetting the bucket", CHECK_LOST, |_| ()).await
+    }
+
     async fn manage_backups<T>(
         &self,
         what: &str,
@@ -103,7 +170,7 @@ impl Admin {
         read: fn(&ManageBackupsResponse<'_>) -> T,
     ) -> Result<T, AdminError> {
         let timeout_ms = self.timeout_ms();
-        // A second request for a restore point does no harm, so every action is retried.
+        // A second request does no harm, so every action is retried.
         let reply = self
             .call_any(Kind::Read, &ManageBackupsRequest { action, timeout_ms })
             .await?;
@@ -115,6 +182,12 @@ impl Admin {
 
 fn status(response: &ManageBackupsResponse<'_>) -> BackupStatus {
     let duration = |ms: i64| u64::try_from(ms).ok().map(Duration::from_millis);
+    let text = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    let inherited = response.dependences.iter().map(|one| InheritedTopic {
+        topic: one.topic.to_owned(),
+        bytes: unsigned(one.bytes),
+        is_attached: one.attached,
+    });
     BackupStatus {
         max_loss: duration(response.max_loss_ms),
         retention: duration(response.retention_ms),
@@ -124,14 +197,25 @@ fn status(response: &ManageBackupsResponse<'_>) -> BackupStatus {
         bytes_uploaded: unsigned(response.bytes_uploaded),
         bytes_left: unsigned(response.bytes_left),
         newest: (response.newest_time_ms >= 0).then(|| NewestRestorePoint {
+            round: unsigned(response.newest_round),
             time: Timestamp(response.newest_time_ms),
             duration: duration(response.newest_duration_ms).unwrap_or_default(),
             partitions: u32::try_from(response.newest_partitions).unwrap_or(0),
             bytes: unsigned(response.newest_bytes),
             requests: unsigned(response.newest_requests),
         }),
-        excluded_topics: response.excluded_topics.iter().map(|&name| name.to_owned()).collect(),
+        excluded_topics: owned(&response.excluded_topics),
+        bucket_url: text(response.bucket_url),
+        generation: text(response.generation),
+        verified_at: (response.verified_at_ms >= 0).then_some(Timestamp(response.verified_at_ms)),
+        verified_requests: unsigned(response.verified_requests),
+        damage: owned(&response.damage),
+        inherited: inherited.collect(),
     }
+}
+
+fn owned(texts: &[&str]) -> Vec<String> {
+    texts.iter().map(|&text| text.to_owned()).collect()
 }
 
 fn points(response: &ManageBackupsResponse<'_>) -> Vec<RestorePoint> {

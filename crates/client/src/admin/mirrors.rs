@@ -47,6 +47,12 @@ pub struct BucketOptions {
     /// The restore finishes despite omissions of these [kinds](NotCopied::kind). With `offline`, it may use a partial
     /// restore point.
     pub accepted_omissions: Vec<String>,
+    /// Reads the restore point with this [number](super::RestorePoint::round), and no later one.
+    pub point: Option<u64>,
+    /// With `restores`: brings back only this topic, into a cluster that may be in use.
+    pub topic: Option<String>,
+    /// The name of that topic in this cluster, if it differs.
+    pub new_name: Option<String>,
 }
 
 #[derive(Clone, Copy)]
@@ -67,6 +73,7 @@ enum Action {
     Delete = 13,
     CheckTakeover = 14,
     TakeOver = 15,
+    Relocate = 16,
 }
 
 impl NewMirror {
@@ -262,7 +269,8 @@ impl Admin {
     /// # Errors
     /// Nothing was inherited from there (`RESOURCE_NOT_FOUND`), or the other cluster still writes (`POLICY_VIOLATION`).
     pub async fn take_over_bucket(&self, url: &str, generation: Option<&str>) -> Result<BucketSource, AdminError> {
-        self.takeover(Action::TakeOver, url, generation).await
+        self.takeover(self.takeover_request(Action::TakeOver, url, generation))
+            .await
     }
 
     /// Makes the checks of [`Admin::take_over_bucket`] without changing anything.
@@ -270,16 +278,66 @@ impl Admin {
     /// # Errors
     /// The same as for [`Admin::take_over_bucket`].
     pub async fn check_bucket_takeover(&self, url: &str, generation: Option<&str>) -> Result<BucketSource, AdminError> {
-        self.takeover(Action::CheckTakeover, url, generation).await
+        self.takeover(self.takeover_request(Action::CheckTakeover, url, generation))
+            .await
     }
 
-    async fn takeover(&self, action: Action, url: &str, generation: Option<&str>) -> Result<BucketSource, AdminError> {
+    /// Like [`Admin::take_over_bucket`], but needs no evidence that the other cluster is gone.
+    ///
+    /// # Errors
+    /// The same as for [`Admin::take_over_bucket`]. A recent heartbeat of the other cluster is still an error.
+    pub async fn force_bucket_takeover(&self, url: &str, generation: Option<&str>) -> Result<BucketSource, AdminError> {
+        self.takeover(ManageMirrorRequest {
+            force: true,
+            ..self.takeover_request(Action::TakeOver, url, generation)
+        })
+        .await
+    }
+
+    /// Checks [`Admin::force_bucket_takeover`], and changes nothing.
+    ///
+    /// # Errors
+    /// The same as for [`Admin::force_bucket_takeover`].
+    pub async fn check_forced_bucket_takeover(
+        &self,
+        url: &str,
+        generation: Option<&str>,
+    ) -> Result<BucketSource, AdminError> {
+        self.takeover(ManageMirrorRequest {
+            force: true,
+            ..self.takeover_request(Action::CheckTakeover, url, generation)
+        })
+        .await
+    }
+
+    /// Makes the cluster read inherited objects from a copy of their bucket. `config_path` names a file on every broker.
+    ///
+    /// # Errors
+    /// A broker cannot read the URL, or no other cluster has written there.
+    pub async fn relocate_bucket(&self, url: &str, config_path: Option<&str>) -> Result<(), AdminError> {
         let request = ManageMirrorRequest {
+            config_path: config_path.unwrap_or_default(),
+            ..self.takeover_request(Action::Relocate, url, None)
+        };
+        let reply = self.call_any(Kind::Read, &request).await.map_err(explain_old_broker)?;
+        accepted("relocating the inherited objects", &reply).map(drop)
+    }
+
+    fn takeover_request<'a>(
+        &self,
+        action: Action,
+        url: &'a str,
+        generation: Option<&'a str>,
+    ) -> ManageMirrorRequest<'a> {
+        ManageMirrorRequest {
             bootstrap_servers: url,
             source_kind: 1,
             generation: generation.unwrap_or_default(),
             ..self.mirror_request(action, "", None)
-        };
+        }
+    }
+
+    async fn takeover(&self, request: ManageMirrorRequest<'_>) -> Result<BucketSource, AdminError> {
         let reply = self.call_any(Kind::Read, &request).await.map_err(explain_old_broker)?;
         let preview = MirrorPreview::from_wire(&accepted("taking over the bucket", &reply)?);
         required(preview.bucket, ApiKey::ManageMirror, "the generation")
@@ -314,7 +372,16 @@ impl Admin {
         let bucket = mirror.bucket.as_ref();
         let generation = bucket.and_then(|bucket| bucket.generation.as_deref());
         let accepted = bucket.into_iter().flat_map(|bucket| &bucket.accepted_omissions);
+        let topic = bucket.and_then(|bucket| bucket.topic.as_deref());
+        // The number 0 must not turn into "the newest point".
+        let number = |round: u64| i64::try_from(round).ok().filter(|&round| round > 0).unwrap_or(-1);
         ManageMirrorRequest {
+            point_number: bucket.and_then(|bucket| bucket.point).map_or(0, number),
+            restored_topic: topic.unwrap_or_default(),
+            new_name: bucket
+                .and_then(|bucket| bucket.new_name.as_deref())
+                .or(topic)
+                .unwrap_or_default(),
             source_kind: bucket.map_or(0, |bucket| if bucket.restores { 2 } else { 1 }),
             generation: generation.unwrap_or_default(),
             // A time before 1970 must not turn into "the newest point".

@@ -65,7 +65,7 @@ use klamm_wire::{ApiKey, DecodeError, Request};
 use tokio::time::{Instant, sleep};
 
 pub use access::{AccessRule, AccessRuleFilter, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
-pub use backups::{BackupStatus, NewestRestorePoint, RestorePoint};
+pub use backups::{BackupStatus, InheritedTopic, NewestRestorePoint, RestorePoint};
 #[doc(hidden)]
 pub use batches::FetchedBatches;
 pub use clocks::NodeClock;

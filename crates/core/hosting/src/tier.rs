@@ -57,6 +57,7 @@ pub fn setup(image: &Image, term: Term, limits: Limits, random: u64) -> Setup {
         bytes: pointer.bytes,
         max_timestamp: pointer.max_timestamp,
         manifest: (!pointer.manifest.is_empty()).then(|| Arc::clone(&pointer.manifest)),
+        inherited_bytes: pointer.inherited_bytes,
     });
     Setup {
         prefix: term.prefix,
@@ -65,9 +66,10 @@ pub fn setup(image: &Image, term: Term, limits: Limits, random: u64) -> Setup {
         random,
         pointer,
         revision: committed.map_or(0, |pointer| pointer.revision),
-        adopt_from: match image.awaits_adoption(partition) {
-            true => ancestors(image).collect(),
-            false => Vec::new(),
+        adopt_from: match committed.filter(|_| image.awaits_adoption(partition)) {
+            Some(stale) if ancestors(image).next().is_none() => vec![stale.generation],
+            Some(_) => ancestors(image).collect(),
+            None => Vec::new(),
         },
     }
 }
@@ -97,6 +99,7 @@ pub fn policy(image: &Image, partition: TopicPartition) -> Option<Policy> {
             lag_ms: limit(tier.copy_lag_ms),
             lag_bytes: u64::try_from(tier.copy_lag_bytes).ok(),
         }),
+        copies_inherited: !is_mirror,
         retention: match is_mirror || image.holds_cleanup(&topic.name) {
             true => Retention::default(),
             false => Retention {
@@ -123,6 +126,8 @@ pub fn backup_hold(image: &Image) -> Option<BackupHold> {
     Some(BackupHold {
         keep_ms: config.retention_ms.saturating_add(config.max_loss_ms),
         newest_point: Timestamp(newest),
+        reading_round: image.reading_round(),
+        oldest_round: state.oldest_round,
     })
 }
 
@@ -135,6 +140,7 @@ pub fn commit_message(term: Term, commit: &Commit) -> TierPointerCommit {
         bytes: pointer.bytes,
         max_timestamp: pointer.max_timestamp,
         manifest: pointer.manifest.clone().unwrap_or_default(),
+        inherited_bytes: pointer.inherited_bytes,
         ..TierPointer::default()
     };
     TierPointerCommit {

@@ -105,6 +105,8 @@ invariants! {
     33 KeyOrder "key-order" "With key order, a share group delivers a record only after all earlier records with its key are durably finished."
     34 BackoffKept "backoff-kept" "A share group delivers a failed record again only after its backoff, also under a new leader."
     35 TaskOwnership "task-ownership" "A task is active on at most one member of a streams group, and no process holds two copies of a task."
+    36 ObjectsKept "objects-kept" "No cluster deletes an object that a live cluster or a kept restore point needs, unless that was forced or the dependence was reported."
+    37 RestoreExact "restore-exact" "A restored or promoted topic has the records of the chosen or newest restore point, apart from reported losses."
 }
 
 impl fmt::Display for Invariant {

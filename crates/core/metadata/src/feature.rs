@@ -45,6 +45,9 @@ pub const STREAMS_LEVEL: u32 = SAFEGUARDS_LEVEL;
 /// From this level on, a partition keeps the log ends that its replicas report for an election.
 pub const LOG_REPORTS_LEVEL: u32 = 10;
 
+/// From this level on, backups use packs and spare copies and verify themselves, and the metadata show inherited objects.
+pub const VERIFIED_BACKUPS_LEVEL: u32 = LOG_REPORTS_LEVEL;
+
 /// A metadata level, and what it adds to the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Level {
@@ -102,7 +105,8 @@ pub const LEVELS: &[Level] = &[
     },
     Level {
         number: LOG_REPORTS_LEVEL,
-        adds: "unclean elections that compare logs, and the replacement of unreachable leaders",
+        adds: "unclean elections that compare logs, the replacement of unreachable leaders, packed and verified \
+               backups, and restores of one topic",
     },
 ];
 
@@ -250,6 +254,11 @@ impl Image {
     /// Why a feature of [`STORAGE_LEVEL`] is not available yet, and what to do. `subject` is a plural.
     pub fn lacks_storage(&self, subject: &str) -> Option<String> {
         self.lacks_level(STORAGE_LEVEL, subject)
+    }
+
+    /// Whether every node of the cluster supports the records and objects of [`VERIFIED_BACKUPS_LEVEL`].
+    pub fn has_verified_backups(&self) -> bool {
+        self.metadata_level() >= VERIFIED_BACKUPS_LEVEL
     }
 
     pub fn lacks_level(&self, level: u32, subject: &str) -> Option<String> {

@@ -4,14 +4,19 @@
 //! below the cut or none, and no group is ahead of its records. A restore therefore only aborts the open transactions.
 //!
 //! ```text
-//! cut ──► the quorum grants a round ──► upload ──► store the point ──► the quorum commits it ··· sweep
+//! cut ──► the quorum grants a round ──► upload ──► store the point ──► the quorum commits it ··· sweep, verify
 //! ```
 
 pub mod cut;
+pub mod damage;
 mod format;
+pub mod pack;
 pub mod restore;
+pub mod round;
 pub mod schedule;
+pub mod survey;
 pub mod sweep;
 pub mod upload;
+pub mod verify;
 
 pub use format::*;

@@ -10,6 +10,7 @@
 
 mod format;
 pub mod read;
+pub mod survey;
 pub mod writer;
 
 pub use format::*;

@@ -2,14 +2,18 @@
 
 use klamm_broker::tier::TierError;
 use klamm_restore_points::cut::Obstacle;
+use klamm_restore_points::round::Abort;
 use klamm_restore_points::upload::Overtaken;
 use klamm_tiering::FormatError;
+use klamm_tiering::survey::StoreError;
 use klamm_types::{ErrorCode, NodeId};
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
-    #[error("the cluster is being restored")]
-    Restoring,
+    #[error(transparent)]
+    Round(#[from] Abort),
+    #[error(transparent)]
+    Store(#[from] StoreError),
     #[error(transparent)]
     Cut(#[from] Obstacle),
     #[error("broker {0} has not answered ({1})")]
@@ -34,4 +38,6 @@ pub(crate) enum Failure {
     Compacted,
     #[error("the log has returned other offsets than were asked for")]
     Misread,
+    #[error("{0}")]
+    Pack(String),
 }

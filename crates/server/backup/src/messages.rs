@@ -4,7 +4,10 @@ use klamm_broker::backup_port::{Position, ShardCommits};
 use klamm_metadata_records::id_bytes;
 use klamm_proto::peer::v1 as proto;
 use klamm_restore_points::Bounds;
+use klamm_restore_points::Entry;
 use klamm_restore_points::cut::{Commits, Reading};
+use klamm_restore_points::keys::ObjectId;
+use klamm_restore_points::round::Order;
 use klamm_types::{LeaderEpoch, Offset, PartitionId, TopicId, TopicPartition};
 
 pub(crate) fn partition_message(key: TopicPartition) -> proto::Partition {
@@ -63,6 +66,39 @@ pub(crate) fn reading_of(message: &proto::BackupReading) -> Option<(TopicPartiti
         log_bytes: message.log_bytes,
     };
     Some((partition_of(message.partition.as_ref()?)?, reading))
+}
+
+pub(crate) fn order_message(order: &Order) -> proto::BackupUpload {
+    proto::BackupUpload {
+        reading: Some(reading_message(order.partition, &order.reading)),
+        parent_index: order.parent_index.as_deref().map(str::to_owned),
+        bytes_left: order.bytes_left,
+        lost: order.lost.iter().map(|id| id.0).collect(),
+        repack: order.repack,
+    }
+}
+
+pub(crate) fn order_of(message: proto::BackupUpload) -> Option<Order> {
+    let (partition, reading) = reading_of(&message.reading?)?;
+    Some(Order {
+        partition,
+        reading,
+        parent_index: message.parent_index.map(Into::into),
+        bytes_left: message.bytes_left,
+        lost: message.lost.into_iter().map(ObjectId).collect(),
+        repack: message.repack,
+    })
+}
+
+pub(crate) fn entry_of(message: proto::BackupIndex) -> Option<(TopicPartition, Entry)> {
+    let entry = Entry {
+        index: Some(message.key.into()),
+        bytes: message.bytes,
+        tiered_bytes: message.tiered_bytes,
+        manifest: message.manifest.map(Into::into),
+        ..Entry::default()
+    };
+    Some((partition_of(&message.partition?)?, entry))
 }
 
 pub(crate) fn shard_message(commits: &ShardCommits) -> proto::BackupShard {

@@ -14,7 +14,7 @@ use klamm_metadata::Image;
 use klamm_metadata_records::requests::{controller_reply, controller_request};
 use klamm_record::Batch;
 pub use klamm_replication::{MirrorPosition, SourceBatches, is_source_fault};
-use klamm_types::{LeaderEpoch, NodeId, Offset, ProducerId, TopicPartition};
+use klamm_types::{ErrorCode, LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, TopicPartition};
 use tokio::sync::watch;
 
 use crate::api::PartitionError;
@@ -102,6 +102,15 @@ impl MirrorPort {
     /// The state of a partition that this broker leads.
     pub async fn position(&self, partition: TopicPartition) -> Result<MirrorPosition, PartitionError> {
         self.partitions.mirror_position(partition).await
+    }
+
+    /// The producers with an open transaction in the local log.
+    pub async fn open_producers(
+        &self,
+        partition: TopicPartition,
+    ) -> Result<Vec<(ProducerId, ProducerEpoch)>, PartitionError> {
+        let open = self.partitions.open_producers(partition).await;
+        open.ok_or_else(|| ErrorCode::NotLeaderOrFollower.into())
     }
 
     /// Appends batches at their offsets, and returns the new log end once they are written. They may not be committed

@@ -14,11 +14,14 @@ use crate::input::Long;
 use crate::offsets::BROKER_PATIENCE;
 use crate::refusal::{Refusal, needs};
 
+const POINTS_MAX: usize = 5000;
+
 pub fn routes() -> Router<Shared> {
     Router::new()
         .route("/api/disks", get(disks))
         .route("/api/topics/{name}/tiers", get(tiers))
         .route("/api/backups", get(backups).post(request_point))
+        .route("/api/backups/points", get(points))
 }
 
 async fn disks(Extension(client): Extension<Client>) -> Result<Json<Value>, Refusal> {
@@ -103,7 +106,21 @@ async fn backups(Extension(client): Extension<Client>) -> Result<Json<Value>, Re
         "bytesLeft": status.bytes_left.to_string(),
         "newest": newest,
         "excludedTopics": status.excluded_topics,
+        "bucket": status.bucket_url,
+        "generation": status.generation,
+        "verifiedAt": status.verified_at.map(|at| at.0),
+        "damage": status.damage,
+        "inheritedBytes": status.inherited.iter().map(|topic| topic.bytes).sum::<u64>().to_string(),
     })))
+}
+
+async fn points(Extension(client): Extension<Client>) -> Result<Json<Value>, Refusal> {
+    let points = client.admin().list_restore_points().await.map_err(needs("Describe"))?;
+    let rows = points
+        .iter()
+        .take(POINTS_MAX)
+        .map(|point| json!({"number": point.round.to_string(), "at": point.time.0}));
+    Ok(Json(json!({"points": rows.collect::<Value>(), "total": points.len()})))
 }
 
 async fn request_point(Extension(client): Extension<Client>) -> Result<Json<Value>, Refusal> {

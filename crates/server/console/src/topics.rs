@@ -122,10 +122,15 @@ impl Sizes {
         // A part of the partitions would be a wrong sum.
         let records: Option<i64> = keys.iter().map(records).sum();
         let bytes: Option<u64> = keys.iter().map(|key| Some(self.replicas.get(key)?.bytes)).sum();
+        let tiered = keys
+            .iter()
+            .filter_map(|key| self.replicas.get(key)?.tiered_bytes)
+            .reduce(u64::saturating_add);
         let newest = keys.iter().filter_map(|key| self.newest.get(key)?.as_ref().ok());
         json!({
             "records": records.map(Long),
             "bytes": bytes.map(|bytes| bytes.to_string()),
+            "tieredBytes": tiered.map(|bytes| bytes.to_string()),
             "newest": newest.map(|found| found.timestamp.0).max().and_then(time),
         })
     }

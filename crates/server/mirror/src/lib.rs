@@ -1,8 +1,8 @@
 //! Mirrors topics from another cluster or from its bucket, at the same offsets. These tasks run in every broker and do the I/O for
 //! `klamm-mirroring`, which makes the decisions.
 
-mod bucket;
 mod fetcher;
+mod from_bucket;
 mod leadership;
 mod link;
 mod local_client;

@@ -8,10 +8,12 @@ use klamm_bucket::Buckets;
 use klamm_metadata::mirror::{ABORTED_LISTED_MAX, AbortedSourceTransaction, Phase, Seal};
 use klamm_metadata_records::requests::MirrorPartitionReport;
 use klamm_mirroring::copier::Report;
+use klamm_restore_points::survey::logs::committed_at;
+use klamm_tiering::survey::found;
 use klamm_types::{LeaderEpoch, ProducerId, TopicPartition};
 use tokio::task::JoinSet;
 
-use crate::bucket::Source;
+use crate::from_bucket::{BucketError, Source};
 use crate::leadership::{REPORTS_MAX, RETRY_PAUSE, led_partitions, report};
 
 const SEAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -59,14 +61,14 @@ async fn committed(port: &MirrorPort, buckets: &Buckets, key: TopicPartition) ->
         ..key
     };
     let read = async {
-        let source = Source::of(buckets, link)?;
-        source
-            .committed_at(&source.view(link).await?, theirs, position.log_end)
-            .await
+        let source = Source::of(port, buckets, link)?;
+        let view = source.view(link).await?;
+        Ok::<_, BucketError>(found(
+            committed_at(&source.open().await?, &view, theirs, position.log_end).await,
+        )?)
     };
     match tokio::time::timeout(SEAL_TIMEOUT, read).await {
-        Ok(Ok(committed)) => Some(committed),
-        Ok(Err(error)) if error.is_loss() => Some(BTreeSet::new()),
+        Ok(Ok(committed)) => Some(committed.unwrap_or_default()),
         // A failover must work without its source.
         _ => topic.failed_over.then(BTreeSet::new),
     }

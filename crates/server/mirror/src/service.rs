@@ -102,7 +102,7 @@ async fn run_fetchers(port: MirrorPort, buckets: Buckets, progress: Progress) {
             let start = || {
                 let (writer, progress, link) = (writer.clone(), progress.clone(), link.clone());
                 match link.bucket {
-                    Some(_) => fetchers.spawn(fetcher::bucket::run(writer, progress, buckets.clone(), link)),
+                    Some(_) => fetchers.spawn(crate::from_bucket::fetch(writer, progress, buckets.clone(), link)),
                     None => fetchers.spawn(fetcher::run(writer, progress, link)),
                 }
             };

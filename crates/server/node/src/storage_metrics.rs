@@ -34,6 +34,12 @@ klamm_broker::definitions! {
     BACKUP_BYTES = "backup_bytes": Gauge, "bytes", [];
     /// The data that a long attempt at a restore point has yet to upload.
     BACKUP_REMAINING = "backup_remaining_bytes": Gauge, "bytes", [];
+    /// The time since the last complete verification of the backup began, or else since backups were turned on.
+    UNVERIFIED = "backup_unverified_seconds": Gauge, "seconds", [];
+    /// Damaged or missing objects that a verification could not repair, up to 20; `klamm backup status` lists them.
+    DAMAGED = "backup_damaged_objects": Gauge, "objects", [];
+    /// The size of the objects that this cluster still reads from another cluster's folder.
+    INHERITED = "tier_inherited_bytes": Gauge, "bytes", [];
 }
 
 fn gauge(definition: &'static Definition, value: f64) -> Family {
@@ -44,9 +50,22 @@ fn gauge(definition: &'static Definition, value: f64) -> Family {
 pub(super) fn of_cluster(image: &Image) -> Vec<Family> {
     let now = Timestamp::from(SystemTime::now());
     let mut families = vec![gauge(&OFFLINE_REPLICAS, offline_replicas(image) as f64)];
+    if image.generation().is_some() {
+        families.push(gauge(
+            &INHERITED,
+            image.inherited_bytes().fold(0.0, |sum, (_, bytes)| sum + bytes as f64),
+        ));
+    }
     if let Some((config, loss_ms)) = image.backup_config().zip(image.backup_loss_ms(now)) {
         let state = image.backup();
+        let verification = state.verification.as_ref();
+        let since = verification
+            .map(|known| known.verified_at_ms)
+            .filter(|&ms| ms > 0)
+            .unwrap_or(state.enabled_at_ms);
         families.extend([
+            gauge(&UNVERIFIED, now.0.saturating_sub(since).max(0) as f64 / 1000.0),
+            gauge(&DAMAGED, verification.map_or(0, |known| known.damage.len()) as f64),
             gauge(&POSSIBLE_LOSS, loss_ms as f64 / 1000.0),
             gauge(&MAX_LOSS, config.max_loss_ms as f64 / 1000.0),
             gauge(&FAILING, f64::from(!state.problem.is_empty())),

@@ -17,6 +17,9 @@ pub const ANSWER_ENTRIES_MAX: usize = 1000;
 /// A node's answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer {
+    /// Nodes of version 0.1.3 omit it.
+    #[serde(default)]
+    pub cluster_id: Option<String>,
     pub node_id: i32,
     /// The last metadata entry that the node has applied. Of two answers, the one with the larger index is newer.
     pub applied_index: u64,
@@ -171,6 +174,7 @@ impl Node {
     fn answer(&self, image: &Image, newest: Newest) -> Answer {
         let (entries, left_out) = newest.finish();
         Answer {
+            cluster_id: image.cluster_id_text(),
             node_id: self.id.0,
             applied_index: image.applied_index(),
             keeps_history: image.keeps_history(),

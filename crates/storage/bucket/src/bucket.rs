@@ -1,6 +1,7 @@
 //! The handle of one bucket: it checks keys, limits concurrency, repeats requests that fail at once, and counts them.
 
 use std::fmt;
+use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,8 +21,13 @@ use crate::{Cause, Error, Operation, Url, runtime};
 pub const PAGE_OBJECTS: usize = 1000;
 /// The most objects that [`Bucket::list`] returns.
 const LISTED_OBJECTS_MAX: usize = 1_000_000;
-/// The pauses before the second and the third attempt.
-const PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(400)];
+/// The pause after a refusal doubles up to the maximum. Jitter shortens it by up to a half.
+const PAUSE_FIRST: Duration = Duration::from_millis(25);
+const PAUSE_MAX: Duration = Duration::from_secs(3);
+/// Enough for a store that refuses a fifth of all requests, and short enough to report an outage within seconds.
+const ATTEMPTS: u32 = 8;
+/// While requests of the same kind succeed, the store only throttles, and a request keeps trying.
+const ATTEMPTS_WHILE_THROTTLED: u32 = 20;
 /// The deletions that one call runs at once.
 const DELETIONS_AT_ONCE: usize = 16;
 
@@ -65,6 +71,7 @@ struct Lane {
 #[derive(Default)]
 struct Tally {
     counts: Counts,
+    answers: u64,
     failure: Option<Error>,
 }
 
@@ -130,10 +137,17 @@ impl Bucket {
     pub fn list(&self, folder: &str) -> Pending<Vec<Object>> {
         self.start(Operation::List, folder.trim_end_matches('/'), |inner, folder| {
             Box::pin(async move {
-                let mut objects = inner.list(folder, None, LISTED_OBJECTS_MAX + 1).await?;
-                if objects.len() > LISTED_OBJECTS_MAX {
-                    let limit = LISTED_OBJECTS_MAX as u64;
-                    return Err(inner.error(Operation::List, folder, Cause::TooLarge { limit }));
+                // Page by page, so that a refusal repeats only one page.
+                let mut objects: Vec<Object> = Vec::new();
+                let mut has_more = true;
+                while has_more {
+                    let page = inner.list(folder, objects.last().map(|last| last.key.as_str())).await?;
+                    has_more = page.len() == PAGE_OBJECTS;
+                    objects.extend(page);
+                    if objects.len() > LISTED_OBJECTS_MAX {
+                        let limit = LISTED_OBJECTS_MAX as u64;
+                        return Err(inner.error(Operation::List, folder, Cause::TooLarge { limit }));
+                    }
                 }
                 objects.sort_unstable();
                 Ok(objects)
@@ -146,7 +160,7 @@ impl Bucket {
     pub fn list_page(&self, folder: &str, after: Option<&str>) -> Pending<Vec<Object>> {
         let after = after.map(str::to_owned);
         self.start(Operation::List, folder.trim_end_matches('/'), move |inner, folder| {
-            Box::pin(async move { inner.list(folder, after.as_deref(), PAGE_OBJECTS).await })
+            Box::pin(async move { inner.list(folder, after.as_deref()).await })
         })
     }
 
@@ -246,29 +260,45 @@ impl Inner {
         &self.lanes[operation as usize]
     }
 
-    async fn list(&self, folder: &str, after: Option<&str>, count: usize) -> Result<Vec<Object>, Error> {
+    async fn list(&self, folder: &str, after: Option<&str>) -> Result<Vec<Object>, Error> {
         let prefix = with_slash(folder);
-        let attempt = || self.store.list(&prefix, after, count);
+        let attempt = || self.store.list(&prefix, after, PAGE_OBJECTS);
         self.request(Operation::List, folder, &attempt).await
     }
 
     /// A timeout is not repeated: the caller knows better whether the result is still wanted.
     async fn request<T>(&self, operation: Operation, key: &str, attempt: &Attempt<'_, T>) -> Result<T, Error> {
         let lane = self.lane(operation);
-        let _turn = lane.turns.acquire().await;
-        let mut pauses = PAUSES.into_iter();
+        let mut pause = PAUSE_FIRST;
+        let mut attempts = 0;
+        let mut answers = 0;
         loop {
+            let turn = lane.turns.acquire().await;
+            attempts += 1;
             lane.tally.lock().counts.requests += 1;
             let outcome = attempt().await.map_err(|cause| self.error(operation, key, cause));
+            drop(turn);
             let outage = outcome.as_ref().err().filter(|error| error.cause.is_outage()).cloned();
-            lane.tally.lock().counts.errors += u64::from(outage.is_some());
             let is_transient = matches!(&outage, Some(error) if matches!(error.cause, Cause::Unavailable(_)));
-            let Some(pause) = pauses.next().filter(|_| is_transient) else {
-                lane.tally.lock().failure = outage;
-                return outcome;
-            };
+            {
+                let mut tally = lane.tally.lock();
+                tally.counts.errors += u64::from(outage.is_some());
+                tally.answers += u64::from(outage.is_none());
+                let is_throttled = std::mem::replace(&mut answers, tally.answers) < tally.answers;
+                let limit = if is_throttled {
+                    ATTEMPTS_WHILE_THROTTLED
+                } else {
+                    ATTEMPTS
+                };
+                if !is_transient || attempts >= limit {
+                    tally.failure = outage;
+                    return outcome;
+                }
+            }
             drop(outcome);
-            tokio::time::sleep(pause).await;
+            let percent = 50 + (RandomState::new().hash_one(key) % 51) as u32;
+            tokio::time::sleep(pause * percent / 100).await;
+            pause = PAUSE_MAX.min(pause * 2);
         }
     }
 

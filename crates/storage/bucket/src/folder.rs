@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -175,7 +176,8 @@ impl Files {
         let uploads = self.root.join(UPLOADS);
         fs::create_dir_all(&uploads)?;
         let aside = uploads.join(format!("{:016x}", RandomState::new().hash_one(key)));
-        let mut file = File::create_new(&aside)?;
+        // Backups hold password verifiers. The group keeps its access, because brokers may run as different users.
+        let mut file = File::options().write(true).create_new(true).mode(0o660).open(&aside)?;
         let outcome = parts
             .iter()
             .try_for_each(|part| file.write_all(part))

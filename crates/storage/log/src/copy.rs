@@ -200,7 +200,7 @@ impl LogCopy {
         let entries = log.disk.list(&log.dir).map_err(DiskError::at("listing", &log.dir))?;
         for entry in entries.iter().filter(|entry| entry.kind == EntryKind::File) {
             let is_needed = match names::kind(&entry.name) {
-                FileKind::Log(_) | FileKind::Leftover => false,
+                FileKind::Log(_) | FileKind::StagedSnapshot(_) | FileKind::Leftover => false,
                 FileKind::Index(base) => self.segments.get(&base).is_some_and(|copied| !copied.is_complete),
                 FileKind::Snapshot(_) => true,
                 // The file may lag behind the epochs in memory.

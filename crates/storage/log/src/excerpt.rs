@@ -91,6 +91,17 @@ impl Log {
         Ok(self.excerpt_of(None, self.replay(offsets.start), offsets))
     }
 
+    /// Like [`Log::excerpt`], but also reads the deleted records that the segments still have.
+    ///
+    /// # Errors
+    /// No segment holds the first offset.
+    pub fn excerpt_with_deleted(&self, offsets: Range<Offset>) -> Result<Excerpt, ReadError> {
+        if !(self.first_segment_base()..self.log_start).contains(&offsets.start) {
+            self.check_held(offsets.start)?;
+        }
+        Ok(self.excerpt_of(None, self.replay(offsets.start), offsets))
+    }
+
     /// Like [`Log::excerpt`], but begins at the newest producer snapshot at or below the first offset. To bound the
     /// work, it reaches back one segment at most, and then has no snapshot. Waits for the disk.
     ///

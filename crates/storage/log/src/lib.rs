@@ -94,5 +94,5 @@ pub use small_files::{
 pub use snapshots::{ProducerSnapshot, ProducersBelow, Replay};
 pub use suffix::Suffix;
 pub use tail::{BatchBytes, ForClient};
-pub use tiered::{Pressure, Uploaded};
+pub use tiered::{FILE as TIERED_EPOCHS_FILE, Pressure, Uploaded};
 pub use timestamps::{TimestampLookup, TimestampOffset};

@@ -17,7 +17,7 @@ use crate::retention::Retired;
 use crate::segment::Segment;
 use crate::snapshots::ProducersBelow;
 
-pub(crate) const FILE: &str = "tiered-epochs";
+pub const FILE: &str = "tiered-epochs";
 
 /// Whether the disk is running out of space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -78,14 +78,24 @@ impl Recovery {
     /// Lists the partitions, and cleans up directories without a topic id.
     pub fn scan(&self) -> Result<Scan, DirectoryError> {
         let (disk, data) = (self.dir.disk.as_ref(), self.dir.path.as_path());
-        // A copied directory has the id of its original, and a partition is hosted only once.
         let (mut partitions, mut leftovers) = (BTreeMap::new(), Vec::new());
         for found in directory::list(disk, data)? {
             match found {
                 Found::Partition { name, partition: id } => {
-                    partitions
-                        .entry(id)
-                        .or_insert_with(|| NamedPartition { id, name: name.into() });
+                    let named = NamedPartition {
+                        id,
+                        name: name.as_str().into(),
+                    };
+                    // A replica works under any name, so nothing tells a copy from its original.
+                    if let Some(other) = partitions.insert(id, named) {
+                        let text = format!(
+                            "{} and {name} hold the same partition; move the copy out of the data directory",
+                            other.name
+                        );
+                        return Err(directory::failed("choosing a log in", data)(std::io::Error::other(
+                            text,
+                        )));
+                    }
                 }
                 Found::Deleted { name } => leftovers.push(data.join(name)),
                 Found::Unfinished { name } => self.dir.remove_unfinished(&data.join(name)),

@@ -7,7 +7,7 @@
 use klamm_log::{Failure, Log, LogConfig, Pressure, RemoveJob, Uploaded};
 use klamm_replication::{Access, Event, Replica};
 use klamm_types::planted::{Bug, is_planted};
-use klamm_types::{Timestamp, chain};
+use klamm_types::{Offset, Timestamp, chain};
 
 use crate::fault_of;
 
@@ -27,13 +27,15 @@ pub struct Expired {
 }
 
 /// Deletes a few segments from the front of the log, never above the high watermark. Returns `None` if there were none,
-/// or if an error has left the log unchanged. Waits for the disk.
+/// or if an error has left the log unchanged. A backup needs the records from `kept_from` on, unless the disk is low.
+/// Waits for the disk.
 pub fn delete_expired(
     log: &mut Log,
     name: &str,
     replica: &Replica,
     now: Timestamp,
     pressure: Pressure,
+    kept_from: Option<Offset>,
 ) -> Option<Expired> {
     if log.failure() == Some(Failure::Flush) {
         return None;
@@ -42,6 +44,8 @@ pub fn delete_expired(
         true => replica.log_end().into(),
         false => replica.high_watermark(),
     };
+    let kept_from = kept_from.filter(|_| pressure == Pressure::None);
+    let committed = kept_from.map_or(committed, |offset| committed.min(offset.into()));
     // Without this snapshot, a power cut or a truncation could make the replica accept a duplicate or forget an open
     // transaction.
     let producers = |start| {

@@ -18,6 +18,7 @@
 mod broker;
 mod checks;
 mod clients;
+pub mod lives;
 mod metadata;
 mod mirror;
 mod operator;

@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use anyhow::{Context, anyhow, bail};
 use clap::Parser;
-use klamm_sim::{Keep, Options, Outcome, Plan, Switch, run, run_plan, shrink};
+use klamm_sim::{Keep, Options, Outcome, Plan, Switch, lives, run, run_plan, shrink};
 #[cfg(debug_assertions)]
 use klamm_types::planted::{Bug, plant};
 use parking_lot::Mutex;
@@ -34,6 +34,9 @@ struct Arguments {
     /// Seeds to run, as A..B; B is excluded.
     #[arg(long, default_value = "0..1000")]
     seeds: String,
+    /// Simulate the lives of clusters that share a bucket instead: backups, restores, promotions and takeovers.
+    #[arg(long)]
+    lives: bool,
     /// With --seeds: skip the seeds in which no partition moves.
     #[arg(long)]
     only_moves: bool,
@@ -203,6 +206,10 @@ fn main() -> anyhow::Result<ExitCode> {
     let options = arguments.options()?;
     #[cfg(debug_assertions)]
     plant(options.bug);
+    if let Some(seed) = arguments.seed.filter(|_| arguments.lives) {
+        lives::run(seed).story.iter().for_each(|line| say(line));
+        return Ok(run_lives(seed..seed + 1));
+    }
     if let Some(plan) = arguments.one_plan(&options)? {
         return Ok(one(&arguments, plan));
     }
@@ -213,6 +220,9 @@ fn main() -> anyhow::Result<ExitCode> {
     let (from, to): (u64, u64) = (from.parse().context("reading A")?, to.parse().context("reading B")?);
     if from >= to {
         bail!("the range {from}..{to} contains no seeds");
+    }
+    if arguments.lives {
+        return Ok(run_lives(from..to));
     }
     let summary = run_all(from..to, options, &arguments);
     say(&summary.to_string());
@@ -232,6 +242,25 @@ fn main() -> anyhow::Result<ExitCode> {
         arguments.repeated()
     ));
     Ok(verdict(&again))
+}
+
+fn run_lives(seeds: std::ops::Range<u64>) -> ExitCode {
+    let mut counts = lives::Counts::new();
+    let mut code = ExitCode::SUCCESS;
+    for seed in seeds {
+        let outcome = lives::run(seed);
+        for (event, count) in outcome.counts {
+            *counts.entry(event).or_default() += count;
+        }
+        if let Some(broken) = outcome.broken {
+            say(&format!("{broken}; to reproduce: klamm-sim --lives --seed {seed}"));
+            code = ExitCode::FAILURE;
+        }
+    }
+    counts
+        .iter()
+        .for_each(|(event, count)| say(&format!("{count:>9}  {event}")));
+    code
 }
 
 fn one(arguments: &Arguments, plan: Plan) -> ExitCode {

@@ -115,6 +115,13 @@ const LATE_SEEDS: [(Bug, u64); 12] = [
     (Bug::DeliverWithoutLease, 99),
     (Bug::TrustSourceLog, 44),
 ];
+/// Only the lives of several clusters expose these bugs.
+const LIVES: [Bug; 4] = [
+    Bug::KeepInheritedObjects,
+    Bug::TakeOverRunningCluster,
+    Bug::SweepWholeOrigin,
+    Bug::OrderPointsByTime,
+];
 const THREADS: usize = 2;
 
 /// The results for one bug. No more seeds are run once enough of them have caught it.
@@ -131,6 +138,26 @@ impl Caught {
     fn count(&self) -> usize {
         self.by.values().sum()
     }
+}
+
+fn hunt_in_lives(bug: Bug) -> Caught {
+    let mut caught = Caught {
+        bug,
+        by: BTreeMap::new(),
+        seeds: 0,
+        first: None,
+    };
+    let start = LATE_SEEDS.iter().find(|late| late.0 == bug).map_or(0, |late| late.1);
+    klamm_types::planted::plant(Some(bug));
+    while caught.seeds < 4 * SEEDS && caught.count() < catches_needed() {
+        let seed = start + caught.seeds;
+        if let Some(broken) = klamm_sim::lives::run(seed).broken {
+            *caught.by.entry(broken.invariant).or_default() += 1;
+            caught.first.get_or_insert(seed);
+        }
+        caught.seeds += 1;
+    }
+    caught
 }
 
 fn hunt(bug: Bug) -> Caught {
@@ -206,7 +233,10 @@ fn every_planted_bug_is_caught_by_several_seeds() {
         for _ in 0..THREADS {
             scope.spawn(|| {
                 while let Some(&bug) = Bug::ALL.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    if pinned_plan(bug).is_none() {
+                    if LIVES.contains(&bug) {
+                        let caught = hunt_in_lives(bug);
+                        found.lock().push(caught);
+                    } else if pinned_plan(bug).is_none() {
                         let caught = hunt(bug);
                         found.lock().push(caught);
                     }

@@ -178,3 +178,24 @@ fn the_plan_of_a_seed_is_the_same_run() {
         assert_eq!(drawn.lines, given.lines, "seed {seed}");
     }
 }
+
+#[test]
+fn clusters_that_share_a_bucket_keep_their_promises() {
+    let mut events = std::collections::BTreeSet::new();
+    for seed in 0..10 {
+        let outcome = klamm_sim::lives::run(seed);
+        assert_eq!(outcome.broken, None, "klamm-sim --lives --seed {seed}");
+        events.extend(outcome.counts.into_keys());
+    }
+    for event in [
+        "is restored",
+        "is promoted",
+        "becomes independent",
+        "takes over",
+        "recovers its quorum",
+        "repairs",
+    ] {
+        assert!(events.contains(event), "no cluster {event}");
+    }
+    assert_eq!(klamm_sim::lives::run(0).story, klamm_sim::lives::run(0).story);
+}

@@ -1,18 +1,24 @@
-//! `klamm bucket check`: compares the objects in a bucket with each partition's newest manifest. It needs no cluster.
+//! `klamm bucket check`: compares the objects in a bucket with each partition's newest manifest, and with the newest
+//! restore point. It needs no cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use klamm_broker::tier::{BucketObjects, open_origin};
 use klamm_bucket::{Bucket, Buckets, Url};
-use klamm_tiering::{
-    Footer, FormatError, Manifest, ObjectEntry, Page, PartitionPrefix, ProducerState, Root,
-    keys::{self, newest_manifest},
-};
-use klamm_types::{PartitionId, TopicId, TopicPartition, Uuid, counted};
+use klamm_restore_points::restore::lineage::Lineage;
+use klamm_restore_points::survey::clusters::roots;
+use klamm_restore_points::survey::{Depth, check_object};
+use klamm_tiering::keys::{self, newest_manifest};
+use klamm_tiering::survey::{self, found};
+use klamm_tiering::{ObjectEntry, Page, PartitionPrefix, Root};
+use klamm_types::{PartitionId, TopicId, TopicPartition, counted};
 use serde::Serialize;
+use tokio::sync::Semaphore;
 
 use crate::Common;
 use crate::failure::Failure;
@@ -21,7 +27,7 @@ use crate::units::size;
 
 const OBJECTS_AT_ONCE: usize = 4;
 /// A running cluster may expire objects during a check, which is then repeated with the newer manifest.
-const ATTEMPTS: usize = 3;
+pub(super) const ATTEMPTS: usize = 3;
 const PROBLEMS_PER_PARTITION_MAX: usize = 20;
 const MISSING_PARTITIONS_MAX: usize = 1000;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
@@ -43,31 +49,36 @@ pub struct Args {
 
 /// The result for one partition.
 #[derive(Default, Serialize)]
-struct Checked {
-    generation: String,
+pub(super) struct Checked {
+    pub generation: String,
+    /// The number of the restore point, if the result is about the backup and not about the tier.
+    pub point: Option<u64>,
     /// The topic's id if its manifest cannot be read.
-    topic: String,
-    partition: i32,
-    log_start: Option<i64>,
-    tiered_end: Option<i64>,
-    objects: usize,
-    bytes: u64,
-    problems: Vec<String>,
+    pub topic: String,
+    pub partition: i32,
+    pub log_start: Option<i64>,
+    pub tiered_end: Option<i64>,
+    pub objects: usize,
+    pub bytes: u64,
+    pub problems: Vec<String>,
     #[serde(skip)]
-    topic_id: TopicId,
+    pub topic_id: TopicId,
     /// According to the manifest.
     #[serde(skip)]
-    partition_count: i32,
+    pub partition_count: i32,
 }
 
-struct Checker {
+pub(super) struct Checker {
     args: Args,
-    buckets: Buckets,
+    pub store: BucketObjects,
     bucket: Bucket,
+    downloads: Semaphore,
     progress: parking_lot::Mutex<Progress>,
 }
 
 struct Progress {
+    /// A tier and a backup share objects, which are checked only once.
+    intact: BTreeSet<Arc<str>>,
     objects: usize,
     bytes: u64,
     shown_at: Instant,
@@ -76,25 +87,44 @@ struct Progress {
 pub async fn run(common: &Common, args: Args) -> Result<(), Failure> {
     let buckets = Buckets::default();
     let bucket = buckets.open(&args.url, args.bucket_config.as_deref());
+    let bucket = bucket.map_err(|error| Failure::usage(error.to_string()))?;
+    let config = args.bucket_config.clone().unwrap_or_default();
     let checker = Checker {
-        bucket: bucket.map_err(|error| Failure::usage(error.to_string()))?,
-        buckets,
+        store: BucketObjects::new(bucket.clone(), move |address| {
+            open_origin(&buckets, address.bucket.as_deref().unwrap_or_default(), &config)
+        }),
+        bucket,
+        downloads: Semaphore::new(OBJECTS_AT_ONCE),
         args,
         progress: parking_lot::Mutex::new(Progress {
+            intact: BTreeSet::new(),
             objects: 0,
             bytes: 0,
             shown_at: Instant::now(),
         }),
     };
     let mut results = Vec::new();
-    for prefix in checker.partitions().await? {
+    let roots = checker.roots().await?;
+    for prefix in checker.partitions(&roots).await? {
         results.extend(checker.partition(prefix).await?);
     }
-    if let Some(topic) = checker.args.topic.as_ref().filter(|_| results.is_empty()) {
-        return Err(Failure::check(format!("the bucket has no tiered topic {topic}")));
-    }
     results.extend(missing_partitions(&results));
-    results.sort_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
+    for lineage in Lineage::all(&roots) {
+        results.extend(checker.backup(&lineage).await?);
+    }
+    if let Some(topic) = checker.args.topic.as_ref().filter(|_| results.is_empty()) {
+        return Err(Failure::check(format!(
+            "the bucket has no tiered topic {topic}, and no backup of it"
+        )));
+    }
+    for Checked { problems, .. } in results
+        .iter_mut()
+        .filter(|result| result.problems.len() > PROBLEMS_PER_PARTITION_MAX)
+    {
+        let further = problems.split_off(PROBLEMS_PER_PARTITION_MAX).len();
+        problems.push(format!("and {}", counted(further, "further problem")));
+    }
+    results.sort_by_cached_key(|one| (one.point, one.topic.clone(), one.partition));
     output::print(common.output, &results, |results| text(results))?;
     match results.iter().filter(|result| !result.problems.is_empty()).count() {
         0 => Ok(()),
@@ -130,6 +160,35 @@ fn missing_partitions(results: &[Checked]) -> Vec<Checked> {
 }
 
 fn text(results: &[Checked]) -> String {
+    let (tiers, backups) = results.split_at(results.partition_point(|result| result.point.is_none()));
+    let mut points = BTreeMap::<_, Vec<&Checked>>::new();
+    for result in backups {
+        points
+            .entry((&result.generation, result.point.unwrap_or(0)))
+            .or_default()
+            .push(result);
+    }
+    let mut text = tiers_text(tiers).trim_end().to_owned();
+    if points.is_empty() {
+        text += "\nThe bucket has no complete restore point with records.";
+    }
+    for ((generation, number), results) in points {
+        let objects = counted(results.iter().map(|result| result.objects).sum::<usize>(), "object");
+        let bytes = size(results.iter().map(|result| result.bytes).sum());
+        let problems: String = results.iter().map(|result| problem_lines(result)).collect();
+        let state = if problems.is_empty() { "complete" } else { "damaged" };
+        text +=
+            &format!("\nRestore point {number} of generation {generation} is {state}: {objects}, {bytes}.{problems}");
+    }
+    text
+}
+
+fn problem_lines(result: &Checked) -> String {
+    let line = |problem| format!("\n{}-{}: {problem}", result.topic, result.partition);
+    result.problems.iter().map(line).collect()
+}
+
+fn tiers_text(results: &[Checked]) -> String {
     if results.is_empty() {
         return "The bucket has no tiered topics.".to_owned();
     }
@@ -151,31 +210,20 @@ fn text(results: &[Checked]) -> String {
             }
             .to_owned(),
         ]);
-        for problem in &result.problems {
-            problems += &format!("\n{}-{}: {problem}", result.topic, result.partition);
-        }
+        problems += &problem_lines(result);
     }
     format!("{table}{problems}")
 }
 
-/// Separates a fault of one object, which is a finding, from an outage, which ends the check.
-fn finding<T, B: AsRef<[u8]>>(
-    key: &str,
-    read: Result<B, klamm_bucket::Error>,
-    decode: impl FnOnce(&[u8]) -> Result<T, FormatError>,
-) -> anyhow::Result<Result<T, String>> {
-    match read {
-        Ok(bytes) => Ok(decode(bytes.as_ref()).map_err(|error| format!("cannot use {key}: {error}"))),
-        Err(error) if error.cause.is_outage() => Err(error.into()),
-        Err(error) => Ok(Err(error.to_string())),
-    }
-}
-
 impl Checker {
+    pub fn wants(&self, topic: &str) -> bool {
+        self.args.topic.as_ref().is_none_or(|name| name == topic)
+    }
+
     /// Each partition's folder in the newest generation that has one. Deleted topics are left out.
-    async fn partitions(&self) -> anyhow::Result<Vec<PartitionPrefix>> {
+    async fn partitions(&self, roots: &[Root]) -> anyhow::Result<Vec<PartitionPrefix>> {
         let (mut found, mut deleted) = (BTreeMap::new(), BTreeSet::new());
-        for generation in self.generations().await? {
+        for &Root { generation, .. } in roots {
             let folders = self.bucket.list_folders(&generation.to_string()).await?;
             for topic in folders.iter().filter_map(|name| name.parse::<TopicId>().ok()) {
                 match self.bucket.get(&keys::deleted_mark(generation, topic), 1024).await {
@@ -197,25 +245,23 @@ impl Checker {
     }
 
     /// Newest first.
-    async fn generations(&self) -> anyhow::Result<Vec<Uuid>> {
-        let mut roots = Vec::new();
-        for name in self.bucket.list_folders("").await? {
-            let Ok(key) = name.parse().map(keys::root) else {
-                continue;
-            };
-            match self.bucket.get(&key, Root::BYTES_MAX).await {
-                Err(error) if error.is_not_found() && self.bucket.list_page(&name, None).await?.is_empty() => {}
-                bytes => roots.push(Root::decode(&bytes?).with_context(|| format!("reading {key}"))?),
-            }
-        }
+    async fn roots(&self) -> anyhow::Result<Vec<Root>> {
+        let mut roots = roots(&self.store).await?;
         if roots.is_empty() {
             bail!(
                 "no cluster has written to {}; give the brokers' whole bucket_url",
                 self.args.url
             );
         }
-        roots.sort_by_key(|root| std::cmp::Reverse(root.created_at));
-        Ok(roots.iter().map(|root| root.generation).collect())
+        // The clocks only decide between generations that do not descend from each other.
+        let lineages = Lineage::all(&roots);
+        let depth = |root: &Root| {
+            lineages
+                .iter()
+                .find_map(|one| one.generations().iter().rev().position(|&id| id == root.generation))
+        };
+        roots.sort_by_cached_key(|root| std::cmp::Reverse((depth(root), root.created_at)));
+        Ok(roots)
     }
 
     /// `None` for an empty folder, or for another topic than the wanted one.
@@ -253,19 +299,11 @@ impl Checker {
             ..Checked::default()
         };
         let manifest = match manifest {
-            Some(key) => finding(key, self.bucket.get(key, Manifest::BYTES_MAX).await, Manifest::decode)?,
+            Some(key) => found(survey::manifest(&self.store, key).await)?,
             None => Err(format!("{prefix} has objects but no manifest")),
         };
         let manifest = match manifest {
-            Ok(manifest)
-                if self
-                    .args
-                    .topic
-                    .as_ref()
-                    .is_some_and(|name| *name != manifest.topic.name) =>
-            {
-                return Ok(None);
-            }
+            Ok(manifest) if !self.wants(&manifest.topic.name) => return Ok(None),
             Ok(manifest) => manifest,
             // Without its manifest, the partition might belong to the wanted topic.
             Err(problem) => {
@@ -278,25 +316,18 @@ impl Checker {
         let start = manifest.log_start;
         (result.log_start, result.tiered_end) = (Some(start.0), Some(manifest.end.max(start).0));
         for entry in manifest.listing.pages_from(start) {
-            let read = self.bucket.get(&entry.key, entry.size).await;
-            match finding(&entry.key, read, |bytes| Page::decode(bytes, entry))? {
+            match found(survey::load(&self.store, &entry.key, entry.size, |bytes| Page::decode(bytes, entry)).await)? {
                 Ok(page) => self.objects(page.objects_from(start), sizes, &mut result).await?,
                 Err(problem) => result.problems.push(problem),
             }
         }
         self.objects(manifest.listing.objects_from(start), sizes, &mut result)
             .await?;
-        if result.problems.len() > PROBLEMS_PER_PARTITION_MAX {
-            let further = result.problems.split_off(PROBLEMS_PER_PARTITION_MAX).len();
-            result
-                .problems
-                .push(format!("and {}", counted(further, "further problem")));
-        }
         (result.topic, result.partition_count) = (manifest.topic.name, manifest.topic.partition_count);
         Ok(Some(result))
     }
 
-    async fn objects(
+    pub async fn objects(
         &self,
         objects: &[ObjectEntry],
         sizes: &BTreeMap<String, u64>,
@@ -317,22 +348,22 @@ impl Checker {
 
     async fn object(&self, entry: &ObjectEntry, sizes: &BTreeMap<String, u64>) -> anyhow::Result<Result<(), String>> {
         let key = &*entry.address.key;
-        let bucket = match &entry.address.bucket {
-            Some(url) => self.buckets.open(&url.parse()?, self.args.bucket_config.as_deref())?,
-            None => self.bucket.clone(),
-        };
+        if self.progress.lock().intact.contains(key) {
+            return Ok(Ok(()));
+        }
         let outcome = match sizes.get(key).filter(|_| entry.address.bucket.is_none()) {
             Some(&found) if found != entry.size => Err(format!("{key} has {found} bytes instead of {}", entry.size)),
-            _ if self.args.deep => finding(key, bucket.get_range(key, 0..entry.size).await, |bytes| {
-                verify(entry, bytes)
-            })?,
-            Some(_) => Ok(()),
-            // The object is inherited, or was stored while the folder was being listed.
-            None => {
-                let footer = bucket.get_range(key, entry.footer_range()).await;
-                finding(key, footer, |bytes| Footer::decode(bytes, entry).map(drop))?
+            _ if self.args.deep => {
+                let _turn = self.downloads.acquire().await;
+                found(check_object(&self.store, entry, Depth::Checksums).await)?
             }
+            Some(_) => Ok(()),
+            // The object is inherited, belongs to a backup, or was stored while the folder was being listed.
+            None => found(check_object(&self.store, entry, Depth::Footer).await)?,
         };
+        if outcome.is_ok() {
+            self.progress.lock().intact.insert(Arc::clone(&entry.address.key));
+        }
         self.count(entry);
         Ok(outcome)
     }
@@ -347,15 +378,4 @@ impl Checker {
             output::note(format_args!("checked {objects} ({bytes})"));
         }
     }
-}
-
-/// `bytes` has the entry's size.
-fn verify(entry: &ObjectEntry, bytes: &[u8]) -> Result<(), FormatError> {
-    let part = |range: std::ops::Range<u64>| &bytes[range.start as usize..range.end as usize];
-    ProducerState::decode(part(entry.producers_range()))?;
-    let footer = Footer::decode(part(entry.footer_range()), entry)?;
-    footer
-        .blocks
-        .iter()
-        .try_for_each(|block| block.verify(part(block.range())))
 }

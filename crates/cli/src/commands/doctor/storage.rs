@@ -39,6 +39,17 @@ pub(super) async fn check_bucket(admin: &Admin, broker: NodeId) -> Option<Findin
     }
 }
 
+/// Brokers of version 0.1.3 cannot look for unowned objects.
+pub(super) async fn check_owners(admin: &Admin) -> Vec<Finding> {
+    let advice = "bring back the records that you need; delete the folder only once no topic reads it and `klamm backup \
+                  status` shows no inherited objects";
+    let lines = admin.find_unowned_objects().await.unwrap_or_default();
+    lines
+        .into_iter()
+        .map(|line| Finding::wrong(Level::Warning, "unowned objects", line, advice))
+        .collect()
+}
+
 /// Offline directories have no sizes. They are among the cluster's problems.
 pub(super) async fn check_disks(admin: &Admin, broker: NodeId) -> Vec<Finding> {
     let subject = format!("disk of broker {broker}");

@@ -1,4 +1,4 @@
-//! `klamm bucket attach` and `take-over`, and the flags that `klamm cluster restore` shares with them.
+//! `klamm bucket attach`, `relocate` and `take-over`, and the flags that restores share with them.
 
 use std::time::Duration;
 
@@ -30,6 +30,17 @@ pub struct Place {
 }
 
 #[derive(clap::Args)]
+pub struct PointChoice {
+    /// Use the restore point with this time, or else the last one before it: an ISO 8601 date (UTC by default) or
+    /// @MILLISECONDS [default: the newest point].
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    as_of: Option<i64>,
+    /// Use the restore point with this number, which `klamm backup list` shows as its round.
+    #[arg(long, value_name = "NUMBER", conflicts_with = "as_of", value_parser = clap::value_parser!(u64).range(1..))]
+    point: Option<u64>,
+}
+
+#[derive(clap::Args)]
 pub struct Source {
     #[command(flatten)]
     place: Place,
@@ -37,10 +48,8 @@ pub struct Source {
     /// [default: the brokers' own settings].
     #[arg(long, value_name = "FILE")]
     from_config: Option<String>,
-    /// Use the last restore point up to this time: an ISO 8601 date (UTC by default) or @MILLISECONDS [default: the
-    /// newest point].
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
-    as_of: Option<i64>,
+    #[command(flatten)]
+    point: PointChoice,
     /// A regular expression that must match the whole topic name [default: all topics].
     #[arg(long, value_name = "REGEX", value_parser = parse_pattern)]
     topics: Option<TopicPattern>,
@@ -63,19 +72,40 @@ pub struct Attach {
 }
 
 #[derive(clap::Args)]
+pub struct Relocate {
+    /// The URL to which the other cluster's bucket has been moved or copied. The brokers read it.
+    #[arg(long, value_name = "URL")]
+    to: String,
+    /// A file with the bucket_* settings for that URL, at this absolute path on every broker [default: the brokers' own
+    /// settings].
+    #[arg(long, value_name = "FILE")]
+    to_config: Option<String>,
+}
+
+#[derive(clap::Args)]
 pub struct TakeOver {
     #[command(flatten)]
     place: Place,
+    /// Go on although the bucket does not show whether the other cluster is gone.
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     preview: Preview,
     #[command(flatten)]
     confirmation: Confirmation,
 }
 
+impl PointChoice {
+    pub(super) fn apply(&self, options: &mut BucketOptions) {
+        options.as_of_ms = self.as_of;
+        options.point = self.point;
+    }
+}
+
 impl Source {
     pub(super) fn mirror(&self, name: &str, mut options: BucketOptions) -> NewMirror {
         options.generation.clone_from(&self.place.generation);
-        options.as_of_ms = self.as_of;
+        self.point.apply(&mut options);
         let mut mirror = NewMirror::new(name, &self.place.from);
         mirror.config_path.clone_from(&self.from_config);
         mirror.topic_pattern = self.topics.as_ref().map(|pattern| pattern.as_str().to_owned());
@@ -115,23 +145,44 @@ impl Attach {
     }
 }
 
+impl Relocate {
+    pub async fn run(&self, common: &Common) -> Result<(), Failure> {
+        connect(common)
+            .await?
+            .admin()
+            .relocate_bucket(&self.to, self.to_config.as_deref())
+            .await?;
+        output::note(format_args!(
+            "this cluster now looks in {} for the objects of the clusters there",
+            self.to
+        ));
+        Ok(())
+    }
+}
+
 impl TakeOver {
     pub async fn run(&self, common: &Common) -> Result<(), Failure> {
         let (client, Place { from, generation }) = (connect(common).await?, &self.place);
-        let source = client
-            .admin()
-            .check_bucket_takeover(from, generation.as_deref())
-            .await?;
+        let admin = client.admin();
+        let source = if self.force {
+            admin.check_forced_bucket_takeover(from, generation.as_deref()).await?
+        } else {
+            admin.check_bucket_takeover(from, generation.as_deref()).await?
+        };
         let cluster = &source.cluster_id;
         if self.preview.is_dry_run() {
             let action = format!("let retention delete the objects that were inherited from cluster {cluster}");
             return print_dry_run(common, &[action]);
         }
         self.confirmation.ask(format_args!(
-            "retention will delete objects of cluster {cluster}, which that cluster, its restore points and other \
-             clusters that were restored from it still need"
+            "the objects inherited from cluster {cluster} will be deleted when their records expire or are deleted here, \
+             although that cluster's restore points and other clusters that were restored from it may need them"
         ))?;
-        let source = client.admin().take_over_bucket(from, Some(&source.generation)).await?;
+        let source = if self.force {
+            admin.force_bucket_takeover(from, Some(&source.generation)).await?
+        } else {
+            admin.take_over_bucket(from, Some(&source.generation)).await?
+        };
         output::print(common.output, &json::bucket(&source), |_| {
             format!("this cluster now owns the objects that it has inherited from cluster {cluster}")
         })

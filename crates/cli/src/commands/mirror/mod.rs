@@ -5,6 +5,7 @@ mod json;
 mod losses;
 mod promote;
 mod restore;
+mod restore_topic;
 mod status;
 mod text;
 mod verify;
@@ -15,8 +16,9 @@ use klamm_client::admin::{Admin, AdminError, Mirror, MirrorState, NewMirror, Not
 use klamm_client::{ErrorCode, RequestError};
 use klamm_metadata::mirror::TopicPattern;
 
-pub use self::bucket::{Attach, TakeOver};
+pub use self::bucket::{Attach, Relocate, TakeOver};
 pub use self::restore::Restore;
+pub use self::restore_topic::RestoreTopic;
 use super::connect;
 use crate::Common;
 use crate::confirm::{Confirmation, Preview, note_dry_run, print_dry_run};

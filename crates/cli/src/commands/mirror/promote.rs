@@ -11,6 +11,7 @@ use klamm_types::counted;
 use super::status::{self, PROGRESS_INTERVAL};
 use super::{Selection, print, text};
 use crate::Common;
+use crate::commands::backup::warn_of_dependence;
 use crate::confirm::{Confirmation, Preview, note_dry_run};
 use crate::failure::Failure;
 use crate::output;
@@ -164,7 +165,11 @@ async fn follow(common: &Common, admin: &Admin, selection: &Selection, started: 
     };
     let name = &selection.name;
     let hint = format!("the promotion continues (see `klamm mirror status {name}`), but this command stopped watching");
-    Ok(ended.map_err(|failure| failure.error.context(hint))?)
+    let mirror = ended.map_err(|failure| failure.error.context(hint))?;
+    if mirror.bucket.is_some() {
+        warn_of_dependence(admin).await;
+    }
+    Ok(mirror)
 }
 
 async fn poll(common: &Common, admin: &Admin, selection: &Selection, mut mirror: Mirror) -> Result<Mirror, Failure> {

@@ -1,7 +1,7 @@
 //! `klamm cluster restore`: shows what a restore loses, begins it, and follows it. The brokers do the work, so the
 //! command can be interrupted and repeated.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
@@ -17,6 +17,7 @@ use super::status::PROGRESS_INTERVAL;
 use super::{is_unsupported, print, text};
 use crate::Common;
 use crate::command_config::CommandConfig;
+use crate::commands::backup::warn_of_dependence;
 use crate::commands::connect;
 use crate::confirm::{Confirmation, Preview, note_dry_run};
 use crate::failure::Failure;
@@ -32,10 +33,8 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 pub struct Restore {
     #[command(flatten)]
     source: Source,
-    /// Finish despite omissions of these kinds. The dry run lists each omission with its kind. `offline` also allows a
-    /// partial restore point.
-    #[arg(long, value_name = "KIND,…", value_delimiter = ',', value_parser = PossibleValuesParser::new(OMISSION_KINDS))]
-    accept_omissions: Vec<String>,
+    #[command(flatten)]
+    consent: Consent,
     /// Brokers of the old cluster, if that cluster is still running. The command asks them how many records the restore
     /// would lose.
     #[arg(long, value_name = "HOST:PORT,…")]
@@ -49,20 +48,25 @@ pub struct Restore {
     confirmation: Confirmation,
 }
 
+/// The omissions that an operator accepts.
+#[derive(clap::Args)]
+pub struct Consent {
+    /// Finish despite omissions of these kinds. The dry run lists each omission with its kind. `offline` also allows a
+    /// partial restore point.
+    #[arg(long, value_name = "KIND,…", value_delimiter = ',', value_parser = PossibleValuesParser::new(OMISSION_KINDS))]
+    accept_omissions: Vec<String>,
+}
+
 impl Restore {
     pub async fn run(&self, common: &Common) -> Result<(), Failure> {
-        self.restore(common).await.map_err(in_terms_of_restore)
+        self.restore(common)
+            .await
+            .map_err(|failure| with_level_hint(in_terms_of_restore(failure, "restoring the cluster")))
     }
 
     async fn restore(&self, common: &Common) -> Result<(), Failure> {
         let (client, patient) = (connect(common).await?, patient(common).await?);
-        let mut options = BucketOptions::default();
-        options.restores = true;
-        options.accepted_omissions = BTreeSet::from_iter(&self.accept_omissions)
-            .into_iter()
-            .cloned()
-            .collect();
-        let mut mirror = self.source.mirror(NAME, options);
+        let mut mirror = self.source.mirror(NAME, self.consent.options());
         let earlier = match client.admin().describe_mirror(NAME).await {
             Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) => None,
             described => Some(described?).filter(|mirror| mirror.restores),
@@ -72,10 +76,11 @@ impl Restore {
             if self.preview.is_dry_run() {
                 output::print(common.output, &losses.json(), |_| losses.text())?;
                 note_dry_run();
-                return self.check_complete(&losses.preview.not_copied, "");
+                return self.consent.check_complete(&losses.preview.not_copied, "");
             }
             output::note(losses.text());
-            self.check_complete(&losses.preview.not_copied, "; nothing was changed")?;
+            self.consent
+                .check_complete(&losses.preview.not_copied, "; nothing was changed")?;
             self.confirmation
                 .ask("a restore adds the old cluster's topics, settings, users and ACLs to this cluster")?;
             if let Some((options, chosen)) = mirror.bucket.as_mut().zip(losses.preview.bucket) {
@@ -92,12 +97,10 @@ impl Restore {
             )));
         }
         patient.admin().create_mirror(&mirror).await?;
-        let (mut stop, admin) = (stop_signals()?, client.admin());
-        let finished = tokio::select! {
-            ended = self.follow(common, &admin) => ended?,
-            () = stop.recv() => return Err(anyhow!("interrupted; the restore continues, and the same command follows it again").into()),
-        };
-        print(common, &finished, outcome)
+        let finished = self.consent.follow(common, &client.admin(), NAME).await?;
+        print(common, &finished, outcome)?;
+        warn_of_dependence(&client.admin()).await;
+        Ok(())
     }
 
     async fn survey(&self, common: &Common, admin: &Admin, mirror: &NewMirror) -> Result<Losses, Failure> {
@@ -111,8 +114,20 @@ impl Restore {
         }
         Ok(losses)
     }
+}
 
-    fn check_complete(&self, items: &[NotCopied], consequence: &str) -> Result<(), Failure> {
+impl Consent {
+    pub(super) fn options(&self) -> BucketOptions {
+        let mut options = BucketOptions::default();
+        options.restores = true;
+        options.accepted_omissions = BTreeSet::from_iter(&self.accept_omissions)
+            .into_iter()
+            .cloned()
+            .collect();
+        options
+    }
+
+    pub(super) fn check_complete(&self, items: &[NotCopied], consequence: &str) -> Result<(), Failure> {
         let is_open = |item: &&NotCopied| item.blocks_promotion && !self.accept_omissions.contains(&item.kind);
         let open = Vec::from_iter(items.iter().filter(is_open).map(|item| &item.kind));
         if open.is_empty() {
@@ -128,12 +143,22 @@ impl Restore {
     }
 
     /// Returns the status of the finished restore.
-    async fn follow(&self, common: &Common, admin: &Admin) -> Result<Mirror, Failure> {
+    pub(super) async fn follow(&self, common: &Common, admin: &Admin, name: &str) -> Result<Mirror, Failure> {
+        let mut stop = stop_signals()?;
+        tokio::select! {
+            ended = self.poll(common, admin, name) => ended,
+            () = stop.recv() => Err(anyhow!("interrupted; the restore continues, and the same command follows it again").into()),
+        }
+    }
+
+    async fn poll(&self, common: &Common, admin: &Admin, name: &str) -> Result<Mirror, Failure> {
         let (begin, mut reported, mut lag_max) = (Instant::now(), Instant::now(), None);
-        let (mut moved_at, mut copied) = (Instant::now(), 0);
+        let mut copied = 0;
+        // Since when each problem has lasted while nothing was copied. A slow restore has problems that pass.
+        let mut lasting = BTreeMap::<String, Instant>::new();
         loop {
             tokio::time::sleep((begin.elapsed() / 20).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
-            let mirror = match admin.mirror_status(NAME).await {
+            let mirror = match admin.mirror_status(name).await {
                 // Another broker may not have seen the start yet.
                 Err(error) if error.code() == Some(ErrorCode::ResourceNotFound) && begin.elapsed() < common.timeout => {
                     continue;
@@ -144,7 +169,7 @@ impl Restore {
                 return Ok(mirror);
             }
             if mirror.paused {
-                let text = format!("the restore is paused; `klamm mirror resume {NAME}` continues it");
+                let text = format!("the restore is paused; `klamm mirror resume {name}` continues it");
                 return Err(Failure::refused(text));
             }
             let stays = "; the topics stay read-only until the causes are removed";
@@ -156,17 +181,18 @@ impl Restore {
             let ends = partitions.fold(0_i64, |sum, one| {
                 sum.saturating_add(one.end_offset.map_or(0, |end| end.0))
             });
-            match text::problems(&mirror).into_iter().next().filter(|_| ends <= copied) {
-                None => (moved_at, copied) = (Instant::now(), ends),
-                Some(problem) if moved_at.elapsed() >= common.timeout * 2 => {
-                    return Err(anyhow!(
-                        "the restore is stuck ({problem}); the brokers keep trying, and the same command follows them \
-                         again. If an object is lost, --accept-omissions=records gives up its partition's records up to \
-                         its end"
-                    )
-                    .into());
+            let problems = if ends > copied {
+                Vec::new()
+            } else {
+                text::problems(&mirror)
+            };
+            copied = copied.max(ends);
+            lasting.retain(|problem, _| problems.contains(problem));
+            for problem in problems {
+                if lasting.entry(problem.clone()).or_insert_with(Instant::now).elapsed() >= common.timeout * 2 {
+                    let text = "the brokers keep trying, and the same command follows them again";
+                    return Err(anyhow!("the restore is stuck ({problem}); {text}").into());
                 }
-                Some(_) => {}
             }
             if reported.elapsed() >= PROGRESS_INTERVAL {
                 output::note(text::progress(&mirror, &mut lag_max));
@@ -177,12 +203,16 @@ impl Restore {
 }
 
 /// The client library describes its calls as requests about a mirror.
-fn in_terms_of_restore(mut failure: Failure) -> Failure {
+pub(super) fn in_terms_of_restore(mut failure: Failure, action: &str) -> Failure {
     if let Some(AdminError::Refused { what, .. }) = failure.error.downcast_mut::<AdminError>()
         && what.contains("mirror")
     {
-        "restoring the cluster".clone_into(what);
+        action.clone_into(what);
     }
+    failure
+}
+
+fn with_level_hint(failure: Failure) -> Failure {
     if failure.error.downcast_ref().is_some_and(is_unsupported) {
         let hint = "--bootstrap must name the new cluster, which needs metadata level 9 (see `klamm cluster upgrade`)";
         return failure.error.context(hint).into();
@@ -190,12 +220,8 @@ fn in_terms_of_restore(mut failure: Failure) -> Failure {
     failure
 }
 
-fn outcome(mirror: &Mirror) -> String {
+pub(super) fn outcome(mirror: &Mirror) -> String {
     let partitions = mirror.topics.iter().flat_map(|topic| &topic.partitions);
-    let inherits = format!(
-        "If topics are tiered and the old cluster is gone for good, run `klamm bucket take-over --from {}`.",
-        mirror.bootstrap_servers
-    );
     text::paragraphs([
         format!(
             "restored {} with {}: {}",
@@ -204,6 +230,5 @@ fn outcome(mirror: &Mirror) -> String {
             mirror.bucket.as_ref().map(describe).unwrap_or_default()
         ),
         text::omissions(&mirror.not_copied, &mirror.warnings),
-        inherits,
     ])
 }

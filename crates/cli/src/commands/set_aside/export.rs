@@ -55,6 +55,17 @@ pub fn run(common: &Common, args: &Args) -> Result<(), Failure> {
         Some(_) => output::print(common.output, &tally, |_| summary)?,
         None => output::note(summary),
     }
+    if entry
+        .segments
+        .first()
+        .is_some_and(|first| first.path.with_file_name(klamm_log::TIERED_EPOCHS_FILE).exists())
+    {
+        output::note(format_args!(
+            "warning: {} was tiered, so the export lacks the earlier records, which are only in the bucket; `klamm doctor` \
+             says how to bring them back",
+            entry.topic
+        ));
+    }
     if tally.undecided > 0 || tally.damaged_bytes > 0 {
         let error = anyhow!(
             "the export lacks {} and {} of undecided transactions (see --include-undecided)",

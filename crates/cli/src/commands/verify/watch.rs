@@ -230,6 +230,7 @@ mod tests {
             },
         };
         Answer {
+            cluster_id: None,
             node_id: 1,
             applied_index: 9,
             keeps_history: true,

@@ -1,9 +1,10 @@
-//! Reports offline data directories, and backups that fail or are late. Both need the permission to describe the cluster.
+//! Reports offline data directories, failing or damaged backups, and inherited objects. These checks need
+//! the permission to describe the cluster.
 
 use std::collections::BTreeSet;
 
 use futures_util::future::{join, join_all};
-use klamm_types::NodeId;
+use klamm_types::{NodeId, counted};
 
 use super::{Problem, ProblemArea, Severity, Survey};
 use crate::admin::{BackupStatus, Disk};
@@ -16,7 +17,10 @@ impl Survey<'_> {
             requests.push(async move { (id, self.ask(self.admin.describe_disks_of(id, no_partitions)).await) });
         }
         let (disks, backups) = join(join_all(requests), self.ask(self.admin.backup_status())).await;
-        let mut problems = Vec::from_iter(backups.ok().as_ref().and_then(of_backups));
+        let findings = backups
+            .iter()
+            .flat_map(|status| [of_backups(status), of_damage(status), of_inherited(status)]);
+        let mut problems = Vec::from_iter(findings.flatten());
         for (broker, disks) in disks {
             problems.extend(disks.iter().flatten().filter_map(|disk| of_disk(broker, disk)));
         }
@@ -35,6 +39,35 @@ fn of_disk(broker: NodeId, disk: &Disk) -> Option<Problem> {
             "repair or mount the disk and restart the broker, or rebuild its replicas on other disks with `klamm \
              cluster drain {broker} {path} --execute` and then remove the path from its settings"
         ),
+    })
+}
+
+fn of_damage(status: &BackupStatus) -> Option<Problem> {
+    Some(Problem {
+        area: ProblemArea::Backup,
+        name: None,
+        severity: Severity::Critical,
+        text: format!("the bucket has lost records: {}", status.damage.first().filter(|_| status.max_loss.is_some())?),
+        advice: "put the objects that `klamm backup status` lists back, or delete their records; then run `klamm backup verify`".to_owned(),
+    })
+}
+
+/// An attached bucket is meant to depend on its source.
+fn of_inherited(status: &BackupStatus) -> Option<Problem> {
+    let writable = Vec::from_iter(status.inherited.iter().filter(|topic| !topic.is_attached));
+    let example = &writable.first()?.topic;
+    Some(Problem {
+        area: ProblemArea::Backup,
+        name: None,
+        severity: Severity::Warning,
+        text: format!(
+            "another cluster's objects still hold records of {}, such as {example}",
+            counted(writable.len(), "topic")
+        ),
+        advice:
+            "keep that cluster's topics and folder until `klamm backup status` shows that the objects are copied; if \
+                 the copy stalls, the leaders' logs give the cause"
+                .to_owned(),
     })
 }
 

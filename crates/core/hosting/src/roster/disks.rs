@@ -33,7 +33,7 @@ pub struct Switched {
 
 #[derive(Debug, Default)]
 pub(super) struct Disks {
-    /// `None` on a broker with one directory, which ignores the directories in the metadata.
+    /// `None` on a broker with one directory, which ignores the online directories in the metadata.
     working: Option<Vec<DirectoryId>>,
     names: BTreeMap<DirectoryId, Directories>,
     pub found: BTreeMap<TopicPartition, Vec<FoundLog>>,
@@ -155,6 +155,9 @@ impl Roster {
                 return;
             }
             self.disks.lost.remove(&id);
+        } else if pass.image.is_replica_offline(state, self.node) {
+            // The replica waits for a disk that is left out of the settings. An empty log would pass for a copy.
+            return;
         }
         let mut logs = self.disks.found.remove(&id).unwrap_or_default();
         let assigned = logs.iter().position(|log| log.directory == entry.directory);

@@ -5,7 +5,7 @@ use super::group_table::{BACKOFFS, DELIVERY_COUNTS, LOCK_DURATIONS, RECORD_LOCKS
 use super::replication::{PRODUCER_EXPIRATION, SHARE_FACTOR, SHARE_MIN_ISR, TRANSACTIONS_MIN_ISR};
 use super::streams::{STANDBYS, STANDBYS_MAX};
 use super::table::{Bounds, ClusterSetting, INT, Kind, POSITIVE};
-use super::tiers::{BACKUP_MAX_LOSS, BACKUP_RETENTION};
+use super::tiers::{BACKUP_MAX_LOSS, BACKUP_RETENTION, BACKUP_VERIFY_RATE};
 
 /// The topic in which the schema registry stores its schemas.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
@@ -232,6 +232,14 @@ pub const CLUSTER_SETTINGS: &[ClusterSetting] = &[
         "86400000",
         Bounds::Range(0, i64::MAX),
         "How long restore points are kept, and so how far back a restore can go. The newest one is always kept.",
+    ),
+    cluster(
+        BACKUP_VERIFY_RATE,
+        Kind::Long,
+        "10485760",
+        Bounds::Range(0, i64::MAX),
+        "The rate at which the cluster reads its backup back to find damage. With 0, only `klamm backup verify` does \
+         so, without a limit.",
     ),
     cluster(
         DELETED_PARTITIONS_MAX,

@@ -10,6 +10,7 @@ pub const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 pub const BACKUP_ENABLE: &str = "klamm.backup.enable";
 pub const BACKUP_MAX_LOSS: &str = "klamm.backup.max.loss.ms";
 pub const BACKUP_RETENTION: &str = "klamm.backup.retention.ms";
+pub(super) const BACKUP_VERIFY_RATE: &str = "klamm.backup.verify.bytes.per.second";
 
 /// A local retention with this value is the same as the total retention.
 const SAME_AS_TOTAL: i64 = -2;
@@ -161,6 +162,12 @@ impl Image {
             max_loss_ms,
             retention_ms: self.backup_retention_ms(),
         })
+    }
+
+    /// 0 if backups are verified only on request.
+    pub fn backup_verify_rate(&self) -> u64 {
+        let rate: i64 = cluster(self, BACKUP_VERIFY_RATE);
+        rate.unsigned_abs()
     }
 
     /// Applies also while backups are off.

@@ -1,27 +1,50 @@
 //! The state of backups. One broker takes restore points in numbered rounds, and only the latest round may commit one.
 
 use klamm_metadata_records::metadata::metadata_record::Record;
-use klamm_metadata_records::metadata::{BackupState, NoOp};
+use klamm_metadata_records::metadata::{BackupState, BackupVerification, NoOp};
 use klamm_metadata_records::requests::update_backup_request::Update;
 use klamm_metadata_records::requests::{UpdateBackupReply, UpdateBackupRequest};
 use klamm_types::ErrorCode;
 
 use super::overlay::{Overlay, Refusal, error_fields, truncated};
-use super::tiers::KEY_BYTES_MAX;
+use super::tiers::{KEY_BYTES_MAX, begin_on_empty_bucket};
 use crate::config::BACKUP_MAX_LOSS;
+use crate::feature::VERIFIED_BACKUPS_LEVEL;
 
 const PROBLEM_BYTES_MAX: usize = 1000;
+/// A verification names only so many damaged objects.
+pub const DAMAGE_LINES_MAX: usize = 20;
 
 pub(super) fn update_backup(overlay: &mut Overlay, request: &UpdateBackupRequest) -> UpdateBackupReply {
     let (error_code, error_message) = error_fields(&update(overlay, request));
     UpdateBackupReply {
         error_code,
         error_message,
-        requests: overlay.image().backup().requests,
+        requests: match request.update {
+            Some(Update::RequestVerification(_)) => overlay.image().backup().verification_requests,
+            _ => overlay.image().backup().requests,
+        },
     }
 }
 
 fn update(overlay: &mut Overlay, request: &UpdateBackupRequest) -> Result<(), Refusal> {
+    if let Some(
+        Update::OldestRound(_) | Update::Verification(_) | Update::RequestVerification(_) | Update::ResetGeneration(_),
+    ) = request.update
+        && let Some(text) = overlay
+            .image()
+            .lacks_level(VERIFIED_BACKUPS_LEVEL, "verifications and resets")
+    {
+        return Err(Refusal::new(ErrorCode::UnsupportedVersion, text));
+    }
+    if let Some(Update::ResetGeneration(lost)) = &request.update {
+        // A repeated request must not give up the new generation too.
+        if overlay.image().generation().is_some_and(|own| own.id.0[..] == lost[..]) {
+            begin_on_empty_bucket(overlay);
+            forget_after_recovery(overlay);
+        }
+        return Ok(());
+    }
     if overlay.image().backup_config().is_none() {
         let text = format!("Backups are off. Set the cluster setting {BACKUP_MAX_LOSS} to turn them on.");
         return Err(Refusal::new(ErrorCode::PolicyViolation, text));
@@ -56,10 +79,28 @@ fn update(overlay: &mut Overlay, request: &UpdateBackupRequest) -> Result<(), Re
             (state.bytes_uploaded, state.bytes_left) = (progress.bytes_uploaded, progress.bytes_left);
         }
         Some(Update::RequestPoint(_)) => state.requests = state.requests.saturating_add(1),
-        None => return Err(Refusal::new(ErrorCode::InvalidRequest, "the update is unknown")),
+        Some(Update::OldestRound(round)) => state.oldest_round = state.oldest_round.max(state.round.min(*round)),
+        Some(Update::Verification(verification)) => state.verification = Some(bounded(verification.clone())),
+        Some(Update::RequestVerification(_)) => {
+            state.verification_requests = state.verification_requests.saturating_add(1);
+        }
+        Some(Update::ResetGeneration(_)) | None => {
+            return Err(Refusal::new(ErrorCode::InvalidRequest, "the update is unknown"));
+        }
     }
     store(overlay, state);
     Ok(())
+}
+
+fn bounded(mut verification: BackupVerification) -> BackupVerification {
+    let of_pass = verification.pass.as_mut().map(|pass| &mut pass.damage);
+    for lines in of_pass.into_iter().chain([&mut verification.damage]) {
+        lines.truncate(DAMAGE_LINES_MAX);
+        lines
+            .iter_mut()
+            .for_each(|line| *line = truncated(line, PROBLEM_BYTES_MAX));
+    }
+    verification
 }
 
 /// Records when backups were turned on, so that the possible loss grows even if no broker ever begins a round.
@@ -86,6 +127,7 @@ pub(super) fn forget_after_recovery(overlay: &mut Overlay) {
             round: old.round.saturating_add(1),
             broker: -1,
             requests: old.requests,
+            verification_requests: old.verification_requests,
             ..BackupState::default()
         };
         store(overlay, state);

@@ -37,7 +37,7 @@ mod topics;
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
 
-pub use backups::note_backups;
+pub use backups::{DAMAGE_LINES_MAX, note_backups};
 pub use brokers::{Fence, fence, unfence};
 pub use cluster::{Elected, Ended, announce, bootstrap, record_first_level};
 pub use deleted::{purge_expired, purge_surplus};

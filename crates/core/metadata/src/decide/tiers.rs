@@ -56,14 +56,25 @@ pub(super) fn begin_after_recovery(overlay: &mut Overlay) {
     }
 }
 
+/// Gives up the objects in a lost bucket. Every tier begins again with the records on the disks.
+pub(super) fn begin_on_empty_bucket(overlay: &mut Overlay) {
+    let image = overlay.image();
+    let tiered = image
+        .tiered_topics()
+        .filter_map(|name| Some((*image.topic_ids().get(name)?, name.to_string())));
+    for (id, name) in tiered.collect::<Vec<_>>() {
+        disable(overlay, id, &name);
+    }
+    begin_generation(overlay, Vec::new(), String::new());
+}
+
 /// A partition without a pointer may have got one that the recovered metadata lack.
 fn require_adoption(overlay: &mut Overlay, topic: TopicId) {
-    let Some(generation) = overlay.image().generation().and_then(Generation::parent) else {
-        return;
-    };
+    // Metadata from before the cluster had a bucket name no earlier generation, but the bucket may have one.
+    let parent = overlay.image().generation().and_then(Generation::parent);
     let stale = TierPointer {
         revision: 1,
-        generation,
+        generation: parent.unwrap_or(Uuid::ZERO),
         ..TierPointer::default()
     };
     for key in partitions_of(overlay.image(), topic) {
@@ -123,6 +134,7 @@ fn request_purge(overlay: &mut Overlay, topic: TopicId, name: &str, below_epochs
         name: name.to_owned(),
         id: overlay.random(),
         since: overlay.now(),
+        last_round: overlay.image().reading_round(),
         below_epochs,
     };
     overlay.write(Record::TierPurge(purge.to_message()));
@@ -288,6 +300,11 @@ fn read_pointer(image: &Image, message: &schema::TierPointer, predecessor: u64) 
     let pointer = TierPointer {
         revision: predecessor.saturating_add(1),
         generation: generation.id,
+        inherited_bytes: if image.has_verified_backups() {
+            message.inherited_bytes
+        } else {
+            0
+        },
         ..TierPointer::from_message(message)
     };
     let has_offsets = pointer.log_start.0 >= 0 && pointer.tiered_end.0 >= 0;

@@ -68,7 +68,8 @@ impl Image {
 
     /// Whether a restore from a bucket has begun, but not finished.
     pub fn is_restoring(&self) -> bool {
-        self.mirror_links().any(|link| link.is_restoring())
+        self.mirror_links()
+            .any(|link| link.is_restoring() && link.restores_cluster())
     }
 
     /// The generations of other clusters whose objects this cluster may have inherited.
@@ -154,7 +155,7 @@ impl Image {
         }
         if *phase != Phase::Promoted && self.mirror_link(link).is_some_and(|link| link.restores()) {
             return Some(format!(
-                "The topic '{name}' is read-only until the restore of this cluster has finished. \
+                "The topic '{name}' is read-only until its restore has finished. \
                  `klamm mirror status {link}` shows the progress."
             ));
         }

@@ -41,6 +41,8 @@ pub struct TierPointer {
     pub max_timestamp: Timestamp,
     /// The key of the manifest. Empty while there is none.
     pub manifest: Arc<str>,
+    /// The size of the objects that still belong to another cluster.
+    pub inherited_bytes: u64,
 }
 
 /// Objects that a broker must delete, because their topic is gone or no longer tiered.
@@ -51,6 +53,8 @@ pub struct TierPurge {
     /// Differs from the id of every other purge, also of the same topic.
     pub id: u64,
     pub since: Timestamp,
+    /// The last round whose restore point may need the objects; 0 if there is none.
+    pub last_round: u64,
     /// For each partition, the leader epoch in which tiering was disabled; only keys of lower epochs may be deleted.
     /// Empty if the topic is gone, so that its whole prefix must be deleted.
     pub below_epochs: Vec<LeaderEpoch>,
@@ -115,6 +119,11 @@ impl Generation {
         self.ancestors.first().copied()
     }
 
+    /// This generation and its ancestors, newest first.
+    pub fn lineage(&self) -> Vec<Uuid> {
+        [&[self.id], &self.ancestors[..]].concat()
+    }
+
     pub(crate) fn to_message(&self) -> schema::Generation {
         schema::Generation {
             id: id_bytes(&self.id.0),
@@ -147,6 +156,7 @@ impl Default for TierPointer {
             bytes: 0,
             max_timestamp: Timestamp(-1),
             manifest: Arc::from(""),
+            inherited_bytes: 0,
         }
     }
 }
@@ -167,6 +177,7 @@ impl TierPointer {
             bytes: self.bytes,
             max_timestamp: self.max_timestamp.0,
             manifest: self.manifest.to_string(),
+            inherited_bytes: self.inherited_bytes,
         }
     }
 
@@ -181,6 +192,7 @@ impl TierPointer {
             bytes: message.bytes,
             max_timestamp: Timestamp(message.max_timestamp),
             manifest: Arc::from(message.manifest.as_str()),
+            inherited_bytes: message.inherited_bytes,
         }
     }
 }
@@ -204,6 +216,7 @@ impl TierPurge {
             name: self.name.clone(),
             id: self.id,
             since_ms: self.since.0,
+            last_round: self.last_round,
             below_epochs: self.below_epochs.iter().map(|epoch| epoch.0).collect(),
             finished: false,
         }
@@ -215,6 +228,7 @@ impl TierPurge {
             name: message.name.clone(),
             id: message.id,
             since: Timestamp(message.since_ms),
+            last_round: message.last_round,
             below_epochs: message.below_epochs.iter().copied().map(LeaderEpoch).collect(),
         })
     }
@@ -224,6 +238,30 @@ impl Image {
     /// `None` until a broker with a bucket has registered.
     pub fn generation(&self) -> Option<&Generation> {
         self.tiers.generation.as_ref()
+    }
+
+    /// The generations whose objects belong to this cluster, newest first.
+    pub fn own_generations(&self) -> Vec<Uuid> {
+        self.generation().map(Generation::lineage).unwrap_or_default()
+    }
+
+    /// The topics that read another cluster's objects, with the size of those objects. Deleted topics count too.
+    pub fn inherited_bytes(&self) -> impl Iterator<Item = (TopicId, u64)> {
+        self.tiers.pointers.iter().filter_map(|(&topic, pointers)| {
+            let sizes = pointers.values().map(|pointer| pointer.inherited_bytes);
+            let bytes = sizes.fold(0, u64::saturating_add);
+            (bytes > 0).then_some((topic, bytes))
+        })
+    }
+
+    /// The last round that may have read the logs by now, because a cut precedes the grant of its round. 0 if rounds
+    /// do not protect objects.
+    pub fn reading_round(&self) -> u64 {
+        if self.has_verified_backups() && self.backup_config().is_some() {
+            self.backup().round.saturating_add(1)
+        } else {
+            0
+        }
     }
 
     /// Why the cluster cannot use a bucket now, and what to do.

@@ -176,15 +176,31 @@ impl Link {
     }
 
     pub fn selection(&self, topic: &str) -> Selection {
+        if let Some(bucket) = self.bucket.as_ref().filter(|bucket| !bucket.topic.is_empty()) {
+            return if topic == bucket.new_name {
+                Selection::Selected
+            } else {
+                Selection::Unmatched
+            };
+        }
         match select(&self.pattern, &self.exclusion, topic) {
             Selection::Vendor(_) if self.restores() => Selection::Selected,
             selection => selection,
         }
     }
 
-    /// Whether the link restores the whole cluster from a bucket, or has done so.
+    /// Whether the link restores the cluster or one topic from a bucket, or has done so.
     pub fn restores(&self) -> bool {
         self.bucket.as_ref().is_some_and(|bucket| bucket.restores)
+    }
+
+    /// The topic's name in the backup, if the link restores only one topic.
+    pub fn restored_topic(&self) -> Option<&str> {
+        Some(self.bucket.as_ref()?.topic.as_str()).filter(|name| !name.is_empty())
+    }
+
+    pub fn restores_cluster(&self) -> bool {
+        self.restores() && self.restored_topic().is_none()
     }
 
     /// Whether the link is a restore that finishes despite omissions of this kind.

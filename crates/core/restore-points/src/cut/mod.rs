@@ -89,6 +89,7 @@ pub struct Cutter {
     steps: VecDeque<Step>,
     starts: BTreeMap<TopicPartition, Offset>,
     held: Vec<Commits>,
+    allows_gaps: bool,
     readings: BTreeMap<TopicPartition, Reading>,
 }
 
@@ -96,7 +97,7 @@ pub struct Cutter {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
     pub layout: Layout,
-    /// For every partition of the layout that has a leader.
+    /// For every partition of the layout that has a leader, unless gaps were allowed.
     pub readings: BTreeMap<TopicPartition, Reading>,
 }
 
@@ -116,8 +117,18 @@ impl Cutter {
             steps,
             starts: BTreeMap::new(),
             held: Vec::new(),
+            allows_gaps: false,
             readings: BTreeMap::new(),
         }
+    }
+
+    pub fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
+    /// Leaves out the partitions whose leaders are not ready, like those without a leader.
+    pub fn allow_gaps(&mut self) {
+        self.allows_gaps = true;
     }
 
     /// `None` once only [`Cutter::confirm`] is left.
@@ -134,6 +145,9 @@ impl Cutter {
             let leadership = self.layout.topics[&key.topic].leaders[key.partition.0 as usize];
             let epoch = leadership.map(|leadership| leadership.epoch);
             let found = answers.get(&key).filter(|found| Some(found.leader_epoch) == epoch);
+            if found.is_none() && self.allows_gaps {
+                continue;
+            }
             let mut reading = *found.ok_or_else(|| Obstacle::NotReady(self.layout.name(key)))?;
             match self.starts.get(&key) {
                 None => {

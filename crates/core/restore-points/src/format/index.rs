@@ -148,7 +148,7 @@ impl Index {
     }
 }
 
-pub(crate) fn is_dense(listing: &Listing) -> bool {
+fn is_dense(listing: &Listing) -> bool {
     let mut pairs = listing.ranges().zip(listing.ranges().skip(1));
     pairs.all(|(one, next)| one.end == next.start)
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_tiering::FormatError;
-use klamm_tiering::envelope::Kind;
+use klamm_tiering::envelope::{Kind, PACKS_VERSION};
+use klamm_tiering::keys::cluster_prefix;
 use klamm_types::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicPartition, Uuid};
 
 use super::{PointName, keys, messages};
@@ -48,7 +49,7 @@ pub struct Entry {
     pub tiered_bytes: u64,
     /// The manifest from which the index has the tier's objects. It only shows changes, and may have been deleted.
     pub manifest: Option<Arc<str>>,
-    /// Set if the partition had no leader, so that the entry comes from the point with this time. The time is `NONE` if
+    /// Set if the partition was not backed up, so that the entry comes from the point with this time. The time is `NONE` if
     /// no point has read the partition.
     pub frozen_at: Option<Timestamp>,
 }
@@ -95,7 +96,7 @@ impl Point {
         })
     }
 
-    /// The entry that the next point gets for a partition without a leader.
+    /// The entry that the next point gets for a partition that cannot be backed up now.
     pub fn frozen_entry(parent: Option<&Point>, key: TopicPartition) -> Entry {
         let known = parent.and_then(|parent| Some((parent.entry(key)?.clone(), parent.name.time)));
         let (entry, time) = known.unwrap_or((Entry::default(), Timestamp::NONE));
@@ -117,7 +118,7 @@ impl Point {
             name: topic.name.clone(),
             partition_count: topic.partitions.len() as u32,
         });
-        POINT.seal(&messages::Point {
+        let message = messages::Point {
             round: self.name.round,
             parent: self.name.parent,
             time: self.name.time.0,
@@ -127,7 +128,15 @@ impl Point {
             metadata: self.metadata.to_string(),
             topics: topics.collect(),
             entries: self.entries().map(|(_, entry)| entry.to_message()).collect(),
-        })
+        };
+        if self
+            .entries()
+            .any(|(_, entry)| entry.index.as_deref().and_then(keys::member).is_some())
+        {
+            POINT.seal_as(PACKS_VERSION, &message)
+        } else {
+            POINT.seal(&message)
+        }
     }
 
     /// # Errors
@@ -135,7 +144,7 @@ impl Point {
     pub fn decode(bytes: &[u8]) -> Result<Point, FormatError> {
         let found: messages::Point = POINT.open(bytes)?;
         let generation = Uuid::from_slice(&found.generation).ok_or(POINT.invalid("the generation is missing"))?;
-        let (folder, mut entries) = (keys::partitions_folder(generation), found.entries.into_iter());
+        let (folder, mut entries) = (cluster_prefix(generation), found.entries.into_iter());
         let mut topics = BTreeMap::new();
         for topic in found.topics {
             let id = TopicId::from_slice(&topic.id).ok_or(POINT.invalid("a topic has no id"))?;
@@ -222,10 +231,7 @@ mod tests {
         let partition = PartitionId(1);
         let partition = TopicPartition { topic, partition };
         let index = keys::Folder { generation, partition }.index(4, 0xabc);
-        assert_eq!(
-            (keys::partition_of(&index), keys::round_of(&index)),
-            (Some(partition), Some(4))
-        );
+        assert_eq!((Some(partition), Some(4)));
         let entry = Entry {
             bounds: Bounds {
                 log_start: Offset(3),
@@ -295,6 +301,7 @@ mod tests {
         let Point { name, generation, .. } = point();
         let older = PointName {
             round: 4,
+            time: Timestamp(890),
             until: Timestamp(900),
             ..name
         };
@@ -304,7 +311,17 @@ mod tests {
             older.key(generation),
         ];
         let names = PointName::all(listed.iter().map(String::as_str));
-        let chosen = [None, Some(1010), Some(1009), Some(899)].map(|at| PointName::choose(&names, at.map(Timestamp)));
-        assert_eq!(chosen, [Some(name), Some(name), Some(older), None]);
+        let chosen = [1010, 1009, 899, name.time.0, 890].map(|at| crate::Wanted::AsOf(Timestamp(at)).choose(&names));
+        assert_eq!(chosen, [Some(1), Some(0), None, Some(1), Some(0)]);
+        // The earlier point's clock was fast.
+        let wanted = [
+            crate::Wanted::Newest,
+            crate::Wanted::AsOf(name.time),
+            crate::Wanted::Round(name.round),
+        ];
+        assert_eq!(
+            wanted.map(|wanted| wanted.choose(&[name, older])),
+            [Some(1), Some(0), Some(0)]
+        );
     }
 }

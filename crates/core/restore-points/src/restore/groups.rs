@@ -2,7 +2,7 @@
 //!
 //! The log itself can't be restored: it names the old topic ids and members, and its partition count may differ.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_coordinator::batches::kind_of;
 use klamm_coordinator::offsets::Offsets;
@@ -20,6 +20,8 @@ pub struct Replay {
     offsets: Offsets,
     /// The start offset, and the number of finished records above it.
     shares: BTreeMap<(String, TopicPartition), (Offset, i64)>,
+    /// Also has the partitions whose start is left to `share.auto.offset.reset`.
+    stored_shares: BTreeSet<(String, TopicPartition)>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -72,6 +74,10 @@ impl Replay {
                     }),
                     _,
                 ) => {
+                    match stored {
+                        Some(_) => self.stored_shares.insert((group.clone(), key)),
+                        None => self.stored_shares.remove(&(group.clone(), key)),
+                    };
                     match stored.and_then(|stored| stored.state) {
                         Some(state) => self.shares.insert((group, key), (state.start, state.finished())),
                         None => self.shares.remove(&(group, key)),
@@ -84,11 +90,34 @@ impl Replay {
         }
         Ok(())
     }
+
+    /// A share group reads a partition that was added to one of its topics from the beginning, but stores that only
+    /// when a member joins. The new cluster could not tell that the partition came later.
+    fn add_later_partitions(&mut self, point: &Point) {
+        let known: BTreeSet<_> = self
+            .stored_shares
+            .iter()
+            .map(|(group, key)| (group.clone(), key.topic))
+            .collect();
+        for (group, topic) in known {
+            let entries = point
+                .topics
+                .get(&topic)
+                .into_iter()
+                .flat_map(|listed| &listed.partitions);
+            for (partition, entry) in (0..).map(PartitionId).zip(entries) {
+                let key = (group.clone(), TopicPartition { topic, partition });
+                if !self.stored_shares.contains(&key) {
+                    self.shares.insert(key, (entry.bounds.log_start, 0));
+                }
+            }
+        }
+    }
 }
 
 impl Groups {
     /// Adds a partition's groups. The offsets of open transactions are left out, because a restore aborts those.
-    pub fn add(&mut self, replay: Replay, point: &Point) {
+    pub fn add(&mut self, mut replay: Replay, point: &Point) {
         let by_name = |name: &str| {
             point
                 .topics
@@ -113,6 +142,7 @@ impl Groups {
                 }
             }
         }
+        replay.add_later_partitions(point);
         let mut repeated = BTreeMap::<String, i64>::new();
         for ((group, key), (start, finished)) in replay.shares {
             if let Some(position) = position(point, key, start) {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use klamm_metadata::Image;
 use klamm_metadata::access::{Permission, ResourceType};
-use klamm_metadata::config::{BACKUP_MAX_LOSS, ConfigSource, RECOVERY_HOLD};
+use klamm_metadata::config::{BACKUP_MAX_LOSS, ConfigSource, HIGHEST_SCHEMA_ID, RECOVERY_HOLD};
 use klamm_metadata::feature::RECORD_VERSION;
 use klamm_metadata::image::Resource;
 use klamm_metadata_records::metadata::metadata_record::Record;
@@ -16,6 +16,8 @@ use prost::Message;
 
 /// The old cluster has handed out further ids since the restore point, and those producers may still be running.
 const PRODUCER_ID_GAP: i64 = 1 << 32;
+/// The same for schemas, whose ids clients have cached and have written into records elsewhere.
+const SCHEMA_ID_GAP: i32 = 100_000;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Item {
@@ -43,7 +45,9 @@ impl Items {
             last: Vec::new(),
             omitted: unrestored(source, target),
         };
-        for item in source.to_records().into_iter().filter_map(Item::of) {
+        let stored = source.to_records().into_iter().filter_map(Item::of);
+        let stored = stored.filter(|item| item.kind != Kind::Setting || item.name != HIGHEST_SCHEMA_ID);
+        for item in stored.chain(Item::of(schema_ids(source))) {
             match (present.get(&item.identity()), item.rule()) {
                 (Some(record), _) if *record == item.record => {}
                 (Some(_), _) => items
@@ -127,6 +131,23 @@ impl Item {
             _ => {}
         }
         record.encode_to_vec()
+    }
+}
+
+fn schema_ids(source: &Image) -> MetadataRecord {
+    let highest = source
+        .config(&Resource::ClusterDefaults, HIGHEST_SCHEMA_ID)
+        .and_then(|id| id.parse::<i32>().ok())
+        .unwrap_or(0);
+    let setting = schema::Config {
+        resource_type: schema::ResourceType::Broker.into(),
+        resource_name: String::new(),
+        name: HIGHEST_SCHEMA_ID.to_owned(),
+        value: Some(highest.checked_add(SCHEMA_ID_GAP).unwrap_or(highest).to_string()),
+    };
+    MetadataRecord {
+        version: RECORD_VERSION,
+        record: Some(Record::Config(setting)),
     }
 }
 

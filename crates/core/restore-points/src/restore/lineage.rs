@@ -27,12 +27,32 @@ impl Lineage {
         Lineage(std::iter::successors(Some(newest), parent).take(roots.len()).collect())
     }
 
+    /// Every cluster, and each branch of one.
+    pub fn all(roots: &[Root]) -> Vec<Lineage> {
+        let is_newest = |root: &&Root| roots.iter().all(|other| other.parent != Some(root.generation));
+        roots
+            .iter()
+            .filter(is_newest)
+            .map(|&root| Lineage::ending_at(root, roots))
+            .collect()
+    }
+
     pub fn newest(&self) -> &Root {
         &self.0[0]
     }
 
     pub fn generations(&self) -> Vec<Uuid> {
         self.0.iter().map(|root| root.generation).collect()
+    }
+
+    /// The last generation of each branch of this cluster. Two recoveries from the same metadata make two branches.
+    pub fn tips(&self, roots: &[Root]) -> Vec<Uuid> {
+        let is_related = |other: &Lineage| other.0.iter().any(|root| self.contains(root.generation));
+        Lineage::all(roots)
+            .into_iter()
+            .filter(is_related)
+            .map(|branch| branch.newest().generation)
+            .collect()
     }
 
     pub fn contains(&self, generation: Uuid) -> bool {
@@ -46,13 +66,7 @@ impl Lineage {
 /// # Errors
 /// There is no such cluster, or there are several.
 pub fn choose(roots: &[Root], own: &[Uuid], wanted: Option<Uuid>) -> Result<Lineage, NoChoice> {
-    let is_newest = |root: &&Root| roots.iter().all(|other| other.parent != Some(root.generation));
-    let mut found = Vec::from_iter(
-        roots
-            .iter()
-            .filter(is_newest)
-            .map(|&root| Lineage::ending_at(root, roots)),
-    );
+    let mut found = Lineage::all(roots);
     let is_foreign = |lineage: &Lineage| !own.contains(&lineage.newest().generation);
     match wanted {
         Some(wanted) => found.retain(|lineage| lineage.contains(wanted)),

@@ -111,7 +111,7 @@ impl SourceLog {
         }
     }
 
-    /// Gives up the first `count` objects. A log has no holes, so the log start moves past them.
+    /// Gives up the first `count` objects, and moves the log start past them.
     pub fn skip(&mut self, count: usize) {
         if let Some(last) = self.objects.drain(..count).next_back() {
             self.bounds.log_start = last.end.min(self.bounds.end);

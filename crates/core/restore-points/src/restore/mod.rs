@@ -1,4 +1,4 @@
-//! The decisions of a mirror whose source is a bucket: an *attached* bucket, or the restore of a whole cluster.
+//! The decisions of a mirror whose source is a bucket: an *attached* bucket, or the restore of a cluster or a topic.
 //!
 //! ```text
 //!   log start            stable end       end
@@ -6,12 +6,18 @@
 //! ```
 //!
 //! A new partition *inherits* the source's tiered objects through a manifest of its own. Its leader appends everything
-//! else at the source's offsets, and seals the log, as in any mirror.
+//! else at the source's offsets, and seals the log, as in any mirror. Once the topic is writable, the tier's writer
+//! copies the inherited objects.
 
+pub mod copy;
 pub mod groups;
+pub mod inherit;
 pub mod items;
 pub mod lineage;
 pub mod log;
+pub mod phases;
+pub mod selection;
+pub mod takeover;
 #[cfg(test)]
 mod tests;
 pub mod topics;

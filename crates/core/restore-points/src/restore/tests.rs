@@ -16,6 +16,7 @@ use klamm_record::{Batch, BatchBuilder, BatchOptions};
 use klamm_tiering::{Address, Footer, ObjectBuilder, ObjectEntry, ProducerState, Root};
 use klamm_types::{ClusterId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp, TopicId, Uuid};
 
+use super::copy::{Copying, OnLoss, Step};
 use super::groups::{Groups, Replay};
 use super::items::Items;
 use super::lineage::{NoChoice, choose};
@@ -143,6 +144,56 @@ fn a_copy_stops_at_another_history_and_at_missed_tombstones() {
     );
     stored.source_recopy_offset = Some(Offset(30));
     assert_eq!(log.check_continues(&stored, Offset(20)), Ok(()));
+}
+
+/// The steps of a copy of two objects with two records per batch, whose batch at offset 2 is damaged.
+fn copy_steps(on_loss: OnLoss, open_transactions: i64) -> Vec<String> {
+    let batch = |base| {
+        let mut batch = BatchBuilder::new(BatchOptions::default());
+        for _ in 0..2 {
+            batch.append(Timestamp(1), None, Some(b"v"), &[]).unwrap();
+        }
+        batch.build().unwrap().assigned(Offset(base), LeaderEpoch(0))
+    };
+    let open =
+        Vec::from_iter((0..open_transactions).map(|id| (klamm_types::ProducerId(id), klamm_types::ProducerEpoch(0))));
+    let mut copying = Copying::new(log([0, 10, 10], &[], &[0, 6, 10]).unwrap(), Offset(0), on_loss);
+    let mut steps = Vec::new();
+    while let Some(step) = copying.step() {
+        match step {
+            Step::Read(object, _) if object.base == Offset(0) => copying.found_damage("damage".to_owned()),
+            Step::Read(..) => copying.read(vec![batch(6), batch(8)], Offset(10)),
+            Step::Salvage(_) => copying.salvaged(vec![batch(0), batch(4)]),
+            Step::GiveUp(hole) => {
+                let open = if hole.start == Offset(2) { &open[..] } else { &[] };
+                steps.push(format!("lose {}..{}", hole.start, copying.abort(open, Timestamp(1))));
+            }
+            Step::Append(batches, _) => steps.extend(batches.iter().map(|batch| {
+                let kind = if batch.header().attributes.is_control() {
+                    "abort"
+                } else {
+                    "batch"
+                };
+                format!("{kind} {}", batch.base_offset())
+            })),
+            Step::Stop(problem) => return [steps, vec![problem]].concat(),
+        }
+    }
+    steps
+}
+
+#[test]
+fn a_hole_needs_consent_and_ends_every_open_transaction() {
+    let steps = |on_loss, open| copy_steps(on_loss, open).join(", ");
+    assert_eq!(steps(OnLoss::Stop, 1), "batch 0, offsets 2 to 3 are lost: damage");
+    assert_eq!(
+        steps(OnLoss::GiveUp, 1),
+        "batch 0, lose 2..4, abort 2, batch 4, batch 6, batch 8"
+    );
+    assert_eq!(
+        steps(OnLoss::GiveUp, 5),
+        "batch 0, lose 2..7, abort 2, abort 3, abort 4, abort 5, abort 6, lose 7..8, batch 8"
+    );
 }
 
 #[test]

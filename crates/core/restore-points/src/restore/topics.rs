@@ -9,7 +9,7 @@ use klamm_mirroring::omission::{Kind, Omission};
 use klamm_mirroring::settings::{self, SourceSetting};
 use klamm_mirroring::topics::Listed;
 use klamm_tiering::Manifest;
-use klamm_types::counted;
+use klamm_types::{PartitionId, TopicPartition, counted};
 
 use crate::Point;
 
@@ -66,7 +66,7 @@ pub fn of_point(point: &Point, image: &Image) -> Vec<SourceTopic> {
     topics.collect()
 }
 
-/// The partitions of the chosen topics that had no leader at a partial point.
+/// The partitions of the chosen topics that a partial point has not backed up.
 pub fn offline(point: &Point, is_chosen: impl Fn(&str) -> bool) -> Vec<Omission> {
     let mut omitted = Vec::new();
     for (key, entry) in point.entries() {
@@ -78,7 +78,9 @@ pub fn offline(point: &Point, is_chosen: impl Fn(&str) -> bool) -> Vec<Omission>
             true => "all its records are missing".to_owned(),
             false => format!("its records after {} are missing", time.utc()),
         };
-        let reason = format!("the partition had no leader, so {lost}, including its part of committed transactions");
+        let reason = format!(
+            "the partition had no leader or could not be uploaded, so {lost}, including its part of committed transactions"
+        );
         omitted.push(Kind::Offline.missing(format!("{topic}-{}", key.partition), reason));
     }
     omitted
@@ -117,6 +119,16 @@ pub fn of_manifest(manifest: &Manifest) -> SourceTopic {
 }
 
 impl SourceTopic {
+    pub fn partitions(&self) -> Vec<TopicPartition> {
+        let numbers = (0..).map(PartitionId).take(self.listed.partitions);
+        numbers
+            .map(|partition| TopicPartition {
+                topic: self.listed.id,
+                partition,
+            })
+            .collect()
+    }
+
     pub fn is_tiered(&self) -> bool {
         settings::is_tiered(&self.settings)
     }

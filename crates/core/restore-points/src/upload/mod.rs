@@ -7,13 +7,14 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 
 use klamm_tiering::{Listing, Manifest, ObjectEntry};
 use klamm_types::{EpochStarts, Offset};
 
 use crate::cut::Reading;
-use crate::format::is_dense;
+use crate::keys::{self, ObjectId};
 use crate::{Bounds, Chain, Entry, Index};
 
 /// Small objects are merged once there are this many.
@@ -26,6 +27,7 @@ const SNAPSHOT_BYTES_MIN: u64 = 64 << 10;
 /// The leader's log at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LocalLog {
+    /// Where the segments begin. A backup may copy records that were deleted after its cut.
     pub start: Offset,
     /// Below this offset, the log may lack expired tombstones and markers.
     pub recopy_offset: Offset,
@@ -41,6 +43,8 @@ pub struct Overtaken;
 #[derive(Debug)]
 pub struct Upload {
     index: Index,
+    /// The intact objects after a lost one. They join the chain again once the gap is filled.
+    detached: VecDeque<ObjectEntry>,
     bounds: Bounds,
     /// Where the chain must begin.
     from: Offset,
@@ -88,13 +92,10 @@ impl Upload {
         (bounds, epochs): (Bounds, &EpochStarts),
         manifest: Option<&Manifest>,
         object_bytes: u64,
-    ) -> Result<Upload, Overtaken> {
+    ) -> Upload {
         let mut index = Index {
             epochs: epochs.clone(),
-            tier: manifest
-                .map(|found| tier(found, &bounds))
-                .transpose()?
-                .unwrap_or_default(),
+            tier: manifest.map(|found| tier(found, &bounds)).unwrap_or_default(),
             tier_recopy_offset: manifest.map(|found| found.recopy_offset).unwrap_or_default(),
             chain: base.chain,
             snapshot: base.snapshot,
@@ -115,7 +116,8 @@ impl Upload {
                 *chain = Chain::default();
             }
         }
-        Ok(Upload {
+        Upload {
+            detached: VecDeque::new(),
             index,
             bounds,
             from,
@@ -124,7 +126,49 @@ impl Upload {
             may_merge: true,
             is_overtaken: false,
             is_copying_snapshot: false,
-        })
+        }
+    }
+
+    /// Has the records of these objects copied again.
+    pub fn discard(&mut self, lost: &BTreeSet<ObjectId>, log: &LocalLog) {
+        let is_lost = |object: &ObjectEntry| keys::id_of(&object.address.key).is_some_and(|id| lost.contains(&id));
+        if self.index.snapshot.objects.iter().any(is_lost) {
+            self.index.snapshot = Chain::default();
+        }
+        let chain = &mut self.index.chain;
+        let Some(first) = chain.objects.iter().position(is_lost) else {
+            return;
+        };
+        let rest = chain.objects.split_off(first);
+        // Otherwise, one copy may have a record whose tombstone the other copy has lost.
+        if log.recopy_offset.max(chain.recopy_offset) <= rest[0].base {
+            self.detached = rest.into_iter().filter(|object| !is_lost(object)).collect();
+            self.index.snapshot = Chain::default();
+            self.may_merge = false;
+        }
+    }
+
+    /// Whether a later round could continue from [`Upload::index`] without repeating work. Compaction runs between
+    /// rounds, and makes a copy that ends below the recopy offset begin again.
+    pub fn may_pause(&self, log: &LocalLog) -> bool {
+        !self.is_repairing() && (log.recopy_offset..self.bounds.end).contains(&self.chain_end())
+    }
+
+    /// Whether [`Upload::index`] lacks intact objects for now.
+    pub fn is_repairing(&self) -> bool {
+        !self.detached.is_empty()
+    }
+
+    /// The objects in the packs of earlier rounds. The caller may move their bytes, and change their addresses.
+    pub fn packed_before(&mut self, round: u64) -> Vec<&mut ObjectEntry> {
+        let objects = self
+            .index
+            .chain
+            .objects
+            .iter_mut()
+            .chain(&mut self.index.snapshot.objects);
+        let is_old = |key: &str| keys::member(key).is_some() && keys::round_of(key) < Some(round);
+        objects.filter(|object| is_old(&object.address.key)).collect()
     }
 
     /// Leaves merging and snapshots to a later round, because this one is late.
@@ -134,6 +178,16 @@ impl Upload {
 
     /// The offsets for the next object, which may end earlier. `None` when this round has nothing left to copy.
     pub fn next(&mut self, log: &LocalLog) -> Option<Range<Offset>> {
+        while self
+            .detached
+            .front()
+            .is_some_and(|object| object.base == self.chain_end())
+        {
+            self.index.chain.objects.extend(self.detached.pop_front());
+        }
+        if self.chain_end() < log.start.max(log.recopy_offset) {
+            self.detached.clear();
+        }
         if !can_continue(&self.index.snapshot, log) {
             self.index.snapshot = Chain::default();
         }
@@ -153,7 +207,7 @@ impl Upload {
         if chain.objects.is_empty() {
             chain.recopy_offset = log.recopy_offset;
         }
-        Some(start..self.bounds.end)
+        Some(start..self.detached.front().map_or(self.bounds.end, |object| object.base))
     }
 
     /// Adds the object for the range that [`Upload::next`] has returned. `log` MUST be from after the copy.
@@ -201,7 +255,8 @@ impl Upload {
         }
     }
 
-    fn chain_end(&self) -> Offset {
+    /// The offset below which the backup no longer needs the log.
+    pub fn chain_end(&self) -> Offset {
         self.index.chain.range().map_or(self.from, |range| range.end)
     }
 
@@ -254,18 +309,18 @@ fn can_continue(chain: &Chain, log: &LocalLog) -> bool {
     chain.range().is_none_or(|range| has_rest(range.end))
 }
 
-/// The tier's objects within the bounds. Objects that have expired since the cut are still listed for a while.
-fn tier(manifest: &Manifest, bounds: &Bounds) -> Result<Listing, Overtaken> {
+/// The tier's objects within the bounds. Objects that have expired since the cut are still listed for a while. If a
+/// deletion has made the tier skip records since the cut, the chain takes over at the gap.
+fn tier(manifest: &Manifest, bounds: &Bounds) -> Listing {
     let mut listing = manifest.listing.clone();
     listing.drop_below(bounds.log_start);
-    listing.pages.retain(|page| page.base < bounds.end);
-    listing.objects.retain(|object| object.base < bounds.end);
-    let begins_in_time = listing
-        .ranges()
-        .next()
-        .is_none_or(|first| first.start <= bounds.log_start);
-    match begins_in_time && is_dense(&listing) && manifest.kept_from <= bounds.log_start {
-        true => Ok(listing),
-        false => Err(Overtaken),
+    let mut covered = bounds.log_start;
+    for range in listing.ranges().filter(|_| manifest.kept_from <= bounds.log_start) {
+        if range.start <= covered && covered < bounds.end {
+            covered = range.end;
+        }
     }
+    listing.pages.retain(|page| page.end <= covered);
+    listing.objects.retain(|object| object.end <= covered);
+    listing
 }

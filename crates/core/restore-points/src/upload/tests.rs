@@ -121,7 +121,7 @@ impl Model {
         mut during: impl FnMut(&mut Model) -> bool,
     ) -> Result<(), Overtaken> {
         self.copies.clear();
-        let mut upload = Upload::new(self.index.clone(), (bounds, &self.epochs), manifest, OBJECT_BYTES)?;
+        let mut upload = Upload::new(self.index.clone(), (bounds, &self.epochs), manifest, OBJECT_BYTES);
         while let Some(range) = upload.next(&self.local()) {
             let goes_on = during(self);
             let (from, up_to) = (range.start.0 as usize, range.end.0 as usize);
@@ -267,6 +267,30 @@ fn tiered_records_are_not_copied() {
 
     manifest.kept_from = Offset(150);
     assert_eq!(model.round_to(bounds, Some(&manifest), |_| true), Err(Overtaken));
+}
+
+#[test]
+fn only_a_lost_object_is_copied_again_unless_tombstones_have_expired_since() {
+    let object = |id: i64| entry(format!("a/1-{id:x}.data"), Offset(id * 10)..Offset(id * 10 + 10), 100);
+    let bounds = Bounds {
+        end: Offset(40),
+        ..Bounds::default()
+    };
+    for (recopy_offset, expected) in [(10, 10..20), (11, 0..40)] {
+        let mut base = Index::default();
+        base.chain.objects = (0..4).map(object).collect();
+        let log = LocalLog {
+            start: Offset(0),
+            recopy_offset: Offset(recopy_offset),
+            bytes: 400,
+        };
+        let mut upload = Upload::new(base, (bounds, &EpochStarts::default()), None, OBJECT_BYTES);
+        upload.discard(&[ObjectId(1)].into(), &log);
+        let range = upload.next(&log).unwrap();
+        assert_eq!(range.start.0..range.end.0, expected);
+        upload.copied(entry("new".to_owned(), range, 100), &log);
+        assert_eq!((upload.next(&log), upload.outcome()), (None, Ok(())));
+    }
 }
 
 #[test]

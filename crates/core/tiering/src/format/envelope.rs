@@ -5,7 +5,9 @@ use klamm_record::crc32c;
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 
-const VERSION: u16 = 1;
+/// Only a restore point that refers to packs has the second version.
+pub const PACKS_VERSION: u16 = 2;
+const FIRST_VERSION: u16 = 1;
 const HEADER_BYTES: usize = 4 + 2;
 const CHECKSUM_BYTES: usize = 4;
 
@@ -38,9 +40,13 @@ pub enum FormatError {
 
 impl Kind {
     pub fn seal(&self, message: &impl Message) -> Bytes {
+        self.seal_as(FIRST_VERSION, message)
+    }
+
+    pub fn seal_as(&self, version: u16, message: &impl Message) -> Bytes {
         let mut out = Vec::with_capacity(HEADER_BYTES + message.encoded_len() + CHECKSUM_BYTES);
         out.put_slice(&self.magic);
-        out.put_u16(VERSION);
+        out.put_u16(version);
         message.encode(&mut out).expect("a vector grows as needed");
         out.put_u32(crc32c(&out));
         out.into()
@@ -62,7 +68,7 @@ impl Kind {
             return Err(FormatError::Checksum { kind });
         }
         let version = u16::from_be_bytes(*version);
-        if version != VERSION {
+        if !(FIRST_VERSION..=PACKS_VERSION).contains(&version) {
             return Err(FormatError::Version { kind, version });
         }
         let unreadable = |_| self.invalid("the content is not a Protobuf message");

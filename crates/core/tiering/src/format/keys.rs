@@ -60,6 +60,17 @@ pub fn probe_prefix(generation: Uuid) -> String {
     format!("{generation}/probes/")
 }
 
+/// Lies among the probes, so that one listing gives its age by the store's clock.
+pub fn heartbeat(generation: Uuid) -> String {
+    probe_prefix(generation) + "heartbeat"
+}
+
+/// The random part of a key. The copy of an inherited object keeps it.
+pub fn random_of(key: &str) -> Option<u64> {
+    let (stem, _) = key.rsplit('/').next()?.split_once('.')?;
+    u64::from_str_radix(stem.rsplit('-').next()?, 16).ok()
+}
+
 pub fn topic_prefix(generation: Uuid, topic: TopicId) -> String {
     format!("{generation}/{topic}/")
 }

@@ -193,10 +193,27 @@ impl PageEntry {
 }
 
 impl Page {
+    pub const BYTES_MAX: u64 = PAGE.bytes_max as u64;
+
+    /// The entry and the bytes of a page with these objects.
+    pub(crate) fn encode(objects: &[ObjectEntry], key: Arc<str>) -> (PageEntry, Bytes) {
+        let bytes = PAGE.seal(&messages::Listing {
+            pages: Vec::new(),
+            objects: objects.iter().map(ObjectEntry::to_message).collect(),
+        });
+        (PageEntry::of(objects, key, bytes.len()), bytes)
+    }
+
+    /// Decodes a page that no manifest describes.
+    pub(crate) fn decode_unlisted(bytes: &[u8]) -> Result<Page, FormatError> {
+        let Listing { objects, .. } = Listing::from_message(PAGE.open(bytes)?, &PAGE)?;
+        Ok(Page { objects })
+    }
+
     /// # Errors
     /// The page is damaged, or is not the one that the entry describes.
     pub fn decode(bytes: &[u8], entry: &PageEntry) -> Result<Page, FormatError> {
-        let Listing { objects, .. } = Listing::from_message(PAGE.open(bytes)?, &PAGE)?;
+        let Page { objects } = Page::decode_unlisted(bytes)?;
         let found = PageEntry::of(&objects, Arc::clone(&entry.key), bytes.len());
         PAGE.require(found == *entry, "the offsets or sizes differ from the manifest's entry")?;
         Ok(Page { objects })
@@ -246,12 +263,9 @@ impl Listing {
         let moved = self.objects.len().saturating_sub(1) / entries * entries;
         let mut written = Vec::new();
         for objects in self.objects[..moved].chunks(entries) {
-            let bytes = PAGE.seal(&messages::Listing {
-                pages: Vec::new(),
-                objects: objects.iter().map(ObjectEntry::to_message).collect(),
-            });
             let key = key(objects[0].base..objects[entries - 1].end);
-            self.pages.push(PageEntry::of(objects, Arc::clone(&key), bytes.len()));
+            let (entry, bytes) = Page::encode(objects, Arc::clone(&key));
+            self.pages.push(entry);
             written.push((key, bytes));
         }
         self.objects.drain(..moved);

@@ -9,9 +9,11 @@
 //! Expired objects stay in the list while a reader or a backup may need them, so a new leader knows when to delete them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{EpochStarts, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicPartition};
 
 use super::envelope::{FormatError, Kind};
@@ -50,10 +52,14 @@ pub struct Manifest {
     pub expiries: Vec<Expiry>,
     /// The folders of other generations from which the partition has inherited objects. Each key is a prefix.
     pub origins: BTreeSet<Address>,
+    /// The offsets of the inherited objects. A takeover may delete no others in the origins.
+    pub inherited: Range<Offset>,
+    /// The size of the inherited objects that are not copied yet. Only 0 is exact.
+    pub inherited_bytes: u64,
     /// Below this offset, the objects may lack expired tombstones and markers. One replica has written all those objects.
     pub recopy_offset: Offset,
-    /// When a leader last replaced all objects. Readers and restore points may still need the former ones.
-    pub replaced_at: Option<Timestamp>,
+    /// When a leader last replaced objects or pages. Readers and restore points may still need the former ones.
+    pub replaced_at: Option<Retired>,
 }
 
 /// What another cluster needs to attach the topic.
@@ -69,7 +75,15 @@ pub struct TopicDescription {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expiry {
     pub below: Offset,
-    pub at: Timestamp,
+    pub at: Retired,
+}
+
+/// When a partition stopped using some objects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Retired {
+    pub time: Timestamp,
+    /// The last round whose restore point may need the objects; 0 if only the time counts.
+    pub round: u64,
 }
 
 /// What the metadata holds about one partition's tier.
@@ -84,6 +98,7 @@ pub struct Pointer {
     pub max_timestamp: Timestamp,
     /// A key in the cluster's own bucket. `None` while only the log start has been committed.
     pub manifest: Option<Arc<str>>,
+    pub inherited_bytes: u64,
 }
 
 /// The pointer of a partition that has committed nothing.
@@ -96,6 +111,7 @@ impl Default for Pointer {
             bytes: 0,
             max_timestamp: Timestamp::NONE,
             manifest: None,
+            inherited_bytes: 0,
         }
     }
 }
@@ -118,6 +134,8 @@ impl Manifest {
             kept_from: Offset(0),
             expiries: Vec::new(),
             origins: BTreeSet::new(),
+            inherited: Offset(0)..Offset(0),
+            inherited_bytes: 0,
             recopy_offset: Offset(0),
             replaced_at: None,
         }
@@ -150,13 +168,35 @@ impl Manifest {
         };
         self.origins = self.listing.objects.iter().filter_map(folder).collect();
         self.count(None);
-        let mut written = self.listing.spill(PAGE_ENTRIES, |range| {
+        self.inherited = self.listing.objects.first().map_or(self.end, |first| first.base)..self.end;
+        if !is_planted(Bug::KeepInheritedObjects) {
+            self.inherited_bytes = self.bytes;
+        }
+        let key = prefix.key(KeyName::Manifest { epoch, sequence: 0 }, random);
+        let pointer = self.pointer(Arc::clone(&key));
+        Ok((pointer, self.into_parts(key, prefix, epoch, random)))
+    }
+
+    /// New pages in the writer's folder, and then the manifest under this key. They must be stored in this order.
+    pub fn into_parts(
+        mut self,
+        key: Arc<str>,
+        prefix: PartitionPrefix,
+        epoch: LeaderEpoch,
+        random: u64,
+    ) -> Vec<Encoded> {
+        let mut parts = self.listing.spill(PAGE_ENTRIES, |range| {
             let (base, end) = (range.start, range.end);
             prefix.key(KeyName::Page { epoch, base, end }, random)
         });
-        let key = prefix.key(KeyName::Manifest { epoch, sequence: 0 }, random);
-        written.push((Arc::clone(&key), self.encode()));
-        Ok((self.pointer(key), written))
+        parts.push((key, self.encode()));
+        parts
+    }
+
+    /// Whether a key in an origin names an inherited object that ends at or below the offset.
+    pub fn has_inherited(&self, key: &str, below: Offset) -> bool {
+        let limit = self.inherited.end.min(below);
+        matches!(KeyName::parse(key), Some(KeyName::Data { base, end, .. }) if self.inherited.start <= base && end <= limit)
     }
 
     /// The pointer to this manifest.
@@ -168,6 +208,7 @@ impl Manifest {
             bytes: self.bytes,
             max_timestamp: self.max_timestamp,
             manifest: Some(key),
+            inherited_bytes: self.inherited_bytes,
         }
     }
 
@@ -220,7 +261,8 @@ impl Manifest {
         });
         let expiries = self.expiries.iter().map(|expiry| messages::Expiry {
             below: expiry.below.0,
-            at: expiry.at.0,
+            at: expiry.at.time.0,
+            round: expiry.at.round,
         });
         let origins = self.origins.iter().map(|origin| messages::Origin {
             bucket: origin.bucket.as_deref().unwrap_or_default().to_owned(),
@@ -244,7 +286,11 @@ impl Manifest {
             expiries: expiries.collect(),
             origins: origins.collect(),
             recopy_offset: self.recopy_offset.0,
-            replaced_at: self.replaced_at.map(|at| at.0),
+            replaced_at: self.replaced_at.map(|at| at.time.0),
+            replaced_round: self.replaced_at.map_or(0, |at| at.round),
+            inherited_base: self.inherited.start.0,
+            inherited_end: self.inherited.end.0,
+            inherited_bytes: Some(self.inherited_bytes).filter(|&bytes| bytes > 0 || !self.origins.is_empty()),
         })
     }
 
@@ -257,8 +303,17 @@ impl Manifest {
         let epochs = found.epochs.iter();
         let expiries = found.expiries.iter().map(|expiry| Expiry {
             below: Offset(expiry.below),
-            at: Timestamp(expiry.at),
+            at: Retired {
+                time: Timestamp(expiry.at),
+                round: expiry.round,
+            },
         });
+        // Version 0.1.3 never copied inherited objects.
+        let assumed = if found.origins.is_empty() {
+            0
+        } else {
+            found.bytes.max(1)
+        };
         let origins = found.origins.into_iter().map(|origin| Address {
             bucket: (!origin.bucket.is_empty()).then(|| origin.bucket.into()),
             key: origin.prefix.into(),
@@ -286,7 +341,12 @@ impl Manifest {
             expiries: expiries.collect(),
             origins: origins.collect(),
             recopy_offset: Offset(found.recopy_offset),
-            replaced_at: found.replaced_at.map(Timestamp),
+            replaced_at: found.replaced_at.map(|time| Retired {
+                time: Timestamp(time),
+                round: found.replaced_round,
+            }),
+            inherited: Offset(found.inherited_base)..Offset(found.inherited_end),
+            inherited_bytes: found.inherited_bytes.unwrap_or(assumed),
         };
         // A sweep deletes what it finds under an origin, so the prefix must be exactly one partition's folder.
         let is_folder =

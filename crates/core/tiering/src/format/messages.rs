@@ -14,6 +14,8 @@ pub(super) struct Root {
     pub parent: Vec<u8>,
     #[prost(int64, tag = "4")]
     pub created_at: i64,
+    #[prost(uint64, tag = "5")]
+    pub heartbeat_interval_ms: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -54,6 +56,14 @@ pub(super) struct Manifest {
     pub recopy_offset: i64,
     #[prost(int64, optional, tag = "18")]
     pub replaced_at: Option<i64>,
+    #[prost(uint64, tag = "19")]
+    pub replaced_round: u64,
+    #[prost(int64, tag = "20")]
+    pub inherited_base: i64,
+    #[prost(int64, tag = "21")]
+    pub inherited_end: i64,
+    #[prost(uint64, optional, tag = "22")]
+    pub inherited_bytes: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -78,6 +88,8 @@ pub(super) struct Expiry {
     pub below: i64,
     #[prost(int64, tag = "2")]
     pub at: i64,
+    #[prost(uint64, tag = "3")]
+    pub round: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -180,6 +192,9 @@ pub(super) struct ProducerState {
     pub snapshot: bytes::Bytes,
     #[prost(message, repeated, tag = "2")]
     pub open: Vec<OpenTransaction>,
+    /// Gives a repaired object the size of the original.
+    #[prost(bytes = "vec", optional, tag = "3")]
+    pub padding: Option<Vec<u8>>,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -3,6 +3,7 @@
 //! ```text
 //! GENERATION/root                                          the cluster's id and the parent generation
 //! GENERATION/claim-RANDOM                                  shows every broker that it has the cluster's bucket
+//! GENERATION/probes/heartbeat                              shows other clusters that this one is running
 //! GENERATION/cluster/…                                     backups
 //! GENERATION/TOPIC-ID/deleted                              the topic has been deleted
 //! GENERATION/TOPIC-ID/PARTITION/EPOCH-BASE-END-RANDOM.data
@@ -18,6 +19,7 @@ mod listing;
 mod manifest;
 mod messages;
 mod object;
+mod repair;
 mod root;
 #[cfg(test)]
 mod tests;
@@ -25,8 +27,9 @@ mod tests;
 pub use envelope::FormatError;
 pub use keys::{Address, KeyName, PartitionPrefix};
 pub use listing::{Encoded, Listing, Located, ObjectEntry, PAGE_ENTRIES, Page, PageEntry};
-pub use manifest::{Expiry, Manifest, Pointer, TopicDescription};
+pub use manifest::{Expiry, Manifest, Pointer, Retired, TopicDescription};
 pub use object::{
     BLOCK_BYTES, Block, BuiltObject, Footer, OBJECT_BYTES_MAX, ObjectBuilder, OpenTransaction, ProducerState,
 };
+pub use repair::salvage;
 pub use root::Root;

@@ -168,7 +168,7 @@ impl ObjectBuilder {
         }
         let max_timestamp = self.blocks.iter().map(|block| block.max_timestamp).max()?;
         let blocks = self.blocks;
-        let (state, footer) = (producers.encode(), Footer { blocks, aborted }.encode());
+        let (state, footer) = (producers.encode(None), Footer { blocks, aborted }.encode());
         let batch_bytes = self.bytes.len() as u64;
         self.bytes.reserve_exact(state.len() + footer.len());
         self.bytes.extend_from_slice(&state);
@@ -282,7 +282,7 @@ impl Block {
 }
 
 impl ProducerState {
-    fn encode(&self) -> Bytes {
+    pub(super) fn encode(&self, padding: Option<usize>) -> Bytes {
         let open = |open: &OpenTransaction| messages::OpenTransaction {
             producer_id: open.producer_id.0,
             first_offset: open.first_offset.0,
@@ -291,6 +291,7 @@ impl ProducerState {
         PRODUCERS.seal(&messages::ProducerState {
             snapshot: self.snapshot.clone(),
             open: self.open.iter().map(open).collect(),
+            padding: padding.map(|bytes| vec![0; bytes]),
         })
     }
 

@@ -1,4 +1,6 @@
-//! The object that describes a generation.
+//! The objects that describe a generation: the root, and the *heartbeat*, a copy that a running cluster keeps writing.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use klamm_types::{ClusterId, Timestamp, Uuid};
@@ -27,7 +29,8 @@ impl Root {
     pub const BYTES_MAX: u64 = 4096;
 
     /// Where a generation with these ancestors looks for manifests to adopt, newest first. Recovering twice from the
-    /// same backup gives siblings, and the earlier sibling may have tiered more than their common parent.
+    /// same backup gives siblings, and the earlier sibling may have tiered more than their common parent. Metadata from
+    /// before the cluster had a bucket know no ancestor, so the other generations with the cluster's id come last.
     pub fn adoption_order(generation: Uuid, ancestors: &[Uuid], roots: &[Root]) -> Vec<Uuid> {
         let mut by_age: Vec<&Root> = roots.iter().filter(|root| root.generation != generation).collect();
         by_age.sort_by_key(|root| root.created_at);
@@ -45,15 +48,35 @@ impl Root {
                 root.generation,
             );
         }
+        let own = roots.iter().find(|root| root.generation == generation);
+        by_age.retain(|root| {
+            own.is_some_and(|own| own.cluster_id == root.cluster_id) && !order.contains(&root.generation)
+        });
+        order.extend(by_age.iter().rev().map(|root| root.generation));
         order
     }
 
     pub fn encode(&self) -> Bytes {
+        self.encode_heartbeat(Duration::ZERO)
+    }
+
+    /// The interval at which a heartbeat is written.
+    ///
+    /// # Errors
+    /// The object is damaged or of a later version.
+    pub fn heartbeat_interval(bytes: &[u8]) -> Result<Duration, FormatError> {
+        let root: messages::Root = ROOT.open(bytes)?;
+        ROOT.require(root.heartbeat_interval_ms > 0, "the heartbeat has no interval")?;
+        Ok(Duration::from_millis(root.heartbeat_interval_ms))
+    }
+
+    pub fn encode_heartbeat(&self, interval: Duration) -> Bytes {
         ROOT.seal(&messages::Root {
             generation: self.generation.0.to_vec(),
             cluster_id: self.cluster_id.as_bytes().to_vec(),
             parent: self.parent.map(|parent| parent.0.to_vec()).unwrap_or_default(),
             created_at: self.created_at.0,
+            heartbeat_interval_ms: interval.as_millis() as u64,
         })
     }
 

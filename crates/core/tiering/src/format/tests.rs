@@ -230,10 +230,10 @@ fn a_later_version_is_told_from_damage() {
     let bytes = root(2, Some(1), 77).encode();
     assert_eq!(Root::decode(&bytes), Ok(root(2, Some(1), 77)));
     let mut later = bytes[..bytes.len() - 4].to_vec();
-    later[5] = 2;
+    later[5] = 3;
     later.extend(klamm_record::crc32c(&later).to_be_bytes());
     let refusal = Root::decode(&Bytes::from(later));
-    assert!(matches!(refusal, Err(FormatError::Version { version: 2, .. })));
+    assert!(matches!(refusal, Err(FormatError::Version { version: 3, .. })));
     assert!(matches!(Manifest::decode(&bytes), Err(FormatError::Foreign { .. })));
 }
 

@@ -9,12 +9,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_types::planted::{Bug, is_planted};
 use klamm_types::{Moment, Offset, Timestamp};
 
 use super::Writer;
 use super::event::{StoreError, StoreReply, StoreRequest, millis};
 use super::lane::{self, Lane};
-use crate::format::{Address, Expiry, KeyName, Manifest, ObjectEntry, Page, PartitionPrefix};
+use crate::format::{Address, Expiry, KeyName, Manifest, ObjectEntry, Page, PartitionPrefix, Retired};
 
 const KEYS_PER_DELETION: usize = 256;
 /// While this many keys wait for the store, further expired objects stay in the manifest.
@@ -67,6 +68,19 @@ impl Collector {
 }
 
 impl Writer {
+    pub(super) fn retired_now(&self) -> Retired {
+        Retired {
+            time: self.now.wall,
+            round: self.policy.backups.map_or(0, |hold| hold.reading_round),
+        }
+    }
+
+    /// Whether a new manifest has replaced objects, or has dropped copies whose originals were taken over.
+    pub(super) fn leaves_orphans(&self, old: &Manifest, new: &Manifest) -> bool {
+        let drops_copies = old.kept_from < new.kept_from.min(new.inherited.end);
+        old.replaced_at != new.replaced_at || (drops_copies && !self.policy.taken_over.is_empty())
+    }
+
     /// Records that the objects below the manifest's log start have expired. Times are rounded up, so that one manifest
     /// later drops the objects of several minutes.
     pub(super) fn note_expiry(&self, manifest: &mut Manifest) {
@@ -79,14 +93,21 @@ impl Writer {
             return;
         }
         let step = millis(self.limits.delete_delay / 2).max(1);
-        let at = Timestamp((self.now.wall.0 / step + 1).saturating_mul(step));
+        let at = Retired {
+            time: Timestamp((self.now.wall.0 / step + 1).saturating_mul(step)),
+            ..self.retired_now()
+        };
         match manifest.expiries.last_mut() {
-            Some(last) if last.at >= at => last.below = below,
+            Some(last) if last.at.time >= at.time => {
+                last.below = below;
+                last.at.round = last.at.round.max(at.round);
+            }
             _ => manifest.expiries.push(Expiry { below, at }),
         }
         // Without a mark, its objects wait for the next one.
         if manifest.expiries.len() > EXPIRIES_MAX {
-            let gap = |number: &usize| manifest.expiries[number + 1].at.0 - manifest.expiries[number - 1].at.0;
+            let gap =
+                |number: &usize| manifest.expiries[number + 1].at.time.0 - manifest.expiries[number - 1].at.time.0;
             let closest = (1..EXPIRIES_MAX).min_by_key(gap).unwrap_or(1);
             manifest.expiries.remove(closest);
         }
@@ -143,10 +164,13 @@ impl Writer {
 
     /// Another cluster's objects stay until an operator has declared that cluster gone.
     fn owns(&self, address: &Address) -> bool {
-        address.generation().is_some_and(|generation| {
-            let is_ours = generation == self.prefix.generation || self.policy.ancestors.contains(&generation);
-            (is_ours && address.bucket.is_none()) || self.policy.taken_over.contains(&generation)
-        })
+        let is_taken_over = |generation| self.policy.taken_over.contains(&generation);
+        self.is_own(address) || address.generation().is_some_and(is_taken_over)
+    }
+
+    pub(super) fn is_own(&self, address: &Address) -> bool {
+        let is_ours = |generation| generation == self.prefix.generation || self.policy.ancestors.contains(&generation);
+        address.bucket.is_none() && address.generation().is_some_and(is_ours)
     }
 
     /// The delay is for readers of a superseded manifest, and for a failed PUT that arrives after all.
@@ -268,15 +292,23 @@ impl Writer {
 
     fn note_listed(&self, sweep: &mut Sweep, folder: &Address, keys: Vec<String>) {
         let is_own_folder = PartitionPrefix::of(&folder.key) == Some(self.prefix);
+        let manifest = Arc::clone(&sweep.manifest);
         let is_candidate = |key: &String| {
             let name = KeyName::parse(key).filter(|_| key.starts_with(&*folder.key));
-            name.is_some_and(|name| !is_own_folder || name.epoch() < self.epoch)
+            // An origin also has records that this cluster has never had.
+            let has_expired = || manifest.has_inherited(key, manifest.kept_from) || is_planted(Bug::SweepWholeOrigin);
+            name.is_some_and(|name| {
+                if is_own_folder {
+                    name.epoch() < self.epoch
+                } else {
+                    has_expired()
+                }
+            })
         };
         let candidates = keys.into_iter().filter(is_candidate);
         sweep
             .unlisted
             .extend(candidates.map(|key| (key.into(), folder.bucket.clone())));
-        let manifest = Arc::clone(&sweep.manifest);
         sweep.spare(&manifest.listing.objects);
         for page in &manifest.listing.pages {
             sweep.unlisted.remove(&page.key);

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use klamm_types::{LeaderEpoch, Moment, Offset, Timestamp, Uuid};
 
 use crate::format::{
-    Address, BLOCK_BYTES, BuiltObject, OBJECT_BYTES_MAX, PAGE_ENTRIES, PartitionPrefix, Pointer, ProducerState,
-    TopicDescription,
+    Address, BLOCK_BYTES, BuiltObject, FormatError, OBJECT_BYTES_MAX, ObjectEntry, PAGE_ENTRIES, PartitionPrefix,
+    Pointer, ProducerState, Retired, TopicDescription,
 };
 
 /// What stays the same for a writer's life.
@@ -52,6 +52,8 @@ pub struct Policy {
     pub revision: u64,
     /// `None` while `remote.log.copy.disable` is set.
     pub copy: Option<CopyRules>,
+    /// False while the topic is a mirror: an attached bucket is read in place.
+    pub copies_inherited: bool,
     pub retention: Retention,
     pub producer_expiration: Duration,
     /// `None` while backups are off.
@@ -90,6 +92,10 @@ pub struct BackupHold {
     pub keep_ms: i64,
     /// The newest point never expires.
     pub newest_point: Timestamp,
+    /// The last round that may have read the logs by now. Rounds protect the points when a clock is wrong.
+    pub reading_round: u64,
+    /// Every point of an earlier round is deleted.
+    pub oldest_round: u64,
 }
 
 /// The leader's log.
@@ -203,6 +209,11 @@ pub enum StoreRequest {
         address: Address,
         range: Range<u64>,
     },
+    /// Downloads an object, MUST verify it, and stores it in the cluster's own bucket.
+    Copy {
+        object: ObjectEntry,
+        key: Arc<str>,
+    },
     /// Lists the keys that begin with the address's key.
     List {
         folder: Address,
@@ -230,6 +241,16 @@ pub enum StoreError {
     /// A PUT or a deletion may still take effect.
     #[error("{0}")]
     Failed(String),
+}
+
+impl StoreError {
+    /// Damaged bytes count as a lost object, but bytes from a later version do not.
+    pub fn format(key: &str) -> impl FnOnce(FormatError) -> StoreError {
+        move |error| match error {
+            FormatError::Version { .. } => StoreError::Failed(format!("cannot use {key}: {error}")),
+            _ => StoreError::Lost(format!("cannot use {key}: {error}")),
+        }
+    }
 }
 
 /// Asks the controller to replace the pointer.
@@ -283,8 +304,16 @@ impl Limits {
         self.delete_delay.saturating_mul(6)
     }
 
+    /// The time between two heartbeats: a minute by default.
+    pub fn heartbeat_interval(&self) -> Duration {
+        (self.delete_delay / 10).clamp(Duration::from_secs(1), Duration::from_secs(60))
+    }
+
     /// Whether no reader and no restore point needs objects that expired at this time.
-    pub fn may_delete(&self, expired_at: Timestamp, now: Timestamp, backups: Option<BackupHold>) -> bool {
+    pub fn may_delete(&self, expired_at: Retired, now: Timestamp, backups: Option<BackupHold>) -> bool {
+        if backups.is_some_and(|hold| expired_at.round >= hold.oldest_round.max(1)) {
+            return false;
+        }
         let (margin, oldest_user) = match backups {
             Some(hold) => (
                 self.late_margin(),
@@ -292,7 +321,7 @@ impl Limits {
             ),
             None => (self.delete_delay, now.0),
         };
-        expired_at.0.saturating_add(millis(margin)) <= oldest_user
+        expired_at.time.0.saturating_add(millis(margin)) <= oldest_user
     }
 }
 

@@ -51,7 +51,7 @@ impl Lane {
     }
 }
 
-/// Decodes the answer to a GET of `key`. Damaged bytes count as a lost object, but bytes from a later version do not.
+/// Decodes the answer to a GET of `key`.
 pub(super) fn decode<T>(
     key: &str,
     result: Result<StoreReply, StoreError>,
@@ -61,10 +61,7 @@ pub(super) fn decode<T>(
         StoreReply::Bytes(bytes) => bytes,
         StoreReply::Done | StoreReply::Keys(_) => Bytes::new(),
     };
-    decode(&bytes).map_err(|error| match error {
-        FormatError::Version { .. } => StoreError::Failed(format!("cannot use {key}: {error}")),
-        _ => StoreError::Lost(format!("cannot use {key}: {error}")),
-    })
+    decode(&bytes).map_err(StoreError::format(key))
 }
 
 /// The answer to a LIST.

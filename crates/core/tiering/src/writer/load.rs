@@ -123,7 +123,11 @@ impl Writer {
             return self.on_generation_listed(result);
         };
         match lane::decode(&key, result, Manifest::decode) {
-            Ok(manifest) if self.is_expected(&manifest) => {
+            Ok(mut manifest) if self.is_expected(&manifest) => {
+                // The recovered metadata do not know this generation, so its objects count as inherited.
+                if !self.is_own(&Address::own(key)) {
+                    manifest.inherited_bytes = manifest.bytes.max(1);
+                }
                 self.manifest = Some(Arc::new(manifest));
                 self.loader.lane.succeed();
             }
@@ -136,6 +140,7 @@ impl Writer {
                 self.begin_empty();
             }
             Err(error) => {
+                self.has_lost_list |= matches!(error, StoreError::Lost(_));
                 // A leader of the old generation may have replaced the manifest since it was listed.
                 if let Some(adoption) = &mut self.loader.adoption {
                     adoption.found = None;
@@ -191,6 +196,7 @@ impl Writer {
             Err(StoreError::Lost(_)) => None,
             Err(error) => return self.loader.page_lane.fail(self.now.moment, error),
         };
+        self.has_lost_list |= page.is_none();
         self.loader.pages.insert(entry.key, page);
         self.loader.page_lane.succeed();
     }

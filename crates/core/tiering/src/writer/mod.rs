@@ -9,6 +9,7 @@
 
 mod collect;
 mod event;
+mod inherited;
 mod lane;
 mod load;
 mod publish;
@@ -29,6 +30,7 @@ pub use event::{
     BackupHold, BuildOrder, Commit, CommitOutcome, CopyRules, Effect, Event, Limits, LogView, Policy, ProducerSource,
     RequestId, Retention, Setup, Span, Status, StoreError, StoreReply, StoreRequest, Time,
 };
+use inherited::Copier;
 use load::Loader;
 use publish::Publisher;
 use replace::Replacement;
@@ -58,7 +60,9 @@ pub struct Writer {
     replacement: Replacement,
     publisher: Publisher,
     collector: Collector,
+    copier: Copier,
     has_ended: bool,
+    has_lost_list: bool,
     now: Time,
     requests: u64,
     effects: Vec<Effect>,
@@ -87,8 +91,10 @@ impl Writer {
             replacement: Replacement::default(),
             publisher: Publisher::new(limits.retry_pause),
             collector: Collector::new(limits.retry_pause),
+            copier: Copier::new(limits.retry_pause),
             pointer,
             has_ended: false,
+            has_lost_list: false,
             now: Time::default(),
             requests: 0,
             effects: Vec::new(),
@@ -109,6 +115,7 @@ impl Writer {
         if !self.has_ended {
             self.check_continuation();
             self.load();
+            self.copy_inherited();
             self.publish();
             self.upload();
             self.collect();
@@ -122,6 +129,16 @@ impl Writer {
             true => self.pointer.log_start,
             false => self.pointer.end,
         }
+    }
+
+    /// The committed manifest, once it is loaded.
+    pub fn manifest(&self) -> Option<&Manifest> {
+        self.manifest.as_deref()
+    }
+
+    /// Whether a manifest or a page has been found missing or damaged since the last call.
+    pub fn take_doubt(&mut self) -> bool {
+        std::mem::take(&mut self.has_lost_list)
     }
 
     /// Whether somebody else has changed the pointer or the leader.
@@ -139,6 +156,7 @@ impl Writer {
             &self.loader.page_lane,
             &self.collector.delete_lane,
             &self.collector.sweep_lane,
+            &self.copier.lane,
         ];
         let expired = |manifest: &Manifest| {
             let listed = manifest.totals(manifest.kept_from, self.first_page(manifest, manifest.kept_from));
@@ -179,6 +197,8 @@ impl Writer {
             self.on_deleted(result);
         } else if self.collector.sweep_lane.accepts(id) {
             self.on_swept(result);
+        } else if self.copier.lane.accepts(id) {
+            self.on_copied(result);
         } else {
             self.on_object_stored(id, result);
         }

@@ -90,6 +90,7 @@ impl Writer {
         is_probe_due
             || (has_new_start && self.now.moment >= self.start_waits_until)
             || self.has_listable_objects()
+            || self.copier.needs_manifest
             || base.topic != self.policy.topic
             || self.deletable_end(base).is_some()
     }
@@ -108,6 +109,7 @@ impl Writer {
         self.note_expiry(&mut manifest);
         manifest.count(self.first_page(&manifest, manifest.log_start));
         debug_assert_eq!(manifest.validate(), Ok(()));
+        let rewritten = self.list_copies(&mut manifest);
 
         let (epoch, entries) = (self.epoch, self.limits.page_entries);
         let pages = manifest.listing.spill(entries, |range| {
@@ -120,6 +122,7 @@ impl Writer {
         Draft {
             unstored: pages
                 .into_iter()
+                .chain(rewritten)
                 .chain([(Arc::clone(&key), manifest.encode())])
                 .collect(),
             key,
@@ -205,7 +208,11 @@ impl Writer {
         let old = std::mem::replace(&mut self.pointer, commit.pointer);
         let is_named = |draft: &mut Draft| self.pointer.manifest.as_ref() == Some(&draft.key);
         if let Some(draft) = self.publisher.draft.take_if(is_named) {
-            if self.manifest.as_ref().map(|old| old.replaced_at) != Some(draft.manifest.replaced_at) {
+            if self
+                .manifest
+                .as_ref()
+                .is_none_or(|old| self.leaves_orphans(old, &draft.manifest))
+            {
                 self.collector.sweep_soon(self.now.moment);
             }
             self.manifest = Some(draft.manifest);

@@ -54,7 +54,7 @@ impl Writer {
             return;
         }
         if std::mem::take(&mut manifest.listing) != Listing::default() {
-            manifest.replaced_at = Some(self.now.wall);
+            manifest.replaced_at = Some(self.retired_now());
         }
         manifest.expiries.clear();
         manifest.end = manifest.log_start;

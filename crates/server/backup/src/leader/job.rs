@@ -1,33 +1,36 @@
 //! One round's uploads on one broker. They go on after a failure, so that the next attempt finds less to do.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use klamm_broker::backup_port::BackupPort;
 use klamm_proto::peer::v1::{BackupIndex, BackupProgress, BackupUploads};
-use klamm_restore_points::cut::Reading;
+use klamm_restore_points::pack::Packer;
+use klamm_restore_points::round::Order;
 use klamm_types::{EpochStarts, TopicPartition, Uuid};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::partition::{Indexes, Uploader};
+use super::packs::Packs;
+use super::partition::{Finished, Indexes, Uploader};
 use crate::failure::Failure;
-use crate::messages::reading_of;
+use crate::messages::order_of;
 
 /// Small uploads mostly wait for the store. The tier's buffers bound the memory of large ones.
 const PARTITIONS_AT_ONCE: usize = 32;
-/// After so many failed partitions, the cause is probably the store, and no further partition is begun.
+/// After so many failed partitions in a row, the cause is probably the store, and no further partition is begun.
 const FAILURES_MAX: usize = 32;
 const POLL_WAIT: Duration = Duration::from_secs(1);
 const SPARE_MAX: Duration = Duration::from_secs(3600);
 
 pub(super) struct Orders {
     pub round: Round,
-    partitions: Vec<Order>,
+    uses_packs: bool,
+    /// With the leader epochs at the cut.
+    partitions: Vec<(Order, EpochStarts)>,
 }
 
 /// What the uploads of all partitions share.
@@ -39,14 +42,8 @@ pub(super) struct Round {
     pub parent: u64,
     /// From this time on, only the work that the point needs is done.
     pub hurries_from: Instant,
-}
-
-pub(super) struct Order {
-    pub partition: TopicPartition,
-    pub reading: Reading,
-    pub epochs: EpochStarts,
-    pub parent_index: Option<Arc<str>>,
-    pub bytes_left: u64,
+    /// From this time on, long uploads give way to a partial point.
+    pub pauses_from: Option<Instant>,
 }
 
 /// Dropping it stops the uploads.
@@ -68,27 +65,29 @@ impl Orders {
             number: asked.round,
             parent: asked.parent,
             hurries_from: Instant::now() + Duration::from_millis(asked.spare_ms).min(SPARE_MAX),
+            pauses_from: Instant::now()
+                .checked_add(Duration::from_millis(asked.pause_ms))
+                .filter(|_| asked.pause_ms > 0),
         };
         let mut partitions = Vec::new();
         for upload in asked.partitions {
-            let (partition, reading) = reading_of(&upload.reading?)?;
-            partitions.push(Order {
-                partition,
-                reading,
-                epochs: epochs.remove(&partition)?,
-                parent_index: upload.parent_index.map(Arc::from),
-                bytes_left: upload.bytes_left,
-            });
+            let order = order_of(upload)?;
+            let epochs = epochs.remove(&order.partition)?;
+            partitions.push((order, epochs));
         }
         // Small uploads go first, before retention or compaction gets to their logs.
-        partitions.sort_by_key(|order| order.bytes_left);
-        Some(Orders { round, partitions })
+        partitions.sort_by_key(|(order, _)| order.bytes_left);
+        Some(Orders {
+            round,
+            uses_packs: asked.packs,
+            partitions,
+        })
     }
 }
 
 impl Job {
     pub fn start(runtime: &Handle, port: BackupPort, indexes: Indexes, orders: Orders) -> Job {
-        let estimates = orders.partitions.iter().map(|order| order.bytes_left);
+        let estimates = orders.partitions.iter().map(|(order, _)| order.bytes_left);
         let (sender, progress) = watch::channel(BackupProgress {
             bytes_left: estimates.fold(0, u64::saturating_add),
             ..BackupProgress::default()
@@ -113,53 +112,80 @@ impl Job {
 }
 
 async fn run(port: BackupPort, indexes: Indexes, orders: Orders, progress: watch::Sender<BackupProgress>) {
-    let Orders { round, partitions } = orders;
-    let ordered: BTreeSet<TopicPartition> = partitions.iter().map(|order| order.partition).collect();
+    let Orders {
+        round,
+        uses_packs,
+        partitions,
+    } = orders;
+    let ordered: BTreeSet<TopicPartition> = partitions.iter().map(|(order, _)| order.partition).collect();
     port.compaction_holds().keep_only(round.attempt, &ordered);
+    let packer = Packer::new(
+        round.generation,
+        round.number,
+        port.tier().config().limits.object_bytes,
+        rand::random(),
+    );
     let uploader = Uploader {
         port: &port,
         indexes: &indexes,
         round,
+        packs: uses_packs.then(|| Packs::new(port.tier().clone(), packer)),
         progress: &progress,
     };
-    let stored = match port.tier().ready().await {
+    let (stored, problem) = match port.tier().ready().await {
         Ok(generation) if generation == round.generation => upload_all(&uploader, partitions).await,
-        Ok(_) => Err("its partitions: the quorum was recovered meanwhile".to_owned()),
-        Err(error) => Err(format!("its partitions: {error}")),
+        Ok(_) => (
+            Vec::new(),
+            "its partitions: the quorum was recovered meanwhile".to_owned(),
+        ),
+        Err(error) => (Vec::new(), format!("its partitions: {error}")),
     };
     port.compaction_holds().release_all(round.attempt);
     progress.send_modify(|progress| {
         progress.has_ended = true;
-        match stored {
-            Ok(indexes) => progress.indexes = indexes,
-            Err(problem) => progress.problem = problem,
-        }
+        progress.indexes = stored;
+        progress.problem = problem;
     });
 }
 
-/// The error is the first problem.
-async fn upload_all(uploader: &Uploader<'_>, partitions: Vec<Order>) -> Result<Vec<BackupIndex>, String> {
-    let uploads: Vec<_> = partitions.into_iter().map(|order| upload(uploader, order)).collect();
+/// Returns the finished partitions, and the first problem or an empty text.
+async fn upload_all(uploader: &Uploader<'_>, partitions: Vec<(Order, EpochStarts)>) -> (Vec<BackupIndex>, String) {
+    let uploads: Vec<_> = partitions
+        .into_iter()
+        .map(|(order, epochs)| upload(uploader, order, epochs))
+        .collect();
     let mut outcomes = stream::iter(uploads).buffer_unordered(PARTITIONS_AT_ONCE);
-    let (mut stored, mut problems) = (Vec::new(), Vec::new());
-    while problems.len() < FAILURES_MAX
+    let mut finished = Vec::new();
+    let mut first_problem = None;
+    let mut failures = 0;
+    while failures < FAILURES_MAX
         && let Some(outcome) = outcomes.next().await
     {
+        failures = if outcome.is_ok() { 0 } else { failures + 1 };
         match outcome {
-            Ok(index) => stored.push(index),
-            Err(problem) => problems.push(problem),
+            Ok(partition) => finished.extend(partition),
+            Err(problem) => first_problem = first_problem.or(Some(problem)),
         }
     }
-    problems.into_iter().next().map_or(Ok(stored), Err)
+    // An unfinished upload may hold the packs' lock.
+    drop(outcomes);
+    if let Some(packs) = &uploader.packs
+        && let Err(error) = packs.finish().await
+    {
+        return (Vec::new(), format!("its partitions: {error}"));
+    }
+    let stored = finished.into_iter().map(|partition| uploader.indexes.keep(partition));
+    (stored.collect(), first_problem.unwrap_or_default())
 }
 
-async fn upload(uploader: &Uploader<'_>, order: Order) -> Result<BackupIndex, String> {
+/// `None` if the upload has paused.
+async fn upload(uploader: &Uploader<'_>, order: Order, epochs: EpochStarts) -> Result<Option<Finished>, String> {
     let (port, key) = (uploader.port, order.partition);
-    let uploaded = uploader.upload(order).await;
+    let uploaded = uploader.upload(&order, &epochs).await;
     let was_held = port.compaction_holds().release(uploader.round.attempt, key);
     let failure = match uploaded {
-        Ok(index) if was_held => return Ok(index),
-        Ok(_) => Failure::Compacted,
+        Ok(Some(_)) if !was_held => Failure::Compacted,
+        Ok(finished) => return Ok(finished),
         Err(failure) => failure,
     };
     Err(match port.image().topic(key.topic) {

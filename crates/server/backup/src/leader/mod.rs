@@ -1,6 +1,7 @@
 //! Every broker's part in a restore point: answers the backup broker's steps for the partitions and shards that it leads.
 
 mod job;
+mod packs;
 mod partition;
 
 use std::collections::BTreeMap;
@@ -9,12 +10,16 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use klamm_broker::backend::{Backups, ListedPoint, RequestError};
 use klamm_broker::backup_port::{BackupPort, ShardCommits};
+use klamm_broker::tier::TierError;
 use klamm_proto::peer::v1::backup_request::Step;
-use klamm_proto::peer::v1::{BackupPartitions, BackupReply, BackupRequest, BackupUploads};
-use klamm_restore_points::{PointName, keys, schedule};
+use klamm_proto::peer::v1::{BackupPartitions, BackupRepair, BackupReply, BackupRequest, BackupUploads};
+use klamm_restore_points::schedule;
+use klamm_restore_points::survey::clusters::{self, FoundPoint, Points};
+use klamm_tiering::Listing;
 use klamm_types::{EpochStarts, ErrorCode, NodeId, TopicPartition};
 use parking_lot::Mutex;
 
+use crate::failure::Failure;
 use crate::messages::{partition_of, reading_at, reading_message, shard_message};
 use job::Job;
 use partition::Indexes;
@@ -45,6 +50,10 @@ enum Refusal {
     Malformed,
     #[error("it cannot start the bucket's threads: {0}")]
     Threads(#[from] std::io::Error),
+    #[error(transparent)]
+    Tier(#[from] TierError),
+    #[error("its bucket has the cluster's objects")]
+    NotLost,
 }
 
 impl Leader {
@@ -67,7 +76,7 @@ impl Leader {
     async fn step(&self, request: BackupRequest) -> Result<BackupReply, Refusal> {
         let (id, sender) = (request.attempt, NodeId(request.backup_broker));
         // A broker that is cut off from the quorum must not hold commits or stop the uploads of its successor.
-        if self.port.image().backup_broker() != Some(sender) {
+        if self.port.image().backup_broker() != Some(sender) && !matches!(request.step, Some(Step::CheckLost(_))) {
             return Err(Refusal::NotBackupBroker(sender));
         }
         let gate = self.port.commit_gate();
@@ -91,6 +100,14 @@ impl Leader {
                     ..BackupReply::default()
                 })
             }
+            Step::Repair(asked) => self.repair(&asked).await.map(|()| BackupReply::default()),
+            Step::CheckLost(_) => self
+                .port
+                .tier()
+                .is_other_bucket()
+                .await?
+                .then(BackupReply::default)
+                .ok_or(Refusal::NotLost),
             Step::Abandon(_) => {
                 gate.release();
                 self.port.compaction_holds().release_all(id);
@@ -130,6 +147,38 @@ impl Leader {
         Ok(BackupReply::default())
     }
 
+    async fn repair(&self, asked: &BackupRepair) -> Result<(), Refusal> {
+        let partition = asked
+            .partition
+            .as_ref()
+            .and_then(partition_of)
+            .ok_or(Refusal::Malformed)?;
+        let listing = Listing::decode(&asked.objects).map_err(|_| Refusal::Malformed)?;
+        match listing.objects.split_last() {
+            Some((object, before)) => self.port.tier().repair_object(partition, object, before.last()).await?,
+            None => self.port.tier().doubt_manifest(partition),
+        }
+        Ok(())
+    }
+
+    /// One broker with a wrong URL must not make the cluster give up its bucket.
+    async fn check_all_lost(&self) -> Result<(), RequestError> {
+        let image = self.port.image();
+        for &node in image.brokers().keys().filter(|&&node| image.is_alive(node)) {
+            let cause = match crate::ask(&self.port, node, 0, Step::CheckLost(true)).await {
+                Ok(_) => continue,
+                Err(Failure::Refused(_, cause)) => cause,
+                Err(failure) => failure.to_string(),
+            };
+            let message = format!("Broker {node} does not confirm that the bucket is lost: {cause}.");
+            return Err(RequestError {
+                code: ErrorCode::PolicyViolation,
+                message,
+            });
+        }
+        Ok(())
+    }
+
     fn with<T>(&self, id: u64, act: impl FnOnce(&mut Attempt) -> T) -> Result<T, Refusal> {
         let mut attempt = self.attempt.lock();
         let current = attempt.as_mut().filter(|attempt| attempt.id == id);
@@ -138,22 +187,16 @@ impl Leader {
 
     /// The complete points, including those from before a quorum recovery.
     async fn list(&self) -> Result<Vec<ListedPoint>, RequestError> {
-        let Some(newest) = self.port.image().generation().cloned() else {
-            return Ok(Vec::new());
-        };
-        let mut points = Vec::new();
-        for generation in [newest.id].into_iter().chain(newest.ancestors) {
-            let listed = self.port.tier().bucket().list(&keys::points(generation)).await;
-            let listed = listed.map_err(storage_error)?;
-            let names = PointName::all(listed.iter().map(|object| object.key.as_str()));
-            let complete = names.iter().rev().filter(|name| !name.is_partial);
-            points.extend(complete.take(LISTED_POINTS_MAX - points.len()).map(|name| ListedPoint {
+        let lineage = self.port.image().own_generations();
+        let points = clusters::points(&self.port.tier().objects(), &lineage, Points::Complete, None).await;
+        let newest = points.map_err(storage_error)?.into_iter().rev().take(LISTED_POINTS_MAX);
+        Ok(newest
+            .map(|FoundPoint { name, .. }| ListedPoint {
                 round: name.round,
                 time: name.time,
                 until: name.until,
-            }));
-        }
-        Ok(points)
+            })
+            .collect())
     }
 }
 
@@ -169,6 +212,18 @@ impl Backups for Leader {
 
     fn points(&self) -> BoxFuture<'_, Result<Vec<ListedPoint>, RequestError>> {
         Box::pin(self.list())
+    }
+
+    fn unowned(&self) -> BoxFuture<'_, Result<Vec<String>, RequestError>> {
+        Box::pin(async move {
+            clusters::unowned(&self.port.tier().objects(), &self.port.image())
+                .await
+                .map_err(storage_error)
+        })
+    }
+
+    fn check_lost(&self) -> BoxFuture<'_, Result<(), RequestError>> {
+        Box::pin(self.check_all_lost())
     }
 
     fn probe(&self) -> BoxFuture<'_, Result<(), RequestError>> {

@@ -8,15 +8,20 @@ use klamm_broker::backup_port::BackupPort;
 use klamm_bucket::Bucket;
 use klamm_proto::peer::v1::{BackupIndex, BackupProgress};
 use klamm_restore_points::Index;
-use klamm_restore_points::keys::Folder;
+use klamm_restore_points::keys::{self, Folder};
+use klamm_restore_points::pack::{Content, is_small};
+use klamm_restore_points::round::Order;
+use klamm_restore_points::survey::{self, Copies};
 use klamm_restore_points::upload::{LocalLog, Upload, can_use_tier};
-use klamm_tiering::{Listing, Manifest};
-use klamm_types::{TopicPartition, Uuid};
+use klamm_tiering::survey::found;
+use klamm_tiering::{Address, BuiltObject, Listing, Manifest, ObjectEntry};
+use klamm_types::{EpochStarts, Offset, TopicPartition, Uuid};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::job::{Order, Round};
+use super::job::Round;
+use super::packs::Packs;
 use crate::failure::Failure;
 use crate::messages::partition_message;
 
@@ -47,10 +52,35 @@ pub(super) struct Uploader<'a> {
     pub port: &'a BackupPort,
     pub indexes: &'a Indexes,
     pub round: Round,
+    pub packs: Option<Packs>,
     pub progress: &'a watch::Sender<BackupProgress>,
 }
 
+/// A partition whose upload is complete once the round's packs are stored.
+pub(super) struct Finished {
+    partition: TopicPartition,
+    origin: Origin,
+    index: Index,
+    message: BackupIndex,
+}
+
+#[derive(PartialEq, Eq)]
+enum Copied {
+    All,
+    Paused,
+}
+
 impl Indexes {
+    pub fn keep(&self, stored: Finished) -> BackupIndex {
+        self.set(
+            stored.partition,
+            stored.origin,
+            Some(stored.message.key.as_str().into()),
+            &stored.index,
+        );
+        stored.message
+    }
+
     pub fn keep_only(&self, partitions: &[TopicPartition]) {
         let kept: BTreeSet<&TopicPartition> = partitions.iter().collect();
         self.0.lock().retain(|partition, _| kept.contains(partition));
@@ -73,71 +103,139 @@ impl Indexes {
 }
 
 impl Uploader<'_> {
-    pub async fn upload(&self, order: Order) -> Result<BackupIndex, Failure> {
-        let (manifest_key, manifest) = self.manifest(&order).await?.unzip();
-        let (base, object_bytes) = (self.base(&order).await?, self.object_bytes());
-        let cut = (order.reading.bounds, &order.epochs);
-        let log = self.log(&order).await?;
+    /// `epochs` are those of the log at the cut. Returns `None` if the upload has paused.
+    pub async fn upload(&self, order: &Order, epochs: &EpochStarts) -> Result<Option<Finished>, Failure> {
+        let (manifest_key, manifest) = self.manifest(order).await?.unzip();
+        let base = self.base(order).await?;
+        let log = self.log(order).await?;
         let manifest = manifest.filter(|manifest| can_use_tier(manifest, &log));
-        let mut upload = Upload::new(base, cut, manifest.as_ref(), object_bytes)?;
-        let objects = self.copy(&order, log, &mut upload).await?;
-        if objects > 0 && order.bytes_left >= object_bytes {
-            self.store_progress(&order, upload.index()).await?;
+        let mut upload = Upload::new(
+            base,
+            (order.reading.bounds, epochs),
+            manifest.as_ref(),
+            self.object_bytes(),
+        );
+        upload.discard(&order.lost, &log);
+        if self.copy(order, log, &mut upload).await? == Copied::Paused {
+            return Ok(None);
         }
         upload.outcome()?;
-        let (index, key) = (
-            upload.index(),
-            self.folder(&order).index(self.round.number, rand::random()),
-        );
-        let encoded = index.encode();
-        // An index beyond the format's limits must fail now, not at a restore.
-        Index::decode(&encoded)?;
-        self.bucket().put(&key, vec![encoded]).await?;
-        let origin = self.origin(&order);
-        self.indexes
-            .set(order.partition, origin, Some(key.as_str().into()), index);
-        Ok(BackupIndex {
+        if order.repack && Instant::now() < self.round.hurries_from {
+            self.repack(&mut upload).await?;
+        }
+        let index = upload.index();
+        let message = BackupIndex {
             partition: Some(partition_message(order.partition)),
-            key,
+            key: self.store_index(order, index).await?,
             bytes: index.chain.bytes(),
             tiered_bytes: index.tiered_bytes(),
             manifest: manifest_key.as_deref().map(str::to_owned),
-        })
+        };
+        let index = Index {
+            tier: Listing::default(),
+            ..index.clone()
+        };
+        Ok(Some(Finished {
+            partition: order.partition,
+            origin: self.origin(order),
+            index,
+            message,
+        }))
     }
 
-    /// Returns the number of new objects.
-    async fn copy(&self, order: &Order, mut log: LocalLog, upload: &mut Upload) -> Result<u64, Failure> {
-        let (folder, round, epoch) = (self.folder(order), self.round.number, order.reading.leader_epoch);
-        let (mut left, mut objects) = (order.bytes_left, 0);
+    async fn copy(&self, order: &Order, mut log: LocalLog, upload: &mut Upload) -> Result<Copied, Failure> {
+        let mut left = order.bytes_left;
+        // The objects that the stored progress lacks.
+        let mut unsaved = 0;
+        let mut has_member = false;
         loop {
             if Instant::now() >= self.round.hurries_from {
                 upload.hurry();
             }
             let range = upload.next(&log);
+            self.port.compaction_holds().copied(order.partition, upload.chain_end());
             let before = std::mem::replace(&mut left, upload.bytes_left(&log));
             self.report(|progress| progress.bytes_left = progress.bytes_left.saturating_sub(before) + left);
-            let Some(range) = range else { return Ok(objects) };
-            let key = move |_, _| folder.data(round, rand::random());
-            let copied = self.port.tier().copy_range(order.partition, epoch, range.clone(), key);
-            let copied = copied.await;
-            log = self.log(order).await?;
-            let object = match copied {
-                // The records were deleted meanwhile. The core knows where to go on.
-                Err(_) if log.start > range.start => continue,
-                copied => copied?,
+            let pauses = left >= self.object_bytes() && !has_member && upload.may_pause(&log) && self.is_overdue();
+            let is_ending = (pauses || range.is_none()) && unsaved > 0 && order.bytes_left >= self.object_bytes();
+            if is_ending || unsaved >= OBJECTS_PER_PROGRESS {
+                self.store_progress(order).await?;
+                unsaved = 0;
+            }
+            let range = match range {
+                None => return Ok(Copied::All),
+                Some(_) if pauses => return Ok(Copied::Paused),
+                Some(range) => range,
             };
-            if !(object.base <= range.start && range.start < object.end && object.end <= range.end) {
+            let built = self
+                .port
+                .tier()
+                .build_range(order.partition, order.reading.leader_epoch, range.clone(), log.bytes)
+                .await;
+            let start_before = log.start;
+            log = self.log(order).await?;
+            let built = match built {
+                // Segments were deleted meanwhile. The core knows where to go on.
+                Err(_) if log.start > start_before => continue,
+                built => built?,
+            };
+            if !(built.base <= range.start && range.start < built.end && built.end <= range.end) {
                 return Err(Failure::Misread);
             }
+            let object = self.store(order, built, range.end).await?;
+            has_member |= keys::member(&object.address.key).is_some();
             self.report(|progress| progress.bytes_uploaded += object.bytes);
             upload.copied(object, &log);
-            self.indexes
-                .set(order.partition, self.origin(order), None, upload.index());
-            objects += 1;
-            if objects % OBJECTS_PER_PROGRESS == 0 {
-                self.store_progress(order, upload.index()).await?;
+            // A later attempt must not build on a pack that this attempt may fail to store.
+            if !has_member && !upload.is_repairing() {
+                self.indexes
+                    .set(order.partition, self.origin(order), None, upload.index());
+                unsaved += 1;
             }
         }
+    }
+
+    /// Whether the other partitions have waited long enough for their point. Every round makes some progress first.
+    fn is_overdue(&self) -> bool {
+        let has_progress = self.progress.borrow().bytes_uploaded >= self.object_bytes();
+        has_progress && self.round.pauses_from.is_some_and(|at| Instant::now() >= at)
+    }
+
+    /// Only the last object before `end` goes into a pack, so that a long upload can keep its progress.
+    async fn store(&self, order: &Order, built: BuiltObject, end: Offset) -> Result<ObjectEntry, Failure> {
+        let is_packed = built.end == end && is_small(built.bytes.len(), self.object_bytes() as usize);
+        let key = if let Some(packs) = self.packs.as_ref().filter(|_| is_packed) {
+            packs.add(Content::Data, &built.bytes).await?
+        } else {
+            let key = self.folder(order).data(self.round.number, rand::random());
+            self.port.tier().store_object(&key, vec![built.bytes.clone()]).await?;
+            key.into()
+        };
+        Ok(built.entry(Address::own(key), self.port.now().time))
+    }
+
+    /// A lost member stays where it is, until a verification has it replaced.
+    async fn repack(&self, upload: &mut Upload) -> Result<(), Failure> {
+        let Some(packs) = &self.packs else { return Ok(()) };
+        let store = self.port.tier().objects();
+        for object in upload.packed_before(self.round.number) {
+            if let Some(bytes) = survey::intact_bytes(&store, object).await? {
+                object.address = Address::own(packs.add(Content::Data, &bytes).await?);
+            }
+        }
+        Ok(())
+    }
+
+    async fn store_index(&self, order: &Order, index: &Index) -> Result<String, Failure> {
+        let encoded = index.encode();
+        // An index beyond the format's limits must fail now, not at a restore.
+        Index::decode(&encoded)?;
+        if let Some(packs) = &self.packs {
+            return Ok(packs.add(Content::Indexes, &encoded).await?.to_string());
+        }
+        let key = self.folder(order).index(self.round.number, rand::random());
+        self.bucket().put(&key, vec![encoded]).await?;
+        Ok(key)
     }
 
     /// The newest committed manifest, if the partition has one.
@@ -154,8 +252,11 @@ impl Uploader<'_> {
         let Some(name) = name.filter(|name| !name.is_empty()) else {
             return Ok(None);
         };
-        let manifest = self.port.tier().manifest(&name).await?;
-        Ok(Some((name, manifest)))
+        let manifest = self.port.tier().manifest(&name).await;
+        if manifest.as_ref().is_err_and(|error| error.is_lost()) {
+            self.port.tier().doubt_manifest(key);
+        }
+        Ok(Some((name, manifest?)))
     }
 
     /// The most advanced index that builds on the newest restore point.
@@ -163,38 +264,39 @@ impl Uploader<'_> {
         if let Some(index) = self.indexes.get(order.partition, &self.origin(order)) {
             return Ok(index);
         }
+        let mut index = Index::default();
+        if let Some(key) = &order.parent_index {
+            match self.load(key, Copies::Either).await? {
+                Some(parent) => index = parent,
+                None => tracing::warn!(
+                    key = &**key,
+                    "a backup's index is missing or damaged; uploading its partition again"
+                ),
+            }
+        }
+        // A partial point may have a later index than the stored progress.
+        let end = |index: &Index| index.chain.range().map(|range| range.end);
         if order.bytes_left >= self.object_bytes()
-            && let Some(index) = self.load(&self.progress_key(order)).await?
+            && let Some(progress) = self.load(&self.progress_key(order), Copies::Original).await?
+            && (end(&progress) > end(&index) || progress.chain.recopy_offset > index.chain.recopy_offset)
         {
-            return Ok(index);
+            index = progress;
         }
-        let Some(key) = &order.parent_index else {
-            return Ok(Index::default());
-        };
-        let index = self.load(key).await?;
-        if index.is_none() {
-            tracing::warn!(
-                key = &**key,
-                "a backup's index is missing or damaged; uploading its partition again"
-            );
-        }
-        Ok(index.unwrap_or_default())
+        Ok(index)
     }
 
     /// `None` if the index is missing or damaged.
-    async fn load(&self, key: &str) -> Result<Option<Index>, Failure> {
-        match self.bucket().get(key, Index::BYTES_MAX).await {
-            Ok(bytes) => Ok(Index::decode(&bytes).ok()),
-            Err(error) if error.is_not_found() => Ok(None),
-            Err(error) => Err(error.into()),
-        }
+    async fn load(&self, key: &str, copies: Copies) -> Result<Option<Index>, Failure> {
+        Ok(found(survey::index(&self.port.tier().objects(), key, copies).await)?.ok())
     }
 
-    async fn store_progress(&self, order: &Order, index: &Index) -> Result<(), Failure> {
-        Ok(self
-            .bucket()
-            .put(&self.progress_key(order), vec![index.encode()])
-            .await?)
+    async fn store_progress(&self, order: &Order) -> Result<(), Failure> {
+        if let Some(index) = self.indexes.get(order.partition, &self.origin(order)) {
+            self.bucket()
+                .put(&self.progress_key(order), vec![index.encode()])
+                .await?;
+        }
+        Ok(())
     }
 
     async fn log(&self, order: &Order) -> Result<LocalLog, Failure> {
@@ -202,7 +304,7 @@ impl Uploader<'_> {
         let position = position.filter(|position| position.leader_epoch == order.reading.leader_epoch);
         let position = position.ok_or(Failure::Moved)?;
         Ok(LocalLog {
-            start: position.local_start.max(position.log_start),
+            start: position.first_segment,
             recopy_offset: position.recopy_offset,
             bytes: position.log_bytes,
         })

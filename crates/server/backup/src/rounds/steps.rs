@@ -6,16 +6,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use klamm_broker::backup_port::BackupPort;
 use klamm_proto::peer::v1::backup_request::Step as Message;
-use klamm_proto::peer::v1::{BackupPartitions, BackupProgress, BackupReply, BackupRequest, BackupUploads};
+use klamm_proto::peer::v1::{BackupPartitions, BackupProgress, BackupReply, BackupUploads};
 use klamm_restore_points::cut::{Commits, Cutter, Layout, Reading, Reads, Step};
 use klamm_types::{NodeId, PartitionId, TopicPartition};
 use tokio::time::Instant;
 
 use crate::failure::Failure;
 use crate::messages::{commits_of, partition_message, reading_of};
-
-/// Longer than a hold or a poll takes.
-const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Steps<'a> {
     port: &'a BackupPort,
@@ -134,16 +131,6 @@ impl<'a> Steps<'a> {
     }
 
     async fn ask(&self, node: NodeId, step: Message) -> Result<BackupReply, Failure> {
-        let request = BackupRequest {
-            node_id: node.0,
-            backup_broker: self.port.node().0,
-            attempt: self.attempt,
-            step: Some(step),
-        };
-        match self.port.ask(request, STEP_TIMEOUT).await {
-            Ok(reply) if reply.refusal.is_empty() => Ok(reply),
-            Ok(reply) => Err(Failure::Refused(node, reply.refusal)),
-            Err(code) => Err(Failure::Silent(node, code)),
-        }
+        crate::ask(self.port, node, self.attempt, step).await
     }
 }

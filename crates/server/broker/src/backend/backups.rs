@@ -15,6 +15,12 @@ pub trait Backups: Send + Sync {
 
     /// Tries each kind of request on this broker's bucket. The caller checks access.
     fn probe(&self) -> BoxFuture<'_, Result<(), RequestError>>;
+
+    /// Describes the objects that a quorum recovery has left without an owner. The caller checks access.
+    fn unowned(&self) -> BoxFuture<'_, Result<Vec<String>, RequestError>>;
+
+    /// Succeeds if no live broker finds the cluster's objects in its bucket. The caller checks access.
+    fn check_lost(&self) -> BoxFuture<'_, Result<(), RequestError>>;
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

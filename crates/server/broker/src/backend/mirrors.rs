@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 
 use futures_util::future::BoxFuture;
-use klamm_metadata::mirror::Link;
+use klamm_metadata::mirror::{BucketOrigin, Link};
 use klamm_types::{Offset, Timestamp, TopicPartition, Uuid};
 
 use super::RequestError;
@@ -20,6 +20,9 @@ pub trait Mirrors: Send + Sync {
 
     /// Completes a new link to a bucket with the source's generation, cluster id and restore point.
     fn find_in_bucket(&self, link: Link, choice: BucketChoice) -> BoxFuture<'_, Result<Link, RequestError>>;
+
+    /// The other clusters' generations in the link's bucket. There is at least one.
+    fn generations_in<'a>(&'a self, link: &'a Link) -> BoxFuture<'a, Result<Vec<BucketOrigin>, RequestError>>;
 
     /// Checks that the cluster in a bucket has stopped writing.
     fn check_takeover<'a>(
@@ -47,6 +50,10 @@ pub enum MirrorScope {
 pub struct BucketChoice {
     pub generation: Option<Uuid>,
     pub as_of: Option<Timestamp>,
+    /// The number of a restore point.
+    pub point: Option<u64>,
+    /// A takeover needs no evidence that the other cluster is gone.
+    pub is_forced: bool,
 }
 
 /// A cluster in a bucket.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use klamm_log::Log;
 use klamm_partition::worker::CompactionHolds;
 use klamm_replication::{Isolation, Replica, Role};
-use klamm_types::{EpochStarts, LeaderEpoch, Offset, TopicPartition};
+use klamm_types::{EpochStarts, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
@@ -22,7 +22,8 @@ pub struct Position {
     pub partition: TopicPartition,
     pub leader_epoch: LeaderEpoch,
     pub log_start: Offset,
-    pub local_start: Offset,
+    /// May lie below the log start.
+    pub first_segment: Offset,
     pub last_stable_offset: Offset,
     /// At least the high watermark of every earlier leader.
     pub high_watermark: Offset,
@@ -51,6 +52,21 @@ impl Partitions {
         positions
     }
 
+    /// The producers with an open transaction; `None` if the replica's log is not open.
+    pub(crate) async fn open_producers(&self, partition: TopicPartition) -> Option<Vec<(ProducerId, ProducerEpoch)>> {
+        let (reply, answer) = oneshot::channel();
+        let visitor: Visitor = Box::new(move |replica, _| {
+            let open = replica
+                .producers()
+                .iter()
+                .filter(|(_, entry)| entry.transaction_start.is_some());
+            drop(reply.send(open.map(|(id, entry)| (id, entry.epoch)).collect()));
+        });
+        let workers = &self.shared.workers;
+        workers.send(partition, Command::Visit(partition, visitor));
+        workers.reply(workers.owner(partition), Patience::Read, answer).await
+    }
+
     pub(crate) fn compaction_holds(&self) -> &CompactionHolds {
         &self.shared.compaction_holds
     }
@@ -62,7 +78,7 @@ fn position(partition: TopicPartition, replica: &Replica, log: &Log) -> Option<P
         partition,
         leader_epoch: latest.leader_epoch,
         log_start: replica.log_start().into(),
-        local_start: replica.local_start().into(),
+        first_segment: log.first_segment_base(),
         last_stable_offset: replica.last_stable_offset(),
         high_watermark: latest.offset,
         epochs: replica.epochs().iter().map(|at| (at.epoch, at.start)).collect(),

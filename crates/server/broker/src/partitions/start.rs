@@ -26,7 +26,7 @@ use super::to_controller::ToController;
 use super::upkeep::housekeeping::keep_house;
 use super::upkeep::{disk_health, isr_log, moves, stalls};
 use super::worker::Worker;
-use super::write::journals;
+use super::write::{journal_marks, journals};
 use super::{Partitions, recovery_progress};
 use crate::clock::Clock;
 use crate::metrics::Metrics;
@@ -212,6 +212,27 @@ fn check_working(directory: &Directory) -> Result<(), StartError> {
     failure.map_or(Ok(()), |reason| Err(StartError::Failed { reason }))
 }
 
+/// Recovery may remove journals, so their marks go first. The journals that it keeps get new marks.
+fn check_journals(directory: &Directory, last_stop: LastStop) -> Result<(), StartError> {
+    let disk = directory.data.disk.as_ref();
+    let marked = journal_marks::list(disk, &directory.data.path)?;
+    if let Some(lost) = marked
+        .iter()
+        .find(|one| one.is_missing && last_stop == LastStop::Unclean)
+    {
+        let reason = format!(
+            "{} is missing after a crash, and may have had the only local copy of acknowledged records. Put it back, or \
+             replace this disk if other brokers have all its partitions. To accept the loss instead, delete {}",
+            lost.journal.display(),
+            lost.mark.display()
+        );
+        return Err(StartError::Failed { reason });
+    }
+    Ok(marked
+        .iter()
+        .try_for_each(|one| journal_marks::clear(disk, &one.journal))?)
+}
+
 /// Opens the logs and journals of a directory. They wait in the workers' inboxes, or for the first image.
 fn recover(
     shared: &Arc<Shared>,
@@ -222,6 +243,7 @@ fn recover(
         count: journals::count(shared, directory),
         owner: &|partition| shared.workers.owner_within_directory(partition),
     };
+    check_journals(directory, last_stop)?;
     let recovery = Recovery::begin(Arc::clone(&directory.data), last_stop, &layout)?;
     let logs = open_logs(shared, directory, &recovery)?;
     // Before the lock, which the other directories need too.

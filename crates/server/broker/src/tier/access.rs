@@ -2,7 +2,7 @@
 //!
 //! The first broker stores an object with a random key, the *claim*, and records that key in the metadata. A broker with
 //! another endpoint or prefix cannot find the claim. Without this check, it would commit pointers to objects that no
-//! other broker can read.
+//! other broker can read. A bucket that has lost the claim, but has other objects that the metadata name, gets it back.
 
 use std::time::{Duration, Instant};
 
@@ -59,6 +59,33 @@ pub(super) async fn watch(tier: Tier, mut images: watch::Receiver<u64>) {
     }
 }
 
+/// Shows the clusters that have inherited objects that this cluster is still running. One broker does so.
+pub(super) async fn beat(tier: Tier) {
+    let interval = tier.0.config.limits.heartbeat_interval();
+    let has_tiers = |image: &Image| image.tiered_topics().next().is_some() || image.tier_purges().len() > 0;
+    loop {
+        let image = tier
+            .image()
+            .filter(|image| image.sweep_broker() == Some(tier.0.config.node) && has_tiers(image));
+        let mut pause = FAILURE_LIFETIME;
+        if let Some(root) = image.and_then(|image| Some(describe(&image).ok()?.1))
+            && tier.ready().await.is_ok()
+        {
+            let stored = tier
+                .0
+                .bucket
+                .put(&keys::heartbeat(root.generation), vec![root.encode_heartbeat(interval)])
+                .await;
+            pause = if stored.is_ok() {
+                interval
+            } else {
+                interval.min(RETRY_INTERVAL)
+            };
+        }
+        tokio::time::sleep(pause).await;
+    }
+}
+
 impl Tier {
     /// The generation under which this broker may write. Only the first call in a generation asks the store.
     ///
@@ -107,6 +134,18 @@ impl Tier {
         Ok(read.and(listed).and(deleted)?)
     }
 
+    /// Whether the store answers, and has none of the cluster's objects.
+    ///
+    /// # Errors
+    /// The store or the controller cannot be reached.
+    pub async fn is_other_bucket(&self) -> Result<bool, TierError> {
+        let _turn = self.0.access.turn.lock().await;
+        match self.check().await {
+            Err(TierError::OtherBucket { .. }) => Ok(true),
+            checked => checked.map(|_| false),
+        }
+    }
+
     async fn check(&self) -> Result<Uuid, TierError> {
         let outcome = self.verify().await;
         let mut found = self.0.access.found.lock();
@@ -132,23 +171,47 @@ impl Tier {
             false => generation.claim.clone(),
         };
         let bucket = &self.0.bucket;
-        match bucket.get(&claim, Root::BYTES_MAX).await {
-            Err(error) if error.is_not_found() => {
-                return Err(TierError::NotReady(format!(
-                    "{} is not the bucket that this cluster uses, because it lacks {claim}; give every broker the \
-                     same bucket_url and bucket_endpoint, or copy the cluster's objects there",
-                    bucket.url()
-                )));
+        if !self.exists(&claim).await? {
+            if !self.has_other_evidence(&image).await? {
+                return Err(TierError::OtherBucket {
+                    url: bucket.url().to_string(),
+                    claim,
+                });
             }
-            found => found?,
-        };
+            tracing::warn!(
+                claim,
+                "the bucket has lost the cluster's claim; storing it again. Check the lifecycle rules"
+            );
+            bucket.put(&claim, vec![generation.id.to_string().into()]).await?;
+        }
         // Every broker would write the same bytes.
         let key = keys::root(generation.id);
-        match bucket.get(&key, Root::BYTES_MAX).await {
-            Err(error) if error.is_not_found() => bucket.put(&key, vec![root.encode()]).await?,
-            found => drop(Root::decode(&found?).map_err(TierError::format(&key))?),
+        let stored = bucket.get(&key, Root::BYTES_MAX).await.map_err(TierError::from);
+        match stored.and_then(|bytes| Root::decode(&bytes).map_err(TierError::format(&key))) {
+            Err(error) if error.is_lost() => bucket.put(&key, vec![root.encode()]).await?,
+            stored => drop(stored?),
         }
         Ok(generation.id)
+    }
+
+    /// Only a broker that had found the claim has written these objects.
+    async fn has_other_evidence(&self, image: &Image) -> Result<bool, TierError> {
+        let own = image.own_generations().into_iter();
+        let mut evidence = Vec::from_iter(own.flat_map(|id| [keys::root(id), keys::heartbeat(id)]));
+        evidence.extend(image.last_restore_point().map(|point| point.key.clone()));
+        for key in evidence {
+            if self.exists(&key).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn exists(&self, key: &str) -> Result<bool, TierError> {
+        match self.0.bucket.get(key, Root::BYTES_MAX).await {
+            Err(error) if error.cause.is_outage() => Err(error.into()),
+            read => Ok(!read.is_err_and(|error| error.is_not_found())),
+        }
     }
 
     /// Returns the claim that is in force, which may be another broker's.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use klamm_tiering::writer::{BuildOrder, ProducerSource};
-use klamm_tiering::{Address, BuiltObject, ObjectEntry};
+use klamm_tiering::{BuiltObject, ObjectEntry};
 use klamm_types::{LeaderEpoch, Offset, TopicPartition};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -18,6 +18,8 @@ use super::{Tier, TierError};
 const BUILDS_MAX: usize = 2;
 /// A build on a hung disk gives its turn and its memory to the other disks after this time.
 const BUILD_TIMEOUT: Duration = Duration::from_secs(30);
+/// The copies of inherited objects leave memory and bandwidth to new records.
+const INHERITED_MAX: usize = 2;
 const KIB: usize = 1024;
 
 pub(super) struct Copies {
@@ -25,6 +27,7 @@ pub(super) struct Copies {
     memory: Arc<Semaphore>,
     memory_kib: usize,
     builds: Semaphore,
+    inherited: Semaphore,
     rate: RateLimit,
 }
 
@@ -47,8 +50,16 @@ impl Copies {
             memory: Arc::new(Semaphore::new(memory_kib)),
             memory_kib,
             builds: Semaphore::new(BUILDS_MAX),
+            inherited: Semaphore::new(INHERITED_MAX),
             rate: RateLimit::default(),
         }
+    }
+
+    /// An object that is larger than the limit takes all of it.
+    async fn reserve(&self, bytes: usize) -> OwnedSemaphorePermit {
+        let kib = bytes.div_ceil(KIB).min(self.memory_kib) as u32;
+        let memory = Arc::clone(&self.memory).acquire_many_owned(kib).await;
+        memory.expect("the semaphore is never closed")
     }
 
     pub fn buffered_bytes(&self) -> usize {
@@ -57,32 +68,40 @@ impl Copies {
 }
 
 impl Tier {
-    /// Stores one object for a backup, with as many batches of the range as fit, and without producer state. It begins
-    /// with the batch that holds the first offset. `key` names it by its first offset and its end.
+    /// Builds one object for a backup, with as many batches of the range as fit, and without producer state. It begins
+    /// with the batch that holds the first offset.
     ///
     /// # Errors
-    /// This broker does not lead in the epoch, its log does not hold the range below the high watermark, or the disk or
-    /// the store failed. A compaction during the call is an error too.
-    pub async fn copy_range(
+    /// This broker does not lead in the epoch, its log does not hold the range below the high watermark, or the disk
+    /// failed. A compaction during the call is an error too.
+    pub async fn build_range(
         &self,
         partition: TopicPartition,
         epoch: LeaderEpoch,
         offsets: Range<Offset>,
-        key: impl FnOnce(Offset, Offset) -> String + Send,
-    ) -> Result<ObjectEntry, TierError> {
+        log_bytes: u64,
+    ) -> Result<BuiltObject, TierError> {
         self.ready().await?;
         let limits = self.0.config.limits;
         let order = BuildOrder {
             offsets,
-            bytes_max: limits.object_bytes,
+            // A small log need not wait for the memory of a full object.
+            bytes_max: limits.object_bytes.min(log_bytes.try_into().unwrap_or(usize::MAX)),
             block_bytes: limits.block_bytes,
             producers: ProducerSource::Omitted,
             producer_expiration: Duration::ZERO,
         };
-        let built = self.build(partition, epoch, order).await?;
-        let entry = built.entry(Address::own(key(built.base, built.end)), self.0.clock.wall().time);
-        self.store_object(&entry.address.key, built.bytes).await?;
-        Ok(entry)
+        self.build(partition, epoch, order).await
+    }
+
+    /// Copies an inherited object into the cluster's own folder.
+    pub(super) async fn copy_object(&self, object: &ObjectEntry, key: &str) -> Result<(), TierError> {
+        let copies = &self.0.copies;
+        let _turn = copies.inherited.acquire().await;
+        let _memory = copies.reserve(object.size as usize).await;
+        let bytes = self.objects().range(&object.address, 0..object.size).await?;
+        object.verify(&bytes).map_err(TierError::format(&object.address.key))?;
+        self.store_object(key, vec![bytes]).await
     }
 
     pub(super) async fn build(
@@ -92,10 +111,7 @@ impl Tier {
         order: BuildOrder,
     ) -> Result<BuiltObject, TierError> {
         let copies = &self.0.copies;
-        // An object that is larger than the limit takes all of it.
-        let kib = order.bytes_max.div_ceil(KIB).min(copies.memory_kib) as u32;
-        let memory = Arc::clone(&copies.memory).acquire_many_owned(kib).await;
-        let mut memory = memory.expect("the semaphore is never closed");
+        let mut memory = copies.reserve(order.bytes_max).await;
         let _turn = copies.builds.acquire().await;
         let building = self.links()?.partitions.build(partition, epoch, order);
         let built = tokio::time::timeout(BUILD_TIMEOUT, building).await;
@@ -112,11 +128,15 @@ impl Tier {
         Ok(built)
     }
 
-    pub(super) async fn store_object(&self, key: &str, bytes: Bytes) -> Result<(), TierError> {
-        let (size, metrics) = (bytes.len() as u64, &self.0.metrics);
+    /// Stores records at the copy rate.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn store_object(&self, key: &str, parts: Vec<Bytes>) -> Result<(), TierError> {
+        let (size, metrics) = (parts.iter().map(|part| part.len() as u64).sum(), &self.0.metrics);
         self.0.copies.rate.pay(size, || self.copy_rate()).await;
         metrics.copy_requests.add(1);
-        let stored = self.0.bucket.put(key, vec![bytes]).await;
+        let stored = self.0.bucket.put(key, parts).await;
         match stored {
             Ok(()) => metrics.copy_bytes.add(size),
             Err(_) => metrics.copy_errors.add(1),

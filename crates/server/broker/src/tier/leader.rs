@@ -1,6 +1,7 @@
 //! The task of one tiered partition's leader: feeds the writer, and carries out its effects.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use klamm_bucket::Bucket;
@@ -9,7 +10,7 @@ use klamm_log::Bookmark;
 use klamm_tiering::writer::{Effect, Event, Policy, StoreError, StoreReply, StoreRequest, Time, Writer};
 use klamm_tiering::{Address, KeyName};
 use tokio::task::JoinSet;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 
 use super::{LeaderShared, Tier, TierError};
 
@@ -17,15 +18,23 @@ const TICK: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(tier: Tier, term: Term, shared: Arc<LeaderShared>) {
     let task = Task { tier, term, shared };
+    let mut doubts_from = Instant::now();
     loop {
         match task.new_writer().await {
-            Ok(writer) => task.drive(writer).await,
+            Ok(mut writer) => {
+                if task.drive(&mut writer, &mut doubts_from).await == Some(LostManifest) {
+                    doubts_from = task.rebuild(writer).await;
+                }
+            }
             Err(error) => task.shared.status.lock().problem = Some(error.to_string()),
         }
         // The next writer needs a newer image.
         tokio::time::sleep(TICK).await;
     }
 }
+
+#[derive(PartialEq, Eq)]
+struct LostManifest;
 
 struct Task {
     tier: Tier,
@@ -53,8 +62,25 @@ impl Task {
         Ok(Writer::new(setup))
     }
 
-    /// Returns when the writer has ended. Its requests are cancelled then.
-    async fn drive(&self, mut writer: Writer) {
+    /// Returns when the manifest may be doubted again. A rebuild that keeps failing leaves most of the time to the writer.
+    async fn rebuild(&self, writer: Writer) -> Instant {
+        // The writer's last commit may still arrive.
+        tokio::time::sleep(TICK).await;
+        let began = Instant::now();
+        if let Err(error) = self.tier.rebuild_manifest(self.term, writer.manifest().cloned()).await {
+            let partition = self.tier.name_of(self.term.prefix.partition);
+            tracing::warn!(partition, %error, "a missing or damaged manifest cannot be rebuilt");
+            self.shared.has_doubt.store(true, Ordering::Relaxed);
+        }
+        Instant::now() + self.doubt_pause().max(began.elapsed() * 10)
+    }
+
+    fn doubt_pause(&self) -> Duration {
+        (self.tier.0.config.limits.delete_delay / 60).max(TICK * 3)
+    }
+
+    /// Returns when the writer has ended, or its manifest is lost. Its requests are cancelled then.
+    async fn drive(&self, writer: &mut Writer, doubts_from: &mut Instant) -> Option<LostManifest> {
         let (clock, mut known) = (&self.tier.0.clock, Known::default());
         let (mut effects, mut running) = (Vec::new(), JoinSet::new());
         let mut ticks = tokio::time::interval(TICK.min(self.tier.0.config.limits.upload_interval));
@@ -67,9 +93,8 @@ impl Task {
             };
             let event = match answer {
                 Some(answer) => answer.ok(),
-                None => self.tick(&writer, &mut known).await,
-            };
-            let Some(event) = event else { return };
+                None => self.tick(writer, &mut known).await,
+            }?;
             let (is_tick, now) = (matches!(event, Event::Tick { .. }), clock.now());
             let (moment, wall) = (now.moment, now.wall);
             writer.step(Time { moment, wall }, event, &mut effects);
@@ -77,9 +102,16 @@ impl Task {
                 running.spawn(perform(self.tier.clone(), self.term, effect));
             }
             if is_tick {
-                self.report(&writer);
+                self.report(writer);
+            }
+            if Instant::now() >= *doubts_from && self.shared.has_doubt.swap(false, Ordering::Relaxed) {
+                if let Ok(Some(_)) = self.tier.lost_manifest(self.term.prefix.partition).await {
+                    return Some(LostManifest);
+                }
+                *doubts_from = Instant::now() + self.doubt_pause();
             }
         }
+        None
     }
 
     async fn tick(&self, writer: &Writer, known: &mut Known) -> Option<Event> {
@@ -101,8 +133,11 @@ impl Task {
         Some(Event::Tick { policy, log })
     }
 
-    fn report(&self, writer: &Writer) {
+    fn report(&self, writer: &mut Writer) {
         let status = writer.status();
+        if writer.take_doubt() {
+            self.shared.has_doubt.store(true, Ordering::Relaxed);
+        }
         let mut known = self.shared.status.lock();
         // One line for the whole broker reports an outage.
         if let Some(problem) = status.problem.as_ref().filter(|_| known.problem.is_none())
@@ -123,10 +158,7 @@ async fn perform(tier: Tier, term: Term, effect: Effect) -> Event {
             Event::Built { id, result }
         }
         Effect::Store { id, request } => {
-            let result = ask_store(&tier, request).await.map_err(|error| match error.is_lost() {
-                true => StoreError::Lost(error.to_string()),
-                false => StoreError::Failed(error.to_string()),
-            });
+            let result = ask_store(&tier, request).await.map_err(StoreError::from);
             Event::Stored { id, result }
         }
         Effect::Commit(commit) => Event::Answered(tier.commit(term, commit).await),
@@ -141,14 +173,16 @@ async fn ask_store(tier: &Tier, request: StoreRequest) -> Result<StoreReply, Tie
     Ok(match request {
         StoreRequest::Put { key, bytes } => {
             match KeyName::parse(&key) {
-                Some(KeyName::Data { .. }) => tier.store_object(&key, bytes).await?,
+                Some(KeyName::Data { .. }) => tier.store_object(&key, vec![bytes]).await?,
                 _ => tier.bucket().put(&key, vec![bytes]).await?,
             }
             StoreReply::Done
         }
         StoreRequest::Get { key, bytes_max } => StoreReply::Bytes(tier.bucket().get(&key, bytes_max).await?),
-        StoreRequest::GetRange { address, range } => {
-            StoreReply::Bytes(tier.bucket_of(&address)?.get_range(&address.key, range).await?)
+        StoreRequest::GetRange { address, range } => StoreReply::Bytes(tier.objects().range(&address, range).await?),
+        StoreRequest::Copy { object, key } => {
+            tier.copy_object(&object, &key).await?;
+            StoreReply::Done
         }
         StoreRequest::List { folder } => {
             let objects = tier.bucket_of(&folder)?.list(&folder.key).await?;

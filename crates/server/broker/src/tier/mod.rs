@@ -8,19 +8,22 @@ mod commits;
 mod copy;
 mod leader;
 mod metrics;
+mod objects;
 mod port;
 mod purge;
 mod rate;
 mod read;
+mod repair;
 mod state;
 mod supervisor;
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use klamm_bucket::{Bucket, Buckets, Url};
+use klamm_bucket::{Bucket, Buckets};
 use klamm_hosting::tier::Term;
 use klamm_metadata::Image;
 use klamm_partition::ReadFailure;
@@ -37,7 +40,9 @@ use crate::clock::Clock;
 use crate::controllers::Controllers;
 pub use klamm_tiering::writer::{Limits, Status};
 pub use metrics::definitions;
+pub use objects::{BucketObjects, open_origin};
 pub(crate) use port::Replicas;
+pub use rate::RateLimit;
 
 /// The node's settings for tiered storage.
 #[derive(Clone, Copy, Debug)]
@@ -91,6 +96,8 @@ struct Leader {
 #[derive(Default)]
 struct LeaderShared {
     wake: Notify,
+    /// The manifest or a page may be lost.
+    has_doubt: AtomicBool,
     status: Mutex<Status>,
 }
 
@@ -110,6 +117,14 @@ pub enum TierError {
     Log(ReadFailure),
     #[error("the partition's replica is not available on this broker")]
     NoReplica,
+    #[error("{0}")]
+    Unrepairable(&'static str),
+    #[error(
+        "{url} is not the bucket that this cluster uses, because it lacks {claim}; give every broker the same \
+         bucket_url and bucket_endpoint, or copy the cluster's objects there. If those objects are lost for good, run \
+         `klamm bucket reset`"
+    )]
+    OtherBucket { url: String, claim: String },
 }
 
 impl Tier {
@@ -158,6 +173,7 @@ impl Tier {
         {
             self.spawn(supervisor::run(self.clone(), images.clone()));
             self.spawn(access::watch(self.clone(), images));
+            self.spawn(access::beat(self.clone()));
             self.spawn(commits::send(self.clone()));
         }
     }
@@ -180,7 +196,7 @@ impl Tier {
     ///
     /// # Errors
     /// The other bucket's URL or settings are unusable.
-    pub fn bucket_of(&self, address: &Address) -> Result<Bucket, TierError> {
+    fn bucket_of(&self, address: &Address) -> Result<Bucket, TierError> {
         let Some(url) = &address.bucket else {
             return Ok(self.0.bucket.clone());
         };
@@ -194,10 +210,13 @@ impl Tier {
             .generation()
             .and_then(|generation| image.bucket_origin(generation));
         let origin = origin.ok_or_else(|| unusable("no restore or attachment has named it".to_owned()))?;
-        let parsed = origin.url.parse::<Url>().map_err(|error| unusable(error.to_string()))?;
-        let properties = (!origin.config_path.is_empty()).then(|| Path::new(&origin.config_path));
-        let opened = self.0.buckets.open(&parsed, properties);
-        opened.map_err(|error| unusable(error.to_string()))
+        open_origin(&self.0.buckets, &origin.url, Path::new(&origin.config_path))
+    }
+
+    /// Reads the cluster's own and inherited objects. Wait for [`Tier::ready`] before taking an object for lost.
+    pub fn objects(&self) -> BucketObjects {
+        let tier = self.clone();
+        BucketObjects::new(self.0.bucket.clone(), move |address| tier.bucket_of(address))
     }
 
     /// Downloads a manifest from the cluster's own bucket.
@@ -252,7 +271,7 @@ impl TierError {
     }
 
     /// Whether the store has answered, and the object is missing or damaged.
-    fn is_lost(&self) -> bool {
+    pub fn is_lost(&self) -> bool {
         match self {
             TierError::Store(error) => !error.cause.is_outage(),
             TierError::Format { cause, .. } => !matches!(cause, FormatError::Version { .. }),

@@ -15,7 +15,7 @@ use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::requests::FinishTierPurgeRequest;
 use klamm_metadata_records::requests::controller_reply::Reply;
 use klamm_metadata_records::requests::controller_request::Request;
-use klamm_tiering::{KeyName, PartitionPrefix, keys};
+use klamm_tiering::{KeyName, PartitionPrefix, Retired, keys};
 use klamm_types::Uuid;
 
 use super::commits::CONTROLLER_TIMEOUT;
@@ -38,7 +38,11 @@ pub(super) async fn run(tier: Tier, purge: Arc<TierPurge>) {
     purge.complete(Step::Mark).await;
     let is_due = |image: Arc<Image>| {
         let now = purge.tier.0.clock.wall().for_expiry();
-        !image.has_recovery_hold() && limits.may_delete(purge.purge.since, now, backup_hold(&image))
+        let since = Retired {
+            time: purge.purge.since,
+            round: purge.purge.last_round,
+        };
+        !image.has_recovery_hold() && limits.may_delete(since, now, backup_hold(&image))
     };
     while !purge.tier.image().is_some_and(is_due) {
         tokio::time::sleep(pause).await;
@@ -94,9 +98,10 @@ impl Purge {
 
     /// The cluster's own generations, newest first.
     fn generations(&self) -> Vec<Uuid> {
-        let image = self.tier.image();
-        let generation = image.as_ref().and_then(|image| image.generation());
-        generation.map_or_else(Vec::new, |own| [&[own.id], &own.ancestors[..]].concat())
+        self.tier
+            .image()
+            .map(|image| image.own_generations())
+            .unwrap_or_default()
     }
 
     /// The newest manifests go last, because only they name the folders of inherited objects.
@@ -135,18 +140,18 @@ impl Purge {
         if taken_over.is_empty() {
             return Ok(());
         }
-        let origins = match self.tier.manifest(manifest).await {
+        let manifest = match self.tier.manifest(manifest).await {
             Err(error) if error.is_lost() => return Ok(()),
-            manifest => manifest?.origins,
+            manifest => manifest?,
         };
-        for origin in origins {
+        for origin in &manifest.origins {
             if origin
                 .generation()
                 .is_some_and(|generation| taken_over.contains(&generation))
             {
-                let bucket = self.tier.bucket_of(&origin)?;
-                let written_by_klamm = |key: String| KeyName::parse(&key).map(|_| key);
-                self.delete_under(&bucket, &origin.key, written_by_klamm).await?;
+                let bucket = self.tier.bucket_of(origin)?;
+                let inherited = |key: String| manifest.has_inherited(&key, manifest.end).then_some(key);
+                self.delete_under(&bucket, &origin.key, inherited).await?;
             }
         }
         Ok(())

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use crate::pace::turns::Turns;
 
-pub(super) struct RateLimit(tokio::sync::Mutex<Turns<()>>);
+pub struct RateLimit(tokio::sync::Mutex<Turns<()>>);
 
 impl Default for RateLimit {
     fn default() -> RateLimit {

@@ -164,14 +164,22 @@ impl Tier {
 
     async fn get(&self, address: &Address, pieces: Option<Vec<Range<u64>>>) -> Result<Vec<Bytes>, Failure> {
         let unavailable = |error: TierError| Failure::Unavailable(error.to_string().into());
-        let bucket = self.bucket_of(address).map_err(unavailable)?;
+        let objects = self.objects();
         let response = match pieces {
-            Some(pieces) => bucket.get_pieces(&address.key, pieces).await,
-            None => bucket.get(&address.key, Manifest::BYTES_MAX).await.map(|all| vec![all]),
+            Some(pieces) => {
+                objects
+                    .read(address, |bucket| bucket.get_pieces(&address.key, pieces.clone()))
+                    .await
+            }
+            None => objects
+                .read(address, |bucket| bucket.get(&address.key, Manifest::BYTES_MAX))
+                .await
+                .map(|all| vec![all]),
         };
         let error = match response {
             Ok(pieces) => return Ok(pieces),
-            Err(error) => error,
+            Err(TierError::Store(error)) => error,
+            Err(error) => return Err(unavailable(error)),
         };
         Err(match error.cause {
             Cause::NotFound => {
@@ -196,6 +204,7 @@ impl Tier {
         };
         if failure.is_damage() {
             self.0.metrics.fetch_damaged.add(1);
+            self.doubt_manifest(partition);
             if reads.may_log(&reads.next_damage_line) {
                 let message = "tiered records cannot be read; `klamm bucket check` lists the affected objects";
                 tracing::error!(partition = name(), error = %failure, "{message}");

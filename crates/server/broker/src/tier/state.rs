@@ -62,12 +62,9 @@ impl Tier {
         last: &ObjectEntry,
     ) -> Result<Option<ProducerState>, TierError> {
         let key = &last.address.key;
-        let bytes = self
-            .bucket_of(&last.address)?
-            .get_range(key, last.producers_range())
-            .await;
+        let bytes = self.objects().range(&last.address, last.producers_range()).await;
         let decode = |bytes: bytes::Bytes| ProducerState::decode(&bytes).map_err(TierError::format(key));
-        match bytes.map_err(TierError::from).and_then(decode) {
+        match bytes.and_then(decode) {
             Err(error) if error.is_lost() => {
                 let (partition, error) = (self.name_of(partition), error.to_string());
                 tracing::error!(partition, error, "the producers at the tiered end are lost");

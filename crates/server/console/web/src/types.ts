@@ -26,6 +26,8 @@ export interface TopicRow {
 }
 
 export interface TopicSize {
+  /** The size in the bucket, if the topic is tiered. */
+  tieredBytes?: string | null;
   /** About right only: compaction and transactions leave gaps. */
   records: string | null;
   bytes: string | null;

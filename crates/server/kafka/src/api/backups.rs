@@ -1,5 +1,5 @@
 //! ManageBackups (20010), which only Klamm has. The state comes from the image, so any broker answers, also while the
-//! backup broker is down. Only the list of restore points and the test of access use the bucket.
+//! backup broker is down. Only the list of restore points and the checks of the bucket use the store.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -8,10 +8,13 @@ use klamm_broker::backend::{Backups, ListedPoint, RequestError};
 use klamm_metadata::Image;
 use klamm_metadata::access::Operation;
 use klamm_metadata::config::{BACKUP_MAX_LOSS, is_internal_topic};
+use klamm_metadata::feature::VERIFIED_BACKUPS_LEVEL;
+use klamm_metadata::mirror::Phase;
+use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::requests::UpdateBackupRequest;
 use klamm_metadata_records::requests::update_backup_request::Update;
 use klamm_types::{ErrorCode, Timestamp};
-use klamm_wire::manage_backups_response::RestorePointData;
+use klamm_wire::manage_backups_response::{DependenceData, RestorePointData};
 use klamm_wire::{ManageBackupsRequest, ManageBackupsResponse};
 
 use super::controller::{submit_within, timeout};
@@ -24,13 +27,18 @@ const DESCRIBE: i8 = 0;
 const LIST: i8 = 1;
 const REQUEST_POINT: i8 = 2;
 const PROBE: i8 = 3;
+const REQUEST_VERIFICATION: i8 = 4;
+const FIND_UNOWNED: i8 = 5;
+const CHECK_LOST: i8 = 6;
+pub(crate) const RESET: i8 = 7;
 
 /// What an action adds to the description.
 #[derive(Default)]
 struct Outcome {
     points: Vec<ListedPoint>,
-    /// The number of the client's request for a restore point.
+    /// The number of the client's request for a restore point or a verification.
     request: Option<u64>,
+    unowned: Vec<String>,
 }
 
 pub(crate) async fn manage(client: &Client, request: &Request) -> Answer {
@@ -47,9 +55,16 @@ pub(crate) async fn manage(client: &Client, request: &Request) -> Answer {
         }
     };
     let (image, access) = (client.image(), client.access());
+    let generation = image.generation().map(|own| own.id.to_string()).unwrap_or_default();
     let mut response = description(&image);
     let is_visible = |topic: &&str| access.is_visible(Resource::Topic(topic));
     response.excluded_topics.retain(is_visible);
+    // A problem stays visible, but not the name of its topic.
+    for dependence in response.dependences.iter_mut().filter(|one| !is_visible(&one.topic)) {
+        dependence.topic = "(hidden)";
+    }
+    response.generation = &generation;
+    response.unowned = outcome.unowned.iter().map(String::as_str).collect();
     response.requests = outcome.request.map_or(response.requests, signed);
     let points = outcome.points.iter().map(|point| RestorePointData {
         round: signed(point.round),
@@ -62,16 +77,35 @@ pub(crate) async fn manage(client: &Client, request: &Request) -> Answer {
 
 async fn act(client: &Client, asked: &ManageBackupsRequest) -> Result<Outcome, RequestError> {
     let operation = match asked.action {
-        DESCRIBE | LIST | PROBE => Operation::Describe,
-        REQUEST_POINT => Operation::Alter,
+        DESCRIBE | LIST | PROBE | FIND_UNOWNED => Operation::Describe,
+        REQUEST_POINT | REQUEST_VERIFICATION | CHECK_LOST | RESET => Operation::Alter,
         other => return refuse(ErrorCode::InvalidRequest, format!("unknown action {other}")),
     };
     client.access().check(operation, Resource::Cluster)?;
+    // The controller may be too old to know the request.
+    if let REQUEST_VERIFICATION | CHECK_LOST | RESET = asked.action
+        && let Some(text) = client
+            .image()
+            .lacks_level(VERIFIED_BACKUPS_LEVEL, "verifications and resets")
+    {
+        return refuse(ErrorCode::UnsupportedVersion, text);
+    }
     let mut outcome = Outcome::default();
     match asked.action {
         LIST => outcome.points = within(asked.timeout_ms, backups(client)?.points()).await?,
         PROBE => within(asked.timeout_ms, backups(client)?.probe()).await?,
         REQUEST_POINT => outcome.request = Some(request_point(client, asked.timeout_ms).await?),
+        REQUEST_VERIFICATION => {
+            outcome.request = Some(update(client, Update::RequestVerification(true), asked.timeout_ms).await?)
+        }
+        FIND_UNOWNED => outcome.unowned = within(asked.timeout_ms, backups(client)?.unowned()).await?,
+        CHECK_LOST | RESET => {
+            let lost = client.image().generation().map(|own| own.id).unwrap_or_default();
+            within(asked.timeout_ms, backups(client)?.check_lost()).await?;
+            if asked.action == RESET {
+                update(client, Update::ResetGeneration(id_bytes(&lost.0)), asked.timeout_ms).await?;
+            }
+        }
         _ => {}
     }
     Ok(outcome)
@@ -95,9 +129,14 @@ async fn request_point(client: &Client, timeout_ms: i32) -> Result<u64, RequestE
         let text = format!("Backups are off. Set the cluster setting {BACKUP_MAX_LOSS} to turn them on.");
         return refuse(ErrorCode::PolicyViolation, text);
     }
+    update(client, Update::RequestPoint(true), timeout_ms).await
+}
+
+/// Returns the number of the request.
+async fn update(client: &Client, update: Update, timeout_ms: i32) -> Result<u64, RequestError> {
     let request = UpdateBackupRequest {
         broker: -1,
-        update: Some(Update::RequestPoint(true)),
+        update: Some(update),
     };
     let reply = submit_within(client, request, timeout_ms).await?;
     match ErrorCode::from_code(code_number(reply.error_code)) {
@@ -112,7 +151,31 @@ fn description(image: &Image) -> ManageBackupsResponse<'_> {
     let names = image.live_topics().map(|topic| &*topic.name);
     let excluded = names.filter(|name| config.is_some() && !is_internal_topic(name) && !image.is_backed_up(name));
     let newest = state.newest.as_ref();
+    let verification = state.verification.as_ref();
+    let broker = image.sweep_broker().and_then(|id| image.broker(id));
+    let dependences = image.inherited_bytes().filter_map(|(id, bytes)| {
+        Some(DependenceData {
+            topic: &image.topic(id)?.name,
+            bytes: signed(bytes),
+            attached: image.mirror_phase(id).is_some_and(|phase| phase != Phase::Promoted),
+        })
+    });
     ManageBackupsResponse {
+        newest_round: newest.map_or(0, |point| signed(point.round)),
+        bucket_url: broker
+            .and_then(|broker| broker.bucket_url.as_deref())
+            .unwrap_or_default(),
+        verified_at_ms: verification
+            .map(|known| known.verified_at_ms)
+            .filter(|&ms| ms > 0)
+            .unwrap_or(-1),
+        verified_requests: verification.map_or(0, |known| signed(known.requests)),
+        damage: verification
+            .iter()
+            .flat_map(|known| &known.damage)
+            .map(String::as_str)
+            .collect(),
+        dependences: dependences.collect(),
         max_loss_ms: config.map_or(-1, |config| config.max_loss_ms),
         retention_ms: config.map_or(-1, |config| config.retention_ms),
         possible_loss_ms: image.backup_loss_ms(now).unwrap_or(-1),

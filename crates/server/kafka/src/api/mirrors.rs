@@ -44,6 +44,7 @@ pub(crate) enum Action {
     Delete,
     CheckTakeover,
     TakeOver,
+    Relocate,
 }
 
 /// The content of a successful response.
@@ -103,6 +104,7 @@ impl Action {
             13 => Action::Delete,
             14 => Action::CheckTakeover,
             15 => Action::TakeOver,
+            16 => Action::Relocate,
             _ => return None,
         })
     }
@@ -129,6 +131,8 @@ impl<'a> Call<'a> {
         }
         for (what, text, max) in [
             ("mirror's name", asked.name, NAME_BYTES_MAX),
+            ("restored topic's name", asked.restored_topic, NAME_BYTES_MAX),
+            ("new name", asked.new_name, NAME_BYTES_MAX),
             (
                 "list of bootstrap servers",
                 asked.bootstrap_servers,
@@ -180,6 +184,7 @@ impl<'a> Call<'a> {
                 return Ok(Outcome::Preview(Box::new(preview)));
             }
             Action::CheckTakeover | Action::TakeOver => return self.take_over().await,
+            Action::Relocate => return self.relocate().await,
             Action::Create if self.asked.source_kind == RESTORE => {
                 match self.begin_restore(self.choice.unwrap_or_default()).await? {
                     Some(change) => change,

@@ -84,6 +84,7 @@ pub(super) fn reader(key: ApiKey) -> Option<fn(&Exchange) -> Changes> {
         ApiKey::DeleteAcls => delete_rules,
         ApiKey::UpdateFeatures => change_features,
         ApiKey::ManageMirror => mirrors::manage_mirror,
+        ApiKey::ManageBackups => mirrors::manage_backups,
         ApiKey::ManagePlan => plans::manage_plan,
         ApiKey::AddRaftVoter => add_voter,
         ApiKey::RemoveRaftVoter => remove_voter,

@@ -42,6 +42,13 @@ impl Mirrors for FakeMirrors {
         }
     }
 
+    fn generations_in<'a>(
+        &'a self,
+        _: &'a Link,
+    ) -> BoxFuture<'a, Result<Vec<klamm_metadata::mirror::BucketOrigin>, RequestError>> {
+        Box::pin(async { Err(ErrorCode::ResourceNotFound.into()) })
+    }
+
     fn find_in_bucket(&self, link: Link, _: BucketChoice) -> BoxFuture<'_, Result<Link, RequestError>> {
         ready(Ok(link)).boxed()
     }

@@ -4,8 +4,7 @@
 //! source broker does not block the others. Each source broker has one fetch in flight, which is sent while the
 //! previous response is still being written.
 
-pub(crate) mod bucket;
-mod partition;
+pub(crate) mod partition;
 mod remote;
 mod requests;
 mod writer;

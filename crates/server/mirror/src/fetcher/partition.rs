@@ -22,7 +22,7 @@ const AVERAGE_SECONDS: f64 = 3.0;
 
 /// Distinguishes a copier from earlier copiers of the partition, whose results may still arrive.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct CopierId {
+pub(crate) struct CopierId {
     pub key: TopicPartition,
     pub leader_epoch: LeaderEpoch,
     /// The index of the image that started the copier.
@@ -99,7 +99,7 @@ pub(super) async fn write(
     })
 }
 
-pub(super) fn hindrance(port: &MirrorPort, key: TopicPartition, position: MirrorPosition) -> Option<String> {
+pub(crate) fn hindrance(port: &MirrorPort, key: TopicPartition, position: MirrorPosition) -> Option<String> {
     if port.is_disk_low() {
         return Some("the leader is low on disk space".to_owned());
     }

@@ -64,7 +64,7 @@ impl Writer {
         bytes.and_then(|bytes| i32::try_from(bytes).ok()).unwrap_or(i32::MAX)
     }
 
-    pub(super) async fn append(&self, id: CopierId, source: SourceBatches) -> Result<(), PartitionError> {
+    pub(crate) async fn append(&self, id: CopierId, source: SourceBatches) -> Result<(), PartitionError> {
         if source.batches.is_empty() || !self.port.has_local_producers() {
             return self.port.append(id.key, id.leader_epoch, source).await.map(drop);
         }

@@ -17,9 +17,9 @@ use klamm_wire::{FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest, 
 use super::error::{Error, Side, code_of};
 use crate::source;
 
-pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many requests about single groups or partitions are in flight.
-pub(super) const CONCURRENCY: usize = 16;
+pub(crate) const CONCURRENCY: usize = 16;
 const CONSUMER: i32 = -1;
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -30,13 +30,13 @@ const ISOLATION_FROM: i16 = 2;
 
 /// A client for one of the two clusters.
 #[derive(Clone)]
-pub(super) struct Peer {
+pub(crate) struct Peer {
     pub side: Side,
     pub client: Client,
 }
 
 /// The results of a lookup. Partitions without a leader are absent.
-pub(super) struct Offsets {
+pub(crate) struct Offsets {
     side: Side,
     found: BTreeMap<TopicPartition, Result<(LeaderEpoch, Offset), ErrorCode>>,
 }

@@ -5,15 +5,18 @@ use std::time::Duration;
 use klamm_client::admin::AdminError;
 use klamm_types::{ErrorCode, counted};
 
-use crate::bucket::BucketError;
+use crate::from_bucket::BucketError;
 use crate::source::SourceError;
+use klamm_tiering::survey::StoreError;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Error {
+pub(crate) enum Error {
     #[error(transparent)]
     Open(#[from] SourceError),
     #[error(transparent)]
     Bucket(#[from] BucketError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
     #[error(transparent)]
     Tier(#[from] klamm_broker::tier::TierError),
     #[error("querying {side}")]
@@ -46,20 +49,20 @@ pub(super) enum Error {
 }
 
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-pub(super) enum Side {
+pub(crate) enum Side {
     #[error("the source")]
     Source,
     #[error("this cluster")]
     Local,
 }
 
-pub(super) fn code_of(number: impl Into<i32>) -> ErrorCode {
+pub(crate) fn code_of(number: impl Into<i32>) -> ErrorCode {
     let known = i16::try_from(number.into()).ok().and_then(ErrorCode::from_code);
     known.unwrap_or(ErrorCode::UnknownServerError)
 }
 
 /// Checks the error fields of a reply from the controller.
-pub(super) fn accepted(code: i32, message: String) -> Result<(), klamm_broker::backend::RequestError> {
+pub(crate) fn accepted(code: i32, message: String) -> Result<(), klamm_broker::backend::RequestError> {
     match code_of(code) {
         ErrorCode::None => Ok(()),
         code => Err(klamm_broker::backend::RequestError { code, message }),

@@ -303,7 +303,7 @@ pub(super) async fn read_share(
 }
 
 /// Returns the reason if the coordinator keeps the group's local progress instead.
-pub(super) async fn commit(local: &Peer, group: &str, mut offsets: Committed) -> Result<Option<&'static str>, Error> {
+pub(crate) async fn commit(local: &Peer, group: &str, mut offsets: Committed) -> Result<Option<&'static str>, Error> {
     if offsets.is_empty() {
         return Ok(None);
     }

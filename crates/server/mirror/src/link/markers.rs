@@ -18,7 +18,7 @@ const SOURCE_MARKERS_MAX: i64 = 16;
 const FETCH_BYTES_MAX: i32 = 16 << 10;
 
 /// A failing group or partition does not stop the others. The step can be repeated.
-pub(super) async fn skip(local: &Peer, image: &Image, promoted: &BTreeSet<TopicId>) -> Result<(), Error> {
+pub(crate) async fn skip(local: &Peer, image: &Image, promoted: &BTreeSet<TopicId>) -> Result<(), Error> {
     let ends = copied_ends(image, promoted);
     let topics: &BTreeSet<String> = &ends.keys().map(|key| key.topic.to_string()).collect();
     let cluster = &local.metadata(&Vec::from_iter(topics.clone())).await?;

@@ -3,15 +3,14 @@
 
 mod access;
 mod acls;
-mod bucket;
-mod cluster;
+pub(crate) mod cluster;
 mod dry_run;
-mod error;
-mod groups;
-mod markers;
+pub(crate) mod error;
+pub(crate) mod groups;
+pub(crate) mod markers;
 mod promote;
 mod status;
-mod task;
+pub(crate) mod task;
 mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,13 +25,13 @@ use klamm_bucket::Buckets;
 use klamm_client::admin::{AdminError, BucketOptions, NewMirror};
 use klamm_client::{Client, Cluster};
 use klamm_metadata::Image;
-use klamm_metadata::mirror::Link;
+use klamm_metadata::mirror::{BucketOrigin, Link};
 use klamm_mirroring::omission::{Kind, Omission, Weight};
 use klamm_types::{ErrorCode, NodeId, TopicId, counted};
 use parking_lot::Mutex;
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::bucket::generation_of;
+use crate::from_bucket::{self, generation_of};
 use crate::progress::Progress;
 use crate::source::describe;
 use cluster::Peer;
@@ -47,9 +46,9 @@ pub type StartLocalClient = Arc<dyn Fn() -> Option<Client> + Send + Sync>;
 
 /// This broker's share of the work on all links.
 pub struct Links {
-    port: MirrorPort,
+    pub(crate) port: MirrorPort,
     pub(crate) buckets: Buckets,
-    progress: Progress,
+    pub(crate) progress: Progress,
     start_local: StartLocalClient,
     local: Mutex<Option<Peer>>,
     /// The clients for status requests, by link id.
@@ -65,13 +64,13 @@ struct Running {
 
 /// The outcome of a task's last sync.
 #[derive(Clone, Default)]
-struct Findings {
-    error: Option<String>,
-    omitted: Vec<Omission>,
+pub(crate) struct Findings {
+    pub error: Option<String>,
+    pub omitted: Vec<Omission>,
     /// The link as the last sync saw it.
-    link: Option<Arc<Link>>,
+    pub link: Option<Arc<Link>>,
     /// The promoted topics for which the task has tried to move group offsets past the seal.
-    settled: BTreeSet<TopicId>,
+    pub settled: BTreeSet<TopicId>,
 }
 
 /// Drops the cached clients, which must not outlive the runtime of [`Links::run`].
@@ -130,7 +129,7 @@ impl Links {
                 let findings = Arc::default();
                 let (links, link, shared) = (Arc::clone(self), Arc::clone(link), Arc::clone(&findings));
                 let handle = match link.bucket {
-                    Some(_) => spawned.spawn(bucket::run(links, link, shared)),
+                    Some(_) => spawned.spawn(from_bucket::run(links, link, shared)),
                     None => spawned.spawn(Task::new(links, link, shared).run()),
                 };
                 Running { handle, findings }
@@ -140,7 +139,7 @@ impl Links {
         former.values().for_each(|running| running.handle.abort());
     }
 
-    fn local(&self) -> Result<Peer, Error> {
+    pub(crate) fn local(&self) -> Result<Peer, Error> {
         let mut local = self.local.lock();
         match &*local {
             Some(peer) => Ok(peer.clone()),
@@ -204,7 +203,7 @@ impl Mirrors for Links {
     fn check_config<'a>(&'a self, link: &'a Link, scope: MirrorScope) -> BoxFuture<'a, Result<(), RequestError>> {
         Box::pin(async move {
             if link.bucket.is_some() {
-                bucket::check_access(self, link).await?;
+                from_bucket::check_access(self, link).await?;
             } else if let Err(error) = crate::source::open(&link.name, &link.bootstrap_servers, &link.config_path).await
             {
                 let (broker, cause) = (self.port.node(), describe(&error));
@@ -238,8 +237,12 @@ impl Mirrors for Links {
         })
     }
 
+    fn generations_in<'a>(&'a self, link: &'a Link) -> BoxFuture<'a, Result<Vec<BucketOrigin>, RequestError>> {
+        Box::pin(from_bucket::origins_in(self, link))
+    }
+
     fn find_in_bucket(&self, link: Link, choice: BucketChoice) -> BoxFuture<'_, Result<Link, RequestError>> {
-        Box::pin(bucket::find(self, link, choice))
+        Box::pin(from_bucket::find(self, link, choice))
     }
 
     fn check_takeover<'a>(
@@ -247,12 +250,12 @@ impl Mirrors for Links {
         url: &'a str,
         choice: BucketChoice,
     ) -> BoxFuture<'a, Result<Takeover, RequestError>> {
-        Box::pin(bucket::check_takeover(self, url, choice))
+        Box::pin(from_bucket::check_takeover(self, url, choice))
     }
 
     fn dry_run<'a>(&'a self, link: &'a Link) -> BoxFuture<'a, Result<MirrorPreview, RequestError>> {
         if link.bucket.is_some() {
-            return Box::pin(bucket::preview(self, link));
+            return Box::pin(from_bucket::preview(self, link));
         }
         Box::pin(async move {
             let preview = async { dry_run::preview(&self.port.image(), link, &self.new_local()?).await };
@@ -296,7 +299,7 @@ fn unusable(link: &Link, error: &Error) -> RequestError {
     ))
 }
 
-fn invalid(message: String) -> RequestError {
+pub(crate) fn invalid(message: String) -> RequestError {
     RequestError {
         code: ErrorCode::InvalidConfig,
         message,
@@ -304,7 +307,7 @@ fn invalid(message: String) -> RequestError {
 }
 
 /// The items that are not copied, and the warnings.
-fn listed(mut omitted: Vec<Omission>) -> (Vec<NotCopied>, Vec<NotCopied>) {
+pub(crate) fn listed(mut omitted: Vec<Omission>) -> (Vec<NotCopied>, Vec<NotCopied>) {
     omitted.sort();
     omitted.dedup();
     if omitted.len() > OMISSIONS_LISTED_MAX {

@@ -27,7 +27,7 @@ use super::groups::{self, Groups, Pass};
 use super::{Findings, Links, access, acls, markers, promote, topics};
 use crate::source::describe;
 
-pub(super) const TOPICS_PER_REQUEST: usize = 100;
+pub(crate) const TOPICS_PER_REQUEST: usize = 100;
 const SYNC_PAUSE_MIN: Duration = Duration::from_secs(2);
 const SYNC_PAUSE_MAX: Duration = Duration::from_secs(20);
 /// The pause is this multiple of the last sync's duration, which limits the load on a large source.
@@ -303,14 +303,14 @@ impl Task {
     }
 }
 
-pub(super) fn promoted_topics(image: &Image, link: &Link) -> BTreeSet<TopicId> {
+pub(crate) fn promoted_topics(image: &Image, link: &Link) -> BTreeSet<TopicId> {
     let topics = image.topics_of_mirror(&link.name);
     let promoted = topics.filter(|topic| topic.phase == Phase::Promoted);
     promoted.map(|topic| topic.id).collect()
 }
 
 /// Waits until the link, its promotions or its promoted topics differ from the given ones.
-pub(super) async fn changed(
+pub(crate) async fn changed(
     port: &MirrorPort,
     link: &Arc<Link>,
     requests: &[Candidates],
@@ -328,7 +328,7 @@ pub(super) async fn changed(
     }
 }
 
-pub(super) fn step((topic, revision): (TopicId, u64), step: TopicStep) -> MirrorTopicStep {
+pub(crate) fn step((topic, revision): (TopicId, u64), step: TopicStep) -> MirrorTopicStep {
     MirrorTopicStep {
         topic_id: id_bytes(topic.as_bytes()),
         revision,
@@ -337,7 +337,7 @@ pub(super) fn step((topic, revision): (TopicId, u64), step: TopicStep) -> Mirror
 }
 
 /// Returns the results of the restored records, the new topics and the steps, in this order.
-pub(super) async fn update(
+pub(crate) async fn update(
     port: &MirrorPort,
     link: &Link,
     changes: UpdateMirrorRequest,

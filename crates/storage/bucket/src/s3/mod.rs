@@ -4,6 +4,8 @@
 //! uploads leave invisible leftovers.
 
 mod credentials;
+mod deadline;
+mod renewal;
 #[cfg(test)]
 mod tests;
 mod transport;
@@ -21,10 +23,12 @@ use object_store::client::HttpService;
 use object_store::path::Path;
 use object_store::{GetOptions, GetResult, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig};
 
+use deadline::{Deadlines, STEP_BYTES, note_progress};
+use renewal::Renewal;
 pub(crate) use transport::Network;
-use transport::{Transport, cause};
+use transport::{Transport, cause, has_expired_token};
 
-use crate::store::{Extent, Object, Store, Timeout, total_bytes, total_length};
+use crate::store::{Extent, Object, Store, total_bytes};
 use crate::url::is_key;
 use crate::{Cause, OpenError, Settings};
 
@@ -39,7 +43,8 @@ pub(crate) struct S3 {
     refuses_crc: AtomicBool,
     /// Empty, or ends with a slash.
     prefix: String,
-    timeout: Timeout,
+    deadlines: Deadlines,
+    renewal: Arc<Renewal>,
 }
 
 impl S3 {
@@ -59,9 +64,10 @@ impl S3 {
             .with_retry(no_retries)
             .with_disable_bulk_delete(true);
         let builder = credentials::configure(encrypted(builder, settings)?, settings, variable)?;
+        let renewal = Arc::new(Renewal::new(builder.clone(), settings.request_timeout / 2).map_err(unusable)?);
+        let builder = builder.with_credentials(renewal.clone());
         let signing_client = builder.clone().build().map_err(unusable)?;
         let builder = builder
-            .with_credentials(signing_client.credentials().clone())
             .with_unsigned_payload(true)
             .with_checksum_algorithm(Checksum::CRC64NVME);
         Ok(S3 {
@@ -73,7 +79,8 @@ impl S3 {
             } else {
                 format!("{prefix}/")
             },
-            timeout: Timeout(settings.request_timeout),
+            deadlines: Deadlines::new(settings.request_timeout),
+            renewal,
         })
     }
 
@@ -91,8 +98,22 @@ impl S3 {
     async fn upload(&self, client: &AmazonS3, key: &str, parts: &[Bytes]) -> Result<(), Cause> {
         let path = self.path(key)?;
         let payload: PutPayload = parts.iter().filter(|part| !part.is_empty()).cloned().collect();
-        let request = client.put(&path, payload).map_err(cause);
-        self.timeout.limit(total_bytes(parts), request).await.map(drop)
+        self.send(total_bytes(parts), client.put(&path, payload))
+            .await
+            .map(drop)
+    }
+
+    /// Runs a request that uploads so many bytes.
+    async fn send<T>(&self, bytes: u64, request: impl Future<Output = object_store::Result<T>>) -> Result<T, Cause> {
+        let explained = request.map_err(|error| {
+            let is_renewed = has_expired_token(&error) && self.renewal.reject();
+            match cause(error) {
+                // The bucket repeats the request.
+                Cause::Denied(text) if is_renewed => Cause::Unavailable(text),
+                cause => cause,
+            }
+        });
+        self.deadlines.limit(bytes, explained).await
     }
 }
 
@@ -140,6 +161,7 @@ fn unusable(error: object_store::Error) -> OpenError {
 async fn receive(response: GetResult, pieces: &[Range<u64>]) -> Result<Vec<Bytes>, Cause> {
     let (mut chunks, mut chunk) = (response.into_stream(), Bytes::new());
     let mut received = Vec::with_capacity(pieces.len());
+    let mut unnoted = 0;
     for piece in pieces {
         let length = (piece.end - piece.start) as usize;
         let mut bytes = Vec::with_capacity(length);
@@ -147,6 +169,11 @@ async fn receive(response: GetResult, pieces: &[Range<u64>]) -> Result<Vec<Bytes
             if chunk.is_empty() {
                 let next = chunks.try_next().await.map_err(cause)?;
                 chunk = next.ok_or_else(|| Cause::Unavailable("the response is shorter than announced".to_owned()))?;
+                unnoted += chunk.len();
+                if unnoted >= STEP_BYTES {
+                    unnoted = 0;
+                    note_progress();
+                }
             }
             bytes.extend_from_slice(&chunk.split_to(chunk.len().min(length - bytes.len())));
         }
@@ -166,7 +193,8 @@ impl Store for S3 {
     async fn put(&self, key: &str, parts: &[Bytes]) -> Result<(), Cause> {
         if !self.refuses_crc.load(Ordering::Relaxed) {
             match self.upload(&self.client, key, parts).await {
-                Err(Cause::Refused(_)) => {}
+                // Some stores answer an unknown checksum header with 403.
+                Err(Cause::Refused(_) | Cause::Denied(_)) => {}
                 outcome => return outcome,
             }
         }
@@ -181,12 +209,9 @@ impl Store for S3 {
             range: extent.span().map(Into::into),
             ..GetOptions::default()
         };
-        let request = self.client.get_opts(&path, options).map_err(cause);
-        let response = self.timeout.limit(0, request).await?;
+        let response = self.send(0, self.client.get_opts(&path, options)).await?;
         let pieces = extent.within(response.meta.size)?;
-        self.timeout
-            .limit(total_length(&pieces), receive(response, &pieces))
-            .await
+        self.deadlines.limit(0, receive(response, &pieces)).await
     }
 
     async fn list(&self, folder: &str, after: Option<&str>, count: usize) -> Result<Vec<Object>, Cause> {
@@ -197,7 +222,7 @@ impl Store for S3 {
         };
         let mut objects = Vec::new();
         while objects.len() < count
-            && let Some(meta) = self.timeout.limit(0, listing.try_next().map_err(cause)).await?
+            && let Some(meta) = self.send(0, listing.try_next()).await?
         {
             objects.extend(self.key(&meta.location, folder).map(|key| Object {
                 key: key.to_owned(),
@@ -210,14 +235,13 @@ impl Store for S3 {
 
     async fn folders(&self, folder: &str) -> Result<Vec<String>, Cause> {
         let path = self.path(folder)?;
-        let request = self.client.list_with_delimiter(Some(&path)).map_err(cause);
-        let listing = self.timeout.limit(0, request).await?;
+        let listing = self.send(0, self.client.list_with_delimiter(Some(&path))).await?;
         let keys = listing.common_prefixes.iter().filter_map(|path| self.key(path, folder));
         Ok(keys.map(|key| key[folder.len()..].to_owned()).collect())
     }
 
     async fn delete(&self, key: &str) -> Result<(), Cause> {
         let path = self.path(key)?;
-        self.timeout.limit(0, self.client.delete(&path).map_err(cause)).await
+        self.send(0, self.client.delete(&path)).await
     }
 }

@@ -222,9 +222,9 @@ async fn a_refusal_has_a_cause_and_repeats_no_secret() {
             1,
             "answered 403 Forbidden (SignatureDoesNotMatch)",
         ),
-        (400, "ExpiredToken", 1, "access is denied: "),
+        (400, "ExpiredToken", 2, "access is denied: "),
         (301, "PermanentRedirect", 1, "set bucket_region to eu-north-1"),
-        (503, "SlowDown", 3, "the store is unavailable: "),
+        (503, "SlowDown", 8, "the store is unavailable: "),
     ] {
         let (fake, bucket) = open(&with_keys(), &[]).unwrap();
         let body = format!("<Error><Code>{code}</Code><Token-0>hunter2</Token-0></Error>");
@@ -305,4 +305,40 @@ async fn a_listing_follows_its_pages_and_skips_foreign_objects() {
         &page(&[], "<CommonPrefixes><Prefix>eu/a/x/</Prefix></CommonPrefixes>"),
     );
     assert_eq!(bucket.list_folders("a").await.unwrap(), ["x"]);
+}
+
+#[tokio::test]
+async fn a_malformed_key_does_not_spoil_its_listing() {
+    let (fake, bucket) = open(&with_keys(), &[]).unwrap();
+    let folders =
+        ["eu//", "eu/a/", "eu/../"].map(|name| format!("<CommonPrefixes><Prefix>{name}</Prefix></CommonPrefixes>"));
+    let object = "<Contents><Key>eu//x</Key><Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>";
+    fake.answers(
+        200,
+        &format!("<ListBucketResult>{}{object}</ListBucketResult>", folders.concat()),
+    );
+    assert_eq!(bucket.list_folders("").await.unwrap(), ["a"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn credentials_outlast_a_failed_renewal_and_are_renewed_when_rejected() {
+    let settings = Settings {
+        credentials: Some(Credentials::Container),
+        ..Settings::default()
+    };
+    let (fake, bucket) = open(&settings, &[("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "/keys")]).unwrap();
+    let silent = bucket.get("a", 1).await.unwrap_err().to_string();
+    assert!(silent.contains("the credential service has not answered"), "{silent}");
+
+    // These keys are due for renewal at once.
+    fake.answers(200, &KEYS.replace("2999", "2001"));
+    put(&fake, &bucket).await;
+    fake.answers(500, "");
+    put(&fake, &bucket).await;
+    assert!(fake.header("authorization").contains("Credential=ROLE/"));
+
+    fake.answers(400, "<Error><Code>ExpiredToken</Code></Error>");
+    fake.answers(200, &KEYS.replace("ROLE", "RENEWED"));
+    put(&fake, &bucket).await;
+    assert!(fake.header("authorization").contains("Credential=RENEWED/"));
 }

@@ -16,6 +16,8 @@ use object_store::client::{
 };
 
 use super::Variables;
+use super::deadline::Watched;
+use super::renewal::Silence;
 use crate::buckets::read_text;
 use crate::{Cause, OpenError, Settings};
 
@@ -58,7 +60,7 @@ impl HttpService for Network {
         let pool = if is_link_local { &self.link_local } else { &self.store };
         let is_object = request.method() == Method::GET && request.uri().query().is_none() && !is_link_local;
         let limit = if is_object { usize::MAX } else { RESPONSE_BYTES_MAX };
-        let request = request.map(|body| body.map_err(Into::into).boxed_unsync());
+        let request = request.map(|body| Watched::new(body).map_err(Into::into).boxed_unsync());
         let response = pool.send(request).await;
         let response = response.map_err(|error| HttpError::new(HttpErrorKind::Request, error))?;
         let interrupted = |error| HttpError::new_boxed(HttpErrorKind::Interrupted, error);
@@ -80,7 +82,14 @@ impl HttpConnector for Transport {
 impl HttpService for Transport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let server = request.uri().authority().map(ToString::to_string).unwrap_or_default();
+        let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type="));
         let response = self.0.call(request).await?;
+        if response.status().is_success() && is_listing {
+            let (head, body) = response.into_parts();
+            let objects = without_odd_keys(&String::from_utf8_lossy(&body.bytes().await?), "Contents", "Key");
+            let listing = without_odd_keys(&objects, "CommonPrefixes", "Prefix");
+            return Ok(HttpResponse::from_parts(head, listing.into()));
+        }
         if response.status().is_success() {
             return Ok(response);
         }
@@ -101,6 +110,22 @@ impl HttpService for Transport {
         };
         Err(HttpError::new(HttpErrorKind::Unknown, refusal))
     }
+}
+
+/// Removes the elements that the library would reject together with their whole listing, such as the key `prefix//x`.
+fn without_odd_keys(listing: &str, element: &str, field: &str) -> String {
+    let [open, close, field] = [format!("<{element}>"), format!("</{element}>"), format!("<{field}>")];
+    let mut parts = listing.split(&open);
+    let mut kept = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let key = part.split_once(&field).and_then(|(_, rest)| rest.split('<').next());
+        let is_odd = |key: &str| key.contains("&#") || object_store::path::Path::parse(key).is_err();
+        match part.split_once(&close).filter(|_| key.is_some_and(is_odd)) {
+            Some((_, rest)) => kept.push_str(rest),
+            None => kept.extend([open.as_str(), part]),
+        }
+    }
+    kept
 }
 
 fn word(text: &str) -> Option<String> {
@@ -154,12 +179,22 @@ impl fmt::Display for Refusal {
 
 impl Error for Refusal {}
 
+pub(super) fn has_expired_token(error: &object_store::Error) -> bool {
+    let first: &(dyn Error + 'static) = error;
+    let refusal =
+        std::iter::successors(Some(first), |&error| error.source()).find_map(|error| error.downcast_ref::<Refusal>());
+    refusal.is_some_and(|refusal| matches!(&*refusal.code, "ExpiredToken" | "TokenRefreshRequired"))
+}
+
 /// The cause behind an error of the library.
 pub(super) fn cause(error: object_store::Error) -> Cause {
     let first: &(dyn Error + 'static) = &error;
     let chain = || std::iter::successors(Some(first), |&error| error.source());
     if let Some(refusal) = chain().find_map(|error| error.downcast_ref::<Refusal>()) {
         return refusal.cause();
+    }
+    if let Some(silence) = chain().find_map(|error| error.downcast_ref::<Silence>()) {
+        return Cause::Denied(silence.to_string());
     }
     let innermost = chain().last().unwrap_or(first);
     let step = chain().filter_map(|error| error.downcast_ref::<klamm_http_client::Error>());

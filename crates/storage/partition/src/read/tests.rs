@@ -177,7 +177,7 @@ impl Leader {
     /// Runs retention an hour later. Returns the number of deleted segments, and whether more may follow.
     fn expire(&mut self) -> Option<(usize, bool)> {
         let later = Timestamp(NOW.0 + 3_600_000);
-        let expired = delete_expired(&mut self.log, NAME, &self.replica, later, Pressure::None)?;
+        let expired = delete_expired(&mut self.log, NAME, &self.replica, later, Pressure::None, None)?;
         self.feed(expired.event);
         expired.remove?.run(&mut || ()).unwrap();
         Some((expired.segments, expired.has_more))

@@ -47,7 +47,8 @@ impl BuildJob {
     pub(super) fn new(log: &Log, order: BuildOrder) -> Result<BuildJob, ReadFailure> {
         let excerpt = match order.producers {
             ProducerSource::Log => log.excerpt_from_snapshot(order.offsets.clone())?,
-            ProducerSource::Previous(_) | ProducerSource::Omitted => log.excerpt(order.offsets.clone())?,
+            ProducerSource::Previous(_) => log.excerpt(order.offsets.clone())?,
+            ProducerSource::Omitted => log.excerpt_with_deleted(order.offsets.clone())?,
         };
         Ok(BuildJob { order, excerpt })
     }

@@ -1,12 +1,13 @@
-//! Postpones the compaction of the logs that a backup is copying up to its cut.
+//! Postpones the compaction and the retention of the logs that a backup is copying up to its cut.
 //!
 //! A run that begins after the cut could remove a record below the cut because of one above it, and the backup would
-//! have neither. A run that has begun earlier knows only records below the cut.
+//! have neither. A run that has begun earlier knows only records below the cut. Retention keeps the segments that
+//! are not copied yet, also if their records have been deleted since the cut.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_types::{Moment, TopicPartition};
+use klamm_types::{Moment, Offset, TopicPartition};
 use parking_lot::Mutex;
 
 /// A log that has waited this long is compacted anyway, and the backup needs a new cut.
@@ -21,6 +22,10 @@ struct Holds {
     held: BTreeSet<TopicPartition>,
     /// When compaction was first refused. It outlasts an attempt, so that many attempts cannot starve a log.
     waiting: BTreeMap<TopicPartition, Moment>,
+    /// How far the backup has copied each log.
+    copied: BTreeMap<TopicPartition, Offset>,
+    /// When retention first met a hold since the copy last advanced.
+    retained: BTreeMap<TopicPartition, Moment>,
 }
 
 impl CompactionHolds {
@@ -29,6 +34,8 @@ impl CompactionHolds {
         let held: BTreeSet<TopicPartition> = partitions.iter().copied().collect();
         let mut holds = self.0.lock();
         holds.waiting.retain(|partition, _| held.contains(partition));
+        holds.copied.retain(|partition, _| held.contains(partition));
+        holds.retained.retain(|partition, _| held.contains(partition));
         (holds.attempt, holds.held) = (attempt, held);
     }
 
@@ -47,6 +54,22 @@ impl CompactionHolds {
 
     pub fn release_all(&self, attempt: u64) {
         self.keep_only(attempt, &BTreeSet::new());
+    }
+
+    /// The backup has the records below this offset.
+    pub fn copied(&self, partition: TopicPartition, end: Offset) {
+        let mut holds = self.0.lock();
+        if holds.copied.insert(partition, end) != Some(end) {
+            holds.retained.remove(&partition);
+        }
+    }
+
+    /// The offset from which retention must keep the segments. A backup that makes no progress loses this protection.
+    pub fn keeps_from(&self, partition: TopicPartition, now: Moment) -> Option<Offset> {
+        let mut holds = self.0.lock();
+        let is_held =
+            holds.held.contains(&partition) && now.since(*holds.retained.entry(partition).or_insert(now)) < WAIT_MAX;
+        is_held.then(|| holds.copied.get(&partition).copied().unwrap_or_default())
     }
 
     /// Whether a run may begin. The worker MUST begin it in the same step.

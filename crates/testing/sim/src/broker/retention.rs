@@ -55,7 +55,8 @@ impl World {
             true => Pressure::LowDisk,
             false => Pressure::None,
         };
-        let expired = klamm_partition::delete_expired(&mut own.log, &own.named.name, &own.replica, wall, pressure);
+        let expired =
+            klamm_partition::delete_expired(&mut own.log, &own.named.name, &own.replica, wall, pressure, None);
         // A disk may fail after some segments are gone.
         let after = own.log.log_start_offset();
         if after > before {

@@ -4,7 +4,7 @@
 //! and replies are lost or delayed, and every broker applies the same entries at its own pace.
 
 mod losses;
-mod messages;
+pub mod messages;
 mod planning;
 mod quorum;
 mod recovery;

@@ -46,6 +46,7 @@ impl Store {
         match request {
             StoreRequest::Get { key, .. } => read(key, None),
             StoreRequest::GetRange { address, range } => read(&address.key, Some(range.clone())),
+            StoreRequest::Copy { .. } => Err(StoreError::Failed("this cluster has inherited no objects".to_owned())),
             StoreRequest::List { folder } => {
                 let keys = self.objects.keys().filter(|key| key.starts_with(&*folder.key));
                 Ok(StoreReply::Keys(keys.map(|key| key.to_string()).collect()))
@@ -107,7 +108,10 @@ impl World {
                 let checked = self.checks().check_manifest(call.replica_id.partition);
                 self.hold(checked);
             }
-            StoreRequest::Get { .. } | StoreRequest::GetRange { .. } | StoreRequest::List { .. } => {}
+            StoreRequest::Get { .. }
+            | StoreRequest::GetRange { .. }
+            | StoreRequest::List { .. }
+            | StoreRequest::Copy { .. } => {}
         }
         result
     }

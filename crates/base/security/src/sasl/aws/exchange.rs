@@ -1,4 +1,4 @@
-//! Gets temporary credentials from AWS STS or from a container's agent.
+//! Gets temporary credentials from AWS STS, a container's agent or the EC2 instance metadata service.
 
 use std::time::SystemTime;
 
@@ -7,7 +7,7 @@ use klamm_http_client::{Method, Proxies, Request, Uri};
 use serde_json::Value;
 use x509_cert::der::DateTime;
 
-use super::plan::Plan;
+use super::plan::{Plan, built};
 use super::signature::{Parameters, Unsigned, query};
 use super::{AwsError, Credentials, Role, VALID_SECONDS, region_in};
 use crate::Secret;
@@ -34,6 +34,7 @@ impl Exchange<'_> {
                 ends_at: None,
             }),
             Plan::Container { url, authorization } => ask_agent(url, authorization.as_ref()).await,
+            Plan::Instance { service } => ask_instance(service).await,
             Plan::WebIdentity { sts, role, token } => {
                 let mut form = parameters("AssumeRoleWithWebIdentity", role);
                 form.push(("WebIdentityToken", token.reveal().to_owned()));
@@ -76,11 +77,49 @@ async fn ask_agent(url: &Uri, authorization: Option<&Secret>) -> Result<Lease, A
         let value = value.map_err(|_| AwsError::Malformed("the container's authorization token"))?;
         request.headers.insert(AUTHORIZATION, value);
     }
-    // A proxy could not reach the agent, and must not see the credentials.
-    let answer = send(request, None, &Proxies::from_variables(&|_| None)).await?;
-    let answer: Value = serde_json::from_slice(&answer).unwrap_or_default();
+    agent_lease(&send_directly(request).await?)
+}
+
+/// Version 2 of the protocol: a session token, then the role's name, and then its credentials.
+async fn ask_instance(service: &Uri) -> Result<Lease, AwsError> {
+    let service = service.to_string();
+    let request = |method, path: &str, header: &'static str, value: &[u8]| {
+        let mut request = Request::new(
+            method,
+            built(&format!("{}/latest/{path}", service.trim_end_matches('/')))?,
+        );
+        let value = HeaderValue::from_bytes(value).map_err(|_| AwsError::Malformed("the instance's session token"))?;
+        request.headers.insert(header, value);
+        Ok::<_, AwsError>(request)
+    };
+    let token = send_directly(request(
+        Method::PUT,
+        "api/token",
+        "x-aws-ec2-metadata-token-ttl-seconds",
+        b"60",
+    )?)
+    .await?;
+    let get = |role: &str| {
+        request(
+            Method::GET,
+            &format!("meta-data/iam/security-credentials/{role}"),
+            "x-aws-ec2-metadata-token",
+            token.trim_ascii(),
+        )
+    };
+    let role = send_directly(get("")?).await?;
+    agent_lease(&send_directly(get(String::from_utf8_lossy(&role).trim())?).await?)
+}
+
+/// A proxy could not reach the agent, and must not see the credentials.
+async fn send_directly(request: Request) -> Result<Vec<u8>, AwsError> {
+    Ok(send(request, None, &Proxies::from_variables(&|_| None)).await?.to_vec())
+}
+
+fn agent_lease(answer: &[u8]) -> Result<Lease, AwsError> {
+    let answer: Value = serde_json::from_slice(answer).unwrap_or_default();
     let lease = lease("Token", |name| answer.get(name)?.as_str());
-    lease.ok_or(AwsError::Malformed("the response of the container's credential agent"))
+    lease.ok_or(AwsError::Malformed("the response of the credential agent"))
 }
 
 fn parameters(action: &str, role: &Role) -> Parameters {

@@ -1,7 +1,7 @@
 //! The client's side of Amazon MSK's IAM login: a request that is signed with AWS credentials.
 //!
-//! `AWS_MSK_IAM` sends the signed request as JSON, and `OAUTHBEARER` sends its URL as the token. Credentials are asked
-//! for only at endpoints that a variable names. The EC2 instance metadata service is never contacted.
+//! `AWS_MSK_IAM` sends the signed request as JSON, and `OAUTHBEARER` sends its URL as the token. The EC2 instance
+//! metadata service is contacted only if a variable or a profile asks for that.
 
 mod exchange;
 mod plan;
@@ -68,15 +68,15 @@ pub struct Options {
 #[derive(Debug, thiserror::Error)]
 pub enum AwsError {
     #[error(
-        "no AWS credentials were found, and the EC2 instance metadata service is not supported; set AWS_ACCESS_KEY_ID \
-         and AWS_SECRET_ACCESS_KEY, a profile, AWS_WEB_IDENTITY_TOKEN_FILE or AWS_CONTAINER_CREDENTIALS_FULL_URI"
+        "no AWS credentials were found; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, a profile or \
+         AWS_WEB_IDENTITY_TOKEN_FILE, or AWS_EC2_METADATA_DISABLED=false for the role of an EC2 instance"
     )]
     NoCredentials,
     #[error("the AWS profile {0} is missing, unreadable or without credentials")]
     EmptyProfile(String),
     #[error("the AWS profile {0} uses {1}, which is not supported; see `aws configure export-credentials`")]
     UnsupportedProfile(String, &'static str),
-    #[error("assuming an AWS role needs an endpoint; set AWS_ENDPOINT_URL_STS to https://sts.REGION.amazonaws.com")]
+    #[error("assuming an AWS role needs an endpoint; set AWS_REGION or AWS_ENDPOINT_URL_STS")]
     NoSts,
     #[error("{0} must be an https:// URL, or an http:// URL of this machine or of the container's credential agent")]
     Url(&'static str),

@@ -13,9 +13,14 @@ use crate::sasl::provider::Location;
 /// Bounds a chain of `source_profile`, which may be a cycle.
 const PROFILES_MAX: usize = 8;
 const CONTAINER_URL: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
-/// The credential agents of ECS and EKS, which AWS's libraries also trust without TLS.
-const AGENTS: [IpAddr; 3] = [
-    IpAddr::V4(Ipv4Addr::new(169, 254, 170, 2)),
+const INSTANCE_URL: &str = "AWS_EC2_METADATA_SERVICE_ENDPOINT";
+const ECS_AGENT: Ipv4Addr = Ipv4Addr::new(169, 254, 170, 2);
+const INSTANCE_SERVICE: Ipv4Addr = Ipv4Addr::new(169, 254, 169, 254);
+/// The credential agents of EC2, ECS and EKS, which AWS's libraries also trust without TLS.
+const AGENTS: [IpAddr; 5] = [
+    IpAddr::V4(INSTANCE_SERVICE),
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
+    IpAddr::V4(ECS_AGENT),
     IpAddr::V4(Ipv4Addr::new(169, 254, 170, 23)),
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x23)),
 ];
@@ -25,8 +30,14 @@ const AGENTS: [IpAddr; 3] = [
 pub(super) enum Plan {
     Known(Credentials),
     Container { url: Uri, authorization: Option<Secret> },
+    Instance { service: Uri },
     WebIdentity { sts: Uri, role: Role, token: Secret },
     AssumeRole { sts: Uri, role: Role, caller: Box<Plan> },
+}
+
+pub(super) fn built(url: &str) -> Result<Uri, AwsError> {
+    url.parse()
+        .map_err(|_| AwsError::Malformed("the URL of the credential service"))
 }
 
 type Profile = BTreeMap<String, String>;
@@ -74,7 +85,10 @@ impl Planner<'_> {
         }
         // A profile that somebody has chosen must work: another source would log in as someone else.
         match self.of_named_profile(&self.profile_name(), PROFILES_MAX) {
-            Err(AwsError::EmptyProfile(name)) if name == "default" => self.of_container(),
+            Err(AwsError::EmptyProfile(name)) if name == "default" => match self.of_container() {
+                Err(AwsError::NoCredentials) if self.allows_instance() => self.of_instance(),
+                plan => plan,
+            },
             plan => plan,
         }
     }
@@ -118,11 +132,8 @@ impl Planner<'_> {
             (Some(source), _) => self.of_named_profile(&source, profiles_left - 1)?,
             (None, Some("Environment")) => self.of_variables().ok_or(AwsError::NoCredentials)?,
             (None, Some("EcsContainer")) => self.of_container()?,
-            (None, _) => {
-                return Err(unsupported(
-                    "a role without source_profile, or the instance metadata service",
-                ));
-            }
+            (None, Some("Ec2InstanceMetadata")) => self.of_instance()?,
+            (None, _) => return Err(unsupported("a role without source_profile or credential_source")),
         };
         self.assuming(Some(role), caller)
     }
@@ -133,12 +144,30 @@ impl Planner<'_> {
     }
 
     fn of_container(&self) -> Result<Plan, AwsError> {
-        let url = self.url(CONTAINER_URL)?.ok_or(AwsError::NoCredentials)?;
+        let url = match self.variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") {
+            Some(path) => built(&format!("http://{ECS_AGENT}/{}", path.trim_start_matches('/')))?,
+            None => self.url(CONTAINER_URL)?.ok_or(AwsError::NoCredentials)?,
+        };
         let authorization = match self.variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE") {
             Some(file) => Some(self.token_in(&file)?),
             None => self.variable("AWS_CONTAINER_AUTHORIZATION_TOKEN").map(Secret::new),
         };
         Ok(Plan::Container { url, authorization })
+    }
+
+    /// A missing key must not turn into a login with the machine's role, so that role is used only on request.
+    fn allows_instance(&self) -> bool {
+        let disabled = self.variable("AWS_EC2_METADATA_DISABLED");
+        disabled.map_or(self.variable(INSTANCE_URL).is_some(), |text| {
+            text.eq_ignore_ascii_case("false")
+        })
+    }
+
+    fn of_instance(&self) -> Result<Plan, AwsError> {
+        let service = self
+            .url(INSTANCE_URL)?
+            .map_or_else(|| built(&format!("http://{INSTANCE_SERVICE}")), Ok)?;
+        Ok(Plan::Instance { service })
     }
 
     fn assuming(&self, role: Option<Role>, caller: Plan) -> Result<Plan, AwsError> {
@@ -148,10 +177,23 @@ impl Planner<'_> {
     }
 
     fn sts(&self) -> Result<Uri, AwsError> {
-        match self.url("AWS_ENDPOINT_URL_STS")? {
-            Some(url) => Ok(url),
-            None => self.url("AWS_ENDPOINT_URL")?.ok_or(AwsError::NoSts),
+        for variable in ["AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"] {
+            if let Some(url) = self.url(variable)? {
+                return Ok(url);
+            }
         }
+        let is_name = |region: &String| region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+        let region = self
+            .options
+            .sts_region
+            .clone()
+            .or_else(|| self.region())
+            .filter(is_name);
+        built(&match region.ok_or(AwsError::NoSts)?.as_str() {
+            "aws-global" => "https://sts.amazonaws.com".to_owned(),
+            region if region.starts_with("cn-") => format!("https://sts.{region}.amazonaws.com.cn"),
+            region => format!("https://sts.{region}.amazonaws.com"),
+        })
     }
 
     /// Credentials travel without TLS only on this machine or from a container's agent.

@@ -70,7 +70,7 @@ async fn signer(iam: &Iam, broker: &str) -> String {
 #[tokio::test]
 async fn credentials_and_regions_are_found_in_the_order_of_the_java_library() {
     let none = Options::default;
-    let cases: [(Options, Entries<'_>, &str, &str); 13] = [
+    let cases: [(Options, Entries<'_>, &str, &str); 11] = [
         (none(), &[&KEYS, &FILES], BROKER, "VARIABLE eu-west-1"),
         (none(), &[&FILES], BROKER, "DEFAULT eu-west-1"),
         (none(), &[&FILES, &[("AWS_PROFILE", "shop")]], BROKER, "SHOP eu-west-1"),
@@ -82,12 +82,10 @@ async fn credentials_and_regions_are_found_in_the_order_of_the_java_library() {
             "VARIABLE sa-east-1",
         ),
         (none(), &[&KEYS], "kafka.internal", "set AWS_REGION"),
-        (none(), &[], BROKER, "instance metadata service is not supported"),
+        (none(), &[], BROKER, "no AWS credentials were found"),
         (profile("typo"), &[&KEYS, &FILES], BROKER, "profile typo is missing"),
         (profile("sso"), &[&FILES], BROKER, "uses sso_session"),
-        (profile("ec2"), &[&FILES], BROKER, "instance metadata service"),
         (profile("a"), &[&FILES], BROKER, "a cycle"),
-        (profile("admin"), &[&FILES], BROKER, "set AWS_ENDPOINT_URL_STS"),
         (
             profile("admin"),
             &[&FILES, &[("AWS_ENDPOINT_URL", "file:///token")]],
@@ -127,21 +125,22 @@ async fn both_forms_of_the_login_have_the_fields_that_msk_reads() {
 
 /// Answers one request while a login is made. Returns the login's signer and the request.
 async fn served(listener: &TcpListener, iam: &Iam, status: u16, body: &str) -> (String, String) {
-    let serve = async {
-        let (mut stream, _) = listener.accept().await.unwrap();
-        let mut request = Vec::new();
-        while !request.ends_with(if request.starts_with(b"POST") {
-            b"a.web.token"
-        } else {
-            b"\r\n\r\n"
-        }) {
-            assert_ne!(stream.read_buf(&mut request).await.unwrap(), 0);
-        }
-        let answer = format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-        stream.write_all(answer.as_bytes()).await.unwrap();
-        String::from_utf8(request).unwrap()
-    };
-    tokio::join!(signer(iam, BROKER), serve)
+    tokio::join!(signer(iam, BROKER), serve(listener, status, body))
+}
+
+async fn serve(listener: &TcpListener, status: u16, body: &str) -> String {
+    let (mut stream, _) = listener.accept().await.unwrap();
+    let mut request = Vec::new();
+    while !request.ends_with(if request.starts_with(b"POST") {
+        b"a.web.token"
+    } else {
+        b"\r\n\r\n"
+    }) {
+        assert_ne!(stream.read_buf(&mut request).await.unwrap(), 0);
+    }
+    let answer = format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    stream.write_all(answer.as_bytes()).await.unwrap();
+    String::from_utf8(request).unwrap()
 }
 
 #[tokio::test]
@@ -194,4 +193,62 @@ async fn temporary_credentials_are_kept_and_then_renewed() {
         assert_eq!(served(&listener, &iam, 200, &lasting).await.0, "SECOND eu-west-1");
         assert_eq!(signer(&iam, BROKER).await, "SECOND eu-west-1");
     }
+}
+
+/// These plans are never followed, because they name AWS's own addresses.
+#[test]
+fn the_variables_of_ecs_eks_and_ec2_are_enough() {
+    let web = [
+        ("AWS_WEB_IDENTITY_TOKEN_FILE", "/token"),
+        ("/token", "t"),
+        ("AWS_ROLE_ARN", "a"),
+    ];
+    let cases: [(Entries<'_>, &str); 5] = [
+        (
+            &[&[("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "/v2/id")]],
+            "http://169.254.170.2/v2/id",
+        ),
+        (&[&[("AWS_EC2_METADATA_DISABLED", "false")]], "http://169.254.169.254/"),
+        (&[&[("AWS_EC2_METADATA_DISABLED", "true")]], "NoCredentials"),
+        (
+            &[&web, &[("AWS_REGION", "eu-west-1")]],
+            "https://sts.eu-west-1.amazonaws.com/",
+        ),
+        (&[&web, &[("AWS_REGION", "example.org/")]], "NoSts"),
+    ];
+    for (entries, expected) in cases {
+        let iam = iam(Options::default(), entries);
+        let plan = format!(
+            "{:?}",
+            Planner {
+                options: &iam.options,
+                host: &*iam.host
+            }
+            .plan()
+        );
+        assert!(plan.contains(expected), "{plan}");
+    }
+}
+
+#[tokio::test]
+async fn an_instance_role_is_read_with_a_session_token() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    let iam = iam(Options::default(), &[&[("AWS_EC2_METADATA_SERVICE_ENDPOINT", &url)]]);
+    let keys = r#"{"AccessKeyId":"ROLE","SecretAccessKey":"s","Token":"t","Expiration":"2099-01-01T00:00:00Z"}"#;
+    let service = async {
+        assert!(
+            serve(&listener, 200, "session")
+                .await
+                .starts_with("PUT /latest/api/token ")
+        );
+        serve(&listener, 200, "brokers\n").await;
+        serve(&listener, 200, keys).await
+    };
+    let (signer, request) = tokio::join!(signer(&iam, BROKER), service);
+    assert_eq!(signer, "ROLE eu-west-1");
+    assert!(
+        request.contains("/security-credentials/brokers ") && request.contains("token: session"),
+        "{request}"
+    );
 }

@@ -12,13 +12,14 @@ use klamm_metadata_records::requests::{
     QuotaAlteration, QuotaChange, TakeOverOrigins,
 };
 use klamm_metadata_records::uuid;
-use klamm_types::{ErrorCode, TopicId, counted};
+use klamm_types::{ErrorCode, TopicId, counted, validate_topic_name};
 
 use super::{edit_link, invalid, outdated, require_level, result, topics_of};
 use crate::access::ScramMechanism;
-use crate::config::is_internal_topic;
+use crate::config::{SCHEMAS_TOPIC, is_internal_topic};
 use crate::decide::overlay::{Overlay, Refusal};
 use crate::decide::{access, configs, quotas};
+use crate::feature::VERIFIED_BACKUPS_LEVEL;
 use crate::image::{Image, Resource};
 use crate::mirror::{LINK_TEXT_BYTES_MAX, Link, OMISSION_KINDS, ORIGINS_MAX, Phase};
 use crate::quota::{Entity, Kind};
@@ -44,6 +45,9 @@ pub(super) fn check_new_link(image: &Image, link: &MirrorLink) -> Result<(), Ref
     if !bucket.restores {
         return Ok(());
     }
+    if !bucket.topic.is_empty() {
+        return check_new_name(image, &bucket.new_name);
+    }
     let topics = image.live_topics().filter(|topic| !is_internal_topic(&topic.name));
     let text = match (
         topics.clone().map(|topic| &topic.name).min(),
@@ -63,13 +67,31 @@ pub(super) fn check_new_link(image: &Image, link: &MirrorLink) -> Result<(), Ref
     Err(Refusal::new(ErrorCode::PolicyViolation, text))
 }
 
+fn check_new_name(image: &Image, name: &str) -> Result<(), Refusal> {
+    require_verified_backups(image, "restores of one topic")?;
+    if validate_topic_name(name).is_err() || is_internal_topic(name) || name == SCHEMAS_TOPIC {
+        let text = "A restored topic needs a valid name that is not the name of an internal topic.";
+        return Err(Refusal::new(ErrorCode::InvalidTopicException, text));
+    }
+    if image.topic_by_name(name).is_some() {
+        let text = format!("Topic '{name}' already exists. Choose another name with --as NAME.");
+        return Err(Refusal::new(ErrorCode::TopicAlreadyExists, text));
+    }
+    Ok(())
+}
+
+fn require_verified_backups(image: &Image, subject: &str) -> Result<(), Refusal> {
+    let lack = image.lacks_level(VERIFIED_BACKUPS_LEVEL, subject);
+    lack.map_or(Ok(()), |text| Err(Refusal::new(ErrorCode::UnsupportedVersion, text)))
+}
+
 /// Refuses an operator's change that would leave a restore inconsistent.
 pub(super) fn check_not_restoring(link: &Link) -> Result<(), Refusal> {
     if !link.is_restoring() {
         return Ok(());
     }
     let text = format!(
-        "The mirror '{0}' is restoring this cluster, and makes all its topics writable once they are complete. To give \
+        "The mirror '{0}' is restoring a backup, and makes all its topics writable once they are complete. To give \
          up, delete the topics and run `klamm mirror delete {0}`.",
         link.name
     );
@@ -108,6 +130,13 @@ fn check_kinds(kinds: &[String]) -> Result<(), Refusal> {
 
 pub(super) fn take_over(overlay: &mut Overlay, asked: &TakeOverOrigins) -> Result<(), Refusal> {
     require_level(overlay.image(), "links to buckets")?;
+    if !asked.relocated.is_empty() {
+        require_verified_backups(overlay.image(), "relocations")?;
+        return asked
+            .relocated
+            .iter()
+            .try_for_each(|origin| set_origin(overlay, origin));
+    }
     let image = overlay.image();
     let origins = image.bucket_origins();
     let origins: Vec<_> = origins
@@ -166,9 +195,16 @@ pub(super) fn take_step(overlay: &mut Overlay, link: &Link, step: &BucketStep) -
     if !bucket.restores && (step.finish || !step.restored.is_empty()) {
         return Err(invalid("The mirror is not a restore."));
     }
-    step.origins.iter().try_for_each(|origin| add_origin(overlay, origin))?;
+    step.origins.iter().try_for_each(|origin| set_origin(overlay, origin))?;
     if !step.point.is_empty() && step.point != bucket.point {
-        if bucket.pinned || step.point_time_ms < bucket.point_time_ms || step.point.len() > LINK_TEXT_BYTES_MAX {
+        // Only brokers of 0.1.3 omit the former point.
+        let is_late = step
+            .former_point
+            .as_ref()
+            .map_or(step.point_time_ms < bucket.point_time_ms, |former| {
+                *former != bucket.point
+            });
+        if bucket.pinned || is_late || step.point.len() > LINK_TEXT_BYTES_MAX {
             return Err(outdated("The mirror cannot move to that restore point."));
         }
         move_on(overlay, link, step);
@@ -190,12 +226,14 @@ pub(super) fn take_step(overlay: &mut Overlay, link: &Link, step: &BucketStep) -
     Ok(results)
 }
 
-fn add_origin(overlay: &mut Overlay, origin: &BucketOrigin) -> Result<(), Refusal> {
+/// A takeover covers only the place that was checked, so a relocation ends it.
+fn set_origin(overlay: &mut Overlay, origin: &BucketOrigin) -> Result<(), Refusal> {
     let image = overlay.image();
-    if image.bucket_origin(uuid("generation", &origin.generation)?).is_some() {
+    let known = image.bucket_origin(uuid("generation", &origin.generation)?);
+    if known.is_some_and(|known| known.url == origin.url && known.config_path == origin.config_path) {
         return Ok(());
     }
-    if image.bucket_origins().len() >= ORIGINS_MAX
+    if (known.is_none() && image.bucket_origins().len() >= ORIGINS_MAX)
         || origin.url.len().max(origin.config_path.len()) > LINK_TEXT_BYTES_MAX
     {
         let text = format!("A cluster can inherit objects from at most {ORIGINS_MAX} generations with valid URLs.");

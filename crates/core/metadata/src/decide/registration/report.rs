@@ -214,8 +214,8 @@ impl Report {
 
     /// Whether the replica stays in an offline directory and waits for the disk.
     pub fn waits_for_disk(&self, key: TopicPartition, assigned: DirectoryId, isr: &[NodeId]) -> bool {
-        // A broker that is left with one directory creates an empty log for each of its replicas.
-        let has_records = |log: ReportedLog| log.end != LogEnd::EMPTY;
+        // In version 0.1.3, a broker that is left with one directory creates an empty log for each of its replicas.
+        let has_records = |log: ReportedLog| log.end.end_offset > LogEnd::EMPTY.end_offset;
         let has_other_copy = || {
             self.find(key, Some(assigned), Basis::Metadata)
                 .log

@@ -1,5 +1,6 @@
 //! Writers in a modelled world, through elections, outages and lost replies.
 
+mod inherited;
 mod world;
 
 use klamm_types::{LeaderEpoch, Offset, Uuid};
@@ -244,6 +245,8 @@ fn expired_objects_stay_for_readers_and_backups_across_elections() {
     let mut hold = BackupHold {
         keep_ms: 300_000,
         newest_point: world.now().wall,
+        reading_round: 0,
+        oldest_round: 0,
     };
     (world.policy.backups, world.log_start) = (Some(hold), Offset(75));
     for _ in 0..10 {
@@ -318,37 +321,6 @@ fn after_a_quorum_recovery_the_leader_adopts_the_newest_manifest() {
     world.policy.holds_deletions = false;
     world.run(&mut leader, 1);
     assert_eq!(world.oldest_stored(), Some(80));
-}
-
-#[test]
-fn inherited_objects_stay_until_their_cluster_is_declared_gone() {
-    let (mut world, _) = tiered(50);
-    let (origin, url) = (world.generation, "s3://old".into());
-    let inherit = |object: ObjectEntry| ObjectEntry {
-        address: object.address.listed_in(&url),
-        ..object
-    };
-    let objects = world.objects().into_iter().map(inherit).collect();
-    let source = (objects, world.manifest().unwrap().epochs);
-    world.generation = Uuid([9; 16]);
-    let empty = Manifest::empty(PARTITION, world.policy.topic.clone(), Offset(0));
-    let (pointer, written) = empty.inherit(source, (world.prefix(), world.epoch), 1).unwrap();
-    world
-        .store
-        .extend(written.into_iter().map(|(key, bytes)| (key.to_string(), bytes)));
-    world.pointer = pointer;
-
-    let mut leader = world.elect();
-    world.append(10);
-    world.log_start = Offset(20);
-    world.run(&mut leader, SETTLE);
-    assert_eq!((world.tier(), world.oldest_stored()), (20..60, Some(0)));
-    world.policy.taken_over = [origin].into();
-    world.run(&mut leader, 2);
-    assert_eq!((world.oldest_stored(), world.garbage()), (Some(20), vec![]));
-    world.log_start = Offset(40);
-    world.run(&mut leader, SETTLE);
-    assert_eq!(world.oldest_stored(), Some(40));
 }
 
 #[test]
@@ -439,6 +411,8 @@ fn a_leader_that_lacks_tombstones_after_the_tiered_end_replaces_the_objects() {
     let mut hold = BackupHold {
         keep_ms: 0,
         newest_point: world.now().wall,
+        reading_round: 0,
+        oldest_round: 0,
     };
     world.append(45);
     (world.recopy_offset, world.open_transaction) = (Offset(93), Some(Offset(80)));

@@ -242,6 +242,7 @@ impl World {
             StoreRequest::Put { key, .. } => format!("put {}", extension(key)),
             StoreRequest::Get { key, .. } => format!("get {}", extension(key)),
             StoreRequest::GetRange { .. } => "get data".to_owned(),
+            StoreRequest::Copy { .. } => "copy".to_owned(),
             StoreRequest::List { .. } => "list".to_owned(),
             StoreRequest::Delete { .. } => "delete".to_owned(),
         };
@@ -264,6 +265,10 @@ impl World {
             StoreRequest::GetRange { address, range } => {
                 get(&address.key).map(|bytes| StoreReply::Bytes(bytes.slice(range.start as usize..range.end as usize)))
             }
+            StoreRequest::Copy { object, key } => get(&object.address.key).map(|bytes| {
+                self.store.insert(key.to_string(), bytes);
+                StoreReply::Done
+            }),
             StoreRequest::List { folder } => {
                 let keys = self.store.keys().filter(|key| key.starts_with(&*folder.key));
                 Ok(StoreReply::Keys(keys.cloned().collect()))

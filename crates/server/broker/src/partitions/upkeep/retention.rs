@@ -31,6 +31,9 @@ pub(crate) fn retain(slots: &mut Slots, ctx: &mut Context, partition: TopicParti
         &hosted.replica,
         ctx.shared.clock.wall().for_expiry(),
         pressure,
+        ctx.shared
+            .compaction_holds
+            .keeps_from(partition, ctx.shared.clock.moment()),
     )?;
     if expired.has_more {
         let _ = ctx.inbox().push(Command::Retain(partition));

@@ -9,6 +9,7 @@ use klamm_log::{Journal, OpenMode};
 use klamm_partition::UsableJournal;
 use klamm_types::chain;
 
+use super::journal_marks;
 use crate::partitions::state::command::Command;
 use crate::partitions::state::directory::Directory;
 use crate::partitions::state::shared::Shared;
@@ -49,17 +50,23 @@ pub(crate) fn prepare(shared: &Arc<Shared>, directory: &Arc<Directory>, journal:
             Some(content) => content.resume(disk, &path),
             None if bytes < BYTES_MIN || !(has_room || has_its_room) => {
                 // What is there is void, and only takes room.
-                let _ = remove_if_present(disk, &path);
+                if journal_marks::clear(disk, &path).is_ok() {
+                    let _ = remove_if_present(disk, &path);
+                }
                 return;
             }
             // Writing it takes a moment, in which the disk also belongs to others.
             None => {
                 let rest = &mut || std::thread::sleep(Duration::from_millis(5));
-                Journal::create(disk, &path, (bytes, rand::random()), rest)
+                journal_marks::clear(disk, &path)
+                    .and_then(|()| Journal::create(disk, &path, (bytes, rand::random()), rest))
             }
         };
         match made {
             Ok(journal) => {
+                if let Err(error) = journal_marks::set(disk, &path) {
+                    tracing::warn!(error = chain(&error), "the loss of this journal would go unnoticed");
+                }
                 let _ = shared.workers.of_directory(here.number)[worker].push(Command::Journal(Box::new(journal)));
                 shared.metrics.journals.add(1);
             }

@@ -3,6 +3,7 @@
 pub(crate) mod append;
 pub(crate) mod deletions;
 pub(crate) mod flush;
+pub(crate) mod journal_marks;
 pub(crate) mod journals;
 pub(crate) mod ring;
 pub(crate) mod unflushed;

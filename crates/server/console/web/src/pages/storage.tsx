@@ -18,6 +18,8 @@ const TABS = [
   ["backups", "Backups"],
 ] as const;
 const REFRESH_MS = 5000;
+/** Each list of the points costs requests to the store. */
+const POINTS_REFRESH_MS = 30000;
 
 export function Storage({ tab }: { tab: string }): JSX.Element {
   return (
@@ -86,6 +88,11 @@ interface BackupStatus {
   bytesLeft: string;
   newest: { at: number; durationMs: number; partitions: number; bytes: string } | null;
   excludedTopics: string[];
+  bucket: string | null;
+  generation: string | null;
+  verifiedAt: number | null;
+  damage: string[];
+  inheritedBytes: string;
 }
 
 function Backups(): JSX.Element {
@@ -108,6 +115,7 @@ function Backups(): JSX.Element {
               <Change onClick={request}>Take a restore point</Change>
             </div>
             <BackupDetails of={status} limit={status.maxLossMs} />
+            {status.newest !== null && <Points of={status} />}
           </>
         )
       }
@@ -127,12 +135,44 @@ function BackupDetails({ of, limit }: { of: BackupStatus; limit: number }): JSX.
           ["Newest restore point", newest === null ? "none yet" : showTime(newest.at)],
           ["Its records", newest === null ? "–" : `${bytes(newest.bytes)} in ${plural(newest.partitions, "partition")}`],
           ["Points are kept for", duration(of.retentionMs ?? 0)],
+          ["Last verified", of.verifiedAt === null ? "not yet" : showTime(of.verifiedAt)],
+          ["Bucket", <code>{of.bucket ?? "–"}</code>],
         ]}
       />
       {bytesLeft !== "0" && <p>Uploading: {bytes(bytesUploaded)} done, about {bytes(bytesLeft)} left.</p>}
       {problem !== null && <Problem text={sentence(problem)} />}
+      {of.damage.map((line) => <Problem key={line} text={`Damage in ${line}.`} />)}
+      {of.inheritedBytes !== "0" && <Problem text={`This cluster still reads ${bytes(of.inheritedBytes)} from another cluster's objects. Keep them until they are copied.`} />}
       {excludedTopics.length > 0 && <p class="note">The records of these topics are not backed up: {excludedTopics.join(", ")}.</p>}
     </>
+  );
+}
+
+interface Point {
+  number: string;
+  at: number;
+}
+
+const POINT_COLUMNS: Column<Point>[] = [
+  { id: "number", name: "Point", width: "8em", cell: ({ number }) => number },
+  { id: "at", name: "Time", cell: ({ at }) => showTime(at) },
+  { id: "command", name: "Restore a topic", isExtra: true, width: "55%", cell: ({ number }) => <code>klamm backup restore TOPIC --as NAME --point {number}</code> },
+];
+
+function Points({ of }: { of: BackupStatus }): JSX.Element {
+  const loaded = useLoaded("points", (signal) => get<{ points: Point[]; total: number }>("api/backups/points", signal), POINTS_REFRESH_MS);
+  return (
+    <Show of={loaded}>
+      {({ points, total }) => (
+        <>
+          <p class="note">
+            To restore everything, run this on a new cluster: <code>klamm cluster restore --from {of.bucket} --generation={of.generation}</code>
+          </p>
+          <Table label="Restore points" columns={POINT_COLUMNS} rows={points} keyOf={({ number, at }) => `${number} ${at}`} />
+          {total > points.length && <p class="note"><code>klamm backup list --all</code> also lists {plural(total - points.length, "older point")}.</p>}
+        </>
+      )}
+    </Show>
   );
 }
 

@@ -156,6 +156,10 @@ export function order(rows: TopicRow[], { by, isDown }: Sort, sizes: ReadonlyMap
   return [...rows].sort((a, b) => down * compare(a, b) || (by === "name" ? down : 1) * compareNames(a.name, b.name));
 }
 
+function Tiered({ size }: { size: string | null | undefined }): JSX.Element | null {
+  return size && size !== "0" ? <Badge tone="plain">{bytes(size)} tiered</Badge> : null;
+}
+
 function columns(sizes: ReadonlyMap<string, TopicSize>): Column<TopicRow>[] {
   const size = (show: (size: TopicSize) => string) => (row: TopicRow) => {
     const known = sizes.get(row.name);
@@ -173,6 +177,7 @@ function columns(sizes: ReadonlyMap<string, TopicSize>): Column<TopicRow>[] {
             {row.name}
           </a>
           {sizes.get(row.name)?.mirror && <Badge tone="plain">read-only mirror</Badge>}
+          <Tiered size={sizes.get(row.name)?.tieredBytes} />
           <Health of={row} />
         </>
       ),

@@ -3,7 +3,7 @@
 use klamm_broker::backend::{BucketChoice, MirrorPreview, MirrorScope, NotCopied, RequestError};
 use klamm_metadata::Image;
 use klamm_metadata::access::Operation;
-use klamm_metadata::feature::SAFEGUARDS_LEVEL;
+use klamm_metadata::feature::{SAFEGUARDS_LEVEL, VERIFIED_BACKUPS_LEVEL};
 use klamm_metadata::mirror::{Link, MirrorBucket, OMISSION_KINDS};
 use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::requests::alter_mirror_request::Change;
@@ -36,7 +36,7 @@ pub(super) fn check(
     action: Action,
 ) -> Result<Option<BucketChoice>, RequestError> {
     let invalid = |message: &str| Err(error(ErrorCode::InvalidRequest, message.to_owned()));
-    let is_takeover = matches!(action, Action::CheckTakeover | Action::TakeOver);
+    let is_takeover = matches!(action, Action::CheckTakeover | Action::TakeOver | Action::Relocate);
     let names_source = matches!(action, Action::Create | Action::DryRun | Action::CheckConfig);
     let kinds = &asked.accepted_kinds;
     let kinds_max = if asked.source_kind == RESTORE {
@@ -50,6 +50,13 @@ pub(super) fn check(
             OMISSION_KINDS.join(", ")
         ));
     }
+    let is_one_topic = !asked.restored_topic.is_empty();
+    if is_one_topic == asked.new_name.is_empty() || (is_one_topic && asked.source_kind != RESTORE) {
+        return invalid("Only a restore can bring back one topic, and it needs both names.");
+    }
+    if asked.point_number < 0 || (asked.point_number > 0 && (asked.as_of_ms != -1 || asked.source_kind == CLUSTER)) {
+        return invalid("A restore point has a positive number, and is chosen either by number or by time.");
+    }
     match asked.source_kind {
         CLUSTER if !is_takeover && asked.generation.is_empty() && asked.as_of_ms == -1 => return Ok(None),
         ATTACH | RESTORE if (names_source || is_takeover) && asked.as_of_ms >= -1 => {}
@@ -58,7 +65,12 @@ pub(super) fn check(
     if asked.source_kind == RESTORE {
         client.access().check(Operation::AlterConfigs, Resource::Cluster)?;
     }
-    if let Some(reason) = image.lacks_level(SAFEGUARDS_LEVEL, "links to buckets") {
+    let lack = if is_one_topic || action == Action::Relocate {
+        image.lacks_level(VERIFIED_BACKUPS_LEVEL, "relocations and restores of one topic")
+    } else {
+        image.lacks_level(SAFEGUARDS_LEVEL, "links to buckets")
+    };
+    if let Some(reason) = lack {
         return Err(error(ErrorCode::UnsupportedVersion, reason));
     }
     let generation = Some(asked.generation).filter(|text| !text.is_empty());
@@ -68,6 +80,8 @@ pub(super) fn check(
     Ok(Some(BucketChoice {
         generation,
         as_of: (asked.as_of_ms >= 0).then_some(Timestamp(asked.as_of_ms)),
+        point: (asked.point_number > 0).then_some(asked.point_number.unsigned_abs()),
+        is_forced: asked.force,
     }))
 }
 
@@ -78,7 +92,9 @@ impl Call<'_> {
         let operator = restores.then(|| self.client.principal().to_string());
         Some(MirrorBucket {
             generation: id_bytes(&choice.generation.unwrap_or(Uuid::ZERO).0),
-            pinned: restores || choice.as_of.is_some(),
+            pinned: restores || choice.as_of.is_some() || choice.point.is_some(),
+            topic: self.asked.restored_topic.to_owned(),
+            new_name: self.asked.new_name.to_owned(),
             restores,
             accepted_omissions: self.accepted_kinds(),
             operator: operator.unwrap_or_default(),
@@ -95,7 +111,8 @@ impl Call<'_> {
         let mirrors = self.mirrors()?;
         let found = mirrors.find_in_bucket(self.new_link(), choice);
         let link = self.wait_for("the bucket", found).await??;
-        if !link.restores() {
+        let is_new_topic = link.restored_topic().is_some() && self.link().is_err();
+        if !link.restores() || is_new_topic {
             self.try_create(&link).await?;
         }
         self.check_config(&link, MirrorScope::AllBrokers).await?;
@@ -126,9 +143,14 @@ impl Call<'_> {
         let generation = choice.generation.or(Uuid::from_slice(&bucket.generation));
         let asked = self.checked_bucket_link(BucketChoice { generation, ..choice }).await?;
         // The source may have taken later restore points since the restore began.
-        let has_same_point = asked.bucket.as_ref().is_some_and(|asked| match choice.as_of {
-            Some(_) => asked.point == bucket.point,
-            None => asked.generation == bucket.generation,
+        let has_same_point = asked.bucket.as_ref().is_some_and(|asked| {
+            let is_chosen = choice.as_of.is_some() || choice.point.is_some();
+            let is_same = if is_chosen {
+                asked.point == bucket.point
+            } else {
+                asked.generation == bucket.generation
+            };
+            is_same && asked.topic == bucket.topic && asked.new_name == bucket.new_name
         });
         let source = |link: &Link| {
             (
@@ -150,12 +172,33 @@ impl Call<'_> {
         Ok(accepts_more.then_some(Change::AcceptOmissions(AcceptOmissions { kinds })))
     }
 
+    /// Records that the other clusters' objects at the URL are to be read there.
+    pub(super) async fn relocate(&self) -> Result<Outcome, RequestError> {
+        let mut link = self.new_link();
+        let relocated = self
+            .wait_for("the bucket", self.mirrors()?.generations_in(&link))
+            .await??;
+        if let Some((bucket, first)) = link.bucket.as_mut().zip(relocated.first()) {
+            bucket.generation = first.generation.clone();
+        }
+        self.check_config(&link, MirrorScope::AllBrokers).await?;
+        let origins = TakeOverOrigins {
+            generations: Vec::new(),
+            relocated,
+        };
+        self.submit(self.request(Change::TakeOver(origins))).await?;
+        Ok(Outcome::Done)
+    }
+
     pub(super) async fn take_over(&self) -> Result<Outcome, RequestError> {
         let mirrors = self.mirrors()?;
         let checked = mirrors.check_takeover(self.asked.bootstrap_servers, self.choice.unwrap_or_default());
         let takeover = self.wait_for("the bucket", checked).await??;
         let generations = takeover.generations.iter().map(|id| id_bytes(&id.0)).collect();
-        let mut request = self.request(Change::TakeOver(TakeOverOrigins { generations }));
+        let mut request = self.request(Change::TakeOver(TakeOverOrigins {
+            generations,
+            relocated: Vec::new(),
+        }));
         request.validate_only = self.action == Action::CheckTakeover;
         self.submit(request).await?;
         Ok(Outcome::Preview(Box::new(MirrorPreview {

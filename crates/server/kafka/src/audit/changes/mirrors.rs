@@ -1,6 +1,6 @@
 //! The changes that ManageMirror has made, and its successful dry runs and config checks.
 
-use klamm_wire::ManageMirrorRequest;
+use klamm_wire::{ManageBackupsRequest, ManageMirrorRequest};
 
 use super::{Change, Changes, Exchange, cluster, short};
 use crate::api::mirrors::{Action, RESTORE};
@@ -10,6 +10,8 @@ pub(super) fn manage_mirror(exchange: &Exchange) -> Changes {
     let action = match Action::from_wire(asked.action) {
         Some(Action::CheckConfig) => "check mirror config",
         Some(Action::DryRun) => "preview mirror",
+        Some(Action::Create) if !asked.restored_topic.is_empty() => "restore topic from backup",
+        Some(Action::Relocate) => "relocate bucket",
         Some(Action::Create) if asked.source_kind == RESTORE => "restore cluster",
         Some(Action::CheckTakeover) => "check bucket takeover",
         Some(Action::TakeOver) => "take over bucket",
@@ -30,6 +32,10 @@ pub(super) fn manage_mirror(exchange: &Exchange) -> Changes {
         given("from", asked.bootstrap_servers).filter(|_| !asked.bootstrap_servers.contains(['@', '?'])),
         given("generation", asked.generation),
         (asked.as_of_ms >= 0).then(|| format!("as of {}", asked.as_of_ms)),
+        (asked.point_number > 0).then(|| format!("point {}", asked.point_number)),
+        given("topic", asked.restored_topic),
+        given("as", asked.new_name),
+        asked.force.then(|| "forced".to_owned()),
         given("config", asked.config_path),
         given("topics", asked.topics.unwrap_or_default()),
         asked.excluded_topics.map(|pattern| match pattern {
@@ -44,4 +50,15 @@ pub(super) fn manage_mirror(exchange: &Exchange) -> Changes {
     let answered = exchange.answered::<ManageMirrorRequest<'_>>()?;
     let change = Change::new(action, cluster()).with(details.into_iter().flatten());
     Ok(change.after(answered.error_code).into_iter().collect())
+}
+
+pub(super) fn manage_backups(exchange: &Exchange) -> Changes {
+    if exchange.asked::<ManageBackupsRequest>()?.action != crate::api::backups::RESET {
+        return Ok(Vec::new());
+    }
+    let answered = exchange.answered::<ManageBackupsRequest>()?;
+    Ok(Change::new("reset bucket", cluster())
+        .after(answered.error_code)
+        .into_iter()
+        .collect())
 }

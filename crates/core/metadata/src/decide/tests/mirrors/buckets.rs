@@ -135,6 +135,7 @@ fn inherited_objects_are_taken_over_only_after_the_promotion() {
     let take_over = alter(
         "",
         Change::TakeOver(r::TakeOverOrigins {
+            relocated: Vec::new(),
             generations: vec![generation.clone()],
         }),
     );

@@ -8,12 +8,15 @@ use klamm_client::{CommittedOffset, TopicPartition};
 use klamm_metadata::config::OFFSETS_TOPIC;
 use klamm_metadata::mirror::MirroredTopic;
 use klamm_mirroring::omission::{Kind, Omission, Weight};
-use klamm_restore_points::restore::groups::{Groups, Position, Replay, ReplayError};
-use klamm_restore_points::{Entry, Point};
+use klamm_restore_points::Point;
+use klamm_restore_points::restore::copy::{Copying, OnLoss, Step};
+use klamm_restore_points::restore::groups::{Groups, Position, Replay};
+use klamm_restore_points::survey::logs::{self, Located};
+use klamm_tiering::PartitionPrefix;
+use klamm_tiering::survey::{Objects, StoreError, found};
 use klamm_types::{LeaderEpoch, Offset};
 
-use super::Task;
-use crate::bucket::{BucketError, Located, Source};
+use super::task::Task;
 use crate::link::cluster::{CONCURRENCY, Peer};
 use crate::link::error::Error;
 use crate::link::groups::commit;
@@ -23,47 +26,52 @@ use crate::source::describe;
 const REPLAYS_MAX: usize = 8;
 
 /// A damaged partition of `__consumer_offsets` becomes an omission.
-pub(super) async fn load(source: &Source, point: &Point) -> Result<Groups, BucketError> {
-    let topic = point.topics.values().find(|topic| topic.name == OFFSETS_TOPIC);
-    let entries = Vec::from_iter(
-        topic
-            .iter()
-            .flat_map(|topic| topic.partitions.iter().cloned())
-            .enumerate(),
-    );
-    let replays = stream::iter(entries).map(|(number, entry)| async move { (number, replay(source, entry).await) });
-    let (mut replays, mut groups) = (replays.buffer_unordered(REPLAYS_MAX), Groups::default());
+pub(super) async fn load(store: &dyn Objects, point: &Point) -> Result<Groups, StoreError> {
+    let entries = point
+        .entries()
+        .filter(|(key, _)| point.topics[&key.topic].name == OFFSETS_TOPIC);
+    let replays = Vec::from_iter(entries.map(|(partition, entry)| {
+        let located = Located::Entry(
+            PartitionPrefix {
+                generation: point.generation,
+                partition,
+            },
+            entry.clone(),
+        );
+        async move { (partition.partition, replay(store, &located).await) }
+    }));
+    let mut replays = stream::iter(replays).buffer_unordered(REPLAYS_MAX);
+    let mut groups = Groups::default();
     while let Some((number, replayed)) = replays.next().await {
-        let cause = match replayed {
-            Ok(Ok(replay)) => {
-                groups.add(replay, point);
-                continue;
-            }
-            Ok(Err(error)) => describe(&error),
-            Err(error) if error.is_loss() => describe(&error),
-            Err(error) => return Err(error),
-        };
-        groups
-            .omitted
-            .push(Kind::Group.missing(format!("offsets in {OFFSETS_TOPIC}-{number}"), cause));
+        match found(replayed)? {
+            Ok(replay) => groups.add(replay, point),
+            Err(cause) => groups
+                .omitted
+                .push(Kind::Group.missing(format!("offsets in {OFFSETS_TOPIC}-{number}"), cause)),
+        }
     }
     Ok(groups)
 }
 
-async fn replay(source: &Source, entry: Entry) -> Result<Result<Replay, ReplayError>, BucketError> {
-    let (log, mut replay) = (source.log(&Located::Entry(entry), Offset(0)).await?, Replay::default());
-    let (mut next, end) = (log.bounds.log_start, log.bounds.end);
-    for object in &log.objects {
-        let mut footer = None;
-        while next < object.end.min(end) {
-            let (batches, reached) = source.read((object, &mut footer), next, end).await?;
-            if let Err(error) = batches.iter().try_for_each(|batch| replay.apply(batch)) {
-                return Ok(Err(error));
+/// A hole could hide a reset or an aborted commit, and so put a group ahead of its work.
+async fn replay(store: &dyn Objects, located: &Located) -> Result<Replay, StoreError> {
+    let mut copying = Copying::new(logs::log(store, located, Offset(0)).await?, Offset(0), OnLoss::Stop);
+    let mut replay = Replay::default();
+    while let Some(step) = copying.step() {
+        match step {
+            Step::Read(object, offsets) => match found(logs::read(store, &object, &mut None, offsets).await)? {
+                Ok((batches, up_to)) => copying.read(batches, up_to),
+                Err(problem) => copying.found_damage(problem),
+            },
+            Step::Salvage(object) => copying.salvaged(logs::salvage(store, &object).await?),
+            Step::Append(batches, _) => {
+                let applied = batches.iter().try_for_each(|batch| replay.apply(batch));
+                applied.map_err(|error| StoreError::Lost(describe(&error)))?;
             }
-            next = reached;
+            Step::GiveUp(_) | Step::Stop(_) => return Err(StoreError::Lost(copying.problem)),
         }
     }
-    Ok(Ok(replay))
+    Ok(replay)
 }
 
 /// A group's positions in the chosen topics.
@@ -82,7 +90,7 @@ impl Task {
         let key = point.name.key(point.generation);
         let groups = match self.groups.take().filter(|(known, _)| *known == key) {
             Some((_, groups)) => groups,
-            None => Arc::new(load(&self.source, point).await?),
+            None => Arc::new(load(&self.source.open().await?, point).await?),
         };
         // A damaged object may be repaired.
         if groups.omitted.iter().all(|item| item.weight != Weight::Missing) {

@@ -5,20 +5,23 @@ use std::time::Duration;
 
 use klamm_broker::api::PartitionError;
 use klamm_broker::mirror_port::{MirrorPosition, SourceBatches, is_source_fault};
-use klamm_metadata::mirror::{MirroredPartition, Phase};
+use klamm_broker::tier::BucketObjects;
+use klamm_metadata::mirror::MirroredPartition;
 use klamm_metadata_records::requests::MirrorPartitionReport;
 use klamm_mirroring::copier::Report;
-use klamm_mirroring::omission::Kind;
 use klamm_record::Batch;
+use klamm_restore_points::restore::copy::{Copying, OnLoss, Step};
 use klamm_restore_points::restore::log::{Break, SourceLog, with_skip};
-use klamm_tiering::ObjectEntry;
+use klamm_restore_points::survey::catalog::View;
+use klamm_restore_points::survey::logs::{self, Located};
+use klamm_tiering::survey::{StoreError, found};
 use klamm_types::{ErrorCode, LogStartOffset, Offset, Timestamp, TopicPartition};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{CopierId, Goal, Shared};
-use crate::bucket::{BucketError, Located, View};
-use crate::fetcher::partition::hindrance;
+use super::fetcher::{Goal, Shared};
+use super::source::BucketError;
+use crate::fetcher::partition::{CopierId, hindrance};
 use crate::fetcher::wall_clock;
 use crate::progress::PartitionProgress;
 use crate::source::describe;
@@ -49,11 +52,15 @@ enum Stop {
     #[error(transparent)]
     Bucket(#[from] BucketError),
     #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
     Break(#[from] Break),
     #[error("writing to the local leader: {}", .0.message.clone().unwrap_or_else(|| .0.code.to_string()))]
     Local(PartitionError),
     #[error("{0}")]
     Hindered(String),
+    #[error("{0}; put the object back, or give up the lost records with --accept-omissions (of the kind `records`)")]
+    Lost(String),
     #[error("the controller has not stored the partition's state")]
     Unreported,
     #[error("the replicas have not committed the copied records yet")]
@@ -131,32 +138,25 @@ impl Copier {
             time = point.name.time;
         }
         let permit = shared.downloads.acquire().await;
-        let located = shared.source.locate(&view, source_key).await?;
+        let store = &shared.source.open().await?;
+        let located = logs::locate(store, &view, source_key).await?;
         if self.done.as_ref() != Some(&located) {
             self.end = self.position().await?.log_end;
-            let skipped_end = Offset(stored.skipped.map_or(0, |skip| skip.end_offset));
-            let accepts_loss =
-                link.accepts(Kind::Records.as_str()) || (topic.phase == Phase::Promoting && topic.accepts_omissions);
-            let loaded = shared.source.log(&located, self.end.max(skipped_end)).await;
+            let on_loss = OnLoss::of(&link, &topic);
+            let loaded = found(logs::log(store, &located, self.end).await)?;
             drop(permit);
-            let mut log = match (loaded, &located) {
-                (Err(error), Located::Entry(entry)) if error.is_loss() && accepts_loss => {
-                    let mut log = SourceLog {
-                        bounds: entry.bounds,
-                        ..SourceLog::default()
-                    };
-                    self.give_up(&mut log, entry.bounds.end, &error).await?;
-                    log
-                }
-                (loaded, _) => loaded?,
+            let log = match (loaded, &located) {
+                (Err(_), Located::Entry(_, entry)) if on_loss == OnLoss::GiveUp => SourceLog {
+                    bounds: entry.bounds,
+                    ..SourceLog::default()
+                },
+                (loaded, _) => loaded.map_err(Stop::Lost)?,
             };
-            log.bounds.log_start = log.bounds.log_start.max(skipped_end);
-            // A deposed leader's manifest may have reached further than its successor's.
-            let is_behind = matches!(view, View::Manifests(_)) && log.bounds.end < self.end;
-            if !bucket.pinned && !is_behind && located != Located::Nowhere {
+            let is_ahead = log.bounds.end < self.end && logs::may_trail(store, &located, self.end).await?;
+            if !bucket.pinned && !is_ahead && located != Located::Nowhere {
                 self.check_history(&log, stored).await?;
             }
-            self.copy(log, accepts_loss).await?;
+            self.copy(store, log, on_loss).await?;
             self.done = Some(located);
         } else {
             drop(permit);
@@ -183,77 +183,96 @@ impl Copier {
         }
     }
 
-    async fn copy(&mut self, mut log: SourceLog, accepts_loss: bool) -> Result<(), Stop> {
-        self.progress.source_end = Some(log.bounds.end);
+    async fn copy(&mut self, store: &BucketObjects, log: SourceLog, on_loss: OnLoss) -> Result<(), Stop> {
+        let end = log.bounds.end;
+        self.progress.source_end = Some(end);
+        self.progress.source_start = log.bounds.log_start;
         self.volume = (Instant::now(), 0, 0);
         self.publish();
-        for object in std::mem::take(&mut log.objects) {
-            match self.copy_object(&log, &object).await {
-                Err(Stop::Bucket(error)) if error.is_loss() && accepts_loss => {
-                    self.give_up(&mut log, object.end, &error).await?;
-                }
-                copied => copied?,
-            }
-        }
-        self.append(&log, Vec::new(), log.bounds.end).await?;
+        self.take_steps(store, Copying::new(log, self.end, on_loss)).await?;
+        self.append(Vec::new(), end).await?;
         let port = &self.shared.writer.port;
         port.await_commit(self.id.key, self.id.leader_epoch, COMMIT_WAIT).await;
         self.progress.committed = self.position().await?.high_watermark.into();
-        match self.progress.committed >= log.bounds.end {
-            true => Ok(()),
-            false => Err(Stop::Uncommitted),
+        if self.progress.committed >= end {
+            Ok(())
+        } else {
+            Err(Stop::Uncommitted)
         }
     }
 
-    async fn copy_object(&mut self, log: &SourceLog, object: &ObjectEntry) -> Result<(), Stop> {
-        let (shared, mut footer) = (Arc::clone(&self.shared), None);
-        while self.end.max(log.bounds.log_start) < object.end.min(log.bounds.end) {
-            let position = self.position().await?;
-            self.progress.committed = position.high_watermark.into();
-            if let Some(cause) = hindrance(&shared.writer.port, self.id.key, position) {
-                return Err(Stop::Hindered(cause));
+    async fn take_steps(&mut self, store: &BucketObjects, mut copying: Copying) -> Result<(), Stop> {
+        let shared = Arc::clone(&self.shared);
+        let (mut address, mut footer) = (None, None);
+        // Held from a download until its batches are appended.
+        let mut permit = None;
+        while let Some(step) = copying.step() {
+            match step {
+                Step::Read(object, offsets) => {
+                    drop(permit.take());
+                    self.check_writable().await?;
+                    permit = Some(shared.downloads.acquire().await);
+                    if address.replace(object.address.clone()).as_ref() != Some(&object.address) {
+                        footer = None;
+                    }
+                    match found(logs::read(store, &object, &mut footer, offsets).await)? {
+                        Ok((batches, up_to)) => copying.read(batches, up_to),
+                        Err(problem) => copying.found_damage(problem),
+                    }
+                }
+                Step::Salvage(object) => copying.salvaged(logs::salvage(store, &object).await?),
+                Step::GiveUp(hole) => {
+                    let open = shared.writer.port.open_producers(self.id.key).await?;
+                    let end = copying.abort(&open, wall_clock());
+                    self.give_up(hole.start, end, &copying.problem).await?;
+                }
+                Step::Append(batches, up_to) => {
+                    let bytes: usize = batches.iter().map(Batch::size).sum();
+                    shared.pacer.lock().charge(shared.moment(), bytes);
+                    while let Some(delay) = self.pacing_delay() {
+                        sleep(delay.min(POLL_PAUSE_MIN)).await;
+                    }
+                    let offsets = up_to.0.abs_diff(self.end.max(self.progress.source_start).0);
+                    self.append(batches, up_to).await?;
+                    self.measure(bytes as u64, offsets);
+                }
+                Step::Stop(problem) => return Err(Stop::Lost(problem)),
             }
-            let _permit = shared.downloads.acquire().await;
-            let from = self.end.max(log.bounds.log_start);
-            let (batches, reached) = shared.source.read((object, &mut footer), from, log.bounds.end).await?;
-            let bytes: usize = batches.iter().map(Batch::size).sum();
-            shared.pacer.lock().charge(shared.moment(), bytes);
-            while let Some(delay) = self.pacing_delay() {
-                sleep(delay.min(POLL_PAUSE_MIN)).await;
-            }
-            self.append(log, batches, reached).await?;
-            self.measure(bytes as u64, (reached.0 - from.0).unsigned_abs());
         }
         Ok(())
+    }
+
+    async fn check_writable(&mut self) -> Result<(), Stop> {
+        let position = self.position().await?;
+        self.progress.committed = position.high_watermark.into();
+        hindrance(&self.shared.writer.port, self.id.key, position).map_or(Ok(()), |cause| Err(Stop::Hindered(cause)))
     }
 
     fn pacing_delay(&self) -> Option<Duration> {
         Some(self.shared.pacer.lock().delay(self.shared.moment())).filter(|delay| !delay.is_zero())
     }
 
-    async fn append(&mut self, log: &SourceLog, batches: Vec<Batch>, up_to: Offset) -> Result<(), Stop> {
+    async fn append(&mut self, batches: Vec<Batch>, up_to: Offset) -> Result<(), Stop> {
         let source = SourceBatches {
             log_end: self.end,
             batches,
-            log_start: LogStartOffset(log.bounds.log_start.0),
+            log_start: LogStartOffset(self.progress.source_start.0),
             skip_to: Some(up_to),
         };
         self.shared.writer.append(self.id, source).await?;
-        (self.end, self.progress.source_start) = (self.end.max(up_to), log.bounds.log_start);
+        self.end = self.end.max(up_to);
         Ok(())
     }
 
-    /// Moves the log start past a lost object, because a hole could join the halves of two transactions.
-    async fn give_up(&self, log: &mut SourceLog, end: Offset, cause: &BucketError) -> Result<(), Stop> {
-        let (image, end) = (self.shared.writer.port.image(), end.min(log.bounds.end));
+    async fn give_up(&self, start: Offset, end: Offset, cause: &str) -> Result<(), Stop> {
+        let image = self.shared.writer.port.image();
         let known = image.mirrored_partition(self.id.key).and_then(|stored| stored.skipped);
         let report = MirrorPartitionReport {
-            skipped: Some(with_skip(known, log.bounds.log_start, end)),
+            skipped: Some(with_skip(known, start, end)),
             ..self.empty_report()
         };
         self.report(report).await?;
-        tracing::warn!(partition = %self.id.key, %end, cause = describe(cause), "giving up the records below a lost object");
-        log.bounds.log_start = end;
+        tracing::warn!(partition = %self.id.key, %start, %end, cause, "giving up the records that the bucket has lost");
         Ok(())
     }
 

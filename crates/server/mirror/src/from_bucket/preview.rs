@@ -11,22 +11,28 @@ use klamm_metadata::mirror::Link;
 use klamm_mirroring::omission::{Kind, Omission};
 use klamm_restore_points::Point;
 use klamm_restore_points::restore::groups::Groups;
+use klamm_restore_points::restore::inherit::{inheritable, inherits, note_missing};
 use klamm_restore_points::restore::items::Items;
+use klamm_restore_points::restore::selection::{select, shape};
 use klamm_restore_points::restore::topics::SourceTopic;
+use klamm_restore_points::survey::catalog::Catalog;
+use klamm_restore_points::survey::clusters::{Points, points};
+use klamm_restore_points::survey::{self, CONCURRENCY, Copies, logs};
+use klamm_tiering::survey::{Objects, StoreError, found};
 use klamm_tiering::{ObjectEntry, PartitionPrefix};
 use klamm_types::{Offset, TopicPartition, counted};
 
-use super::topics::{inheritable, lost_records, select, shape};
-use super::{groups, limit_of};
-use crate::bucket::{BucketError, CONCURRENCY, Catalog, Inventory, Points, Source, generation_of, partitions_of};
+use super::choice::unusable;
+use super::groups;
+use super::source::{BucketError, Source, generation_of};
+use super::task::limit_of;
 use crate::link::{Links, listed};
-use crate::source::describe;
 
 struct Survey<'a> {
-    source: &'a Source,
+    store: &'a dyn Objects,
     catalog: &'a Catalog,
     image: &'a Image,
-    restores: bool,
+    link: &'a Link,
     /// The newest restore point, if the link reads an earlier one.
     later: Option<&'a Point>,
 }
@@ -43,39 +49,42 @@ struct Surveyed {
     others: BTreeSet<Arc<str>>,
 }
 
-pub(in crate::link) async fn preview(links: &Links, link: &Link) -> Result<MirrorPreview, RequestError> {
-    let (source, image) = (
-        Source::of(&links.buckets, link).map_err(BucketError::from)?,
-        links.port.image(),
-    );
+pub(crate) async fn preview(links: &Links, link: &Link) -> Result<MirrorPreview, RequestError> {
+    let source = Source::of(&links.port, &links.buckets, link)?;
+    let store = &source.open().await?;
+    let image = links.port.image();
     let (catalog, later) = (source.catalog(link, None).await?, later_point(&source, link).await?);
     // A restore needs an empty cluster anyway, so this cluster's topics must not hide anything from its dry run.
     let empty = Image::new();
     let (selected, mut omitted) = select(if link.restores() { &empty } else { &image }, link, &catalog);
     let survey = &Survey {
-        source: &source,
+        store,
         catalog: &catalog,
         image: &image,
-        restores: link.restores(),
+        link,
         later: later.as_ref(),
     };
     let keys = selected
         .iter()
-        .flat_map(|&topic| partitions_of(topic).into_iter().map(move |key| (topic, key)));
+        .flat_map(|&topic| topic.partitions().into_iter().map(move |key| (topic, key)));
     let surveys = Vec::from_iter(keys.map(|(topic, key)| survey.partition(topic, key)));
-    let surveyed: Vec<Surveyed> = stream::iter(surveys).buffered(CONCURRENCY).try_collect().await?;
+    let surveyed: Vec<Surveyed> = stream::iter(surveys)
+        .buffered(CONCURRENCY)
+        .try_collect()
+        .await
+        .map_err(unusable)?;
     let (mut preview, mut surveyed) = (MirrorPreview::default(), surveyed.into_iter());
     for topic in &selected {
         omitted.extend(shape(&image, link, topic).omitted);
         let partitions = surveyed.by_ref().take(topic.listed.partitions);
         preview.topics.push(summed(topic, partitions, &mut omitted));
     }
-    if let Some(point) = catalog.point() {
+    if let Some(point) = catalog.point().filter(|_| link.restored_topic().is_none()) {
         let Groups {
             consumer,
             share,
             omitted: of_groups,
-        } = groups::load(&source, point).await?;
+        } = groups::load(store, point).await.map_err(unusable)?;
         let is_selected = |name: &str| selected.iter().any(|topic| topic.listed.name == name);
         let all = consumer.into_iter().chain(share);
         let all = all.filter(|(_, positions)| positions.iter().any(|position| is_selected(&position.topic)));
@@ -87,7 +96,7 @@ pub(in crate::link) async fn preview(links: &Links, link: &Link) -> Result<Mirro
         let is_usable = |later: &&Point| later.name.is_partial && !point.name.is_partial && link.restores();
         omitted.extend(later.iter().filter(is_usable).map(partial_point));
     }
-    match catalog.image.as_ref().filter(|_| link.restores()) {
+    match catalog.image.as_ref().filter(|_| link.restores_cluster()) {
         Some(theirs) => add_items(&mut preview, &mut omitted, theirs, &image),
         None => omitted.push(limit_of(&catalog)),
     }
@@ -103,7 +112,7 @@ pub(in crate::link) async fn preview(links: &Links, link: &Link) -> Result<Mirro
 fn partial_point(later: &Point) -> Omission {
     let frozen = later.entries().filter(|(_, entry)| entry.frozen_at.is_some());
     let reason = format!(
-        "the point of {} is newer, but lacks the latest records of {} without a leader; --accept-omissions=offline uses it",
+        "the point of {} is newer, but lacks the latest records of {}; --accept-omissions=offline uses it",
         later.name.time.utc(),
         counted(frozen.count(), "partition")
     );
@@ -114,15 +123,19 @@ async fn later_point(source: &Source, link: &Link) -> Result<Option<Point>, Buck
     let Some(bucket) = link.bucket.as_ref().filter(|bucket| !bucket.point.is_empty()) else {
         return Ok(None);
     };
-    let lineage = source.lineage(&[], generation_of(link)).await?;
-    let Some(later) = source.later_point(&lineage, Points::AlsoPartial, &bucket.point).await? else {
+    let store = &source.open().await?;
+    let Some(later) = points(
+        store,
+        &source.generations(link).await?,
+        Points::AlsoPartial,
+        Some(&bucket.point),
+    )
+    .await?
+    .pop() else {
         return Ok(None);
     };
-    match source.point(&later.key()).await {
-        // The operator may have chosen an earlier point because of this damage.
-        Err(error) if error.is_loss() => Ok(None),
-        loaded => loaded.map(Some),
-    }
+    // The operator may have chosen an earlier point because this one is damaged.
+    Ok(found(survey::point(store, &later.key(), Copies::Either).await)?.ok())
 }
 
 fn add_items(preview: &mut MirrorPreview, omitted: &mut Vec<Omission>, theirs: &Image, ours: &Image) {
@@ -163,7 +176,8 @@ fn summed(
         sum.open_transactions = sum.open_transactions.saturating_add(partition.open_transactions);
         sum.ends.push(partition.end);
         omitted.extend(partition.lost);
-        let reason = "the source has inherited objects from there, so this cluster will read them there too";
+        let reason = "the source has inherited objects from there, so this cluster will read them there too; if that \
+                      bucket has moved, run `klamm bucket relocate`";
         omitted.extend(
             partition
                 .others
@@ -175,15 +189,15 @@ fn summed(
 }
 
 impl Survey<'_> {
-    async fn partition(&self, topic: &SourceTopic, key: TopicPartition) -> Result<Surveyed, BucketError> {
+    async fn partition(&self, topic: &SourceTopic, key: TopicPartition) -> Result<Surveyed, StoreError> {
         let name = format!("{}-{}", topic.listed.name, key.partition);
-        let located = self.source.locate(&self.catalog.view, key).await?;
-        let mut log = match self.source.log(&located, Offset(0)).await {
-            Err(error) if error.is_loss() => {
+        let located = logs::locate(self.store, &self.catalog.view, key).await?;
+        let mut log = match logs::log(self.store, &located, Offset(0)).await {
+            Err(StoreError::Lost(problem)) => {
                 let entry = self.catalog.point().and_then(|point| point.entry(key));
                 return Ok(Surveyed {
                     end: entry.map(|entry| entry.bounds.end).unwrap_or_default(),
-                    lost: Some(Kind::Records.missing(name, describe(&error))),
+                    lost: Some(Kind::Records.missing(name, problem)),
                     ..Surveyed::default()
                 });
             }
@@ -191,15 +205,21 @@ impl Survey<'_> {
         };
         // The tier's folder may show records that were uploaded after the restore point.
         let point = self.later.or(self.catalog.point()).filter(|_| topic.is_tiered());
-        let folder = point.map(|point| PartitionPrefix {
-            generation: point.generation,
-            partition: key,
-        });
-        let Inventory { unusable, tiered_end } = self.source.inventory(&log.objects, folder).await?;
-        let lost = unusable
-            .checked_sub(1)
-            .map(|last| lost_records(name, &log, &log.objects[last]));
-        log.skip(unusable);
+        let tiered_end = match point {
+            Some(point) => {
+                logs::tiered_end(
+                    self.store,
+                    PartitionPrefix {
+                        generation: point.generation,
+                        partition: key,
+                    },
+                )
+                .await?
+            }
+            None => Offset(0),
+        };
+        let missing = logs::missing(self.store, &log.objects).await?;
+        let lost = note_missing(self.link, name, &mut log, &missing);
         let later_end = self
             .later
             .and_then(|later| later.entry(key))
@@ -212,7 +232,8 @@ impl Survey<'_> {
         Ok(Surveyed {
             end: log.bounds.end,
             bytes: size(&log.objects),
-            inherited_bytes: match (self.image.lacks_bucket(), self.restores) {
+            inherited_bytes: match (self.image.lacks_bucket(), self.link.restores()) {
+                _ if !inherits(self.link) => 0,
                 (Some(_), _) => 0,
                 // The dry run may come from the source itself, which is not where a restore would take place.
                 (None, true) => size(log.inheritable()),

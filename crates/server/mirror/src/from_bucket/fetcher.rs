@@ -1,7 +1,5 @@
 //! Copies the partitions that this broker leads from a link's bucket. Each partition has a task of its own.
 
-mod copier;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -16,9 +14,10 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::Writer;
-use super::partition::CopierId;
-use crate::bucket::Source;
+use super::copier;
+use super::source::Source;
+use crate::fetcher::Writer;
+use crate::fetcher::partition::CopierId;
 use crate::leadership::{self, REPORTS_MAX, led_partitions};
 use crate::progress::Progress;
 
@@ -28,18 +27,18 @@ const DOWNLOADS_MAX: usize = 8;
 type PendingReport = (MirrorPartitionReport, oneshot::Sender<bool>);
 
 /// What the copiers of one link share.
-struct Shared {
-    writer: Writer,
-    progress: Progress,
-    source: Source,
-    downloads: Semaphore,
-    pacer: Mutex<Pacer>,
+pub(super) struct Shared {
+    pub writer: Writer,
+    pub progress: Progress,
+    pub source: Source,
+    pub downloads: Semaphore,
+    pub pacer: Mutex<Pacer>,
     started: Instant,
-    reports: mpsc::Sender<PendingReport>,
+    pub reports: mpsc::Sender<PendingReport>,
 }
 
 /// The link, and its topics that are being promoted. A change wakes the copiers.
-type Goal = (Arc<Link>, BTreeSet<TopicId>);
+pub(super) type Goal = (Arc<Link>, BTreeSet<TopicId>);
 
 /// Removes the partition's progress when its copier stops.
 struct Running {
@@ -56,7 +55,7 @@ impl Drop for Running {
 }
 
 impl Shared {
-    fn moment(&self) -> Moment {
+    pub fn moment(&self) -> Moment {
         Moment(0) + self.started.elapsed()
     }
 }
@@ -64,7 +63,7 @@ impl Shared {
 /// Runs until the link is deleted.
 pub(crate) async fn run(writer: Writer, progress: Progress, buckets: Buckets, link: Arc<Link>) {
     // The link's task reports a bad URL.
-    let Ok(source) = Source::of(&buckets, &link) else {
+    let Ok(source) = Source::of(&writer.port, &buckets, &link) else {
         return;
     };
     let (port, (reports, pending)) = (writer.port.clone(), mpsc::channel(REPORTS_MAX));

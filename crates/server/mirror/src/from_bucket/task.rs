@@ -1,12 +1,6 @@
 //! The loop of a link to a bucket. It moves the link on to later restore points, creates the topics, and seals them
 //! for a promotion or a restore.
 
-mod choice;
-mod groups;
-mod preview;
-mod restore;
-mod topics;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,23 +8,24 @@ use std::time::Duration;
 use klamm_client::IsolationLevel;
 use klamm_metadata::mirror::{Link, MirroredTopic};
 use klamm_metadata_records::requests::mirror_topic_step::Step;
-use klamm_metadata_records::requests::{BucketStep, SealMirrorTopic, UpdateMirrorRequest};
+use klamm_metadata_records::requests::{SealMirrorTopic, UpdateMirrorRequest};
 use klamm_mirroring::omission::{Kind, Omission};
 use klamm_mirroring::presence::Absences;
 use klamm_mirroring::promotion::{self, Candidates};
 use klamm_restore_points::Bounds;
 use klamm_restore_points::restore::groups::Groups;
+use klamm_restore_points::restore::phases::Restore;
+use klamm_restore_points::survey::catalog::Catalog;
+use klamm_restore_points::survey::{clusters, logs};
 use klamm_types::{Offset, TopicId};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-pub(super) use self::choice::{check_access, check_takeover, find};
-pub(super) use self::preview::preview;
-use super::error::Error;
-use super::task::{TOPICS_PER_REQUEST, changed, promoted_topics, step, update};
-use super::{Findings, Links, markers};
-use crate::bucket::{Catalog, Points, Source, generation_of, partitions_of};
+use super::source::Source;
 use crate::fetcher::wall_clock;
+use crate::link::error::Error;
+use crate::link::task::{TOPICS_PER_REQUEST, changed, promoted_topics, step, update};
+use crate::link::{Findings, Links, markers};
 use crate::source::describe;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -41,36 +36,36 @@ const OBSERVE_PAUSE: Duration = Duration::from_millis(100);
 /// A pause is this multiple of the last step's duration, which limits the load on a large cluster or bucket.
 const PAUSE_FACTOR: u32 = 4;
 
-struct Task {
-    links: Arc<Links>,
+pub(super) struct Task {
+    pub links: Arc<Links>,
     /// The link as of the last sync.
-    link: Arc<Link>,
-    source: Source,
-    findings: Arc<Mutex<Findings>>,
-    started: Instant,
+    pub link: Arc<Link>,
+    pub source: Source,
+    pub findings: Arc<Mutex<Findings>>,
+    pub started: Instant,
     sync_at: Instant,
     /// The topics whose promotion the last sync has preceded.
     promoting: BTreeSet<TopicId>,
-    catalog: Option<Arc<Catalog>>,
+    pub catalog: Option<Arc<Catalog>>,
     /// The findings of the last sync.
     omitted: Vec<Omission>,
     /// The bounds that the local topics must reach in the catalog's view.
     targets: BTreeMap<TopicId, Vec<Bounds>>,
-    absences: Absences,
+    pub absences: Absences,
     /// The ids for the next attempts to create topics, by source id. A failed attempt may have written manifests.
-    new_ids: BTreeMap<TopicId, TopicId>,
+    pub new_ids: BTreeMap<TopicId, TopicId>,
     /// The records that new topics could not inherit, by topic.
-    lost: BTreeMap<String, Vec<Omission>>,
+    pub lost: BTreeMap<String, Vec<Omission>>,
     /// The groups in the restore point with this key.
-    groups: Option<(String, Arc<Groups>)>,
-    restore: restore::State,
+    pub groups: Option<(String, Arc<Groups>)>,
+    pub restore: Restore,
     /// The promoted topics whose group offsets are past the seal.
-    settled: BTreeSet<TopicId>,
+    pub settled: BTreeSet<TopicId>,
 }
 
 /// Runs until the link is deleted.
-pub(super) async fn run(links: Arc<Links>, link: Arc<Link>, findings: Arc<Mutex<Findings>>) {
-    let source = match Source::of(&links.buckets, &link) {
+pub(crate) async fn run(links: Arc<Links>, link: Arc<Link>, findings: Arc<Mutex<Findings>>) {
+    let source = match Source::of(&links.port, &links.buckets, &link) {
         Ok(source) => source,
         Err(error) => {
             findings.lock().error = Some(error.to_string());
@@ -93,7 +88,7 @@ pub(super) async fn run(links: Arc<Links>, link: Arc<Link>, findings: Arc<Mutex<
         new_ids: BTreeMap::new(),
         lost: BTreeMap::new(),
         groups: None,
-        restore: restore::State::default(),
+        restore: Restore::default(),
         settled: BTreeSet::new(),
     };
     loop {
@@ -140,10 +135,17 @@ impl Task {
             (self.link, self.promoting, self.sync_at) = (Arc::clone(link), promoting, Instant::now());
             self.sync().await?;
         }
-        let outcome = match link.restores() {
-            true => self.advance_restore().await,
-            false => self.promote().await,
+        let began = Instant::now();
+        let outcome = if link.restores() {
+            self.advance_restore().await
+        } else {
+            self.promote().await
         };
+        if link.restores() && began.elapsed() > RETRY_PAUSE {
+            self.sync_at = self
+                .sync_at
+                .max(Instant::now() + (began.elapsed() * PAUSE_FACTOR).min(SYNC_PAUSE_MAX));
+        }
         outcome.inspect_err(|_| self.sync_at = Instant::now())
     }
 
@@ -154,13 +156,14 @@ impl Task {
         let catalog = Arc::new(self.source.catalog(&self.link, self.catalog.as_deref()).await?);
         self.catalog = Some(Arc::clone(&catalog));
         self.targets.clear();
-        let mut omitted = match self.link.restores() {
-            true => self.restore_items(&catalog).await?,
-            false => vec![limit_of(&catalog)],
-        };
-        self.follow_topics(&catalog, &mut omitted).await?;
-        self.findings.lock().omitted.clone_from(&omitted);
-        self.omitted = omitted;
+        if self.link.restores() {
+            self.restore.restart();
+        } else {
+            let mut omitted = vec![limit_of(&catalog)];
+            self.follow_topics(&catalog, &mut omitted).await?;
+            self.findings.lock().omitted.clone_from(&omitted);
+            self.omitted = omitted;
+        }
         let age = catalog
             .point()
             .map(|point| wall_clock().0.saturating_sub(point.name.time.0));
@@ -178,24 +181,15 @@ impl Task {
 
     async fn move_on(&mut self) -> Result<(), Error> {
         let bucket = self.link.bucket.as_ref();
-        let Some(bucket) = bucket.filter(|bucket| !bucket.pinned && !bucket.point.is_empty()) else {
+        let Some(bucket) = bucket.filter(|bucket| !bucket.pinned) else {
             return Ok(());
         };
-        let lineage = self.source.lineage(&[], generation_of(&self.link)).await?;
-        let later = self
-            .source
-            .later_point(&lineage, Points::Complete, &bucket.point)
-            .await?;
-        // The source's next backup broker may have a slower clock.
-        let Some(later) = later.filter(|later| later.name.time.0 >= bucket.point_time_ms) else {
+        let lineage = self.source.generations(&self.link).await?;
+        let Some(step) = clusters::next_step(&self.source.open().await?, &lineage, bucket).await? else {
             return Ok(());
         };
         let request = UpdateMirrorRequest {
-            bucket_step: Some(BucketStep {
-                point: later.key(),
-                point_time_ms: later.name.time.0,
-                ..BucketStep::default()
-            }),
+            bucket_step: Some(step),
             ..UpdateMirrorRequest::default()
         };
         update(&self.links.port, &self.link, request).await?;
@@ -233,7 +227,7 @@ impl Task {
     }
 
     /// The next round repeats a step that is refused as outdated.
-    async fn take_step(&self, topics: &[Arc<MirroredTopic>], next: Step) -> Result<(), Error> {
+    pub async fn take_step(&self, topics: &[Arc<MirroredTopic>], next: Step) -> Result<(), Error> {
         for chunk in topics.chunks(TOPICS_PER_REQUEST) {
             let request = UpdateMirrorRequest {
                 steps: chunk
@@ -248,7 +242,7 @@ impl Task {
     }
 
     /// Whether the leaders have committed all records of the view, and have deleted those that the source had deleted.
-    async fn has_copied(&mut self, topics: &[Arc<MirroredTopic>]) -> Result<bool, Error> {
+    pub async fn has_copied(&mut self, topics: &[Arc<MirroredTopic>]) -> Result<bool, Error> {
         for topic in topics {
             if !self.targets.contains_key(&topic.id) {
                 let bounds = self.bounds_of(topic).await?;
@@ -279,12 +273,16 @@ impl Task {
         let theirs = topic.source_topic_id.and_then(|id| catalog.topic(id));
         let theirs = theirs.filter(|theirs| theirs.has_records || self.link.restores());
         let mut bounds = Vec::new();
-        for key in partitions_of(theirs.ok_or_else(|| Error::OtherTopic(topic.name.to_string()))?) {
+        for key in theirs
+            .ok_or_else(|| Error::OtherTopic(topic.name.to_string()))?
+            .partitions()
+        {
             bounds.push(match catalog.point() {
                 Some(point) => point.entry(key).map(|entry| entry.bounds).unwrap_or_default(),
                 None => {
-                    let located = self.source.locate(&catalog.view, key).await?;
-                    self.source.log(&located, Offset(i64::MAX)).await?.bounds
+                    let store = &self.source.open().await?;
+                    let located = logs::locate(store, &catalog.view, key).await?;
+                    logs::log(store, &located, Offset(i64::MAX)).await?.bounds
                 }
             });
         }
@@ -305,7 +303,7 @@ impl Task {
 }
 
 /// What an attached bucket cannot have.
-fn limit_of(catalog: &Catalog) -> Omission {
+pub(super) fn limit_of(catalog: &Catalog) -> Omission {
     match catalog.point() {
         Some(point) => {
             let reason = format!(

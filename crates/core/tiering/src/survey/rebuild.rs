@@ -1,0 +1,150 @@
+//! Rebuilds a partition's list of objects after the loss of a manifest or a page.
+//!
+//! The key of a data object names its offsets. The list is built backwards from the tiered end, which avoids the
+//! uploads that deposed leaders never committed: a committed object with the same end has a later leader epoch.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use klamm_types::{EpochStarts, Offset, TopicPartition};
+
+use super::{Extent, Listed, Objects, StoreError, found, list_partition, load, manifest};
+use crate::{Address, KeyName, Listing, Manifest, ObjectEntry, Page, TopicDescription};
+
+/// Far above the size of any object that a broker builds.
+const DOWNLOAD_BYTES_MAX: u64 = 256 << 20;
+
+/// An object that may end at some offset.
+#[derive(Clone)]
+enum Candidate {
+    Described(ObjectEntry),
+    /// Its entry needs a download.
+    Unlisted(Offset, Listed),
+}
+
+/// A manifest without pages for the `wanted` offsets, or else for as many as the objects cover up to the last one.
+/// It builds on `known`, or on the newest intact manifest.
+///
+/// # Errors
+/// The store failed, or a wanted offset is in no object.
+pub async fn rebuild(
+    store: &dyn Objects,
+    partition: TopicPartition,
+    wanted: Option<Range<Offset>>,
+    mut known: Option<Manifest>,
+) -> Result<Manifest, StoreError> {
+    let mut listed = list_partition(store, partition).await?;
+    // A name begins with the leader epoch.
+    listed.sort_by_cached_key(|object| object.key.rsplit('/').next().map(str::to_owned));
+    for object in listed.iter().rev() {
+        if known.is_none() && matches!(KeyName::parse(&object.key), Some(KeyName::Manifest { .. })) {
+            known = found(manifest(store, &object.key).await)?.ok();
+        }
+    }
+    let mut rebuilt = known.unwrap_or_else(|| Manifest::empty(partition, TopicDescription::default(), Offset(0)));
+    let mut by_end = candidates(store, &listed, &std::mem::take(&mut rebuilt.listing)).await?;
+    let last = by_end.last_key_value().map_or(rebuilt.log_start, |(&end, _)| end);
+    let range = wanted.clone().unwrap_or(rebuilt.log_start..last);
+    let mut chain = Vec::new();
+    let mut start = range.end;
+    while start > range.start
+        && let Some(candidate) = by_end.remove(&start)
+    {
+        start = match &candidate {
+            Candidate::Described(entry) => entry.base,
+            Candidate::Unlisted(base, _) => *base,
+        };
+        chain.push(candidate);
+    }
+    if start > range.start && wanted.is_some() {
+        return Err(StoreError::Lost(format!(
+            "a list of objects is lost, and no object ends at offset {start}"
+        )));
+    }
+    for candidate in chain.into_iter().rev() {
+        let entry = describe(store, candidate, &mut rebuilt.epochs).await?;
+        rebuilt.listing.objects.push(entry);
+    }
+    rebuilt.log_start = range.start.max(start);
+    rebuilt.end = range.end;
+    rebuilt.expiries.clear();
+    rebuilt.epochs.truncate(range.end);
+    rebuilt.count(None);
+    if rebuilt
+        .listing
+        .objects
+        .iter()
+        .any(|object| object.address.bucket.is_some())
+    {
+        rebuilt.inherited_bytes = rebuilt.inherited_bytes.max(1);
+    }
+    rebuilt.validate().map_err(StoreError::format("the rebuilt manifest"))?;
+    Ok(rebuilt)
+}
+
+/// The best object for each end: one of the known list, or else an existing one, or else one that another page names.
+async fn candidates(
+    store: &dyn Objects,
+    listed: &[Listed],
+    known: &Listing,
+) -> Result<BTreeMap<Offset, Candidate>, StoreError> {
+    let mut trusted = known.objects.clone();
+    let mut paged = BTreeMap::<Arc<str>, ObjectEntry>::new();
+    for object in listed {
+        if matches!(KeyName::parse(&object.key), Some(KeyName::Page { .. }))
+            && let Ok(page) = found(load(store, &object.key, Page::BYTES_MAX, Page::decode_unlisted).await)?
+        {
+            if known.pages.iter().any(|entry| *entry.key == object.key) {
+                trusted.extend(page.objects);
+            } else {
+                paged.extend(
+                    page.objects
+                        .into_iter()
+                        .map(|entry| (Arc::clone(&entry.address.key), entry)),
+                );
+            }
+        }
+    }
+    let described = |entry: &ObjectEntry| (entry.end, Candidate::Described(entry.clone()));
+    let mut by_end: BTreeMap<_, _> = paged.values().map(described).collect();
+    for object in listed {
+        if let Some(KeyName::Data { base, end, .. }) = KeyName::parse(&object.key) {
+            let entry = paged.remove(object.key.as_str());
+            by_end.insert(
+                end,
+                entry.map_or_else(|| Candidate::Unlisted(base, object.clone()), Candidate::Described),
+            );
+        }
+    }
+    by_end.extend(trusted.iter().map(described));
+    Ok(by_end)
+}
+
+async fn describe(
+    store: &dyn Objects,
+    candidate: Candidate,
+    epochs: &mut EpochStarts,
+) -> Result<ObjectEntry, StoreError> {
+    let object = match candidate {
+        Candidate::Described(entry) => return Ok(entry),
+        Candidate::Unlisted(_, object) => object,
+    };
+    let address = Address::own(object.key.as_str());
+    let bytes = store
+        .get(
+            address.clone(),
+            Extent::Whole {
+                bytes_max: DOWNLOAD_BYTES_MAX,
+            },
+        )
+        .await?;
+    let (entry, own) =
+        ObjectEntry::of_bytes(address, &bytes, object.modified).map_err(StoreError::format(&object.key))?;
+    for start in own.entries() {
+        if epochs.latest() < Some(start.epoch) {
+            epochs.assign(start.epoch, start.start);
+        }
+    }
+    Ok(entry)
+}

@@ -1,0 +1,73 @@
+//! A partition that has inherited another cluster's objects.
+
+use super::*;
+
+/// The heir of 50 records, and the other cluster's generation.
+fn heir() -> (World, Uuid) {
+    let (mut world, _) = tiered(50);
+    let (origin, url) = (world.generation, "s3://old".into());
+    let inherit = |object: ObjectEntry| ObjectEntry {
+        address: object.address.listed_in(&url),
+        ..object
+    };
+    let objects = world.objects().into_iter().map(inherit).collect();
+    let source = (objects, world.manifest().unwrap().epochs);
+    world.generation = Uuid([9; 16]);
+    let empty = Manifest::empty(PARTITION, world.policy.topic.clone(), Offset(0));
+    let (pointer, written) = empty.inherit(source, (world.prefix(), world.epoch), 1).unwrap();
+    world
+        .store
+        .extend(written.into_iter().map(|(key, bytes)| (key.to_string(), bytes)));
+    world.pointer = pointer;
+    (world, origin)
+}
+
+#[test]
+fn inherited_objects_stay_until_their_cluster_is_declared_gone() {
+    let (mut world, origin) = heir();
+    let mut leader = world.elect();
+    world.append(10);
+    world.log_start = Offset(20);
+    world.run(&mut leader, SETTLE);
+    assert_eq!((world.tier(), world.oldest_stored()), (20..60, Some(0)));
+    let lists = |world: &World| {
+        world
+            .store
+            .keys()
+            .filter(|key| key.starts_with(&origin.to_string()) && !key.ends_with(".data"))
+            .count()
+    };
+    let before = lists(&world);
+    world.policy.taken_over = [origin].into();
+    world.run(&mut leader, 2);
+    assert_eq!((world.oldest_stored(), lists(&world)), (Some(20), before));
+    world.log_start = Offset(40);
+    world.run(&mut leader, SETTLE);
+    assert_eq!(world.oldest_stored(), Some(40));
+}
+
+#[test]
+fn the_dependence_lasts_until_every_object_is_copied() {
+    let (mut world, _) = heir();
+    world.policy.copies_inherited = true;
+    let lost = world.store.remove_entry(&*world.objects()[1].address.key).unwrap();
+    let foreign = |world: &World| {
+        world
+            .objects()
+            .iter()
+            .filter(|object| object.address.bucket.is_some())
+            .count()
+    };
+    let mut leader = world.elect();
+    world.run(&mut leader, SETTLE);
+    assert!(foreign(&world) == 1 && world.pointer.inherited_bytes > 0);
+    assert!(leader.writer.status().problem.unwrap().contains(&lost.0));
+
+    world.store.extend([lost]);
+    world.run(&mut leader, SETTLE);
+    assert_eq!(
+        (foreign(&world), world.pointer.inherited_bytes, world.tier()),
+        (0, 0, 0..50)
+    );
+    assert_eq!(leader.writer.status().problem, None);
+}

@@ -1,0 +1,273 @@
+//! Turns an operator's URL into one cluster and one restore point, or explains why that is not possible.
+
+use klamm_broker::backend::{BucketChoice, BucketSource, RequestError, Takeover};
+use klamm_broker::tier::BucketObjects;
+use klamm_bucket::Url;
+use klamm_metadata::config::is_internal_topic;
+use klamm_metadata::mirror::{BucketOrigin, Link};
+use klamm_metadata_records::id_bytes;
+use klamm_mirroring::omission::Kind;
+use klamm_restore_points::restore::lineage::Lineage;
+use klamm_restore_points::restore::takeover::{Doubt, Silence, check_gone};
+use klamm_restore_points::survey::catalog::tiered_topics;
+use klamm_restore_points::survey::clusters::{self, Points, choose_point};
+use klamm_restore_points::survey::{self, Copies};
+use klamm_restore_points::{Point, Wanted};
+use klamm_tiering::keys::probe_prefix;
+use klamm_tiering::survey::{StoreError, found};
+use klamm_types::{ErrorCode, Uuid};
+
+use super::source::{BucketError, Source, generation_of};
+use crate::link::{Links, invalid};
+use crate::source::describe;
+
+impl From<BucketError> for RequestError {
+    fn from(error: BucketError) -> RequestError {
+        invalid(format!("The bucket cannot be used: {}.", describe(&error)))
+    }
+}
+
+pub(super) fn unusable(error: StoreError) -> RequestError {
+    BucketError::from(error).into()
+}
+
+fn not_found(message: String) -> RequestError {
+    RequestError {
+        code: ErrorCode::ResourceNotFound,
+        message,
+    }
+}
+
+/// Completes a new link.
+pub(crate) async fn find(links: &Links, mut link: Link, choice: BucketChoice) -> Result<Link, RequestError> {
+    let source = Source::of(&links.port, &links.buckets, &link)?;
+    let lineage = find_cluster(links, &source, &link, choice.generation).await?;
+    let store = &source.open().await?;
+    let generations = &lineage.generations();
+    let which = if link.accepts(Kind::Offline.as_str()) {
+        Points::AlsoPartial
+    } else {
+        Points::Complete
+    };
+    let wanted = choice
+        .point
+        .map(Wanted::Round)
+        .or(choice.as_of.map(Wanted::AsOf))
+        .unwrap_or_default();
+    let mut point = match choose_point(store, generations, which, wanted)
+        .await
+        .map_err(unusable)?
+    {
+        Some(chosen) => {
+            let loaded = found(survey::point(store, &chosen.key(), Copies::Either).await).map_err(unusable)?;
+            let (round, parent) = (chosen.name.round, chosen.name.parent);
+            let lost = |problem| {
+                invalid(format!(
+                    "Restore point {round} is lost: {problem}. Try --point {parent}."
+                ))
+            };
+            Some(loaded.map_err(lost)?)
+        }
+        None if link.restores_cluster() || wanted != Wanted::Newest => {
+            return Err(not_found(
+                no_point(store, generations, which, wanted).await.map_err(unusable)?,
+            ));
+        }
+        None => None,
+    };
+    if let Some(name) = link.restored_topic() {
+        let has_topic = |point: &Point| {
+            point
+                .topics
+                .values()
+                .any(|topic| topic.name == name && !topic.is_excluded())
+        };
+        point = point.filter(|point| has_topic(point) && !is_internal_topic(name));
+        // A topic that a quorum recovery has missed may still have its tiered records.
+        let may_use_tier = point.is_none() && wanted == Wanted::Newest && choice.generation.is_some();
+        let tiered = if may_use_tier {
+            tiered_topics(store, generations).await.map_err(unusable)?
+        } else {
+            Vec::new()
+        };
+        if point.is_none() && tiered.iter().all(|topic| topic.listed.name != name) {
+            return Err(not_found(format!(
+                "There is no restore point, or it has no records of the topic '{name}'. If the topic was deleted, choose \
+                 an earlier point with --as-of or --point; `klamm backup list` shows the points."
+            )));
+        }
+    }
+    link.bootstrap_servers = source.url().to_string();
+    if let Some(bucket) = &mut link.bucket {
+        bucket.generation = id_bytes(&lineage.newest().generation.0);
+        bucket.point = point
+            .as_ref()
+            .map(|point| point.name.key(point.generation))
+            .unwrap_or_default();
+        bucket.point_time_ms = point.as_ref().map_or(0, |point| point.name.time.0);
+    }
+    link.source_cluster_id = point.map_or_else(|| lineage.newest().cluster_id.to_string(), |point| point.cluster_id);
+    Ok(link)
+}
+
+async fn find_cluster(
+    links: &Links,
+    source: &Source,
+    link: &Link,
+    wanted: Option<Uuid>,
+) -> Result<Lineage, RequestError> {
+    let image = links.port.image();
+    let own = image.own_generations();
+    // A cluster that is in use cannot be restored, so its dry run asks about its own backup.
+    let is_in_use = image.live_topics().any(|topic| !is_internal_topic(&topic.name)) && !image.is_restoring();
+    let prefers_own = link.restored_topic().is_some() || (link.restores() && is_in_use);
+    if prefers_own && wanted.is_none() && !own.is_empty() {
+        match source.lineage(&own, own.first().copied()).await {
+            Err(BucketError::NoSuchGeneration(_)) => {}
+            lineage => return Ok(lineage?),
+        }
+    }
+    let lineage = source.lineage(&own, wanted).await?;
+    if own.contains(&lineage.newest().generation) && !link.restores() {
+        return Err(invalid(format!(
+            "The cluster in {} is this cluster, which cannot attach itself. `klamm backup restore` brings back one topic.",
+            source.url()
+        )));
+    }
+    Ok(lineage)
+}
+
+async fn no_point(
+    store: &BucketObjects,
+    generations: &[Uuid],
+    which: Points,
+    wanted: Wanted,
+) -> Result<String, StoreError> {
+    let all = clusters::points(store, generations, Points::AlsoPartial, None).await?;
+    let oldest = all
+        .iter()
+        .find(|point| !point.name.is_partial || which == Points::AlsoPartial);
+    let url = store.bucket().url();
+    Ok(match oldest {
+        Some(oldest) => format!(
+            "The bucket has no restore point {}. The oldest is point {} of {}.",
+            if matches!(wanted, Wanted::Round(_)) {
+                "with that number"
+            } else {
+                "that early"
+            },
+            oldest.name.round,
+            oldest.name.time.utc()
+        ),
+        None if !all.is_empty() => format!(
+            "The cluster in {url} has only partial restore points, because a partition had no leader or was still being \
+             uploaded. A restore with --accept-omissions=offline uses them."
+        ),
+        None => format!(
+            "The cluster in {url} has no restore point, because its backups were off, never finished, or have been \
+             deleted. `klamm bucket attach` can still read its tiered topics."
+        ),
+    })
+}
+
+/// Checks that this broker sees the same bucket as the broker that has found the link's source.
+pub(crate) async fn check_access(links: &Links, link: &Link) -> Result<(), RequestError> {
+    let read = async {
+        let source = Source::of(&links.port, &links.buckets, link)?;
+        let root = clusters::root(&source.open().await?, generation_of(link).unwrap_or_default()).await?;
+        root.ok_or_else(|| BucketError::NoSuchGeneration(source.url().clone()))
+    };
+    let broker = links.port.node();
+    let explained =
+        |error: BucketError| invalid(format!("Broker {broker} cannot read the bucket: {}.", describe(&error)));
+    read.await.map(drop).map_err(explained)
+}
+
+/// The other clusters' generations at the link's URL.
+pub(crate) async fn origins_in(links: &Links, link: &Link) -> Result<Vec<BucketOrigin>, RequestError> {
+    let source = Source::of(&links.port, &links.buckets, link)?;
+    let own = links.port.image().own_generations();
+    let mut roots = clusters::roots(&source.open().await?).await.map_err(unusable)?;
+    roots.retain(|root| !own.contains(&root.generation));
+    if roots.is_empty() {
+        return Err(BucketError::NoCluster(source.url().clone()).into());
+    }
+    let origins = roots.iter().map(|root| BucketOrigin {
+        generation: id_bytes(&root.generation.0),
+        url: source.url().to_string(),
+        config_path: link.config_path.clone(),
+        taken_over: false,
+    });
+    Ok(origins.collect())
+}
+
+pub(crate) async fn check_takeover(links: &Links, url: &str, choice: BucketChoice) -> Result<Takeover, RequestError> {
+    let url = url.parse::<Url>().map_err(BucketError::from)?;
+    let image = links.port.image();
+    let mut origins = Vec::from_iter(image.bucket_origins().filter(|origin| origin.url == url.as_str()));
+    origins.sort_by_key(|origin| origin.taken_over);
+    let Some(first) = origins.first() else {
+        return Err(not_found(format!("This cluster has inherited no objects from {url}.")));
+    };
+    let place = Link {
+        bootstrap_servers: first.url.clone(),
+        config_path: first.config_path.clone(),
+        ..Link::default()
+    };
+    let source = Source::of(&links.port, &links.buckets, &place)?;
+    let lineage = source
+        .lineage(&[], choice.generation.or(Uuid::from_slice(&first.generation)))
+        .await?;
+    let pending = origins.iter().filter(|origin| !origin.taken_over);
+    let pending = Vec::from_iter(pending.filter_map(|origin| Uuid::from_slice(&origin.generation)));
+    if choice.generation.is_none() && !pending.iter().all(|&generation| lineage.contains(generation)) {
+        let clusters = pending.iter().map(Uuid::to_string).collect();
+        return Err(BucketError::Ambiguous { url, clusters }.into());
+    }
+    let store = &source.open().await?;
+    match check_gone(&silences(store, &lineage).await.map_err(unusable)?) {
+        Err(Doubt::NoEvidence) if choice.is_forced => {}
+        Err(doubt) => {
+            return Err(RequestError {
+                code: ErrorCode::PolicyViolation,
+                message: doubt.to_string(),
+            });
+        }
+        Ok(()) => {}
+    }
+    let generations = lineage.generations();
+    let newest = choose_point(store, &generations, Points::AlsoPartial, Wanted::Newest)
+        .await
+        .map_err(unusable)?;
+    let mut cluster_id = lineage.newest().cluster_id.to_string();
+    if let Some(newest) = newest
+        && let Ok(point) = survey::point(store, &newest.key(), Copies::Either).await
+    {
+        cluster_id = point.cluster_id;
+    }
+    let source = BucketSource {
+        generation: lineage.newest().generation.to_string(),
+        cluster_id,
+        point_time: newest.map(|point| point.name.time),
+    };
+    Ok(Takeover { source, generations })
+}
+
+/// Reads the store's clock from a small object, which is the only one that a cluster writes into another's folder.
+async fn silences(store: &BucketObjects, lineage: &Lineage) -> Result<Vec<Option<Silence>>, StoreError> {
+    let key = format!(
+        "{}clock-{:016x}",
+        probe_prefix(lineage.newest().generation),
+        rand::random::<u64>()
+    );
+    // Without the permission, there is no evidence.
+    let _ = store.bucket().put(&key, vec![key.clone().into()]).await;
+    let now = clusters::modified(store, &key).await;
+    let _ = store.bucket().delete(vec![key]).await;
+    let Some(now) = now? else { return Ok(Vec::new()) };
+    let mut silences = Vec::new();
+    for generation in lineage.tips(&clusters::roots(store).await?) {
+        silences.push(clusters::silence(store, generation, now).await?);
+    }
+    Ok(silences)
+}

@@ -1,0 +1,182 @@
+"""A bucket that loses or damages objects: verification, repair and salvage."""
+
+import os
+import shutil
+
+import pytest
+from backups import (
+    CHECK_FAILED,
+    back_up,
+    backed_up,
+    damage,
+    destroy,
+    recover_quorum,
+    refusal,
+    restart,
+    restored,
+    save_metadata,
+    status,
+    tiered_objects,
+    transactional,
+    turn_on,
+    url,
+    wait_until_independent,
+    wait_until_uploaded,
+)
+from harness import TIMEOUT, until
+from topics import create, read, wait_until_tiered, watermarks, write
+
+ALSO_LOCAL = {"remote.storage.enable": "true", "segment.bytes": 1 << 20}
+
+
+@pytest.fixture
+def node(start, bucket):
+    return start(nodes=1, bucket_url=url(bucket))
+
+
+def check(cluster, bucket):
+    return cluster.attempt(f"bucket check {url(bucket)} --deep").returncode
+
+
+def flip(path):
+    content = bytearray(path.read_bytes())
+    content[len(content) // 2] ^= 1
+    path.write_bytes(content)
+
+
+@pytest.mark.parametrize("harm", [flip, os.unlink, lambda path: os.truncate(path, 0)], ids=["flip", "delete", "empty"])
+def test_every_kind_of_object_is_repaired(node, start, bucket, tmp_path, harm):
+    sizes = {"tiered": 1500, "large": 1500, "small": 5}
+    for topic, size in sizes.items():
+        create(node, topic, settings=ALSO_LOCAL if topic == "tiered" else {})
+        write(node, topic, range(size))
+    wait_until_uploaded(node, "tiered")
+    until("one manifest is left", lambda: len(list(bucket.glob("*/*/0/*.manifest"))) == 1)
+    node.run("config alter --cluster klamm.backup.verify.bytes.per.second=0")
+    back_up(node)
+    backup = ["partitions/*/0/*.data", "packs/*.pack", "packs/*.indexes", "points/*.point", "**/*.metadata"]
+    for pattern in "*/0/*.data", "*/0/*.manifest", *(f"cluster/{pattern}" for pattern in backup):
+        harm(max(bucket.glob(f"*/{pattern}"), key=os.path.getmtime))
+        assert check(node, bucket) == CHECK_FAILED, pattern
+        node.run("backup verify")
+        assert check(node, bucket) == 0, pattern
+    assert status(node)["verified_at_ms"] and node.nodes[1].metric("klamm_backup_damaged_objects") == 0
+    destroy(node)
+    target = restored(start, bucket, tmp_path)
+    assert {topic: read(target, topic) for topic in sizes} == {
+        topic: list(range(size)) for topic, size in sizes.items()
+    }
+
+
+def test_damage_that_the_disks_cannot_repair_is_reported(node, bucket):
+    create(node, "orders")
+    write(node, "orders", range(3000))
+    wait_until_tiered(node, "orders")
+    path = damage(tiered_objects(bucket), 0)
+    turn_on(node, retention="1s")
+    until("the damage is found unasked", lambda: path.name in str(status(node)["damage"]))
+    assert {node.attempt(line).returncode for line in ("backup verify", "backup status")} == {CHECK_FAILED}
+    assert "has lost records" in node.attempt("doctor").stdout
+    assert node.nodes[1].metric("klamm_backup_damaged_objects") == 1
+    node.run("topic delete-records orders --partition 0 --before 1000")
+    node.run("backup verify")
+
+
+def test_no_single_marker_or_manifest_hides_records(node, start, bucket, tmp_path):
+    create(node, "orders")
+    create(node, "plain", settings={})
+    for topic in "orders", "plain":
+        write(node, topic, range(1500))
+    wait_until_uploaded(node, "orders")
+    back_up(node)
+    destroy(node)
+    by_age = sorted((path for path in bucket.rglob("*") if path.is_file()), key=os.path.getmtime)
+    newest = {(path.parent, path.suffix or path.name): path for path in by_age if path.suffix not in (".data", ".pack")}
+    assert len(newest) >= 8
+    for number, path in enumerate(newest.values()):
+        print("without", path)
+        copy = shutil.copytree(bucket, tmp_path / str(number))
+        (copy / path.relative_to(bucket)).unlink()
+        target = restored(start, copy, tmp_path)
+        assert read(target, "orders") == read(target, "plain") == list(range(1500))
+        wait_until_independent(target)
+        destroy(target)
+
+
+def test_a_running_cluster_rebuilds_its_manifests_and_markers(node, bucket):
+    create(node, "orders")
+    write(node, "orders", range(3000))
+    wait_until_uploaded(node, "orders")
+    wait_until_tiered(node, "orders")
+    node.stop(1)
+    for path in [*bucket.glob("*/*/0/*.manifest"), *bucket.glob("*/claim*")]:
+        path.unlink()
+    node.start(1)
+    assert read(node, "orders") == list(range(3000))
+    back_up(node)
+    assert check(node, bucket) == 0
+
+
+def test_a_restore_salvages_the_batches_around_damage_and_keeps_aborts(node, start, bucket):
+    create(node, "orders", settings={})
+    for numbers, end in (range(600), "commit"), (range(600, 1200), "abort"), (range(1200, 1800), "commit"):
+        client = transactional(node, "writer")
+        write(node, "orders", numbers, using=client)
+        getattr(client, f"{end}_transaction")(TIMEOUT)
+    write(node, "orders", range(1800, 3000))
+    back_up(node)
+    destroy(node)
+    for number in 1199, 2400:
+        damage(backed_up(bucket), number)
+    target = start(nodes=1)
+    assert "records orders-0" in target.run(f"cluster restore --from {url(bucket)} --accept-omissions=records")
+    numbers, wanted = read(target, "orders"), [*range(600), *range(1200, 3000)]
+    lost = set(wanted) - set(numbers)
+    assert numbers == [number for number in wanted if number not in lost]
+    assert 2400 in lost and max(lost) - min(lost) < 66, "only one batch is lost"
+
+
+def test_a_cluster_starts_again_on_an_empty_bucket(start, bucket, tmp_path):
+    cluster = start(bucket_url=url(bucket))
+    create(cluster, "orders")
+    create(cluster, "local", settings=ALSO_LOCAL)
+    for topic in "orders", "local":
+        write(cluster, topic, range(2500))
+        wait_until_uploaded(cluster, topic)
+    wait_until_tiered(cluster, "orders", 1500)
+    back_up(cluster)
+    assert "does not confirm that the bucket is lost" in refusal(cluster, "bucket reset")
+    destroy(cluster)
+    shutil.rmtree(bucket)
+    for node in cluster.nodes:
+        cluster.start(node, wait=False)
+    until("the doctor names the remedy", lambda: "bucket reset" in cluster.attempt("doctor").stdout)
+    until("all brokers are back", lambda: all(node.is_in_sync() for node in cluster.nodes.values()))
+    cluster.run("bucket reset")
+    write(cluster, "orders", range(2500, 2600))
+    cluster.run("backup verify")
+    first = watermarks(cluster, "orders")[0]
+    for one in cluster, restored(start, bucket, tmp_path, nodes=3):
+        assert 1500 <= first <= 2500 and read(one, "orders", first) == list(range(first, 2600))
+        assert read(one, "local") == list(range(2500))
+
+
+def test_a_recovery_from_old_metadata_finds_the_tiered_records(start, bucket, tmp_path):
+    cluster, metadata = start(nodes=1), tmp_path / "metadata"
+    create(cluster, "known", settings={"segment.bytes": 1 << 20})
+    save_metadata(cluster, metadata)
+    cluster.nodes[1].configure(bucket_url=url(bucket))
+    restart(cluster)
+    cluster.run("topic alter known remote.storage.enable=true local.retention.bytes=1")
+    create(cluster, "missed")
+    for topic in "known", "missed":
+        write(cluster, topic, range(3000))
+        wait_until_uploaded(cluster, topic)
+        wait_until_tiered(cluster, topic)
+    generation = status(cluster)["generation"]
+    recover_quorum(cluster, metadata)
+    until("the objects are reported", lambda: "backup restore missed" in cluster.attempt("doctor").stdout)
+    cluster.run("topic alter known remote.storage.enable=true")
+    cluster.run(f"backup restore missed --as found --generation={generation}")
+    until("the objects are adopted", lambda: watermarks(cluster, "known")[0] == 0)
+    assert read(cluster, "known") == read(cluster, "found") == list(range(3000))
