@@ -308,7 +308,7 @@ def test_only_changes_cost_requests_and_an_outage_is_reported(cluster, store):
     with store.proxy.fault(method="PUT", key=r"\.pack$", status=403):
         write(cluster, "busy", [2])
         assert cluster.attempt("--timeout=1s backup now").returncode == 1
-        assert "busy-0" in status(cluster)["problem"] and cluster.json("backup list") == listed
+        assert "AccessDenied" in status(cluster)["problem"] and cluster.json("backup list") == listed
     until("the request is fulfilled after all", lambda: status(cluster)["newest"]["time_ms"] > listed[0]["time_ms"])
 
 

@@ -376,7 +376,7 @@ def test_one_topic_is_restored_while_the_cluster_runs(start, bucket):
     wait_until_tiered(cluster, "orders")
     back_up(cluster)
     write(cluster, "orders", [1500])
-    printed = re.search(r"\d{4}-\S+Z", cluster.run("backup now"))[0]
+    printed = re.search(r"\d{4}-\S+ \S+Z", cluster.run("backup now"))[0]
     number = status(cluster)["newest"]["round"]
     assert printed in cluster.run("backup list") and printed in cluster.run("backup status")
     write(cluster, "orders", range(1501, 3000))
@@ -387,9 +387,9 @@ def test_one_topic_is_restored_while_the_cluster_runs(start, bucket):
     assert "--as" in refusal(cluster, "backup restore orders")
     assert "typo" in refusal(cluster, "backup restore typo")
     assert "no restore point" in refusal(cluster, "backup restore orders --as never --point 999999")
-    cluster.run(f"backup restore orders --as rescued --as-of {printed} --dry-run")
-    cluster.run(f"backup restore orders --as rescued --as-of {printed}")
-    assert "rescued" in refusal(cluster, f"backup restore orders --as rescued --as-of {printed}")
+    cluster.run(f"backup restore orders --as rescued --as-of '{printed}' --dry-run")
+    cluster.run(f"backup restore orders --as rescued --as-of '{printed}'")
+    assert "rescued" in refusal(cluster, f"backup restore orders --as rescued --as-of '{printed}'")
     assert committed(cluster, "billing", "orders") == 2900
     cluster.run("topic delete orders --purge")
     cluster.run(f"backup restore orders --point {number}")

@@ -231,7 +231,7 @@ mod tests {
         let partition = PartitionId(1);
         let partition = TopicPartition { topic, partition };
         let index = keys::Folder { generation, partition }.index(4, 0xabc);
-        assert_eq!((Some(partition), Some(4)));
+        assert_eq!(keys::round_of(&index), Some(4));
         let entry = Entry {
             bounds: Bounds {
                 log_start: Offset(3),

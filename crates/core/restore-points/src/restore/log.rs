@@ -55,14 +55,20 @@ impl SourceLog {
         log.covered_by(tier, index.chain.objects, from)
     }
 
-    /// The tiered part of a log. `tier` has the manifest's objects that end above `from`.
+    /// The tiered part of a log. `tier` has the manifest's objects that end above `from`. An empty tier reaches no
+    /// further than `from`.
     ///
     /// # Errors
     /// An offset is in no object.
     pub fn of_manifest(manifest: Manifest, tier: Vec<ObjectEntry>, from: Offset) -> Result<SourceLog, FormatError> {
-        let end = manifest.end.max(manifest.log_start);
+        // A log start may lie inside a batch that is not tiered yet, and a copy that ended there could not append it.
+        let end = if manifest.log_start < manifest.end {
+            manifest.end
+        } else {
+            from.min(manifest.log_start)
+        };
         let bounds = Bounds {
-            log_start: manifest.log_start,
+            log_start: manifest.log_start.min(end),
             stable_end: end,
             end,
             last_epoch: manifest.epochs.before(end),

@@ -8,7 +8,7 @@
 //!
 //! Expired objects stay in the list while a reader or a backup may need them, so a new leader knows when to delete them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -51,9 +51,8 @@ pub struct Manifest {
     /// Both fields rise.
     pub expiries: Vec<Expiry>,
     /// The folders of other generations from which the partition has inherited objects. Each key is a prefix.
-    pub origins: BTreeSet<Address>,
-    /// The offsets of the inherited objects. A takeover may delete no others in the origins.
-    pub inherited: Range<Offset>,
+    /// A takeover may delete only the objects within a folder's offsets.
+    pub origins: BTreeMap<Address, Range<Offset>>,
     /// The size of the inherited objects that are not copied yet. Only 0 is exact.
     pub inherited_bytes: u64,
     /// Below this offset, the objects may lack expired tombstones and markers. One replica has written all those objects.
@@ -133,8 +132,7 @@ impl Manifest {
             listing: Listing::default(),
             kept_from: Offset(0),
             expiries: Vec::new(),
-            origins: BTreeSet::new(),
-            inherited: Offset(0)..Offset(0),
+            origins: BTreeMap::new(),
             inherited_bytes: 0,
             recopy_offset: Offset(0),
             replaced_at: None,
@@ -160,15 +158,10 @@ impl Manifest {
         self.epochs.truncate(self.end);
         self.epochs.advance_start(self.log_start);
         self.validate()?;
-        let folder = |object: &ObjectEntry| {
-            Some(Address {
-                bucket: object.address.bucket.clone(),
-                key: PartitionPrefix::of(&object.address.key)?.to_string().into(),
-            })
-        };
-        self.origins = self.listing.objects.iter().filter_map(folder).collect();
+        for object in self.listing.objects.clone() {
+            self.note_inherited(&object);
+        }
         self.count(None);
-        self.inherited = self.listing.objects.first().map_or(self.end, |first| first.base)..self.end;
         if !is_planted(Bug::KeepInheritedObjects) {
             self.inherited_bytes = self.bytes;
         }
@@ -193,10 +186,29 @@ impl Manifest {
         parts
     }
 
+    /// The objects must come in the order of their offsets.
+    pub(crate) fn note_inherited(&mut self, object: &ObjectEntry) {
+        let Some(prefix) = PartitionPrefix::of(&object.address.key) else {
+            return;
+        };
+        let folder = Address {
+            bucket: object.address.bucket.clone(),
+            key: prefix.to_string().into(),
+        };
+        let offsets = self.origins.entry(folder).or_default();
+        if offsets.is_empty() {
+            offsets.start = object.base;
+        }
+        offsets.end = offsets.end.max(object.end);
+    }
+
     /// Whether a key in an origin names an inherited object that ends at or below the offset.
     pub fn has_inherited(&self, key: &str, below: Offset) -> bool {
-        let limit = self.inherited.end.min(below);
-        matches!(KeyName::parse(key), Some(KeyName::Data { base, end, .. }) if self.inherited.start <= base && end <= limit)
+        let Some(KeyName::Data { base, end, .. }) = KeyName::parse(key) else {
+            return false;
+        };
+        let mut origins = self.origins.iter().filter(|(folder, _)| key.starts_with(&*folder.key));
+        origins.any(|(_, offsets)| offsets.start <= base && end <= offsets.end.min(below))
     }
 
     /// The pointer to this manifest.
@@ -264,7 +276,9 @@ impl Manifest {
             at: expiry.at.time.0,
             round: expiry.at.round,
         });
-        let origins = self.origins.iter().map(|origin| messages::Origin {
+        let origins = self.origins.iter().map(|(origin, offsets)| messages::Origin {
+            base: offsets.start.0,
+            end: offsets.end.0,
             bucket: origin.bucket.as_deref().unwrap_or_default().to_owned(),
             prefix: origin.key.to_string(),
         });
@@ -288,8 +302,6 @@ impl Manifest {
             recopy_offset: self.recopy_offset.0,
             replaced_at: self.replaced_at.map(|at| at.time.0),
             replaced_round: self.replaced_at.map_or(0, |at| at.round),
-            inherited_base: self.inherited.start.0,
-            inherited_end: self.inherited.end.0,
             inherited_bytes: Some(self.inherited_bytes).filter(|&bytes| bytes > 0 || !self.origins.is_empty()),
         })
     }
@@ -314,9 +326,12 @@ impl Manifest {
         } else {
             found.bytes.max(1)
         };
-        let origins = found.origins.into_iter().map(|origin| Address {
-            bucket: (!origin.bucket.is_empty()).then(|| origin.bucket.into()),
-            key: origin.prefix.into(),
+        let origins = found.origins.into_iter().map(|origin| {
+            let folder = Address {
+                bucket: (!origin.bucket.is_empty()).then(|| origin.bucket.into()),
+                key: origin.prefix.into(),
+            };
+            (folder, Offset(origin.base)..Offset(origin.end))
         });
         let manifest = Manifest {
             partition: TopicPartition {
@@ -345,13 +360,12 @@ impl Manifest {
                 time: Timestamp(time),
                 round: found.replaced_round,
             }),
-            inherited: Offset(found.inherited_base)..Offset(found.inherited_end),
             inherited_bytes: found.inherited_bytes.unwrap_or(assumed),
         };
         // A sweep deletes what it finds under an origin, so the prefix must be exactly one partition's folder.
         let is_folder =
             |origin: &Address| PartitionPrefix::of(&origin.key).is_some_and(|prefix| prefix.to_string() == *origin.key);
-        MANIFEST.require(manifest.origins.iter().all(is_folder), "an origin is not a folder")?;
+        MANIFEST.require(manifest.origins.keys().all(is_folder), "an origin is not a folder")?;
         manifest.validate()?;
         Ok(manifest)
     }

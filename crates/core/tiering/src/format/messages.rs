@@ -58,11 +58,7 @@ pub(super) struct Manifest {
     pub replaced_at: Option<i64>,
     #[prost(uint64, tag = "19")]
     pub replaced_round: u64,
-    #[prost(int64, tag = "20")]
-    pub inherited_base: i64,
-    #[prost(int64, tag = "21")]
-    pub inherited_end: i64,
-    #[prost(uint64, optional, tag = "22")]
+    #[prost(uint64, optional, tag = "20")]
     pub inherited_bytes: Option<u64>,
 }
 
@@ -98,6 +94,10 @@ pub(super) struct Origin {
     pub bucket: String,
     #[prost(string, tag = "2")]
     pub prefix: String,
+    #[prost(int64, tag = "3")]
+    pub base: i64,
+    #[prost(int64, tag = "4")]
+    pub end: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]

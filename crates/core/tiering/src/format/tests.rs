@@ -189,7 +189,7 @@ fn a_manifest_with_a_gap_or_a_hostile_entry_is_refused() {
         |manifest| manifest.listing.objects[0].address = Address::own("../secret"),
         |manifest| manifest.listing.objects[0].size = u64::MAX,
         |manifest| manifest.listing.objects[0].footer_position = 1,
-        |manifest| manifest.origins = [Address::own(format!("{}/", PREFIX.generation))].into(),
+        |manifest| manifest.origins = [(Address::own(format!("{}/", PREFIX.generation)), Offset(0)..Offset(1))].into(),
     ];
     for (number, change) in changes.into_iter().enumerate() {
         let mut manifest = Manifest::decode(&written[0].1).unwrap();

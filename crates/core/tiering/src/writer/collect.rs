@@ -77,7 +77,10 @@ impl Writer {
 
     /// Whether a new manifest has replaced objects, or has dropped copies whose originals were taken over.
     pub(super) fn leaves_orphans(&self, old: &Manifest, new: &Manifest) -> bool {
-        let drops_copies = old.kept_from < new.kept_from.min(new.inherited.end);
+        let drops_copies = new
+            .origins
+            .values()
+            .any(|offsets| old.kept_from < new.kept_from.min(offsets.end));
         old.replaced_at != new.replaced_at || (drops_copies && !self.policy.taken_over.is_empty())
     }
 
@@ -251,7 +254,7 @@ impl Writer {
 
     fn begin_sweep(&self) -> Option<Sweep> {
         let manifest = self.manifest.clone()?;
-        let origins = manifest.origins.iter().filter(|origin| self.owns(origin)).cloned();
+        let origins = manifest.origins.keys().filter(|origin| self.owns(origin)).cloned();
         Some(Sweep {
             folders: origins.chain([Address::own(self.prefix.to_string())]).collect(),
             manifest,

@@ -197,14 +197,11 @@ impl Writer {
             let Some(copy) = self.copier.copies.get(&object.end) else {
                 continue;
             };
+            // A manifest of version 0.1.3 does not say which offsets it has inherited.
+            manifest.note_inherited(object);
             object.address = copy.clone();
             has_copy = true;
             manifest.inherited_bytes = manifest.inherited_bytes.saturating_sub(object.bytes).max(1);
-            // A manifest of version 0.1.3 does not say which offsets it has inherited.
-            if manifest.inherited.is_empty() {
-                manifest.inherited.start = object.base;
-            }
-            manifest.inherited.end = manifest.inherited.end.max(object.end);
         }
         has_copy
     }

@@ -113,7 +113,9 @@ impl Writer {
     }
 
     fn begin_empty(&mut self) {
-        let manifest = Manifest::empty(self.prefix.partition, self.policy.topic.clone(), self.pointer.log_start);
+        let mut manifest = Manifest::empty(self.prefix.partition, self.policy.topic.clone(), self.pointer.log_start);
+        // Restore points may still need the expired objects of a lost manifest.
+        manifest.replaced_at = self.pointer.manifest.is_some().then(|| self.retired_now());
         self.manifest = Some(Arc::new(manifest));
         self.loader.lane.succeed();
     }

@@ -144,7 +144,7 @@ impl Purge {
             Err(error) if error.is_lost() => return Ok(()),
             manifest => manifest?,
         };
-        for origin in &manifest.origins {
+        for origin in manifest.origins.keys() {
             if origin
                 .generation()
                 .is_some_and(|generation| taken_over.contains(&generation))

@@ -282,7 +282,9 @@ impl Task {
                 None => {
                     let store = &self.source.open().await?;
                     let located = logs::locate(store, &catalog.view, key).await?;
-                    logs::log(store, &located, Offset(i64::MAX)).await?.bounds
+                    let bounds = logs::log(store, &located, Offset(i64::MAX)).await?.bounds;
+                    // A copy does not advance to the end of an empty tier.
+                    if bounds.is_empty() { Bounds::default() } else { bounds }
                 }
             });
         }

@@ -35,8 +35,8 @@ pub struct Ledger {
     /// The topics that report a dependence on another cluster, or did so when they ended.
     dependent: BTreeSet<TopicId>,
     points: Vec<KeptPoint>,
-    /// The deletions of this step: each key, and the cluster that has deleted it.
-    deleted: BTreeMap<String, usize>,
+    /// The deletions of this step: each key, the cluster that has deleted it, and whether the object was intact.
+    deleted: BTreeMap<String, (usize, bool)>,
 }
 
 struct KeptPoint {
@@ -75,20 +75,24 @@ impl Ledger {
 
     /// The cluster that has deleted this object in this step, although the `user` could rely on it.
     fn culprit(&self, key: &str, user: usize, topic: Option<TopicId>) -> Option<usize> {
-        let deleter = *self.deleted.get(key)?;
+        let (deleter, was_intact) = *self.deleted.get(key)?;
         let owner = self.owners[&generation_of(key)?];
         let is_reported =
             owner != user && deleter != user && topic.is_some_and(|topic| self.dependent.contains(&topic));
         let is_heir = random_of(key).is_some_and(|random| self.heirlooms.contains(&(deleter, random)));
         let is_forced = owner == user && self.dead.contains(&owner) && is_heir;
-        (!is_reported && !is_forced).then_some(deleter)
+        // The heir could not copy the object, and has reported that until the records were deleted.
+        let was_lost = owner != user && !was_intact;
+        (!is_reported && !is_forced && !was_lost).then_some(deleter)
     }
 }
 
 impl Surroundings {
     pub fn delete(&mut self, cluster: &Cluster, key: &str) -> Result<(), StoreError> {
+        let was_intact = self.store.is_intact(key);
         if self.store.delete(key)? {
-            self.ledger.deleted.insert(key.to_owned(), cluster.number);
+            self.say(cluster, "deletes", key);
+            self.ledger.deleted.insert(key.to_owned(), (cluster.number, was_intact));
         }
         Ok(())
     }

@@ -19,8 +19,8 @@ use klamm_tiering::writer::Limits;
 use klamm_tiering::{BuiltObject, ObjectBuilder, ProducerState, Root, keys};
 use klamm_types::{BrokerEpoch, EpochStarts, LeaderEpoch, NodeId, Offset, Timestamp, TopicPartition};
 
-use super::Surroundings;
 use super::store::URL;
+use super::{STORMY_STEPS, Surroundings};
 use crate::metadata::messages::{create_topic, set_cluster};
 use crate::rng::Rng;
 
@@ -280,7 +280,7 @@ impl Cluster {
                     .ledger
                     .written(key, log.batches.last().expect("a batch was appended"));
             }
-            if is_writable && around.rng.per_mille(25) {
+            if is_writable && around.step < STORMY_STEPS && around.rng.per_mille(25) {
                 log.start = Offset(around.rng.between(log.start.0 as u64, log.end.0 as u64) as i64);
             }
             let pointer = self

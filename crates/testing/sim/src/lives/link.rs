@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use klamm_invariants::Invariant;
 use klamm_metadata::mirror::{Link, MirroredTopic, Phase};
 use klamm_metadata_records::id_bytes;
 use klamm_metadata_records::metadata::MirrorSeal;
@@ -291,7 +292,12 @@ impl Cluster {
             }
             if let Some(batch) = batch.filter(|batch| batch.records_count() > 0) {
                 around.ledger.written(key, &batch);
-                assert_eq!(log.end, base, "a copy keeps its offsets");
+                if log.end != base {
+                    return around.fail(
+                        Invariant::RestoreExact,
+                        format!("{key} ends at {}, inside the batch at {base}", log.end),
+                    );
+                }
                 log.append(batch, epoch);
             }
         }

@@ -134,6 +134,7 @@ impl Cluster {
                 let bytes = get(object.address.clone(), Extent::Range(0..object.size))?;
                 object.verify(&bytes).map_err(StoreError::format(&object.address.key))?;
                 around.store.put(&key, bytes)?;
+                around.say(self, "copies", &object.address.key);
             }
             StoreRequest::List { folder } => {
                 let listed = finish(survey::list(&around.store.reader(), folder, None))?;
