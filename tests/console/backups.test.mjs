@@ -25,6 +25,6 @@ test("the console lists the restore points, and shows tiered sizes", async (cont
   await page.getByRole("table", { name: "Restore points" }).getByText(`--point ${round}`).waitFor();
   await checkAccessOf(page);
   await visit(page, cluster.address, "topics");
-  await page.getByRole("row", { name: /^clicks.* B tiered/ }).waitFor();
+  await page.getByRole("row").filter({ hasText: /clicks.*\d+\sB tiered/ }).waitFor();
   assert.deepEqual(problems, []);
 });

@@ -54,10 +54,12 @@ def check_backups(klamm: str, folder: Path) -> str:
                 words.write(TIMES)
                 cluster.run("backup now")
         assert not list(folder.glob("bucket/*/cluster/points/*.partial")), "a partition has missed a point"
+        counts.consumer.close()
     with Cluster(klamm) as restored:
         restored.run(f"cluster restore --from {bucket}")
         counts = Counts(restored.bootstrap, OUTPUT, int.from_bytes)
         with application(restored, "restored"):
             counts.wait_for_all(words.times)
+        counts.consumer.close()
     assert counts.are_exact(words.times), "the counts differ after the restore"
     return f"{points} complete restore points; {counts.total()} counts, all exact after the restore"

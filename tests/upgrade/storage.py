@@ -71,7 +71,7 @@ def go_on(cluster: Cluster) -> None:
     cluster.write("rewound", ["later"])
     run(
         cluster,
-        "cluster upgrade",
+        f"cluster upgrade --http {cluster.nodes[1].http}",
         "config alter --cluster klamm.backup.max.loss.ms=1h",
         "backup now",
         "backup verify",

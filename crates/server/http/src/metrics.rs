@@ -138,6 +138,7 @@ mod tests {
                 "klamm_grpc_round_trip_seconds",
                 "klamm_backup_possible_loss_seconds",
                 "klamm_backup_max_loss_seconds",
+                "klamm_backup_unverified_seconds",
             ];
             let is_gauge = name.contains("oldest") || gauges.contains(&name);
             assert_eq!(

@@ -41,8 +41,8 @@ pub(super) async fn check_bucket(admin: &Admin, broker: NodeId) -> Option<Findin
 
 /// Brokers of version 0.1.3 cannot look for unowned objects.
 pub(super) async fn check_owners(admin: &Admin) -> Vec<Finding> {
-    let advice = "bring back the records that you need; delete the folder only once no topic reads it and `klamm backup \
-                  status` shows no inherited objects";
+    let advice = "bring back the records that you need; delete the folder only if no other cluster has this id, no \
+                  topic reads it, and `klamm backup status` shows no inherited objects";
     let lines = admin.find_unowned_objects().await.unwrap_or_default();
     lines
         .into_iter()

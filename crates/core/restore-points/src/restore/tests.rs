@@ -360,6 +360,7 @@ fn existing_items_stay_and_acls_on_the_cluster_come_last() {
             "producer ids",
             "log.retention.ms",
             "User:ann on denied",
+            "klamm.schemas.highest.id",
             "User:ann on allowed"
         ]
     );

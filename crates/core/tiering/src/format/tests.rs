@@ -244,7 +244,10 @@ fn a_second_recovery_from_the_same_backup_adopts_from_the_first() {
         let order = Root::adoption_order(Uuid([generation; 16]), &ancestors, roots);
         order.iter().map(|id| id.0[0]).collect::<Vec<_>>()
     };
-    let other_cluster = root(8, None, 25);
+    let other_cluster = Root {
+        cluster_id: ClusterId(Uuid([88; 16])),
+        ..root(8, None, 25)
+    };
     let roots = [
         root(1, None, 10),
         root(2, Some(1), 20),
@@ -255,4 +258,6 @@ fn a_second_recovery_from_the_same_backup_adopts_from_the_first() {
     assert_eq!(order(4, &[3, 1], &roots), [3, 2, 1]);
     assert_eq!(order(4, &[2, 1], &roots), [3, 2, 1]);
     assert_eq!(order(4, &[5], &roots), [5]);
+    // The recovered metadata are older than the bucket.
+    assert_eq!(order(3, &[], &roots), [2, 1]);
 }

@@ -50,7 +50,8 @@ fn inherited_objects_stay_until_their_cluster_is_declared_gone() {
 fn the_dependence_lasts_until_every_object_is_copied() {
     let (mut world, _) = heir();
     world.policy.copies_inherited = true;
-    let lost = world.store.remove_entry(&*world.objects()[1].address.key).unwrap();
+    let key = world.objects()[1].address.key.to_string();
+    let intact = world.store.insert(key.clone(), "damaged".into()).unwrap();
     let foreign = |world: &World| {
         world
             .objects()
@@ -61,9 +62,9 @@ fn the_dependence_lasts_until_every_object_is_copied() {
     let mut leader = world.elect();
     world.run(&mut leader, SETTLE);
     assert!(foreign(&world) == 1 && world.pointer.inherited_bytes > 0);
-    assert!(leader.writer.status().problem.unwrap().contains(&lost.0));
+    assert!(leader.writer.status().problem.unwrap().contains(&key));
 
-    world.store.extend([lost]);
+    world.store.insert(key, intact);
     world.run(&mut leader, SETTLE);
     assert_eq!(
         (foreign(&world), world.pointer.inherited_bytes, world.tier()),

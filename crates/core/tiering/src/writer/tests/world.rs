@@ -265,9 +265,10 @@ impl World {
             StoreRequest::GetRange { address, range } => {
                 get(&address.key).map(|bytes| StoreReply::Bytes(bytes.slice(range.start as usize..range.end as usize)))
             }
-            StoreRequest::Copy { object, key } => get(&object.address.key).map(|bytes| {
+            StoreRequest::Copy { object, key } => get(&object.address.key).and_then(|bytes| {
+                object.verify(&bytes).map_err(StoreError::format(&object.address.key))?;
                 self.store.insert(key.to_string(), bytes);
-                StoreReply::Done
+                Ok(StoreReply::Done)
             }),
             StoreRequest::List { folder } => {
                 let keys = self.store.keys().filter(|key| key.starts_with(&*folder.key));
