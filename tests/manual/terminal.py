@@ -16,8 +16,8 @@ PROGRAMS = {"cargo run -- ": "klamm ", "cargo run --release -p klamm-sim -- ": "
 PROGRAMS["target/release/"] = ""
 # Other commands could change the machine, or listen on its well-known ports.
 RUNNABLE = re.compile(
-    r"(echo|printf|seq|mv klamm-data|bin/kafka-console-[a-z-]+|klamm-sim|klamm-faults|klamm(?! server| dev -| healthcheck)) "
-    r"|klamm dev( --bucket| --disks \d)+$"
+    r"(echo|printf|seq|bin/kafka-console-[a-z-]+|klamm-sim|klamm-faults|klamm(?! server| dev -| healthcheck)) "
+    r"|mv klamm-data |klamm dev( --bucket| --disks \d)+$"
 )
 
 

@@ -103,17 +103,17 @@ const NEED_DISKS: [Bug; 2] = [Bug::SwitchToUnsyncedCopy, Bug::ResumeUnansweredSw
 /// around, so an outdated entry only costs time.
 const LATE_SEEDS: [(Bug, u64); 12] = [
     (Bug::LeadOnAfterFailedAppend, 172),
-    (Bug::TrustEmptyDirectory, 32),
+    (Bug::TrustEmptyDirectory, 38),
     (Bug::TrustLostPageCache, 261),
     (Bug::TrustPageCache, 53),
-    (Bug::AcceptLateCopy, 30),
+    (Bug::AcceptLateCopy, 33),
     (Bug::PromoteAtZeroLag, 93),
     (Bug::LeadAgainstTier, 40),
     (Bug::FinishBelowMinimum, 27),
     (Bug::KeepRemovedEligible, 21),
-    (Bug::TrustDeposedShareLeader, 144),
-    (Bug::DeliverWithoutLease, 99),
-    (Bug::TrustSourceLog, 44),
+    (Bug::TrustDeposedShareLeader, 152),
+    (Bug::DeliverWithoutLease, 101),
+    (Bug::TrustSourceLog, 52),
 ];
 /// Only the lives of several clusters expose these bugs.
 const LIVES: [Bug; 4] = [
