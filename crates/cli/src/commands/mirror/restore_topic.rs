@@ -11,7 +11,7 @@ use crate::commands::topic_args::TopicArg;
 use crate::confirm::{Preview, note_dry_run};
 use crate::failure::Failure;
 use crate::output;
-use crate::units::parse_rate;
+use crate::units::{parse_rate, size};
 
 /// A mirror's name has the same limit as a topic's.
 const NAME_CHARS_MAX: usize = 249;
@@ -61,9 +61,11 @@ impl RestoreTopic {
         };
         if self.preview.is_dry_run() || !has_begun {
             let preview = patient.admin().preview_mirror(&mirror).await?;
+            let bytes = size(preview.topics.iter().filter_map(|topic| topic.bytes).sum());
             let shown = text::paragraphs([
                 preview.bucket.as_ref().map(describe).unwrap_or_default(),
-                text::preview(&preview),
+                format!("the restore would copy {bytes} of records"),
+                text::omissions(&preview.not_copied, &preview.warnings),
             ]);
             if self.preview.is_dry_run() {
                 output::print(common.output, &json::preview(name, &preview), |_| shown)?;
