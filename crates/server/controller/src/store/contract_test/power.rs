@@ -204,7 +204,10 @@ async fn fail(disk: &mut Disk, seed: u64) -> Outcome {
     // Never closed: without its disk, sled would hang while closing and keep the lock that it has for all databases.
     std::mem::forget(log.clone());
     let lost = disk.power_loss(Survivors::SomePages { seed }).unwrap();
-    let found = match reopened(&at).await {
+    let found = reopened(&at).await;
+    // The same would happen to this store, and the next seed would wait for that lock.
+    wait_until_closed(&at);
+    let found = match found {
         Ok(found) => found,
         Err(refused) => return Outcome::Refused(refused),
     };
