@@ -23,7 +23,7 @@ use crate::damage::Damage;
 use crate::keys::{self, ObjectId};
 use crate::{Index, PointName};
 
-/// What the shell must do next. After an outage, it drops the sweep.
+/// The next action of the shell. After an outage, the shell drops the sweep.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     /// Reads the point with this key and its indexes, for [`Sweep::surveyed`].

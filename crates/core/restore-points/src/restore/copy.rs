@@ -15,7 +15,7 @@ use klamm_types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 use super::log::SourceLog;
 
-/// What the shell must do next. After an error, it begins a new copy at the local log end.
+/// The next action of the shell. After an error, the shell begins a new copy at the local log end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// For [`Copying::read`] or [`Copying::found_damage`].
@@ -141,7 +141,7 @@ impl Copying {
     }
 
     /// Fills the hole that was given up. `open` are the producers with an open transaction in the local log. Returns the
-    /// end of the hole, which grows if it is too small for their markers. The seal aborts what finds no room in the log.
+    /// end of the hole. A small hole grows to fit the markers. At the log end, the seal aborts the other transactions.
     pub fn abort(&mut self, open: &[(ProducerId, ProducerEpoch)], now: Timestamp) -> Offset {
         let placed = open.iter().zip(self.left.start.0..self.left.end.0);
         let markers = Vec::from_iter(placed.map(|(&(producer_id, producer_epoch), offset)| {

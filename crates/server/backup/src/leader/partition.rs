@@ -214,7 +214,7 @@ impl Uploader<'_> {
         Ok(built.entry(Address::own(key), self.port.now().time))
     }
 
-    /// A lost member stays where it is, until a verification has it replaced.
+    /// Skips lost members, which a verification replaces later.
     async fn repack(&self, upload: &mut Upload) -> Result<(), Failure> {
         let Some(packs) = &self.packs else { return Ok(()) };
         let store = self.port.tier().objects();

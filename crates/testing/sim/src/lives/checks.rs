@@ -1,4 +1,4 @@
-//! What really happened in the clusters' lives, and the checks against that.
+//! The ledger of the clusters' lives, and the checks against that ledger.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

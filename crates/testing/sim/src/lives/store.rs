@@ -18,7 +18,7 @@ pub struct Store {
     pub now: Timestamp,
     /// The objects as they were written.
     objects: BTreeMap<String, (Bytes, Timestamp)>,
-    /// What readers get instead; `None` for an object that has vanished.
+    /// The damaged bytes that readers get; `None` for an object that has vanished.
     damaged: BTreeMap<String, Option<Bytes>>,
     /// The requests per thousand that fail despite the client's retries.
     refusals: u64,

@@ -1,6 +1,6 @@
 //! Notices a journal that somebody has deleted after a crash, although it had the only copy of acknowledged records.
 //!
-//! While a journal may have batches, an empty *mark* lies beside it. The mark is hidden, so `rm journal*` leaves it.
+//! Each journal that may have batches has an empty *mark* file. The mark is hidden, and so survives `rm journal*`.
 
 use std::path::{Path, PathBuf};
 
