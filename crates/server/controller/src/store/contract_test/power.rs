@@ -1,7 +1,7 @@
 //! Sled in a separate process that gets killed, also on a disk that then loses unsynced data, if one can be mounted;
 //! and a loss of power while megabytes are written but not yet synced: any of their pages may survive.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -11,8 +11,9 @@ use klamm_faults::disk::{Disk, Survivors, Trouble};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use rand::RngExt;
+use tokio::task::coop::unconstrained;
 
-use super::{Held, LogStore, Op, Said, Twin, has_disks, mounted, open, owner, reopened, wait_until_closed, work};
+use super::{Held, Op, Said, Twin, has_disks, mounted, open, owner, reopened, wait_until_closed, work};
 use crate::raft::Types;
 
 const FOLDER: &str = "KLAMM_CONTRACT_FOLDER";
@@ -20,41 +21,47 @@ const SEED: &str = "KLAMM_CONTRACT_SEED";
 /// More than any child process completes.
 const ENDLESS: usize = 100_000;
 
+/// The store and the seed of a process that [`spawn`] has started. `None` in an ordinary run of the tests.
+fn assignment() -> Option<(PathBuf, u64)> {
+    let folder = PathBuf::from(std::env::var_os(FOLDER)?);
+    Some((folder, std::env::var(SEED).unwrap().parse().unwrap()))
+}
+
+/// Runs one of the processes below.
+///
+/// A store must not outlive its disk in the test's process. Sled's threads would go on, find the files of the next mount
+/// under the same paths, and could keep the lock that sled has for all databases of a process.
+fn spawn(process: &str, folder: &Path, seed: u64) -> Child {
+    Command::new(std::env::current_exe().unwrap())
+        .args([
+            "--exact",
+            &format!("store::contract_test::power::{process}"),
+            "--nocapture",
+        ])
+        .env(FOLDER, folder)
+        .env(SEED, seed.to_string())
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap()
+}
+
 /// Not a test by itself: this is the process that gets killed. It reports on standard error what it has begun and what
 /// was acknowledged.
-#[test]
-fn the_process_that_is_killed() {
-    let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else {
-        return;
-    };
-    let seed = std::env::var(SEED).unwrap().parse().unwrap();
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .build()
-        .unwrap()
-        .block_on(async {
-            let mut log = open(&folder, &owner(5)).unwrap().log;
-            // One system call for each line, because a killed process does not flush its buffers.
-            let say = |said| eprintln!("{said:?}");
-            work(&folder, &mut log, Twin::new(seed), ENDLESS, say).await;
-        });
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_process_that_is_killed() {
+    let Some((folder, seed)) = assignment() else { return };
+    let mut log = open(&folder, &owner(5)).unwrap().log;
+    // One system call for each line, because a killed process does not flush its buffers.
+    let say = |said| eprintln!("{said:?}");
+    work(&folder, &mut log, Twin::new(seed), ENDLESS, say).await;
 }
 
 /// Runs the process on `folder` until `enough` operations are acknowledged, then kills it while it is working. Returns
 /// how many it had acknowledged, and how many it had begun.
 fn kill_after(enough: usize, folder: &Path, seed: u64) -> (usize, usize) {
-    let mut child: Child = Command::new(std::env::current_exe().unwrap())
-        .args([
-            "--exact",
-            "store::contract_test::power::the_process_that_is_killed",
-            "--nocapture",
-        ])
-        .env(FOLDER, folder)
-        .env(SEED, seed.to_string())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut child = spawn("the_process_that_is_killed", folder, seed);
     let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
     let (mut acknowledged, mut begun) = (0, 0);
     let mut killed = false;
@@ -153,35 +160,69 @@ async fn wait_for_stalls(disk: &Disk, stalls: u64) {
     }
 }
 
-/// Begins operations up to the first one that has to wait for earlier ones, and returns their number. The first has its
-/// own sync, during which the others queue; the sync of those never ends.
-async fn begin(disk: &Disk, log: &LogStore, twin: &mut Twin) -> usize {
-    disk.set(Trouble::stall_syncs(Some(FIRST_SYNC)).times(1));
-    disk.set(Trouble::stall_syncs(None));
-    let before = disk.counters().stalled;
-    for begun in 0..UNSYNCED {
-        if begun == 1 {
-            wait_for_stalls(disk, before + 1).await;
-        }
-        let mut log = log.clone();
+/// Not a test by itself: this is the process that loses its power. After its acknowledged operations, it begins more of
+/// them, up to the first that has to wait for earlier ones. It reports each phase, and then waits for a line.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_process_that_loses_power() {
+    let Some((folder, seed)) = assignment() else { return };
+    let report = |said: Said| {
+        eprintln!("{said:?}");
+        std::io::stdin().read_line(&mut String::new()).unwrap();
+    };
+    let mut log = open(&folder, &owner(5)).unwrap().log;
+    work(&folder, &mut log, Twin::with(seed, LARGE), OPERATIONS, |_| ()).await;
+    let mut twin = Twin::with(seed, LARGE);
+    twin.allows(&Held::default(), OPERATIONS, OPERATIONS);
+    report(Said::Acknowledged(OPERATIONS));
+    let (mut begun, mut votes) = (0, Vec::new());
+    while begun < UNSYNCED {
         match twin.next() {
             Op::Append(entries) => log
                 .append(entries, IOFlushed::signal(Types::oneshot().0))
                 .await
                 .unwrap(),
             Op::Vote(vote) => {
-                let mut saving = Box::pin(log.save_vote(&vote));
-                assert!(poll!(&mut saving).is_pending());
+                // The first poll queues the vote, unless the task has used up its budget.
+                let mut log = log.clone();
+                let mut saving = Box::pin(unconstrained(async move { log.save_vote(&vote).await }));
+                let _ = poll!(&mut saving);
+                votes.push(saving);
             }
             // Raft waits for these before it goes on.
-            Op::TruncateAfter(_) | Op::Purge(_) => {
-                wait_for_stalls(disk, before + begun.min(2) as u64).await;
-                return begun;
-            }
+            Op::TruncateAfter(_) | Op::Purge(_) => break,
+        }
+        begun += 1;
+        if begun == 1 {
+            report(Said::Begun(begun));
         }
     }
-    wait_for_stalls(disk, before + 2).await;
-    UNSYNCED
+    report(Said::Begun(begun));
+}
+
+/// Returns the number of operations that the process has begun after the acknowledged ones. The first has its own sync,
+/// during which the others queue; the sync of those never ends.
+async fn begin(disk: &Disk, child: &mut Child) -> usize {
+    let mut reports = BufReader::new(child.stderr.as_mut().unwrap()).lines();
+    let mut report = || {
+        let line = reports.next().expect("the process reports").unwrap();
+        parse(&line).unwrap_or_else(|| panic!("the process has failed: {line}"))
+    };
+    let mut proceed = || writeln!(child.stdin.as_mut().unwrap()).unwrap();
+    assert_eq!(report(), Said::Acknowledged(OPERATIONS));
+    let before = disk.counters().stalled;
+    disk.set(Trouble::stall_syncs(Some(FIRST_SYNC)).times(1));
+    disk.set(Trouble::stall_syncs(None));
+    proceed();
+    if report() == Said::Begun(0) {
+        return 0;
+    }
+    wait_for_stalls(disk, before + 1).await;
+    proceed();
+    let Said::Begun(begun) = report() else {
+        panic!("the process has acknowledged an operation on a stalled disk");
+    };
+    wait_for_stalls(disk, before + begun.min(2) as u64).await;
+    begun
 }
 
 #[derive(Debug)]
@@ -196,16 +237,14 @@ enum Outcome {
 
 async fn fail(disk: &mut Disk, seed: u64) -> Outcome {
     let at = disk.at().to_owned();
-    let mut log = open(&at, &owner(5)).unwrap().log;
-    work(&at, &mut log, Twin::with(seed, LARGE), OPERATIONS, |_| ()).await;
-    let mut twin = Twin::with(seed, LARGE);
-    twin.allows(&Held::default(), OPERATIONS, OPERATIONS);
-    let begun = begin(disk, &log, &mut twin).await;
-    // Never closed: without its disk, sled would hang while closing and keep the lock that it has for all databases.
-    std::mem::forget(log.clone());
+    let mut child = spawn("the_process_that_loses_power", &at, seed);
+    let begun = begin(disk, &mut child).await;
+    // The process ends only when its stalled sync does.
+    child.kill().unwrap();
     let lost = disk.power_loss(Survivors::SomePages { seed }).unwrap();
+    child.wait().unwrap();
     let found = reopened(&at).await;
-    // The same would happen to this store, and the next seed would wait for that lock.
+    // A store must be closed before its disk goes.
     wait_until_closed(&at);
     let found = match found {
         Ok(found) => found,
@@ -214,12 +253,15 @@ async fn fail(disk: &mut Disk, seed: u64) -> Outcome {
     let mut twin = Twin::with(seed, LARGE);
     match twin.allows(&found, OPERATIONS, OPERATIONS + begun) {
         true => Outcome::Whole(lost.pages),
-        false => Outcome::Lost(format!(
-            "{begun} operations after {OPERATIONS}: vote {:?}, purged {:?}, {} entries",
-            found.vote,
-            found.purged,
-            found.entries.len()
-        )),
+        false => {
+            let outline = |held: &Held| {
+                let last = held.entries.last().map(|entry| entry.log_id.index);
+                let term = held.vote.map(|vote| vote.leader_id.term);
+                format!("term {term:?}, {} entries up to {last:?}", held.entries.len())
+            };
+            let allowed: Vec<String> = twin.states[OPERATIONS..].iter().map(outline).collect();
+            Outcome::Lost(format!("found {}, but expected one of {allowed:?}", outline(&found)))
+        }
     }
 }
 
