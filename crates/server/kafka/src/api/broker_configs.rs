@@ -32,8 +32,8 @@ impl BrokerEntry {
     }
 }
 
-/// All settings of this broker, except those that are the same in the whole cluster. An unset throttle has no value,
-/// because Cruise Control waits for that after it deletes one.
+/// All settings of this broker, except those that are the same in the whole cluster. As in Kafka, a setting
+/// that has neither a value nor a default, such as an unset throttle, is absent: tools fail to parse a null.
 pub(super) fn of_broker(image: &Image, id: NodeId, node: &[NodeSetting]) -> Vec<BrokerEntry> {
     let sources = [
         (Resource::Broker(id), ConfigSource::Broker),
@@ -68,7 +68,9 @@ pub(super) fn of_broker(image: &Image, id: NodeId, node: &[NodeSetting]) -> Vec<
             .default
             .map(|value| (Some(value.to_owned()), ConfigSource::Default));
         entry.values.extend(default);
-        entries.push(entry);
+        if !entry.values.is_empty() {
+            entries.push(entry);
+        }
     }
     entries
 }
