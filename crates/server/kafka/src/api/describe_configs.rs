@@ -160,6 +160,7 @@ fn settings_of(client: &Client, image: &Image, resource: &DescribeConfigsResourc
                 image,
                 client.local_node().node_id(),
                 &client.local_node().node_settings(),
+                client.peer_state.is_klamm(),
             ),
         }),
         (BROKER_LOGGER, _) => Ok(Settings {

@@ -67,7 +67,7 @@ fn alone(record: &Record, batch: &Batch) -> Bytes {
 
 #[cfg(test)]
 mod tests {
-    use klamm_types::{Offset, Timestamp};
+    use klamm_types::{Offset, Timestamp, TopicId};
     use klamm_wire::{OffsetCommitKey, ShareStateEpochKey, encode_record_key};
 
     use super::*;
@@ -102,7 +102,8 @@ mod tests {
 
     #[test]
     fn private_records_leave_gaps_but_the_response_reaches_its_end() {
-        let (live, deleted) = (commit("orders"), commit("orders~deleted-1"));
+        let live = commit("orders");
+        let deleted = commit(&format!("orders~deleted-{}", TopicId::ZERO));
         let state = encode_record_key(&ShareStateEpochKey { group_id: "" }).unwrap();
         let mixed = batch(0, &[&live, &deleted, &live, &state]);
         let public = [(0, live.clone()), (2, live.clone())];
