@@ -2,8 +2,7 @@
 //!
 //! A producer sends several batches without waiting. If the first is refused because the partition is unknown, and the
 //! metadata arrives before the second, the leader would accept the second: a new producer may start at any sequence. The
-//! leader never saw the first batch, so the connection remembers it. A batch that was refused as a prompt
-//! ([`crate::prompts`]) is remembered for the same reason.
+//! leader never saw the first batch, so the connection remembers it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,7 +37,7 @@ impl RefusedBatches {
         self.refusals.is_empty()
     }
 
-    /// Remembers a batch that was refused before it reached its leader.
+    /// Remembers a batch that was refused because its topic or partition is unknown.
     pub fn note(&mut self, topic: TopicKey<'_>, partition: i32, header: &BatchHeader, now: Moment) {
         let is_invalid = matches!(topic, TopicKey::Name(name) if validate_topic_name(name).is_err());
         if is_invalid || !header.has_producer_id() || header.base_sequence.0 < 0 {

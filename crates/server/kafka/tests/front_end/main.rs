@@ -28,7 +28,6 @@ mod metadata;
 mod mirrors;
 mod offsets;
 mod produce;
-mod prompts;
 mod quorum;
 mod quotas;
 mod reassignments;
