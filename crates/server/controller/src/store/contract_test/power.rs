@@ -47,8 +47,7 @@ fn spawn(process: &str, folder: &Path, seed: u64) -> Child {
         .unwrap()
 }
 
-/// Not a test by itself: this is the process that gets killed. It reports on standard error what it has begun and what
-/// was acknowledged.
+/// The child process of [`kill_after`], not a test. Reports each begun or acknowledged operation on standard error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_process_that_is_killed() {
     let Some((folder, seed)) = assignment() else { return };
@@ -58,8 +57,8 @@ async fn the_process_that_is_killed() {
     work(&folder, &mut log, Twin::new(seed), ENDLESS, say).await;
 }
 
-/// Runs the process on `folder` until `enough` operations are acknowledged, then kills it while it is working. Returns
-/// how many it had acknowledged, and how many it had begun.
+/// Runs a child process on `folder`, and kills the child after `enough` acknowledgements. Returns the numbers of
+/// acknowledged and of begun operations.
 fn kill_after(enough: usize, folder: &Path, seed: u64) -> (usize, usize) {
     let mut child = spawn("the_process_that_is_killed", folder, seed);
     let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
@@ -160,8 +159,8 @@ async fn wait_for_stalls(disk: &Disk, stalls: u64) {
     }
 }
 
-/// Not a test by itself: this is the process that loses its power. After its acknowledged operations, it begins more of
-/// them, up to the first that has to wait for earlier ones. It reports each phase, and then waits for a line.
+/// The child process of [`fail`], not a test. Completes [`OPERATIONS`] operations, and then queues appends and votes
+/// until a truncation or a purge is next. After each report, the child waits for a line on standard input.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_process_that_loses_power() {
     let Some((folder, seed)) = assignment() else { return };
@@ -185,10 +184,10 @@ async fn the_process_that_loses_power() {
                 // The first poll queues the vote, unless the task has used up its budget.
                 let mut log = log.clone();
                 let mut saving = Box::pin(unconstrained(async move { log.save_vote(&vote).await }));
-                let _ = poll!(&mut saving);
+                assert!(poll!(&mut saving).is_pending(), "a vote must wait for its sync");
                 votes.push(saving);
             }
-            // Raft waits for these before it goes on.
+            // Raft waits for a truncation or a purge to finish.
             Op::TruncateAfter(_) | Op::Purge(_) => break,
         }
         begun += 1;
@@ -199,8 +198,8 @@ async fn the_process_that_loses_power() {
     report(Said::Begun(begun));
 }
 
-/// Returns the number of operations that the process has begun after the acknowledged ones. The first has its own sync,
-/// during which the others queue; the sync of those never ends.
+/// Stalls the disk, and returns the number of operations that the child then begins. The first operation has a slow sync
+/// of its own. The other operations queue behind that sync, and share a second sync that never ends.
 async fn begin(disk: &Disk, child: &mut Child) -> usize {
     let mut reports = BufReader::new(child.stderr.as_mut().unwrap()).lines();
     let mut report = || {
@@ -219,7 +218,7 @@ async fn begin(disk: &Disk, child: &mut Child) -> usize {
     wait_for_stalls(disk, before + 1).await;
     proceed();
     let Said::Begun(begun) = report() else {
-        panic!("the process has acknowledged an operation on a stalled disk");
+        panic!("the child's last report must count the begun operations");
     };
     wait_for_stalls(disk, before + begun.min(2) as u64).await;
     begun
@@ -239,7 +238,7 @@ async fn fail(disk: &mut Disk, seed: u64) -> Outcome {
     let at = disk.at().to_owned();
     let mut child = spawn("the_process_that_loses_power", &at, seed);
     let begun = begin(disk, &mut child).await;
-    // The process ends only when its stalled sync does.
+    // The killed child cannot exit until the power loss ends its stalled sync.
     child.kill().unwrap();
     let lost = disk.power_loss(Survivors::SomePages { seed }).unwrap();
     child.wait().unwrap();
